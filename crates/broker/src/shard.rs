@@ -78,6 +78,7 @@ pub use coordinator::group_pages::{GroupPage, GroupPageCursor};
 pub use log_manager::dirs::LogDirs;
 pub use remote::RemoteStorageSnapshot;
 pub use replica::lag::ReadableRange;
+pub use replica::mirror::{MirrorAction, MirrorPosition, MirrorRequest};
 pub use replica::snapshot::{
     LogDirSnapshot, LogManagerSnapshot, LogSnapshot, OpenTransaction, ReplicaSnapshot, TieringSnapshot,
 };
@@ -330,6 +331,16 @@ impl Shard {
         if self.cx.is_stopping && !self.has_stopped {
             self.maybe_finish_stop();
         }
+    }
+
+    /// Performs an operation of a mirror's fetcher. Call [`Self::end_round`] afterwards.
+    ///
+    /// Errors: `CORRUPT_MESSAGE` or `INVALID_TXN_STATE` if the log rejects the source's batches. After any
+    /// other error, the fetcher should describe the log and try again.
+    pub fn mirror(&mut self, request: MirrorRequest, now: Now) -> Result<MirrorPosition, ErrorCode> {
+        let result = self.replicas.mirror(&mut self.cx, request, now);
+        self.dispatch_events(now);
+        result
     }
 
     /// Starts the work that the requests and inputs of a round share: one batch per coordinator, one flush

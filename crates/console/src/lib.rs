@@ -13,6 +13,7 @@ mod clients;
 mod diagnosis;
 mod error;
 mod groups;
+mod mirrors;
 mod overview;
 mod queues;
 mod schemas;
@@ -37,6 +38,7 @@ pub fn routes() -> Router {
         .merge(topics::routes())
         .merge(groups::routes())
         .merge(queues::routes())
+        .merge(mirrors::routes())
         .merge(schemas::routes())
         .merge(transactions::routes())
         .merge(clients::routes())

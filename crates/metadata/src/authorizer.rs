@@ -18,7 +18,8 @@ use std::net::IpAddr;
 use ottla_protocol::types::Uuid;
 
 use crate::config::AuthorizerConfig;
-use crate::config::queues::DELAY_ID_PREFIX;
+use crate::config::is_service_id;
+use crate::config::mirrors::MIRROR_ID_PREFIX;
 use crate::image::{AclsImage, StandardAcl};
 pub use action::{AclOperation, CLUSTER_NAME, ResourceType};
 use index::{ALL_OPERATIONS, Grantee, Pattern, Section};
@@ -91,19 +92,15 @@ pub fn decide<'a>(
     if config.is_super_user(requester.user) {
         return Rule::SuperUser;
     }
-    // These ids hold the progress of other users' delay topics, which a wildcard ACL must not expose to
-    // changes.
-    if matches!(resource_type, ResourceType::Group | ResourceType::TransactionalId)
-        && name.starts_with(DELAY_ID_PREFIX)
-    {
-        return decide(
-            config,
-            acls,
-            requester,
-            AclOperation::ClusterAction,
-            ResourceType::Cluster,
-            CLUSTER_NAME,
-        );
+    // These ids hold the progress of other users' delay topics and of mirrors, which a wildcard ACL must not
+    // expose to changes. The configs of a mirror's group are its settings.
+    if matches!(resource_type, ResourceType::Group | ResourceType::TransactionalId) && is_service_id(name) {
+        let operation = match operation {
+            AclOperation::AlterConfigs if name.starts_with(MIRROR_ID_PREFIX) => AclOperation::Alter,
+            AclOperation::DescribeConfigs if name.starts_with(MIRROR_ID_PREFIX) => AclOperation::Describe,
+            _ => AclOperation::ClusterAction,
+        };
+        return decide(config, acls, requester, operation, ResourceType::Cluster, CLUSTER_NAME);
     }
     let (index, resource) = (acls.index(), Pattern::literal(name));
     let mut allow = None;

@@ -14,6 +14,7 @@ pub mod describe;
 mod layers;
 mod listeners;
 pub mod markdown;
+pub mod mirrors;
 mod number_set;
 mod placeholder;
 pub mod queues;
@@ -30,10 +31,10 @@ mod value;
 pub use broker::{
     AuthorizerConfig, BalancerConfig, Bounded, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig,
     DelayConfig, DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig,
-    MetadataLogConfig, MigrationPolicy, MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig,
-    QuorumVoter, QuotaConfig, QuotaWindows, RegistryConfig, RemoteMetadataTopicConfig, RemoteStorageConfig,
-    ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults,
-    TransactionConfig,
+    MetadataLogConfig, MigrationPolicy, MirrorConfig, MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles,
+    QuorumConfig, QuorumVoter, QuotaConfig, QuotaWindows, RegistryConfig, RemoteMetadataTopicConfig,
+    RemoteStorageConfig, ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig,
+    TopicDefaults, TransactionConfig,
 };
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};
@@ -117,6 +118,13 @@ pub fn all_defs() -> impl Iterator<Item = &'static ConfigDef> {
 fn find(table: &'static [ConfigDef], name: &str) -> Option<&'static ConfigDef> {
     let index = table.binary_search_by(|def| def.name.cmp(name)).ok()?;
     Some(&table[index])
+}
+
+/// Returns `true` for the group ids and transactional ids in which the nodes keep the progress of delay
+/// topics and mirrors.
+#[must_use]
+pub fn is_service_id(id: &str) -> bool {
+    id.starts_with(queues::DELAY_ID_PREFIX) || id.starts_with(mirrors::MIRROR_ID_PREFIX)
 }
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ mod features;
 mod heartbeats;
 mod invariants;
 mod leadership;
+mod mirrors;
 mod partitions;
 mod periodic_tasks;
 mod placement;

@@ -17,6 +17,8 @@ use crate::report::{AnyQuery, BalancerQuery, BalancerReport, InternalTopics, Int
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The same for the schema registry, which may wait for other nodes itself.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for a query that the node answers from the source of a mirror.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum time to wait for the quorum's leader.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -117,12 +119,23 @@ impl Cluster {
     /// Sends a query to one broker's monitor.
     pub async fn query<Q: Query>(&self, node: BrokerId, query: &Q) -> Result<Q::Result, QueryError> {
         let query: AnyQuery = query.clone().into();
-        let timeout = if matches!(query, AnyQuery::Registry(_)) { REGISTRY_TIMEOUT } else { QUERY_TIMEOUT };
+        let timeout = match query {
+            AnyQuery::Registry(_) => REGISTRY_TIMEOUT,
+            AnyQuery::MirrorSource(_) => SOURCE_TIMEOUT,
+            _ => QUERY_TIMEOUT,
+        };
         let request = OttlaQueryRequest { query: serde_json::to_vec(&query)?.into() };
         let exchange = async {
             let connection = self.client.connection(node).await?;
             connection.versions().range(ApiKey::OttlaQuery).ok_or(QueryError::Unsupported)?;
-            let response = connection.send(&request).await.map_err(ottla_client::Error::from)?;
+            let sending = async {
+                connection
+                    .enqueue(&request, 0, timeout.max(connection.options().request_timeout))
+                    .await?
+                    .response()
+                    .await
+            };
+            let response = sending.await.map_err(ottla_client::Error::from)?;
             match ErrorCode(response.error_code) {
                 ErrorCode::NONE => Ok(serde_json::from_slice(&response.result)?),
                 code => Err(QueryError::Rejected(code)),

@@ -27,6 +27,8 @@ pub mod json;
 pub mod log_line;
 mod logged_errors;
 pub mod metrics;
+mod mirror_state;
+pub mod mirrors;
 mod monitor;
 mod partitions;
 pub mod probes;

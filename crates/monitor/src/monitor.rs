@@ -7,9 +7,12 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use ottla_broker::config::CONSUMER_OFFSETS;
 use ottla_broker::message::{NodeRequest, NodeResponse};
+use ottla_broker::request::RequestContext;
 use ottla_broker::request::response::encode_frame;
+use ottla_client::BoxFuture;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::ottla_query_response::OttlaQueryResponse;
 use tokio::sync::Semaphore;
@@ -25,9 +28,11 @@ use crate::result_size::{RESULT_SIZE_MAX, to_json};
 use crate::sources::Sources;
 use crate::viewer::Viewer;
 use crate::{
-    balancer, budgets, clients, events, fences, groups, logged_errors, partitions, probes, queue_state,
-    traffic,
+    balancer, budgets, clients, events, fences, groups, logged_errors, mirror_state, partitions, probes,
+    queue_state, traffic,
 };
+
+type Encoder = Box<dyn FnOnce() -> Result<Vec<u8>, ErrorCode> + Send>;
 
 /// The samples of a node. Each part replaces its own state when it has taken a sample.
 pub struct Monitor {
@@ -38,6 +43,7 @@ pub struct Monitor {
     pub(crate) groups: groups::Groups,
     pub(crate) clients: clients::Clients,
     pub(crate) queues: queue_state::QueueState,
+    pub(crate) mirrors: mirror_state::MirrorState,
     pub(crate) balancer: Mutex<Option<BalancerReport>>,
     /// Allows one blocking thread to encode the responses of the registry.
     encodings: Semaphore,
@@ -53,6 +59,7 @@ impl Monitor {
             groups: Default::default(),
             clients: Default::default(),
             queues: Default::default(),
+            mirrors: Default::default(),
             balancer: Mutex::default(),
             encodings: Semaphore::new(1),
         })
@@ -80,6 +87,7 @@ impl Monitor {
         self.partitions.write_metrics(self, out);
         self.clients.write_metrics(self, out);
         self.queues.write_metrics(self, out);
+        self.mirrors.write_metrics(self, out);
         // Any client can add series of groups, so they are the first that a full scrape omits.
         self.groups.write_metrics(self, out);
     }
@@ -92,7 +100,9 @@ impl Monitor {
             let (shard, request) = (query.shard, query.request);
             let responding = tokio::task::spawn_blocking(move || {
                 let result = match serde_json::from_slice(&query.body) {
-                    Ok(AnyQuery::Registry(inner)) => return ControlFlow::Continue((inner, query)),
+                    Ok(inner @ (AnyQuery::Registry(_) | AnyQuery::MirrorSource(_))) => {
+                        return ControlFlow::Continue((inner, query));
+                    }
                     Ok(inner) => monitor.result_of(&Viewer::new(&monitor.sources, &query.context), &inner),
                     Err(_) => Err(ErrorCode::INVALID_REQUEST),
                 };
@@ -100,14 +110,12 @@ impl Monitor {
             });
             match responding.await.unwrap_or(ControlFlow::Break(None)) {
                 ControlFlow::Break(frame) => self.sources.respond(NodeResponse { shard, request, frame }),
-                // The registry has its own thread and limits, and may wait for other nodes.
+                // The services have their own threads and limits, and may wait for other nodes.
                 ControlFlow::Continue((inner, NodeRequest { context, .. })) => {
-                    let (monitor, call) =
-                        (Arc::clone(self), self.sources.host.call_registry(inner, &context));
+                    let (monitor, call) = (Arc::clone(self), self.forward(inner, &context));
                     forwarded.spawn(async move {
-                        let response = call.await;
-                        let encode =
-                            move || encode_frame(&context, &response_of(to_json(&response, RESULT_SIZE_MAX)));
+                        let to_json = call.await;
+                        let encode = move || encode_frame(&context, &response_of(to_json()));
                         let _turn = monitor.encodings.acquire().await;
                         let frame = tokio::task::spawn_blocking(encode).await.ok().flatten();
                         monitor.sources.respond(NodeResponse { shard, request, frame });
@@ -115,6 +123,22 @@ impl Monitor {
                     while forwarded.try_join_next().is_some() {}
                 }
             }
+        }
+    }
+
+    /// Passes a query to its service. The result is a function that encodes the service's response.
+    fn forward(&self, query: AnyQuery, context: &RequestContext) -> BoxFuture<'static, Encoder> {
+        fn encoder(result: Result<impl serde::Serialize + Send + 'static, ErrorCode>) -> Encoder {
+            Box::new(move || to_json(&result?, RESULT_SIZE_MAX))
+        }
+        match query {
+            AnyQuery::Registry(query) => Box::pin(
+                self.sources.host.call_registry(query, context).map(|response| encoder(Ok(response))),
+            ),
+            AnyQuery::MirrorSource(query) => {
+                Box::pin(self.mirrors.call(&Viewer::new(&self.sources, context), query).map(encoder))
+            }
+            _ => unreachable!("the monitor answers all other queries itself"),
         }
     }
 
@@ -167,13 +191,16 @@ impl Monitor {
             AnyQuery::Clients(query) => json(query, &clients.list(viewer, query)?),
             AnyQuery::Client(query) => json(query, &clients.describe(viewer, query)?),
 
-            AnyQuery::Registry(_) => Err(ErrorCode::INVALID_REQUEST),
+            AnyQuery::Mirrors(query) => json(query, &self.mirrors.reports(viewer)?),
+
+            AnyQuery::Registry(_) | AnyQuery::MirrorSource(_) => Err(ErrorCode::INVALID_REQUEST),
 
             AnyQuery::Findings(query) => {
                 let findings = [
                     partitions.findings(self, viewer),
                     groups.findings(self, viewer),
                     self.queues.findings(self, viewer),
+                    self.mirrors.findings(self, viewer),
                     clients.findings(self, viewer),
                     budgets::findings(&self.sources, viewer),
                     balancer::findings(self, viewer),

@@ -217,7 +217,7 @@ fn ignored_by_kafka(viewer: &Viewer<'_>) -> Option<Finding> {
             "queue_configs_ignored",
             Severity::Critical,
             Subject::Broker(broker.0),
-            format!("Broker {broker} runs Apache Kafka, which ignores delays, conditions, order, expiry, backoff and schemas."),
+            format!("Broker {broker} runs Apache Kafka, which ignores delays, conditions, order, expiry, backoff, schemas and mirrors."),
             evidence,
             "Run Ottla on that broker, or remove these configs. `ottla migrate status` lists them all.",
         )

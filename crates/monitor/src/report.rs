@@ -10,6 +10,7 @@ mod events;
 mod findings;
 mod groups;
 mod health;
+mod mirrors;
 mod node;
 mod queues;
 mod registry;
@@ -25,6 +26,7 @@ pub use events::*;
 pub use findings::*;
 pub use groups::*;
 pub use health::*;
+pub use mirrors::*;
 pub use node::*;
 pub use queues::*;
 pub use registry::*;
@@ -86,6 +88,8 @@ queries! {
     Clients(ClientsQuery) -> Listing<ClientReport>;
     Client(ClientQuery) -> Listing<ClientDetails>;
     Registry(RegistryQuery) -> RegistryResponse;
+    Mirrors(MirrorsQuery) -> Vec<MirrorReport>;
+    MirrorSource(SourceQuery) -> Result<SourceReply, String>;
     Findings(FindingsQuery) -> Vec<Finding>;
 }
 

@@ -4,6 +4,7 @@
 //! services can share it. A long operation reports to a trait of its module.
 
 pub mod migrate;
+pub mod mirror;
 pub mod remote;
 pub mod restore;
 

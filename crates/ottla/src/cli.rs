@@ -15,6 +15,7 @@ mod health;
 mod log;
 mod manual;
 pub mod migrate;
+mod mirror;
 mod perf;
 mod produce;
 mod profile;
@@ -50,6 +51,9 @@ pub use self::group::{GroupArgs, GroupCommand, Instant, ResetOptions, ResetTarge
 pub use self::health::HealthOptions;
 pub use self::log::{DumpOptions, LogArgs, LogCommand};
 pub use self::manual::{CompletionOptions, ManOptions};
+pub use self::mirror::{
+    MirrorArgs, MirrorCommand, MirrorTopics, PromoteOptions, SelectionOptions, StartOptions,
+};
 pub use self::perf::{LoadOptions, PerfArgs, PerfCommand, PerfConsumeOptions, PerfProduceOptions};
 pub use self::produce::{AcksOption, Codec, InputFormat, ProduceOptions};
 pub use self::profile::{ProfileArgs, ProfileCommand, ProfileOptions};
@@ -109,6 +113,8 @@ pub enum Command {
     Group(GroupArgs),
     /// Show the queues of share groups, delay their records, and inspect and send back dead letters.
     Queue(QueueArgs),
+    /// Copy the topics of another Kafka cluster with their offsets, and switch over to the copies.
+    Mirror(MirrorArgs),
     /// List, show, register, check and delete the schemas of the schema registry.
     Schema(SchemaArgs),
     /// List and describe transactions, end them, and find and abort hanging ones.

@@ -19,6 +19,7 @@ pub mod log;
 pub mod lookup;
 pub mod manual;
 pub mod migrate;
+pub mod mirror;
 pub mod offsets;
 pub mod output;
 pub mod password;
@@ -63,6 +64,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Consume(options) => block_on(consume::run(options)),
         Command::Group(args) => block_on(group::run(args)),
         Command::Queue(args) => block_on(queue::run(args)),
+        Command::Mirror(args) => block_on(mirror::run(args)),
         Command::Schema(args) => block_on(schema::run(args)),
         Command::Txn(args) => block_on(txn::run(args)),
         Command::Cluster(args) => block_on(cluster::run(args)),

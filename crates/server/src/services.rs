@@ -6,6 +6,7 @@
 
 mod balancer;
 mod delays;
+mod mirrors;
 mod registry;
 mod rest;
 mod turns;
@@ -46,7 +47,8 @@ struct Definition {
     run: fn(Context) -> LocalBoxFuture<'static, ()>,
 }
 
-const SERVICES: [Definition; 4] = [balancer::SERVICE, delays::SERVICE, registry::SERVICE, rest::SERVICE];
+const SERVICES: [Definition; 5] =
+    [balancer::SERVICE, delays::SERVICE, mirrors::SERVICE, registry::SERVICE, rest::SERVICE];
 
 /// Starts and stops the services with their roles, until the future is dropped, which stops them all.
 pub(crate) async fn run(context: &Context) {

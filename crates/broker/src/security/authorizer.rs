@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use ottla_metadata::authorizer::{self, Requester, Rule};
 pub(crate) use ottla_metadata::authorizer::{CLUSTER_NAME, ResourceType};
+use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
 use ottla_metadata::config::queues::DELAY_CLIENT_ID;
 use ottla_metadata::config::{AuthorizerConfig, BrokerConfig};
 use ottla_metadata::image::{AclsImage, MetadataImage};
@@ -279,10 +280,14 @@ fn is_change_by_node(api: ApiKey) -> bool {
     matches!(api, ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter | ApiKey::IncrementalAlterConfigs)
 }
 
-/// Returns `true` for an access that a node needs to join its cluster or to release delayed records. Granting
+/// Returns `true` for an access that a node needs to join its cluster, to release delayed records or to
+/// mirror. Granting
 /// it with ClusterAction adds no power: that permission already allows to fetch every partition, and to send
 /// an Envelope to a controller.
 fn is_needed_by_node(event: &Event<'_>) -> bool {
+    if event.context.client_id.as_deref() == Some(MIRROR_CLIENT_ID) {
+        return true;
+    }
     match event.context.api_key {
         ApiKey::DescribeTopicPartitions => event.operation == AclOperation::Describe,
         ApiKey::Metadata

@@ -905,6 +905,9 @@ impl CoordinatorRuntime {
         marker: TxnMarker,
         now: Now,
     ) -> Result<Offset, ErrorCode> {
+        if replicas.partition(id).is_some_and(|partition| partition.is_mirror()) {
+            return Err(ErrorCode::POLICY_VIOLATION);
+        }
         let built = batch::build(now.wall, BatchContents::Marker(marker), Compression::None)?;
         Self::append_batch(cx, replicas, id, &built, now)
     }

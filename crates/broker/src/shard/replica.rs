@@ -40,6 +40,7 @@ mod leader;
 mod log_failure;
 mod log_jobs;
 mod metadata;
+pub(crate) mod mirror;
 pub(crate) mod partition;
 mod producer_limit;
 mod recovery;

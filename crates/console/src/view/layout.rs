@@ -15,6 +15,7 @@ pub enum Section {
     Groups,
     Queues,
     Schemas,
+    Mirrors,
     Transactions,
     Clients,
     Diagnosis,
@@ -25,12 +26,13 @@ pub enum Section {
 }
 
 /// The section, label, path and icon of each entry, and the heading that precedes it.
-const NAVIGATION: [(Section, &str, &str, Icon, Option<&str>); 12] = [
+const NAVIGATION: [(Section, &str, &str, Icon, Option<&str>); 13] = [
     (Section::Overview, "Overview", "/", Icon::Grid, None),
     (Section::Topics, "Topics", "/topics", Icon::Layers, None),
     (Section::Groups, "Groups", "/groups", Icon::People, None),
     (Section::Queues, "Queues", "/queues", Icon::Tray, None),
     (Section::Schemas, "Schemas", "/schemas", Icon::Braces, None),
+    (Section::Mirrors, "Mirrors", "/mirrors", Icon::Copy, None),
     (Section::Transactions, "Transactions", "/transactions", Icon::Arrows, None),
     (Section::Clients, "Clients", "/clients", Icon::Plug, None),
     (Section::Diagnosis, "Diagnosis", "/diagnosis", Icon::Pulse, Some("Health")),

@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_metadata::config::mirrors::MIRROR_ID_PREFIX;
 use ottla_protocol::budget::Reservation;
 
 use super::classic::ClassicGroup;
@@ -61,6 +62,11 @@ impl Group {
     /// Returns the group's entry in a ListGroups response.
     pub(super) fn list(&self) -> ListedGroup {
         each_type!(self, group => group.list())
+    }
+
+    /// Returns `false` for the group of a mirror. Its offsets are no positions, so tools would report a lag.
+    pub(super) fn is_listed(&self) -> bool {
+        !self.id().starts_with(MIRROR_ID_PREFIX)
     }
 
     /// Cancels all timers of the group, which is being removed from the map.

@@ -9,6 +9,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ottla_protocol::budget::{Budget, Reservation};
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId, TopicId};
@@ -238,6 +239,27 @@ impl Offsets {
                 (topic, *partition, slot.committed.as_ref().map(|logged| logged.offset.offset))
             })
         })
+    }
+
+    /// Checks that a commit to a mirror's group has a higher `version` than the last one: the leader epoch of
+    /// the partition, and a counter. A former leader then cannot overwrite the state (docs/decisions/0064).
+    pub(super) fn check_fence(
+        &self,
+        group: &str,
+        (topic, partition): (&str, i32),
+        version: (LeaderEpoch, Offset),
+    ) -> Result<(), ErrorCode> {
+        let slot = self.groups.get(group).and_then(|topics| topics.get(topic)?.get(&partition));
+        let last = slot
+            .and_then(|slot| slot.committed.as_ref())
+            .map(|it| (it.offset.leader_epoch, it.offset.offset));
+        if slot.is_some_and(|slot| slot.in_flight > 0) {
+            Err(ErrorCode::UNSTABLE_OFFSET_COMMIT)
+        } else if last >= Some(version) {
+            Err(ErrorCode::FENCED_LEADER_EPOCH)
+        } else {
+            Ok(())
+        }
     }
 
     /// Builds a key that shares its strings with the map.

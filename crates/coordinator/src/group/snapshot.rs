@@ -155,10 +155,11 @@ impl GroupCoordinator {
         let after = cursor.as_ref().map(|cursor| Arc::clone(&cursor.group));
         let incomplete = cursor.filter(|cursor| !cursor.is_group_complete);
         let continued = incomplete.and_then(|cursor| Some((self.groups.get_any(&cursor.group)?, cursor)));
-        let following = self.groups.iter_after(after.as_deref()).map(|group| {
-            let id = Arc::clone(group.id());
-            (group, SnapshotCursor { group: id, member: None, offset: None, is_group_complete: false })
-        });
+        let following =
+            self.groups.iter_after(after.as_deref()).filter(|group| group.is_listed()).map(|group| {
+                let id = Arc::clone(group.id());
+                (group, SnapshotCursor { group: id, member: None, offset: None, is_group_complete: false })
+            });
         for (group, mut cursor) in continued.into_iter().chain(following) {
             page.push(self.snapshot_of(group, &mut cursor, work));
             if *work == 0 {

@@ -96,7 +96,9 @@ impl TransactionCoordinator {
                     ErrorCode::NONE
                     // A partition that does not support markers has no records of the transaction either.
                     | ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT
-                    | ErrorCode::UNSUPPORTED_VERSION,
+                    | ErrorCode::UNSUPPORTED_VERSION
+                    // Nor has a mirror topic.
+                    | ErrorCode::POLICY_VIOLATION,
                 ) => {
                     transaction.metadata.partitions.remove(&partition);
                 }

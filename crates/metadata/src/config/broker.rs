@@ -17,7 +17,7 @@ use super::{ConfigDef, Listener, TokenSecret, TopicConfig};
 use crate::topic_name::INTERNAL_TOPICS;
 
 /// The keys that the sections declare.
-pub(super) const SECTION_KEYS: [&[ConfigDef]; 23] = [
+pub(super) const SECTION_KEYS: [&[ConfigDef]; 24] = [
     BalancerConfig::KEYS,
     MonitorConfig::KEYS,
     NodeConfig::KEYS,
@@ -38,6 +38,7 @@ pub(super) const SECTION_KEYS: [&[ConfigDef]; 23] = [
     ShareGroupConfig::KEYS,
     DeadLetterConfig::KEYS,
     DelayConfig::KEYS,
+    MirrorConfig::KEYS,
     RegistryConfig::KEYS,
     ShareCoordinatorConfig::KEYS,
     TransactionConfig::KEYS,
@@ -88,6 +89,8 @@ pub struct BrokerConfig {
     pub dead_letters: DeadLetterConfig,
     /// Delay topics.
     pub delays: DelayConfig,
+    /// Mirrors.
+    pub mirrors: MirrorConfig,
     /// The schema registry and the HTTP producer.
     pub registry: RegistryConfig,
     /// The share coordinator.
@@ -836,6 +839,14 @@ section! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct DelayConfig from keys {
         cache_bytes_max: i64 = key("ottla.delay.cache.bytes", Long, Text("67108864"), AtLeast(1048576.0), ClusterWide, "memory for the delayed records that are due next, which the delay topics of a broker share equally", Implemented);
+    }
+}
+
+section! {
+    /// Mirrors of other clusters (docs/decisions/0064).
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct MirrorConfig from keys {
+        definitions_dir: String = key("ottla.mirror.config.dir", String, Text(""), Any, ReadOnly, "directory with one client properties file for each mirror, NAME.properties; every broker needs the same files", Implemented);
     }
 }
 

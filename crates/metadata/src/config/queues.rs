@@ -1,6 +1,6 @@
 //! The configs of the queue features, which Apache Kafka would ignore (docs/decisions/0061 and 0062).
 
-use super::{ConfigLayers, ConfigValue, DEAD_LETTER_TOPIC, broker_def, group_def, topic_def};
+use super::{ConfigLayers, ConfigValue, DEAD_LETTER_TOPIC, broker_def, group_def, mirrors, topic_def};
 use crate::config::validate::{Configs, is_true};
 use crate::image::{ConfigMap, ConfigResourceType};
 use crate::topic_name;
@@ -33,7 +33,8 @@ pub const TOPIC_KEYS: [&str; 3] = [CONDITIONAL_APPEND, DELAY_SOURCE, DELAY_TARGE
 /// The group configs that turn a feature on.
 pub const GROUP_KEYS: [&str; 3] = [BACKOFF_MODE, SHARE_EXPIRED, SHARE_ORDERING];
 
-/// Returns `true` if this config turns a queue feature or validation on, so that all brokers must run Ottla.
+/// Returns `true` if this config turns a queue feature, validation or a mirror on, so that all brokers must
+/// run Ottla.
 #[must_use]
 pub fn needs_ottla(kind: ConfigResourceType, key: &str, value: &str) -> bool {
     let def = match kind {
@@ -42,7 +43,8 @@ pub fn needs_ottla(kind: ConfigResourceType, key: &str, value: &str) -> bool {
         {
             topic_def(key)
         }
-        ConfigResourceType::Group if GROUP_KEYS.contains(&key) => group_def(key),
+        ConfigResourceType::Topic if key == mirrors::NAME => topic_def(key),
+        ConfigResourceType::Group if GROUP_KEYS.contains(&key) || key == mirrors::TOPICS => group_def(key),
         _ => None,
     };
     def.and_then(|def| def.default_text()).is_some_and(|default| !value.trim().eq_ignore_ascii_case(default))

@@ -318,13 +318,22 @@ static OTHER_TOPIC_KEYS: &[ConfigDef] = &[
 
 /// Kafka's group keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static GROUP_CONFIGS: [ConfigDef; 32] = [
+pub(super) static GROUP_CONFIGS: [ConfigDef; 41] = [
     key("consumer.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), OnResource, "minimum time between assignments", Implemented),
     internal("consumer.assignor.offload.enable", Boolean, Text("true"), Any, OnResource, "compute the assignments of consumer groups on a background thread", NotApplicable(SHARDS)),
     key("consumer.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), OnResource, "heartbeat interval", Implemented),
     key("consumer.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), OnResource, "session timeout", Implemented),
     key("errors.deadletterqueue.copy.record.enable", Boolean, Text("false"), Any, OnResource, "copy the key and value of a record into its dead letter", Implemented),
     key("errors.deadletterqueue.topic.name", String, Text(""), Any, OnResource, "dead-letter topic of a share group; needs share.version 2", Implemented),
+    key("ottla.mirror.acls.created", String, Text(""), Any, OnResource, "for the group of a mirror: fingerprints of the ACLs that it has created; set by the nodes", Implemented),
+    key("ottla.mirror.acls.enable", Boolean, Text("false"), Any, OnResource, "for the group of a mirror: copy the source's ACLs on its topics and groups", Implemented),
+    key("ottla.mirror.bytes.per.second", Long, Text("0"), AtLeast(0.0), OnResource, "for the group of a mirror: maximum rate at which each broker fetches; 0 = unlimited", Implemented),
+    key("ottla.mirror.groups", String, Text(".*"), Any, OnResource, "for the group of a mirror: pattern of the groups whose offsets follow", Implemented),
+    key("ottla.mirror.replication.factor", Int, Text("0"), Between(0.0, 32767.0), OnResource, "for the group of a mirror: replicas of its new topics; 0 = the cluster's default", Implemented),
+    key("ottla.mirror.topic.configs", String, Text(""), Any, OnResource, "for the group of a mirror: configs of its topics that replace the source's, as KEY=VALUE;KEY=VALUE", Implemented),
+    key("ottla.mirror.topics", String, Text(""), Any, OnResource, "for the group of a mirror: pattern of the topics to copy; set by `ottla mirror start`", Implemented),
+    key("ottla.mirror.topics.exclude", String, Text(""), Any, OnResource, "for the group of a mirror: pattern of the topics not to copy", Implemented),
+    key("ottla.mirror.topics.promoted", String, Text(""), Any, OnResource, "for the group of a mirror: pattern of the topics that were promoted", Implemented),
     key("ottla.share.expired", String, Text("deliver"), OneOf(&["deliver", "drop", "dead-letter"]), OnResource, "treatment of a record whose header ottla-expires-at has passed: deliver, drop or dead-letter", Implemented),
     key("ottla.share.ordering", String, Text("none"), OneOf(&["none", "key"]), OnResource, "key = deliver a record only after all earlier records with its key are complete", Implemented),
     key("share.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), OnResource, "minimum time between assignments", Implemented),

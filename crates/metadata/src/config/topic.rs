@@ -1,5 +1,6 @@
 //! Typed topic configs, as used by logs and partitions.
 
+use super::mirrors::MirrorState;
 use super::schemas::{STRATEGIES, SubjectStrategy, ValidationLevel};
 use ottla_protocol::record::{Compression, TimestampType};
 use ottla_protocol::types::{BrokerId, CleanupPolicy};
@@ -115,6 +116,12 @@ topic_config! {
     /// It is empty unless this is a delay topic.
     delay_target: String = key("ottla.delay.target", String, Text(""), Any, OnResource, "makes this a delay topic, whose records are moved to the named topic when they are due", Implemented);
     key_schema_validation: ValidationLevel = key("ottla.key.schema.validation", String, Text("none"), OneOf(&["none", "id", "payload"]), OnResource, "id = reject keys that name no registered schema of their subject; payload = also those that do not match it", Implemented);
+    mirror_attempt: i64 = key("ottla.mirror.attempt", Long, Text("0"), AtLeast(0.0), OnResource, "changed by `ottla mirror resume`, so that failed partitions try again", Implemented);
+    /// It is empty unless this is a mirror topic.
+    mirror_name: String = key("ottla.mirror.name", String, Text(""), Any, OnResource, "the mirror of which this topic is a read-only copy; set by the nodes", Implemented);
+    mirror_skip_gap: bool = key("ottla.mirror.skip.gap", Boolean, Text("false"), Any, OnResource, "set by `ottla mirror resume --skip-gap`: failed partitions continue without the records that their source no longer has", Implemented);
+    mirror_source: String = key("ottla.mirror.source", String, Text(""), Any, OnResource, "ids of the source cluster and of the topic there; set by the nodes", Implemented);
+    mirror_state: MirrorState = key("ottla.mirror.state", String, Text("mirroring"), OneOf(&MirrorState::NAMES), OnResource, "state of a mirror topic; set by `ottla mirror pause`, `resume` and `promote`", Implemented);
     value_schema_validation: ValidationLevel = key("ottla.value.schema.validation", String, Text("none"), OneOf(&["none", "id", "payload"]), OnResource, "id = reject values that name no registered schema of their subject; payload = also those that do not match it", Implemented);
     preallocate: bool = key("preallocate", Boolean, Text("false"), Any, OnResource, "allocate segment file up front", NotYet(PREALLOCATE));
     remote_copy_lag_bytes: i64 = key("remote.copy.lag.bytes", Long, Text("-1"), AtLeast(-1.0), OnResource, "size of newer local data after which a segment is copied to remote storage; -1 = the local retention size", Implemented);
@@ -281,6 +288,7 @@ mod tests {
                 STRATEGIES[1]
             }
             ("ottla.key.schema.validation" | "ottla.value.schema.validation", _) => "id",
+            ("ottla.mirror.state", _) => "paused",
             ("min.cleanable.dirty.ratio", _) => "0.25",
             ("compression.gzip.level" | "compression.lz4.level" | "compression.zstd.level", _) => "5",
             (_, ConfigType::Boolean) if def.default_text() == Some("true") => "false",

@@ -37,6 +37,16 @@ pub trait TopicAccess {
     fn may_restore(&self) -> bool {
         true
     }
+
+    /// Returns `true` if the principal may pause, resume and promote mirror topics.
+    fn may_control_mirrors(&self) -> bool {
+        true
+    }
+
+    /// Returns `true` if the request comes from the mirror service of a node. The default is `false`.
+    fn is_mirror_service(&self) -> bool {
+        false
+    }
 }
 
 /// A [`TopicAccess`] that allows everything.

@@ -24,7 +24,7 @@ use ottla_protocol::types::BrokerId;
 
 use super::{Controller, Outcome, RequestContext};
 use crate::api_error::{ApiError, code_and_message};
-use crate::config::{ConfigLayers, describe, queues, validate};
+use crate::config::{ConfigLayers, describe, mirrors, queues, validate};
 use crate::features::MetadataVersion;
 use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
 use crate::topic_name::REMOTE_LOG_METADATA;
@@ -76,7 +76,7 @@ pub(super) struct ConfigChange {
 }
 
 /// New values by key; `None` deletes the key.
-type NewValues = BTreeMap<String, Option<String>>;
+pub(super) type NewValues = BTreeMap<String, Option<String>>;
 
 impl Controller {
     /// Handles an IncrementalAlterConfigs request. Each resource is changed atomically, and succeeds or fails
@@ -188,6 +188,9 @@ impl Controller {
         let changes = changes_of(request)?;
         let existing = self.latest.configs.get_or_empty(&resource);
         let values = new_values(&resource, &changes, &existing)?;
+        if let Some(deletions) = self.end_promotion(&resource, &existing, &values, context)? {
+            return Ok(to_records(&resource, deletions));
+        }
         self.check(&resource, &existing, &values, context, layers)?;
         self.check_exists(&resource)?;
         Ok(self.change_records(&resource, &existing, values))
@@ -290,7 +293,9 @@ impl Controller {
                 if name == REMOTE_LOG_METADATA && self.latest.topics.by_name(name).is_some() {
                     validate::remote_log_metadata_change(&all, existing)?;
                 }
+                self.check_mirror_change(name, existing, values, context)?;
                 validate::topic_configs(&all, existing, layers)?;
+                mirrors::check_topic(&all).map_err(ApiError::invalid_config)?;
                 queues::check_topic(name, &all, existing).map_err(ApiError::invalid_config)?;
                 crate::config::schemas::check_topic(name, &all, existing)
                     .map_err(ApiError::invalid_config)?;
@@ -307,7 +312,10 @@ impl Controller {
                 Ok(())
             }
             ConfigResourceType::ClientMetrics => validate::client_metrics_configs(name, &all),
-            ConfigResourceType::Group => validate::group_configs(name, &all, layers),
+            ConfigResourceType::Group => {
+                validate::group_configs(name, &all, layers)?;
+                mirrors::check_group(name, &all).map_err(ApiError::invalid_config)
+            }
             ConfigResourceType::BrokerLogger => {
                 Err(ApiError::invalid_request("Unknown resource type BROKER_LOGGER"))
             }

@@ -87,6 +87,7 @@ impl Controller {
                 request.name
             )));
         }
+        self.check_mirror_growth(&request.name, context)?;
         let first = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let additional = additional_count(request, first)?;
         check_count(earlier_records + additional)?;

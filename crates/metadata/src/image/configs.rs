@@ -1,5 +1,6 @@
 //! Dynamic configs by resource, as unparsed strings from the metadata log.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -7,6 +8,7 @@ use imbl::OrdMap;
 use ottla_protocol::types::BrokerId;
 
 use crate::config::NumberSet;
+use crate::config::mirrors::{self, MIRROR_ID_PREFIX};
 use crate::config::queues::DELAY_TARGET;
 
 /// The topic config that lists the partitions that the balancer leaves alone.
@@ -120,6 +122,8 @@ pub struct ConfigsImage {
     resources: OrdMap<ConfigResource, ConfigMap>,
     /// The target of each delay topic. It repeats `resources`, for the path of a Produce.
     delay_targets: OrdMap<Arc<str>, Arc<str>>,
+    /// The mirror of each mirror topic, for the same reason.
+    mirror_topics: OrdMap<Arc<str>, Arc<str>>,
 }
 
 impl ConfigsImage {
@@ -155,6 +159,23 @@ impl ConfigsImage {
         &self.delay_targets
     }
 
+    /// Returns the `ottla.mirror.name` of each mirror topic.
+    #[must_use]
+    pub const fn mirror_topics(&self) -> &OrdMap<Arc<str>, Arc<str>> {
+        &self.mirror_topics
+    }
+
+    /// Returns the names of the mirrors that have a topic, or a pattern of topics.
+    #[must_use]
+    pub fn mirrors(&self) -> BTreeSet<&str> {
+        let groups = self.resources.range(ConfigResource::group(MIRROR_ID_PREFIX)..);
+        let started =
+            groups.map_while(|(it, configs)| Some((it.name.strip_prefix(MIRROR_ID_PREFIX)?, configs)));
+        let started =
+            started.filter(|(_, configs)| configs.contains_key(mirrors::TOPICS)).map(|(name, _)| name);
+        started.chain(self.mirror_topics.values().map(|name| &**name)).collect()
+    }
+
     /// Returns every resource that has configs, sorted by type and name.
     pub fn iter(&self) -> impl Iterator<Item = (&ConfigResource, &ConfigMap)> {
         self.resources.iter()
@@ -162,10 +183,15 @@ impl ConfigsImage {
 
     /// Sets one value, or deletes it if `value` is `None`.
     pub(crate) fn set(&mut self, resource: ConfigResource, key: &str, value: Option<&str>) {
-        if resource.kind == ConfigResourceType::Topic && key == DELAY_TARGET {
-            match value.map(str::trim).filter(|target| !target.is_empty()) {
-                Some(target) => self.delay_targets.insert(Arc::clone(&resource.name), target.into()),
-                None => self.delay_targets.remove(&resource.name),
+        let index = match (resource.kind, key) {
+            (ConfigResourceType::Topic, DELAY_TARGET) => Some(&mut self.delay_targets),
+            (ConfigResourceType::Topic, mirrors::NAME) => Some(&mut self.mirror_topics),
+            _ => None,
+        };
+        if let Some(index) = index {
+            match value.map(str::trim).filter(|name| !name.is_empty()) {
+                Some(name) => index.insert(Arc::clone(&resource.name), name.into()),
+                None => index.remove(&resource.name),
             };
         }
         let mut configs = self.get_or_empty(&resource);
@@ -184,6 +210,7 @@ impl ConfigsImage {
     pub(crate) fn remove_resource(&mut self, resource: &ConfigResource) -> bool {
         if resource.kind == ConfigResourceType::Topic {
             self.delay_targets.remove(&resource.name);
+            self.mirror_topics.remove(&resource.name);
         }
         self.resources.remove(resource).is_some()
     }

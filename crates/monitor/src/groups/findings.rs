@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_coordinator::group::MemberLabel;
-use ottla_metadata::config::queues::DELAY_ID_PREFIX;
+use ottla_metadata::config::is_service_id;
 use ottla_metadata::config::validate::is_true;
 use ottla_metadata::image::ConfigResource;
 
@@ -47,7 +47,7 @@ impl Groups {
         let mut by_kind = BTreeMap::<String, (usize, Vec<(Finding, Option<u64>)>)>::new();
         for group in sample
             .coordinated(&viewer.image)
-            .filter(|it| !it.is_outdated && !it.id.starts_with(DELAY_ID_PREFIX) && viewer.sees_group(&it.id))
+            .filter(|it| !it.is_outdated && !is_service_id(&it.id) && viewer.sees_group(&it.id))
         {
             let partitions = visible_partitions(group, viewer);
             let is_enabled = |topic| {

@@ -68,6 +68,21 @@ metrics! {
         DelayLateSeconds: Gauge "ottla_delay_late_seconds" ["topic"]
             ""
             "Time since the first of their pending records was due, or 0.";
+        MirrorLagRecords: Gauge "ottla_mirror_lag_records" ["mirror", "topic"]
+            ""
+            "Offsets that the partitions of a mirror topic that this broker leads lacked when their source last responded.";
+        MirrorLagSeconds: Gauge "ottla_mirror_lag_seconds" ["mirror", "topic"]
+            ""
+            "Longest time since one of those partitions had all records of its source. A lost source loses that much.";
+        MirrorFailedPartitions: Gauge "ottla_mirror_failed_partitions" ["mirror", "topic"]
+            ""
+            "Those partitions that are no longer mirrored, because their source was truncated, recreated or replaced.";
+        MirrorFetchedBytes: Counter "ottla_mirror_fetched_bytes_total" ["mirror"]
+            ""
+            "Bytes of records that this broker has fetched from the source of a mirror.";
+        MirrorOffsetsAge: Gauge "ottla_mirror_offsets_age_seconds" ["mirror"]
+            ""
+            "Time since the group offsets of a mirror were synchronized. One broker reports it.";
         SchemaRejections: Counter "ottla_schema_rejections_total" []
             ""
             "Produced batches with a record that lacks a registered schema, or does not match it.";

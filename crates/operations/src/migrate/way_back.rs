@@ -1,14 +1,14 @@
 //! The state of a cluster that limits its return to Apache Kafka.
 
 use ottla_metadata::config::schemas;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, ensure};
 use ottla_client::ConfigSource;
 use ottla_metadata::config::queues;
 use ottla_metadata::features::METADATA_VERSION;
 use ottla_metadata::image::{PINNED_PARTITIONS, ZOOKEEPER_ROLLBACK_ENABLE};
-use ottla_monitor::report::{AnyQuery, CorruptRangeReport, CorruptRangesQuery};
+use ottla_monitor::report::{AnyQuery, CorruptRangeReport, CorruptRangesQuery, MirrorReport, MirrorsQuery};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use ottla_protocol::messages::ottla_query_request::OttlaQueryRequest;
@@ -41,6 +41,8 @@ pub struct WayBack {
     pub warnings: Vec<String>,
     /// The corrupt ranges of all brokers. Kafka's recovery would truncate the logs there.
     pub corrupt_ranges: Vec<CorruptRangeReport>,
+    /// The mirrors that are not promoted. Kafka would make their topics writable without the reset batch.
+    pub mirrors: BTreeSet<String>,
 }
 
 impl WayBack {
@@ -92,12 +94,27 @@ impl WayBack {
             found
                 .corrupt_ranges
                 .extend(serde_json::from_slice::<Vec<_>>(&response.result).unwrap_or_default());
+            let query = serde_json::to_vec(&AnyQuery::from(MirrorsQuery {}))?.into();
+            let response = surveyor.send(broker, &OttlaQueryRequest { query }).await;
+            let response = response.with_context(|| format!("cannot query the mirrors of broker {id}"))?;
+            ensure!(
+                ErrorCode(response.error_code) != ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+                "cannot list the mirrors\n  The user needs the operation describe on the cluster."
+            );
+            let mirrors = serde_json::from_slice::<Vec<MirrorReport>>(&response.result).unwrap_or_default();
+            found.mirrors.extend(mirrors.into_iter().map(|mirror| mirror.name));
         }
         Ok(found)
     }
 
-    /// Returns the reason why corruption forbids a return to Kafka, with the remedy.
-    pub fn corruption(&self) -> Option<String> {
+    /// Returns the reason why a mirror or corruption forbids a return to Kafka, with the remedy.
+    pub fn obstacle(&self) -> Option<String> {
+        if let Some(name) = self.mirrors.first() {
+            return Some(format!(
+                "the mirror {name} is not promoted, and Kafka would take new records in its topics for duplicates\n  Run \
+                 `ottla mirror promote {name}` first."
+            ));
+        }
         let range = self.corrupt_ranges.first()?;
         Some(format!(
             "{range}, and Kafka would discard all later records\n  Start its other replicas, or run `ottla topic \

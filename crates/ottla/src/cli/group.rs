@@ -243,6 +243,13 @@ impl FromStr for Instant {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span(pub i64);
 
+impl Span {
+    /// Returns it as a duration.
+    pub const fn duration(self) -> std::time::Duration {
+        std::time::Duration::from_millis(self.0.unsigned_abs())
+    }
+}
+
 impl FromStr for Span {
     type Err = String;
 

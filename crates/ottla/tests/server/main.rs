@@ -29,6 +29,7 @@ mod isolation;
 mod login;
 mod migrate_check;
 mod migrate_roll;
+mod mirrors;
 mod monitoring;
 mod queues;
 mod quorum_recovery;

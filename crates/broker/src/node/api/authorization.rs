@@ -9,6 +9,7 @@ use std::cell::OnceCell;
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
 use ottla_metadata::controller::TopicAccess;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::ConfigResourceType;
@@ -146,6 +147,21 @@ impl TopicAccess for ClientAccess {
     /// A restore creates the old cluster's ACLs first, which could lock any other principal out.
     fn may_restore(&self) -> bool {
         self.authorizer.is_super_user(&self.context)
+    }
+
+    fn may_control_mirrors(&self) -> bool {
+        self.authorizer.authorize(&self.context, AclOperation::Alter, ResourceType::Cluster, CLUSTER_NAME)
+    }
+
+    fn is_mirror_service(&self) -> bool {
+        let Self { authorizer, context, .. } = self;
+        context.client_id.as_deref() == Some(MIRROR_CLIENT_ID)
+            && authorizer.is_allowed(
+                context,
+                AclOperation::ClusterAction,
+                ResourceType::Cluster,
+                CLUSTER_NAME,
+            )
     }
 }
 

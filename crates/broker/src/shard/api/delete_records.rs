@@ -148,6 +148,9 @@ fn delete(
     if !partition.is_leader() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
+    if partition.is_mirror() {
+        return Err(ErrorCode::POLICY_VIOLATION);
+    }
     if topic_name::is_internal(topic) || topic == topic_name::REMOTE_LOG_METADATA {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }

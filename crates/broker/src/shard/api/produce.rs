@@ -439,6 +439,10 @@ fn may_append(
     if topic_name::is_internal(name) && origin.context.client_id.as_deref() != Some(ADMIN_CLIENT) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
+    let mirror_topics = cx.image.configs.mirror_topics();
+    if !mirror_topics.is_empty() && mirror_topics.contains_key(name) {
+        return Err(ErrorCode::POLICY_VIOLATION);
+    }
     Ok(())
 }
 

@@ -207,6 +207,11 @@ impl Partition {
         !self.topic_config.topic.delay_target.is_empty()
     }
 
+    /// Returns `true` if the topic has an `ottla.mirror.name`.
+    pub fn is_mirror(&self) -> bool {
+        !self.topic_config.topic.mirror_name.is_empty()
+    }
+
     /// Returns the name of the topic.
     pub fn topic(&self) -> &Arc<str> {
         &self.topic

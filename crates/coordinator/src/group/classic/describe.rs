@@ -81,7 +81,7 @@ impl GroupCoordinator {
         let types = &request.types_filter;
         let lists =
             |kind: &str| types.is_empty() || types.iter().any(|wanted| wanted.eq_ignore_ascii_case(kind));
-        let listed = self.groups.iter().map(Group::list);
+        let listed = self.groups.iter().filter(|group| group.is_listed()).map(Group::list);
         listed.filter(|group| lists(&group.group_type) && is_wanted(&group.group_state)).collect()
     }
 }

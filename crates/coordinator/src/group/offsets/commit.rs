@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_metadata::config::mirrors::MIRROR_ID_PREFIX;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId};
 
@@ -84,11 +85,18 @@ impl GroupCoordinator {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
-                let error = self.check_metadata(metadata).err().unwrap_or(ErrorCode::NONE);
+                let (leader_epoch, offset) =
+                    (LeaderEpoch(partition.committed_leader_epoch), Offset(partition.committed_offset));
+                let mut checked = self.check_metadata(metadata);
+                if group.starts_with(MIRROR_ID_PREFIX) {
+                    let key = (&*topic.name, partition.partition_index);
+                    checked = checked.and(self.offsets.check_fence(&group, key, (leader_epoch, offset)));
+                }
+                let error = checked.err().unwrap_or(ErrorCode::NONE);
                 if error == ErrorCode::NONE {
                     let offset = CommittedOffset {
-                        offset: Offset(partition.committed_offset),
-                        leader_epoch: LeaderEpoch(partition.committed_leader_epoch),
+                        offset,
+                        leader_epoch,
                         metadata: metadata.into(),
                         commit_timestamp: now,
                         expire_timestamp,

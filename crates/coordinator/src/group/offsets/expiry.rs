@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_metadata::config::queues::DELAY_ID_PREFIX;
+use ottla_metadata::config::is_service_id;
 use ottla_protocol::time::{ClockWatch, Timestamp};
 
 use super::super::classic::ExpiryClock;
@@ -120,8 +120,9 @@ impl GroupCoordinator {
         clock: Option<ExpiryClock>,
     ) -> Option<(Vec<OffsetKey>, bool)> {
         let Some(topics) = self.offsets.groups.get(group_id) else { return Some((Vec::new(), false)) };
-        // Without its offsets, a delay topic would release records again. They are deleted with the topic.
-        let clock = clock.filter(|_| !group_id.starts_with(DELAY_ID_PREFIX))?;
+        // Without its offsets, a delay topic would release records again, and a mirror could not check its
+        // source. They are deleted with the topic.
+        let clock = clock.filter(|_| !is_service_id(group_id))?;
         let mut expired = Vec::new();
         let mut keeps_any = false;
         for (topic, slots) in topics {

@@ -8,8 +8,8 @@ use ottla_protocol::types::BrokerId;
 use super::{
     AuthorizerConfig, BalancerConfig, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, DelayConfig,
     DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig,
-    MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig,
-    RegistryConfig, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig,
+    MirrorConfig, MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter,
+    QuotaConfig, RegistryConfig, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig,
     ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 use crate::config::listeners::parse_protocol_map;
@@ -54,6 +54,7 @@ impl BrokerConfig {
             share_groups: ShareGroupConfig::read(layers)?,
             dead_letters: DeadLetterConfig::read(layers)?,
             delays: DelayConfig::read(layers)?,
+            mirrors: MirrorConfig::read(layers)?,
             registry: RegistryConfig::read(layers)?,
             share_coordinator: ShareCoordinatorConfig::read(layers)?,
             transactions: TransactionConfig::read(layers)?,

@@ -107,7 +107,7 @@ impl Plan {
             "this cluster was taken over from ZooKeeper, and is not finalized\n  `ottla migrate rollback` \
              returns it to Kafka with ZooKeeper. For Kafka with KRaft, run `ottla migrate finalize` first."
         );
-        if let Some(reason) = way_back.corruption() {
+        if let Some(reason) = way_back.obstacle() {
             bail!(reason);
         }
         for node in survey.nodes.values() {

@@ -116,7 +116,7 @@ fn summary(survey: &Survey, way_back: &WayBack) -> Vec<String> {
             true => ("possible, with `ottla migrate rollback`", "only after `ottla migrate finalize`".into()),
             false => ("not possible", format!("possible, to {release}")),
         };
-        let kraft = way_back.corruption().map_or(kraft, |reason| format!("blocked: {reason}"));
+        let kraft = way_back.obstacle().map_or(kraft, |reason| format!("blocked: {reason}"));
         lines.push(format!("back to Kafka with ZooKeeper: {zookeeper}"));
         lines.push(format!("back to Kafka with KRaft: {kraft}"));
         lines.extend(way_back.warnings.iter().map(|warning| format!("  {warning}")));

@@ -15,6 +15,7 @@ use rustix::process::Signal;
 
 use crate::command::Shell;
 use crate::harness::{Server, eventually};
+use crate::mirrors::with_mirror;
 
 const TRAFFIC: &str = "kafka_server_brokertopicmetrics";
 const REQUESTS: &str = "kafka_network_requestmetrics";
@@ -67,7 +68,7 @@ fn node(shard_count: u16) -> Server {
 
 /// Starts three nodes, with the ids 1 to 3.
 async fn cluster() -> [Server; 3] {
-    let mut nodes = [(); 3].map(|()| node(2).set("ottla.registry.listener", "127.0.0.1:0"));
+    let mut nodes = [(); 3].map(|()| with_mirror(node(2).set("ottla.registry.listener", "127.0.0.1:0"), ""));
     nodes.sort_by_key(|node| node.port);
     let seeds = nodes.each_ref().map(Server::address).join(",");
     for node in &mut nodes {
@@ -198,6 +199,11 @@ async fn busy_cluster_emits_exactly_the_documented_metrics_and_each_node_serves_
     {
         client.admin().create_topic(&ottla_client::NewTopic::new(name).config(key, other)).await.unwrap();
     }
+    let source = crate::admin::Cluster::start([node(1)]).await;
+    source.create("copied", "").await;
+    let definition = format!("bootstrap.servers={}", source.nodes[0].address());
+    nodes.iter().for_each(|node| std::fs::write(node.path("prod.properties"), &definition).unwrap());
+    source.run(&format!("mirror start prod --topic copied -b {}", nodes[0].address()));
     let scrape_all = async || {
         let mut scrapes = Vec::new();
         for node in &nodes {

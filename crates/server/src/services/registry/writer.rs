@@ -83,6 +83,9 @@ impl Service {
             return Err(format!("The registry is read-only while broker {} runs Apache Kafka", broker.id));
         }
         let Some(topic) = image.topics.by_name(SCHEMAS) else { return Ok(()) };
+        if let Some(mirror) = image.configs.mirror_topics().get(SCHEMAS) {
+            return Err(format!("The registry is read-only until the mirror {mirror} is promoted"));
+        }
         let policy = EffectiveTopicConfig::of_topic(SCHEMAS, image, config).topic.cleanup_policy;
         let problem = if policy.delete || !policy.compact {
             Some(format!(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_coordinator::group::{GroupRequest, GroupResponse, OffsetFetch};
+use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
 use ottla_metadata::image::TopicImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
@@ -42,6 +43,7 @@ pub(crate) const SEVERAL_GROUPS_FROM: i16 = 8;
 
 pub(super) fn commit(apis: &mut Apis<'_>, origin: RequestOrigin, mut request: OffsetCommitRequest, now: Now) {
     let by_id = origin.context.api_version >= TOPIC_IDS_FROM;
+    let is_mirror_service = origin.context.client_id.as_deref() == Some(MIRROR_CLIENT_ID);
     let mut rejected = RejectedCommits::new();
     let mut known = Vec::new();
     for mut topic in std::mem::take(&mut request.topics) {
@@ -53,6 +55,11 @@ pub(super) fn commit(apis: &mut Apis<'_>, origin: RequestOrigin, mut request: Of
             rejected.push(rejected_commit(&topic, error, |_| true));
             continue;
         };
+        // A late commit of the source's offsets must not move the consumers of a promoted topic.
+        if is_mirror_service && !apis.cx.image.configs.mirror_topics().contains_key(&found.name) {
+            rejected.push(rejected_commit(&topic, ErrorCode::POLICY_VIOLATION, |_| true));
+            continue;
+        }
         topic.name = found.name.to_string();
         topic.topic_id = found.id.0;
         let missing =

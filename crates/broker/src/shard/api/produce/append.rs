@@ -83,7 +83,9 @@ fn append_to(
     let verifies = apis.cx.config.transactions.is_partition_verification_enabled;
     let missing = apis.cx.missing_partition_error(id);
     let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
-    if !partition.is_leader() || apis.cx.may_be_replaced(now) || is_isolated(apis.cx, partition, now) {
+    // For a mirror topic, the connection's shard has a newer image, in which it is promoted.
+    let is_writable = partition.is_leader() && !partition.is_mirror();
+    if !is_writable || apis.cx.may_be_replaced(now) || is_isolated(apis.cx, partition, now) {
         return Err(Rejection::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
     let (topic_config, log_dir) = (Arc::clone(partition.topic_config()), partition.log_dir());
@@ -303,6 +305,11 @@ impl Rejection {
                         leader_epoch: registration.leader_epoch.0,
                     };
                 }
+            }
+            Self::Code(ErrorCode::POLICY_VIOLATION) => {
+                let message =
+                    "This is a read-only mirror topic. Write to its source, or run `ottla mirror promote`.";
+                response.error_message = Some(message.to_owned());
             }
             Self::Unverified(error, _) => {
                 response.error_message = match self.error() {

@@ -1,0 +1,98 @@
+//! Mirrors: their topics with their lag, and the reasons why some do not follow their source.
+
+use axum::routing::get;
+use axum::{Json, Router};
+use maud::{Markup, html};
+use ottla_monitor::mirrors::{self, Mirror, Mirrors, Status, Topic};
+
+use crate::view::Column::{Number, Text};
+use crate::view::format::{self, count, duration, optional};
+use crate::view::{self, Icon, ListParams, Page, Section, Tone};
+use crate::{HttpError, Session};
+
+/// Number of topics that the page shows of each mirror, and of the problems of a topic or a mirror.
+const TOPICS_SHOWN: usize = 100;
+const PROBLEMS_SHOWN: usize = 3;
+
+pub(crate) fn routes() -> Router {
+    let json = async |session: Session| Ok::<_, HttpError>(Json(mirrors::load(&session.cluster).await?));
+    Router::new().route("/mirrors", get(page)).route("/api/v1/mirrors", get(json))
+}
+
+async fn page(session: Session, params: ListParams) -> Result<Markup, HttpError> {
+    let Mirrors { mirrors, unavailable } = mirrors::load(&session.cluster).await?;
+    let content = html! {
+        (view::unavailable(&unavailable))
+        @for mirror in &mirrors { (section(mirror, &params)) }
+        @if mirrors.is_empty() {
+            (view::card("", view::empty_state(Icon::Copy, "No mirrors", html! {
+                "A mirror copies the topics of another Kafka cluster, with their offsets."
+                (view::command("ottla mirror start --help"))
+            })))
+        }
+    };
+    Ok(Page::new(&session, Section::Mirrors, "Mirrors").render(html! {
+        @if !mirrors.is_empty() { (view::filter_box(&params, "Filter topics")) }
+        (view::live("mirrors", content))
+    }))
+}
+
+fn section(mirror: &Mirror, params: &ListParams) -> Markup {
+    let mut topics: Vec<_> = mirror.topics.iter().filter(|topic| params.matches(&topic.name)).collect();
+    topics.sort_by_key(|topic| (topic.status, std::cmp::Reverse(topic.lag_seconds.map(|it| it as u64))));
+    let lag = mirror.topics.iter().try_fold(0u64, |sum, topic| Some(sum.saturating_add(topic.lag?)));
+    let seconds = mirror.topics.iter().try_fold(0.0, |max, topic| Some(topic.lag_seconds?.max(max)));
+    let synced_at = mirror.sync.as_ref().and_then(|sync| sync.synced_at);
+    let age = synced_at.map(|at| ((ottla_monitor::format::now() - at).max(0) / 1_000) as f64);
+    let of_brokers = mirror.definition_errors.iter().map(|(node, error)| format!("broker {node}: {error}"));
+    let of_sync = mirror.sync.iter().flat_map(|sync| sync.problems.iter().cloned());
+    let throttle = mirror
+        .bytes_per_second
+        .map(|rate| format!(", at most {} per broker", format::byte_rate(rate as f64)));
+    html! {
+        @for problem in of_brokers.chain(of_sync).take(PROBLEMS_SHOWN) {
+            (view::notice(Tone::Warning, view::prose(&view::sentence(&problem))))
+        }
+        (view::tiles(html! {
+            (view::tile(&mirror.name, format::plural(mirror.topics.len(), "topic"),
+                format!("Matching {}{}", mirror.selection.topics, throttle.unwrap_or_default())))
+            (view::tile("Lag", optional(lag, count), "Records, when the source last responded"))
+            (view::tile("Behind", optional(seconds.map(f64::round), duration), "A lost source would lose this much"))
+            (view::tile("Group offsets", optional(age, duration), "Since the last synchronization"))
+        }))
+        @if !topics.is_empty() { (view::card("", topic_table(&mirror.name, &topics))) }
+    }
+}
+
+fn topic_table(mirror: &str, topics: &[&Topic]) -> Markup {
+    let rows = html! {
+        @for topic in topics.iter().take(TOPICS_SHOWN) {
+            tr {
+                td { (view::link(&view::topic_url(&topic.name), &topic.name)) }
+                td {
+                    (view::badge(tone(topic.status), view::sentence(topic.status.name()).trim_end_matches('.')))
+                    @for (reason, indexes) in topic.problems().iter().take(PROBLEMS_SHOWN) {
+                        p { (format::plural(indexes.len(), "partition")) ": " (reason) "." }
+                    }
+                    @if let Some(remedy) = topic.remedy(mirror) { p { (view::prose(&remedy)) } }
+                }
+                td.num { (count(topic.partition_count)) }
+                td.num { (optional(topic.lag, count)) }
+                td.num { (optional(topic.lag_seconds.map(f64::round), duration)) }
+            }
+        }
+        @if topics.len() > TOPICS_SHOWN {
+            tr { td colspan="5" { (count(topics.len() - TOPICS_SHOWN)) " more topics are no further behind." } }
+        }
+    };
+    view::table(&[Text("Topic"), Text("State"), Number("Partitions"), Number("Lag"), Number("Behind")], rows)
+}
+
+const fn tone(status: Status) -> Tone {
+    match status {
+        Status::Failed => Tone::Critical,
+        Status::Stalled | Status::Unknown => Tone::Warning,
+        Status::Stopping | Status::Paused => Tone::Neutral,
+        Status::Mirroring => Tone::Good,
+    }
+}

@@ -1,0 +1,268 @@
+//! The configs of mirrors and of their topics (docs/decisions/0064).
+//!
+//! The settings of the mirror `NAME` are the configs of the group `__ottla.mirror.NAME`, whose offsets hold
+//! the state of its partitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use ottla_protocol::types::TopicId;
+
+use super::queues::{DELAY_SOURCE, DELAY_TARGET, topic_names};
+use super::section::FromValue;
+use super::validate::{Configs, is_true};
+use super::{ConfigValue, topic_def};
+use crate::image::{ConfigMap, ConfigResource, ConfigsImage};
+
+/// The topic config that makes a mirror topic, and names its mirror.
+pub const NAME: &str = "ottla.mirror.name";
+/// The topic config with the [`MirrorState`].
+pub const STATE: &str = "ottla.mirror.state";
+/// The topic config with the [`SourceId`].
+pub const SOURCE: &str = "ottla.mirror.source";
+/// The topic config whose change makes failed partitions try again.
+pub const ATTEMPT: &str = "ottla.mirror.attempt";
+/// The topic config with which that attempt may skip records.
+pub const SKIP_GAP: &str = "ottla.mirror.skip.gap";
+/// All topic configs of a mirror topic.
+pub const TOPIC_KEYS: [&str; 5] = [ATTEMPT, NAME, SKIP_GAP, SOURCE, STATE];
+/// The key with which a node ends a promotion: the controller then deletes the [`TOPIC_KEYS`]. Its value is
+/// the topic's id, so that a late request cannot affect a new topic of the same name.
+pub const STOPPED: &str = "ottla.mirror.stopped";
+
+/// The group config with the pattern of the topics to mirror. A mirror without it adds no topics.
+pub const TOPICS: &str = "ottla.mirror.topics";
+/// The group config with the pattern of the exceptions.
+pub const EXCLUDED_TOPICS: &str = "ottla.mirror.topics.exclude";
+/// The group config with the pattern of the topics that were promoted, and so are not mirrored again.
+pub const PROMOTED_TOPICS: &str = "ottla.mirror.topics.promoted";
+/// The group config with the pattern of the groups whose offsets follow.
+pub const GROUPS: &str = "ottla.mirror.groups";
+/// The group config with which ACLs follow.
+pub const ACLS: &str = "ottla.mirror.acls.enable";
+/// The group config with a fingerprint of each ACL that the mirror has created, and so may delete.
+pub const CREATED_ACLS: &str = "ottla.mirror.acls.created";
+/// The group config with the throttle.
+pub const BYTES_PER_SECOND: &str = "ottla.mirror.bytes.per.second";
+/// The group config with the replication factor of new mirror topics.
+pub const REPLICATION_FACTOR: &str = "ottla.mirror.replication.factor";
+/// The group config with the topic configs that replace the source's: `KEY=VALUE`, separated by `;`.
+pub const TOPIC_CONFIGS: &str = "ottla.mirror.topic.configs";
+/// All group configs of a mirror.
+pub const GROUP_KEYS: [&str; 9] = [
+    ACLS,
+    BYTES_PER_SECOND,
+    CREATED_ACLS,
+    EXCLUDED_TOPICS,
+    GROUPS,
+    PROMOTED_TOPICS,
+    REPLICATION_FACTOR,
+    TOPICS,
+    TOPIC_CONFIGS,
+];
+
+/// The prefix of a mirror's group id. The mirror's name follows.
+pub const MIRROR_ID_PREFIX: &str = "__ottla.mirror.";
+/// The client id with which a node mirrors, in both clusters.
+pub const MIRROR_CLIENT_ID: &str = "ottla-mirror";
+
+/// The topic configs that follow the source. The others concern one cluster's replicas, disks or vendor.
+pub const FOLLOWED_KEYS: [&str; 13] = [
+    "cleanup.policy",
+    "compression.type",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+    "segment.ms",
+];
+
+/// Maximum length of a mirror's name.
+const NAME_LENGTH_MAX: usize = 64;
+
+/// The state that an operator has given a mirror topic. Source: KIP-1279.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MirrorState {
+    /// The leaders fetch from the source.
+    Mirroring,
+    /// They do not, until the topic is resumed.
+    Paused,
+    /// They close their logs, so that the topic can become writable. No other state can follow.
+    Stopping,
+}
+
+impl MirrorState {
+    /// The values of [`STATE`].
+    pub(super) const NAMES: [&str; 3] = ["mirroring", "paused", "stopping"];
+
+    /// Returns the value of [`STATE`].
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        Self::NAMES[self as usize]
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        [Self::Mirroring, Self::Paused, Self::Stopping].into_iter().find(|state| state.name() == name.trim())
+    }
+
+    /// Returns the state of a topic with these overrides, or `None` unless it is a mirror topic.
+    #[must_use]
+    pub fn of(configs: &ConfigMap) -> Option<Self> {
+        configs.get(NAME)?;
+        Some(configs.get(STATE).and_then(|name| Self::parse(name)).unwrap_or(Self::Mirroring))
+    }
+}
+
+impl FromValue for MirrorState {
+    fn from_value(value: ConfigValue) -> Option<Self> {
+        Self::parse(&String::from_value(value)?)
+    }
+}
+
+/// The identity of a mirror topic's source, written `CLUSTER_ID/TOPIC_ID`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceId {
+    /// The id of the source cluster.
+    pub cluster_id: String,
+    /// The id of the topic there. It is zero before Kafka 2.8.
+    pub topic_id: TopicId,
+}
+
+impl SourceId {
+    /// Parses a value of [`SOURCE`].
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (cluster_id, topic_id) = text.rsplit_once('/')?;
+        Some(Self { cluster_id: cluster_id.to_owned(), topic_id: TopicId(topic_id.parse().ok()?) })
+    }
+
+    /// Returns `true` unless these ids show that a topic is another one.
+    #[must_use]
+    pub fn is_of(&self, cluster_id: &str, topic_id: TopicId) -> bool {
+        self.cluster_id == cluster_id
+            && (self.topic_id == topic_id || [self.topic_id, topic_id].contains(&TopicId::ZERO))
+    }
+}
+
+impl fmt::Display for SourceId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.cluster_id, self.topic_id)
+    }
+}
+
+/// The settings of a mirror, from the [`GROUP_KEYS`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MirrorSettings {
+    /// [`TOPICS`]. It is empty after the promotion of the whole mirror has begun.
+    pub topics: String,
+    /// [`EXCLUDED_TOPICS`].
+    pub excluded_topics: String,
+    /// [`PROMOTED_TOPICS`].
+    pub promoted_topics: String,
+    /// [`GROUPS`].
+    pub groups: String,
+    /// [`ACLS`].
+    pub has_acls: bool,
+    /// [`CREATED_ACLS`].
+    pub created_acls: BTreeSet<String>,
+    /// [`BYTES_PER_SECOND`], or `None` without a limit.
+    pub bytes_per_second: Option<u64>,
+    /// [`REPLICATION_FACTOR`], or `None` for the cluster's default.
+    pub replication_factor: Option<i16>,
+    /// [`TOPIC_CONFIGS`].
+    pub topic_configs: BTreeMap<String, String>,
+}
+
+impl MirrorSettings {
+    /// Returns the settings of the mirror `name`.
+    #[must_use]
+    pub fn of(configs: &ConfigsImage, name: &str) -> Self {
+        let configs = configs.get_or_empty(&ConfigResource::group(&group_id(name)));
+        let text = |key| configs.get(key).map(|value| value.trim());
+        let pairs = topic_configs(text(TOPIC_CONFIGS).unwrap_or_default()).flatten();
+        Self {
+            topics: text(TOPICS).unwrap_or_default().to_owned(),
+            excluded_topics: text(EXCLUDED_TOPICS).unwrap_or_default().to_owned(),
+            promoted_topics: text(PROMOTED_TOPICS).unwrap_or_default().to_owned(),
+            groups: text(GROUPS).unwrap_or(".*").to_owned(),
+            has_acls: text(ACLS).is_some_and(is_true),
+            created_acls: topic_names(text(CREATED_ACLS).unwrap_or_default()).map(str::to_owned).collect(),
+            bytes_per_second: text(BYTES_PER_SECOND).and_then(|it| it.parse().ok()).filter(|it| *it > 0),
+            replication_factor: text(REPLICATION_FACTOR).and_then(|it| it.parse().ok()).filter(|it| *it > 0),
+            topic_configs: pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+        }
+    }
+}
+
+/// Returns the id of the group that holds the settings and the state of the mirror `name`.
+#[must_use]
+pub fn group_id(name: &str) -> String {
+    format!("{MIRROR_ID_PREFIX}{name}")
+}
+
+/// Returns the pattern that matches what either pattern matches. One may be empty.
+#[must_use]
+pub fn either(one: &str, other: &str) -> String {
+    [one, other].into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join("|")
+}
+
+/// Checks the name of a mirror, which is also that of a file. Errors: the rule that it violates.
+pub fn validate_name(name: &str) -> Result<(), String> {
+    let is_legal = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if is_legal && (1..=NAME_LENGTH_MAX).contains(&name.len()) {
+        return Ok(());
+    }
+    Err(format!("The name of a mirror must have 1 to {NAME_LENGTH_MAX} letters, digits, `-` and `_`."))
+}
+
+fn topic_configs(list: &str) -> impl Iterator<Item = Option<(&str, &str)>> {
+    let items = list.split(';').filter(|item| !item.trim().is_empty());
+    items.map(|item| item.split_once('=').map(|(key, value)| (key.trim(), value.trim())))
+}
+
+/// Checks the complete proposed configs of the group `id`. Errors: the conflict, with its remedy.
+pub(crate) fn check_group(id: &str, configs: &Configs) -> Result<(), String> {
+    let Some(key) = GROUP_KEYS.into_iter().find(|key| configs.contains_key(*key)) else { return Ok(()) };
+    let name = id.strip_prefix(MIRROR_ID_PREFIX);
+    validate_name(name.ok_or_else(|| format!("{key} applies only to mirrors: see `ottla mirror start`."))?)?;
+    for pair in topic_configs(configs.get(TOPIC_CONFIGS).map_or("", String::as_str)) {
+        let (key, value) =
+            pair.ok_or_else(|| format!("{TOPIC_CONFIGS} must list KEY=VALUE, with `;` between."))?;
+        let def = topic_def(key)
+            .filter(|_| !TOPIC_KEYS.contains(&key) && ![DELAY_SOURCE, DELAY_TARGET].contains(&key));
+        let def = def.ok_or_else(|| format!("{key} is no config that a mirror can set on its topics."))?;
+        def.parse(value).map_err(|_| format!("`{value}` is no valid value of the topic config {key}."))?;
+    }
+    Ok(())
+}
+
+/// Checks the complete proposed configs of a topic. Errors: the conflict, with its remedy.
+pub(crate) fn check_topic(configs: &Configs) -> Result<(), String> {
+    let is_set = |key: &&str| configs.get(*key).is_some_and(|value| !value.trim().is_empty());
+    let Some(name) = configs.get(NAME) else {
+        return match TOPIC_KEYS.into_iter().find(is_set) {
+            Some(key) => Err(format!("{key} applies only to a mirror topic: see `ottla mirror start`.")),
+            None => Ok(()),
+        };
+    };
+    validate_name(name)?;
+    configs
+        .get(SOURCE)
+        .and_then(|it| SourceId::parse(it))
+        .ok_or(format!("{SOURCE} must be CLUSTER_ID/TOPIC_ID."))?;
+    let is_dead_letter_topic =
+        configs.get("errors.deadletterqueue.group.enable").is_some_and(|it| is_true(it));
+    if is_dead_letter_topic || [DELAY_SOURCE, DELAY_TARGET].iter().any(is_set) {
+        return Err(
+            "A mirror topic is read-only, so it cannot be a delay topic, its target, or a dead-letter topic."
+                .to_owned(),
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! The rules for changes of mirror topics (docs/decisions/0064).
+//!
+//! A mirror topic that became writable without its reset batch would drop records as duplicates. So only the
+//! nodes create mirror topics and end them, and a promotion cannot be taken back.
+
+use ottla_protocol::error::ErrorCode;
+
+use super::configs::NewValues;
+use super::{Controller, RequestContext};
+use crate::api_error::ApiError;
+use crate::config::mirrors::{
+    FOLLOWED_KEYS, MirrorSettings, MirrorState, NAME, SOURCE, STATE, STOPPED, TOPIC_KEYS,
+};
+use crate::image::{ConfigMap, ConfigResource};
+
+fn violation(reason: String) -> ApiError {
+    ApiError::new(ErrorCode::POLICY_VIOLATION, reason)
+}
+
+impl Controller {
+    /// Checks the changed `values` of the topic `name`, which may be new.
+    pub(super) fn check_mirror_change(
+        &self,
+        name: &str,
+        existing: &ConfigMap,
+        values: &NewValues,
+        context: &RequestContext<'_>,
+    ) -> Result<(), ApiError> {
+        let is_service = context.access.is_mirror_service();
+        let Some((mirror, state)) = existing.get(NAME).zip(MirrorState::of(existing)) else {
+            let is_new = self.latest.topics.by_name(name).is_none();
+            let is_started = |mirror| !MirrorSettings::of(&self.latest.configs, mirror).topics.is_empty();
+            return match values.get(NAME).and_then(Option::as_deref) {
+                Some(mirror) if is_service && is_new && is_started(mirror) => Ok(()),
+                Some(_) => {
+                    Err(violation(format!("Only a running mirror sets {NAME}: see `ottla mirror start`.")))
+                }
+                None if is_service => Err(violation(format!("The topic {name} is no mirror topic."))),
+                None => Ok(()),
+            };
+        };
+        if values.contains_key(NAME) || values.contains_key(SOURCE) {
+            return Err(violation(format!(
+                "{NAME} and {SOURCE} cannot be changed. To make the topic writable, run `ottla mirror promote \
+                 {mirror} --topic {name}`."
+            )));
+        }
+        if state == MirrorState::Stopping && values.contains_key(STATE) {
+            return Err(violation(format!("The promotion of {name} has begun, and cannot be taken back.")));
+        }
+        if let Some(key) = FOLLOWED_KEYS.into_iter().find(|key| values.contains_key(*key) && !is_service) {
+            return Err(violation(format!(
+                "{key} of a mirror topic follows its source. To override it, run `ottla mirror start {mirror} \
+                 --config {key}=VALUE`."
+            )));
+        }
+        if TOPIC_KEYS.iter().any(|key| values.contains_key(*key)) && !context.access.may_control_mirrors() {
+            let reason =
+                "To change the state of a mirror topic, the user must be allowed to alter the cluster.";
+            return Err(ApiError::new(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, reason));
+        }
+        Ok(())
+    }
+
+    /// Returns the deletions that end a promotion, if `values` ask for that. Errors: the topic is not being
+    /// promoted, or the sender is no node.
+    pub(super) fn end_promotion(
+        &self,
+        resource: &ConfigResource,
+        existing: &ConfigMap,
+        values: &NewValues,
+        context: &RequestContext<'_>,
+    ) -> Result<Option<NewValues>, ApiError> {
+        let Some(id) = values.get(STOPPED) else { return Ok(None) };
+        let topic = self.latest.topics.by_name(&resource.name);
+        if !context.access.is_mirror_service()
+            || MirrorState::of(existing) != Some(MirrorState::Stopping)
+            || topic.map(|topic| topic.id.to_string()) != *id
+        {
+            return Err(violation(format!("Only the nodes set {STOPPED}, at the end of a promotion.")));
+        }
+        let keys = TOPIC_KEYS.into_iter().filter(|key| existing.contains_key(*key));
+        Ok(Some(keys.map(|key| (key.to_owned(), None)).collect()))
+    }
+
+    /// Checks that partitions may be added to the topic `name`. A promotion waits only for those that exist
+    /// when it begins.
+    pub(super) fn check_mirror_growth(
+        &self,
+        name: &str,
+        context: &RequestContext<'_>,
+    ) -> Result<(), ApiError> {
+        let state = MirrorState::of(&self.latest.configs.get_or_empty(&ConfigResource::topic(name)));
+        match (state, context.access.is_mirror_service()) {
+            (None, false) | (Some(MirrorState::Mirroring | MirrorState::Paused), true) => Ok(()),
+            (None, true) => Err(violation(format!("The topic {name} is no mirror topic."))),
+            (Some(_), _) => {
+                Err(violation(format!("The mirror topic {name} has the partitions of its source.")))
+            }
+        }
+    }
+}

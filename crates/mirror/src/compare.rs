@@ -1,0 +1,105 @@
+//! The comparison of a copy with its source, batch by batch, for `ottla mirror verify`.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use ottla_protocol::record::header::MAGIC_OFFSET;
+use ottla_protocol::record::{BatchView, batches, records};
+use ottla_protocol::types::Offset;
+
+use crate::batches::{OFFSET_MAX, is_same_batch};
+
+/// Maximum decompressed size in bytes of a batch whose records are compared.
+const DECOMPRESSED_SIZE_MAX: usize = 128 << 20;
+
+/// The result of comparing two ranges of batches.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Comparison {
+    /// The offset up to which both sides were compared.
+    pub end: Offset,
+    /// Number of batches that are equal byte for byte, apart from their leader epochs.
+    pub equal_count: u64,
+    /// Their size in bytes.
+    pub equal_size: u64,
+    /// Number of batches that compaction has changed or removed on either side. The records that both sides
+    /// still have are equal.
+    pub compacted_count: u64,
+    /// The difference at `end`, if there is one.
+    pub difference: Option<String>,
+}
+
+/// Compares the responses of both sides to a fetch at `offset`, as far as both reach, and below `end`.
+#[must_use]
+pub fn compare(
+    source: &[u8],
+    copy: &[u8],
+    (offset, end): (Offset, Offset),
+    is_compacted: bool,
+) -> Comparison {
+    let parse = |bytes| {
+        let is_valid = |it: &BatchView<'_>| it.header().base_offset < OFFSET_MAX;
+        batches(bytes)
+            .map_while(Result::ok)
+            .take_while(is_valid)
+            .filter(move |it| it.header().last_offset() >= offset)
+    };
+    let (mut source, mut copy) = (parse(source).peekable(), parse(copy).peekable());
+    let mut result = Comparison { end: offset, ..Comparison::default() };
+    while let (Some(&theirs), Some(&own)) = (source.peek(), copy.peek()) {
+        let (their_header, own_header) = (theirs.header(), own.header());
+        let start = their_header.base_offset.min(own_header.base_offset);
+        if start >= end {
+            result.end = end;
+            break;
+        }
+        let (difference, next) = if their_header.last_offset() < own_header.base_offset {
+            source.next();
+            (Some("only the source has a batch").filter(|_| !is_compacted), their_header.next_offset())
+        } else if own_header.last_offset() < their_header.base_offset {
+            copy.next();
+            // A leader may begin its epoch with an empty batch in a gap.
+            let is_explained = is_compacted || own_header.record_count == 0;
+            (Some("only the copy has a batch").filter(|_| !is_explained), own_header.next_offset())
+        } else {
+            (_, _) = (source.next(), copy.next());
+            if their_header.base_offset == own_header.base_offset
+                && theirs.bytes()[MAGIC_OFFSET..] == own.bytes()[MAGIC_OFFSET..]
+            {
+                (result.end, result.equal_count) = (own_header.next_offset(), result.equal_count + 1);
+                result.equal_size += own.bytes().len() as u64;
+                continue;
+            }
+            let agrees =
+                is_compacted && is_same_batch(their_header, own_header) && have_same_records(theirs, own);
+            (Some("the batches differ").filter(|_| !agrees), own_header.next_offset())
+        };
+        if let Some(difference) = difference {
+            (result.end, result.difference) = (start, Some(format!("{difference} at offset {start}")));
+            break;
+        }
+        (result.end, result.compacted_count) = (next, result.compacted_count + 1);
+    }
+    result
+}
+
+/// Returns `true` if the records that both batches have are equal.
+fn have_same_records(one: BatchView<'_>, other: BatchView<'_>) -> bool {
+    let hashes = |batch: BatchView<'_>| {
+        let header = batch.header();
+        batch.verify_crc().ok()?;
+        if header.record_count == 0 {
+            return Some(BTreeMap::new());
+        }
+        let plain = batch.uncompressed_records(DECOMPRESSED_SIZE_MAX).ok()?;
+        let hashes = records(&plain, header.record_count).map(|record| {
+            let (record, mut hasher) = (record.ok()?, DefaultHasher::new());
+            (record.key, record.value, record.timestamp(header).0).hash(&mut hasher);
+            record.headers.into_iter().for_each(|it| (it.key, it.value).hash(&mut hasher));
+            Some((record.offset_delta, hasher.finish()))
+        });
+        hashes.collect::<Option<BTreeMap<_, _>>>()
+    };
+    hashes(one).zip(hashes(other)).is_some_and(|(one, other)| {
+        one.iter().all(|(offset, hash)| other.get(offset).is_none_or(|other| other == hash))
+    })
+}

@@ -1,0 +1,392 @@
+//! The fetcher of one mirror on one broker. It combines the needs of its partitions into calls.
+
+pub mod call;
+mod replies;
+pub(crate) mod stream;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use ottla_metadata::config::mirrors::group_id;
+use ottla_protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use ottla_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{PartitionId, TopicId};
+
+use self::call::{Call, Endpoint, StreamId, Ticket};
+use self::stream::{SIZE_MIN, Stream};
+use crate::assignment::Assignment;
+use crate::batches::{CHUNK_SIZE, Operation};
+use crate::partition::{Partition, PartitionStatus, SourceNeed, StoreNeed};
+use crate::state;
+
+/// Maximum number of brokers that a source may have, and of the streams to them.
+pub const BROKERS_MAX: usize = 512;
+/// Bytes that the responses in flight may have together, unless there are very many streams. As many can wait
+/// for their append.
+const FETCH_MEMORY: usize = 256 << 20;
+const FETCH_SIZE_MAX: usize = 32 << 20;
+/// Minimum size of a throttled request.
+const THROTTLED_SIZE_MIN: usize = 16 << 10;
+/// Bytes by which a response may exceed its request: a first batch is returned whole.
+const RESPONSE_ALLOWANCE: usize = 2 << 20;
+/// Maximum size of the one response at a time that may be larger than that.
+const OVERSIZED_SIZE_MAX: usize = 128 << 20;
+/// Last version of Fetch that names topics.
+const FETCH_BY_NAME_MAX: i16 = 12;
+/// Maximum number of partitions in one request to the coordinator, and in one call of the shards.
+const STORE_PARTITIONS_MAX: usize = 200;
+const SHARD_OPERATIONS_MAX: usize = 16;
+/// The ListOffsets timestamp of the log start offset.
+const EARLIEST: i64 = -2;
+
+/// The settings of a fetcher that can change while it runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Settings {
+    /// The throttle, or `None`.
+    pub bytes_per_second: Option<u64>,
+    /// Set if records are deleted when the source deletes them (`mirror.follow.log.start`).
+    pub follows_log_start: bool,
+}
+
+/// The state machine that mirrors the partitions of one mirror that this broker leads.
+///
+/// After each input, call [`Self::poll_call`] until it returns `None`, and again at [`Self::poll_deadline`].
+#[derive(Debug)]
+pub struct Fetcher {
+    group_id: String,
+    settings: Settings,
+    partitions: BTreeMap<PartitionId, Partition>,
+    streams: BTreeMap<StreamId, Stream>,
+    /// The partitions that may have new needs.
+    changed: BTreeSet<PartitionId>,
+    /// The times at which partitions are visited again.
+    timers: BTreeSet<(Monotonic, PartitionId)>,
+    /// The partitions that wait for a call of which only one is in flight at a time.
+    loads: BTreeSet<PartitionId>,
+    saves: BTreeSet<PartitionId>,
+    lookups: BTreeSet<PartitionId>,
+    calls: VecDeque<(Ticket, Call)>,
+    in_flight: BTreeMap<Ticket, InFlight>,
+    /// The source of tickets and of the instances of partitions.
+    counter: u64,
+    /// The time from which the throttle allows the next fetch.
+    throttled_until: Monotonic,
+    /// The stream that has fetched last. Under a throttle the others go first.
+    last_stream: Option<StreamId>,
+    /// The shortest time that the source has taken to respond.
+    round_trip: Duration,
+    fetched_size: u64,
+}
+
+#[derive(Debug)]
+struct InFlight {
+    kind: Kind,
+    /// Its partitions, each with its instance, or for a call of the source with its pass.
+    members: Vec<(PartitionId, u64)>,
+    sent_at: Monotonic,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Kind {
+    Store,
+    Shard,
+    Metadata,
+    Check(Endpoint),
+    Fetch(StreamId),
+}
+
+impl Fetcher {
+    /// Creates the fetcher of the mirror `name`, without partitions.
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        Self {
+            group_id: group_id(name),
+            settings: Settings::default(),
+            partitions: BTreeMap::new(),
+            streams: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            timers: BTreeSet::new(),
+            loads: BTreeSet::new(),
+            saves: BTreeSet::new(),
+            lookups: BTreeSet::new(),
+            calls: VecDeque::new(),
+            in_flight: BTreeMap::new(),
+            counter: 0,
+            throttled_until: Monotonic(0),
+            last_stream: None,
+            round_trip: Duration::from_secs(1),
+            fetched_size: 0,
+        }
+    }
+
+    /// Replaces the settings.
+    pub fn configure(&mut self, settings: Settings) {
+        if std::mem::replace(&mut self.settings, settings) != settings {
+            self.throttled_until = Monotonic(0);
+        }
+    }
+
+    /// Replaces the partitions.
+    pub fn assign(&mut self, assignments: Vec<Assignment>) {
+        let mut previous = std::mem::take(&mut self.partitions);
+        for assignment in assignments {
+            let id = assignment.id;
+            let kept =
+                previous.remove(&id).filter(|it| it.assignment().leader_epoch == assignment.leader_epoch);
+            if kept.as_ref().is_none_or(|kept| *kept.assignment() != assignment) {
+                self.changed.insert(id);
+            }
+            self.counter += 1;
+            let mut partition = kept.unwrap_or_else(|| Partition::new(assignment.clone(), self.counter));
+            partition.reassign(assignment);
+            self.partitions.insert(id, partition);
+        }
+    }
+
+    /// Makes every partition check its source again.
+    pub fn start_over(&mut self) {
+        self.partitions.values_mut().for_each(Partition::start_over);
+        self.changed.extend(self.partitions.keys());
+    }
+
+    /// Returns the next call to perform.
+    pub fn poll_call(&mut self, now: Now) -> Option<(Ticket, Call)> {
+        if self.calls.is_empty() {
+            while let Some(&(at, id)) = self.timers.first().filter(|(at, _)| *at <= now.mono) {
+                self.timers.remove(&(at, id));
+                self.changed.insert(id);
+            }
+            self.visit_changed(now);
+            self.maybe_call_store(now);
+            self.maybe_look_up(now);
+            self.start_fetches(now);
+        }
+        self.calls.pop_front()
+    }
+
+    /// Returns the latest time of the next call to [`Self::poll_call`].
+    #[must_use]
+    pub fn poll_deadline(&self, now: Monotonic) -> Monotonic {
+        let throttle = if self.throttled_until > now { self.throttled_until } else { Monotonic::NEVER };
+        self.timers.first().map_or(throttle, |(at, _)| throttle.min(*at))
+    }
+
+    /// Returns the status of each partition, in the order of their ids.
+    pub fn statuses(&self, now: Now) -> impl Iterator<Item = PartitionStatus> + '_ {
+        self.partitions.values().map(move |partition| partition.status(now))
+    }
+
+    /// Returns the streams in use. The host may close the connections of all others.
+    pub fn streams(&self) -> impl Iterator<Item = &StreamId> {
+        self.streams.keys()
+    }
+
+    /// Returns the number of bytes that the source has returned.
+    #[must_use]
+    pub const fn fetched_size(&self) -> u64 {
+        self.fetched_size
+    }
+
+    fn send(&mut self, kind: Kind, members: Vec<(PartitionId, u64)>, call: Call, now: Now) {
+        self.counter += 1;
+        self.in_flight.insert(self.counter, InFlight { kind, members, sent_at: now.mono });
+        self.calls.push_back((self.counter, call));
+    }
+
+    fn is_in_flight(&self, kind: &Kind) -> bool {
+        self.in_flight.values().any(|call| call.kind == *kind)
+    }
+
+    fn visit_changed(&mut self, now: Now) {
+        let mut operations = Vec::new();
+        let mut epoch_checks = BTreeMap::<Endpoint, Vec<_>>::new();
+        let mut start_checks = BTreeMap::<Endpoint, Vec<_>>::new();
+        for id in std::mem::take(&mut self.changed) {
+            let Some(partition) = self.partitions.get_mut(&id) else { continue };
+            if let Some(operation) = partition.take_operation(self.settings, now) {
+                operations.push(((id, partition.instance()), operation));
+            }
+            match partition.store_need(now.mono) {
+                Some(StoreNeed::Load) => _ = self.loads.insert(id),
+                Some(StoreNeed::Save) => _ = self.saves.insert(id),
+                None => {}
+            }
+            let (member, topic) = ((id, partition.pass()), partition.assignment().topic.clone());
+            match partition.take_source_need(now.mono) {
+                Some(SourceNeed::Leader) => _ = self.lookups.insert(id),
+                Some(SourceNeed::EpochEnd(leader, epoch)) => {
+                    let (current_leader_epoch, leader_epoch) = (leader.epoch.0, epoch.0);
+                    let check = OffsetForLeaderPartition {
+                        partition: id.partition,
+                        current_leader_epoch,
+                        leader_epoch,
+                    };
+                    epoch_checks.entry(leader.stream.endpoint).or_default().push((member, topic, check));
+                }
+                Some(SourceNeed::LogStart(leader)) => {
+                    let (partition_index, current_leader_epoch) = (id.partition, leader.epoch.0);
+                    let check =
+                        ListOffsetsPartition { partition_index, current_leader_epoch, timestamp: EARLIEST };
+                    start_checks.entry(leader.stream.endpoint).or_default().push((member, topic, check));
+                }
+                Some(SourceNeed::Stream(stream)) => {
+                    self.streams.entry(stream).or_insert_with(Stream::new).members.insert(id);
+                }
+                None => {}
+            }
+            if let Some(at) = partition.take_timer(now.mono) {
+                self.timers.insert((at, id));
+            }
+        }
+        self.call_shards(operations, now);
+        for (endpoint, checks) in epoch_checks {
+            let topics =
+                by_topic(&checks).map(|(topic, partitions)| OffsetForLeaderTopic { topic, partitions });
+            let request = OffsetForLeaderEpochRequest { replica_id: -1, topics: topics.collect() };
+            let members = checks.iter().map(|it| it.0).collect();
+            self.send(Kind::Check(endpoint.clone()), members, Call::EpochEnds(endpoint, request), now);
+        }
+        for (endpoint, checks) in start_checks {
+            let topics = by_topic(&checks).map(|(name, partitions)| ListOffsetsTopic { name, partitions });
+            let request = ListOffsetsRequest {
+                replica_id: -1,
+                topics: topics.collect(),
+                timeout_ms: 10_000,
+                ..Default::default()
+            };
+            let members = checks.iter().map(|it| it.0).collect();
+            self.send(Kind::Check(endpoint.clone()), members, Call::LogStarts(endpoint, request), now);
+        }
+    }
+
+    /// Groups operations so that small ones share a call, and large ones are validated in parallel.
+    fn call_shards(&mut self, operations: Vec<((PartitionId, u64), Operation)>, now: Now) {
+        let mut rest = operations.into_iter().peekable();
+        while rest.peek().is_some() {
+            let (mut members, mut group, mut size) = (Vec::new(), Vec::new(), 0);
+            while let Some((member, operation)) =
+                rest.next_if(|_| size < CHUNK_SIZE / 2 && members.len() < SHARD_OPERATIONS_MAX)
+            {
+                size += operation.size();
+                members.push(member);
+                group.push(operation);
+            }
+            self.send(Kind::Shard, members, Call::Shard(group), now);
+        }
+    }
+
+    fn maybe_call_store(&mut self, now: Now) {
+        if (self.loads.is_empty() && self.saves.is_empty()) || self.is_in_flight(&Kind::Store) {
+            return;
+        }
+        let (need, waiting) = if self.saves.is_empty() {
+            (StoreNeed::Load, &mut self.loads)
+        } else {
+            (StoreNeed::Save, &mut self.saves)
+        };
+        let (mut members, mut entries) = (Vec::new(), Vec::new());
+        while members.len() < STORE_PARTITIONS_MAX
+            && let Some(id) = waiting.pop_first()
+        {
+            if let Some(partition) =
+                self.partitions.get_mut(&id).filter(|it| it.store_need(now.mono) == Some(need))
+            {
+                members.push((id, partition.instance()));
+                entries.extend(partition.begin_store().map(|entry| (id.topic_id, entry)));
+            }
+        }
+        let ids: Vec<_> = members.iter().map(|(id, _)| *id).collect();
+        let call = match need {
+            _ if members.is_empty() => return self.maybe_call_store(now),
+            StoreNeed::Load => Call::Load(state::load_request(&self.group_id, &ids)),
+            StoreNeed::Save => Call::Save(state::save_request(&self.group_id, &entries)),
+        };
+        self.send(Kind::Store, members, call, now);
+    }
+
+    fn maybe_look_up(&mut self, now: Now) {
+        if self.lookups.is_empty() || self.is_in_flight(&Kind::Metadata) {
+            return;
+        }
+        let (mut members, mut names) = (Vec::new(), BTreeSet::new());
+        for id in std::mem::take(&mut self.lookups) {
+            if let Some(partition) = self.partitions.get(&id).filter(|it| it.awaits_leader()) {
+                members.push((id, partition.pass()));
+                names.insert(&*partition.assignment().topic);
+            }
+        }
+        let topic = |name: &str| MetadataRequestTopic { name: Some(name.to_owned()), ..Default::default() };
+        let topics = Some(names.into_iter().map(topic).collect());
+        // The default would create a deleted topic at the source.
+        let request = MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+        if !members.is_empty() {
+            self.send(Kind::Metadata, members, Call::Metadata(request), now);
+        }
+    }
+
+    fn start_fetches(&mut self, now: Now) {
+        let mut idle: Vec<_> =
+            self.streams.iter().filter(|(_, it)| !it.is_busy).map(|(id, _)| id.clone()).collect();
+        let served = idle.partition_point(|id| Some(id) <= self.last_stream.as_ref());
+        idle.rotate_left(served);
+        for id in idle {
+            self.maybe_fetch(id, now);
+        }
+    }
+
+    fn maybe_fetch(&mut self, id: StreamId, now: Now) {
+        // A power of two changes rarely, and each change needs new connections.
+        let size_max =
+            (FETCH_MEMORY / self.streams.len().next_power_of_two()).clamp(SIZE_MIN / 2, FETCH_SIZE_MAX);
+        let throttled_size = self.settings.bytes_per_second.map_or(usize::MAX, |rate| {
+            (usize::try_from(rate).unwrap_or(usize::MAX) / 4 / self.streams.len()).max(THROTTLED_SIZE_MIN)
+        });
+        let has_oversized = self.streams.values().any(|stream| stream.is_busy && stream.is_oversized);
+        let Some(stream) = self.streams.get_mut(&id) else { return };
+        let mut pending_size = 0;
+        stream.members.retain(|member| {
+            let partition = self.partitions.get(member).filter(|it| it.is_fetched_by(&id));
+            pending_size += partition.map_or(0, Partition::pending_size);
+            partition.is_some()
+        });
+        stream.size = stream.size.min(size_max);
+        if stream.members.is_empty() {
+            self.streams.remove(&id);
+            return;
+        }
+        // The next response arrives while the last one is appended.
+        if pending_size > stream.size * 3 / 2
+            || self.throttled_until > now.mono
+            || (stream.is_oversized && has_oversized)
+        {
+            return;
+        }
+        let target = |id: &PartitionId| (*id, (self.partitions[id].pass(), self.partitions[id].target()));
+        let targets: BTreeMap<_, _> = stream.members.iter().map(target).collect();
+        let has_ids = targets.values().all(|(_, target)| target.topic_id != TopicId::ZERO);
+        let call = Call::Fetch {
+            stream: id.clone(),
+            request: stream.request(targets, stream.size.min(throttled_size)),
+            version_max: if has_ids { i16::MAX } else { FETCH_BY_NAME_MAX },
+            response_size_max: if stream.is_oversized {
+                OVERSIZED_SIZE_MAX
+            } else {
+                size_max + RESPONSE_ALLOWANCE
+            },
+        };
+        self.last_stream = Some(id.clone());
+        self.send(Kind::Fetch(id), Vec::new(), call, now);
+    }
+}
+
+/// Returns the name and the entries of each topic of `checks`, which are sorted.
+fn by_topic<M, T: Clone>(checks: &[(M, std::sync::Arc<str>, T)]) -> impl Iterator<Item = (String, Vec<T>)> {
+    let topics = checks.chunk_by(|a, b| a.1 == b.1);
+    topics.map(|checks| (checks[0].1.to_string(), checks.iter().map(|it| it.2.clone()).collect()))
+}

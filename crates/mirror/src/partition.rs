@@ -1,0 +1,371 @@
+//! One mirrored partition. It deals with three parties, each with at most one call in flight:
+//!
+//! * the coordinator, which loads and saves its [`PartitionState`] (this file);
+//! * the source, whose log it checks and then fetches (`source`);
+//! * its shard, which appends the fetched chunks (`log`).
+//!
+//! After any error, it starts a new *pass*, which checks the source's log again.
+
+mod log;
+mod source;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_broker::shard::MirrorPosition;
+use ottla_metadata::config::mirrors::MirrorState;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
+use ottla_protocol::record::BatchHeader;
+use ottla_protocol::time::{Monotonic, Now, Timestamp};
+use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
+
+use self::log::Running;
+use self::source::Step;
+pub(crate) use self::source::{Leader, Lookup, SourceNeed};
+use crate::assignment::Assignment;
+use crate::batches::Chunk;
+use crate::state::{self, Failure, FailureKind, PartitionState};
+
+/// The pause after a first error. It doubles with each further one.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(3);
+/// Time for which errors last before they are reported. A change of a leader causes a few.
+const ERROR_TIME_MIN: Duration = Duration::from_secs(3);
+/// Maximum age in milliseconds of the saved [`PartitionState::complete_at`].
+const COMPLETE_AT_AGE_MAX_MS: i64 = 300_000;
+/// Minimum time in milliseconds between two of the remembered high watermarks, and their maximum number.
+const MARK_INTERVAL_MS: i64 = 1_000;
+const MARKS_MAX: usize = 64;
+
+/// The progress of one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionStatus {
+    /// The local partition.
+    pub id: PartitionId,
+    /// The topic's name.
+    pub topic: Arc<str>,
+    /// The topic's state.
+    pub state: MirrorState,
+    /// The end of the records that are copied and committed, if it is known.
+    pub committed_end: Option<Offset>,
+    /// The source's high watermark in its last response to this leader.
+    pub source_end: Option<Offset>,
+    /// The last time at which the source had no record that the copy lacks.
+    pub complete_at: Option<Timestamp>,
+    /// `true` if the source responds, and has no record that is not appended.
+    pub is_caught_up: bool,
+    /// `true` if the copy has an open transaction.
+    pub has_open_transaction: bool,
+    /// The reason why the partition is no longer mirrored.
+    pub failure: Option<Failure>,
+    /// The last error of a series that has lasted for some seconds. The partition keeps trying.
+    pub error: Option<String>,
+}
+
+/// The request that a partition needs from the coordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StoreNeed {
+    Load,
+    Save,
+}
+
+/// The saved state, and the changes since.
+#[derive(Debug, Default)]
+struct Stored {
+    state: PartitionState,
+    /// The version of the last load or save.
+    version: i64,
+    /// The number of changes, of those that are saved, and of those that must be before the next append.
+    change_count: u64,
+    saved_count: u64,
+    awaited_count: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Partition {
+    assignment: Assignment,
+    /// Distinguishes it from the earlier ones of the same id.
+    instance: u64,
+    pass_count: u32,
+    /// `None` until it is loaded.
+    stored: Option<Stored>,
+    /// The `change_count` of the request to the coordinator that is in flight.
+    storing: Option<u64>,
+    /// `None` until the shard has described the log.
+    position: Option<MirrorPosition>,
+    last_batch: Option<BatchHeader>,
+    running: Option<Running>,
+    /// The time of the last result from the shard.
+    described_at: Monotonic,
+    /// The chunks that wait for their append, their size, and the time since which the first has waited.
+    pending: VecDeque<Chunk>,
+    pending_size: usize,
+    waiting_since: Monotonic,
+    /// The end offset and the size of each append that is not committed.
+    uncommitted: VecDeque<(Offset, usize)>,
+    step: Step,
+    /// The fetch offset and the source's epoch of the last `OFFSET_OUT_OF_RANGE`.
+    out_of_range: Option<(Offset, LeaderEpoch)>,
+    /// The time since which the source has denied having the partition.
+    missing_since: Option<Monotonic>,
+    /// The source's log start offset in this pass.
+    source_start: Offset,
+    /// The source's last high watermark with its time, and some earlier ones that the log has not reached.
+    source_end: Option<(Offset, Timestamp)>,
+    marks: VecDeque<(Offset, Timestamp)>,
+    complete_at: Option<Timestamp>,
+    /// The number of errors since the last progress, the time of the first, and the last one.
+    errors: Option<(u32, Monotonic, String)>,
+    retry_at: Monotonic,
+    timer_at: Monotonic,
+}
+
+impl Partition {
+    pub fn new(assignment: Assignment, instance: u64) -> Self {
+        Self {
+            assignment,
+            instance,
+            pass_count: 0,
+            stored: None,
+            storing: None,
+            position: None,
+            last_batch: None,
+            running: None,
+            described_at: Monotonic(0),
+            pending: VecDeque::new(),
+            pending_size: 0,
+            waiting_since: Monotonic(0),
+            uncommitted: VecDeque::new(),
+            step: Step::Idle,
+            out_of_range: None,
+            missing_since: None,
+            source_start: Offset::ZERO,
+            source_end: None,
+            marks: VecDeque::new(),
+            complete_at: None,
+            errors: None,
+            retry_at: Monotonic(0),
+            timer_at: Monotonic(0),
+        }
+    }
+
+    pub const fn assignment(&self) -> &Assignment {
+        &self.assignment
+    }
+
+    pub const fn instance(&self) -> u64 {
+        self.instance
+    }
+
+    /// Returns the number of the current pass, which no other instance has.
+    pub fn pass(&self) -> u64 {
+        self.instance << 24 ^ u64::from(self.pass_count)
+    }
+
+    pub const fn pending_size(&self) -> usize {
+        self.pending_size
+    }
+
+    /// Applies changed configs.
+    pub fn reassign(&mut self, assignment: Assignment) {
+        if (assignment.state, assignment.attempt) != (self.assignment.state, self.assignment.attempt) {
+            self.drop_pending();
+            (self.errors, self.retry_at) = (None, Monotonic(0));
+            (self.out_of_range, self.missing_since) = (None, None);
+        }
+        self.assignment = assignment;
+    }
+
+    pub fn status(&self, now: Now) -> PartitionStatus {
+        let error = self.errors.as_ref().filter(|(_, since, _)| now.mono.since(*since) >= ERROR_TIME_MIN);
+        let source_end = self.source_end.map(|(end, _)| end);
+        PartitionStatus {
+            id: self.assignment.id,
+            topic: Arc::clone(&self.assignment.topic),
+            state: self.assignment.state,
+            committed_end: self.position.map(|it| it.committed_end),
+            source_end,
+            complete_at: self.complete_at,
+            is_caught_up: matches!(&self.step, Step::Fetching(it) if it.has_fetched)
+                && self.position.zip(source_end).is_some_and(|(position, end)| position.log_end >= end),
+            has_open_transaction: self.position.is_some_and(|it| it.first_open_offset.is_some()),
+            failure: self.failure().cloned(),
+            error: error.map(|(.., reason)| reason.clone()),
+        }
+    }
+
+    /// Returns the time at which the partition needs a visit, unless an earlier one is scheduled.
+    pub fn take_timer(&mut self, now: Monotonic) -> Option<Monotonic> {
+        let at = if self.retry_at > now { self.retry_at } else { self.next_describe()? };
+        (self.timer_at <= now || at < self.timer_at).then(|| {
+            self.timer_at = at;
+            at
+        })
+    }
+
+    pub fn store_need(&self, now: Monotonic) -> Option<StoreNeed> {
+        match &self.stored {
+            _ if self.storing.is_some() || self.retry_at > now => None,
+            None => Some(StoreNeed::Load),
+            Some(stored) => (stored.saved_count < stored.change_count).then_some(StoreNeed::Save),
+        }
+    }
+
+    /// Begins the request for the [`Self::store_need`]. Returns the entry of a save.
+    pub fn begin_store(&mut self) -> Option<OffsetCommitRequestPartition> {
+        self.storing = Some(self.stored.as_ref().map_or(0, |stored| stored.change_count));
+        let stored = self.stored.as_mut()?;
+        // A request that has timed out may still arrive, and must then be the older one.
+        stored.version = stored.version.saturating_add(1);
+        Some(state::entry(
+            self.assignment.id.partition,
+            &stored.state,
+            (self.assignment.leader_epoch, stored.version),
+        ))
+    }
+
+    pub fn on_loaded(&mut self, state: PartitionState, version: i64) {
+        self.storing = None;
+        self.complete_at = self.complete_at.max(state.complete_at.map(Timestamp));
+        self.stored = Some(Stored { state, version, ..Stored::default() });
+        self.clear_errors_if_idle();
+    }
+
+    pub fn on_saved(&mut self, code: ErrorCode, now: Now) {
+        match (code, self.stored.as_mut().zip(self.storing)) {
+            (ErrorCode::NONE, Some((stored, count))) => {
+                (stored.saved_count, self.storing) = (count, None);
+                self.clear_errors_if_idle();
+            }
+            (ErrorCode::FENCED_LEADER_EPOCH, _) => {
+                self.stored = None;
+                self.drop_pending();
+                self.on_store_failed(code.name(), now);
+            }
+            _ => self.on_store_failed(code.name(), now),
+        }
+    }
+
+    pub fn on_store_failed(&mut self, reason: &str, now: Now) {
+        self.storing = None;
+        self.back_off(&format!("cannot use the mirror's state in __consumer_offsets: {reason}"), now);
+    }
+
+    /// Returns the failure that stops the current attempt.
+    fn failure(&self) -> Option<&Failure> {
+        self.stored.as_ref()?.state.failure.as_ref().filter(|it| it.attempt >= self.assignment.attempt)
+    }
+
+    /// Returns the failure after which the operator has allowed to continue with a loss.
+    fn waived_failure(&self) -> Option<&Failure> {
+        let failure = self.stored.as_ref()?.state.failure.as_ref();
+        failure.filter(|it| self.assignment.skips_gap && it.kind.is_skippable())
+    }
+
+    /// Returns `true` unless the partition is paused, stopping or failed, or its state is unknown.
+    fn is_active(&self) -> bool {
+        self.assignment.state == MirrorState::Mirroring && self.stored.is_some() && self.failure().is_none()
+    }
+
+    fn log_end(&self) -> Offset {
+        self.position.map_or(Offset::ZERO, |it| it.log_end)
+    }
+
+    /// Returns the source's epoch of the log's last record, if the state has it.
+    fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.stored.as_ref()?.state.epoch_at(self.log_end().plus(-1))
+    }
+
+    fn change_state(&mut self, change: impl FnOnce(&mut PartitionState)) {
+        if let Some(stored) = &mut self.stored {
+            change(&mut stored.state);
+            stored.state.complete_at = self.complete_at.map(|at| at.0);
+            stored.change_count += 1;
+        }
+    }
+
+    /// Records the source's epoch at `offset`. The next append waits until that is saved.
+    fn note_epoch(&mut self, epoch: LeaderEpoch, offset: Offset) {
+        if self.stored.as_mut().is_some_and(|stored| stored.state.note_epoch(epoch, offset)) {
+            self.change_state(|_| {});
+            self.await_save();
+        }
+    }
+
+    /// Makes the next append wait until the state is saved.
+    fn await_save(&mut self) {
+        self.stored.iter_mut().for_each(|stored| stored.awaited_count = stored.change_count);
+    }
+
+    fn first_offset(&self) -> Offset {
+        Offset(self.stored.as_ref().map_or(0, |stored| stored.state.first_offset))
+    }
+
+    fn fail(&mut self, kind: FailureKind, detail: &str) {
+        let (offset, attempt) = (self.log_end().0, self.assignment.attempt);
+        self.change_state(|state| {
+            state.failure = Some(Failure { kind, detail: state::bounded(detail), offset, attempt })
+        });
+        self.drop_pending();
+        self.errors = None;
+    }
+
+    /// Starts a new pass. The chunks that were fetched are still appended.
+    pub fn start_over(&mut self) {
+        self.pass_count = self.pass_count.wrapping_add(1) % (1 << 24);
+        (self.step, self.source_start) = (Step::Idle, Offset::ZERO);
+    }
+
+    fn drop_pending(&mut self) {
+        (self.pending, self.pending_size) = (VecDeque::new(), 0);
+        self.start_over();
+    }
+
+    fn back_off(&mut self, reason: &str, now: Now) {
+        let (count, since) = self.errors.take().map_or((0, now.mono), |(count, since, _)| (count, since));
+        self.retry_at = now.mono + (BACKOFF_MIN * (1 << count.min(10))).min(BACKOFF_MAX);
+        self.errors = Some((count.saturating_add(1), since, state::bounded(reason)));
+    }
+
+    /// Ends a series of errors for a partition that has no fetch to do so.
+    fn clear_errors_if_idle(&mut self) {
+        if !self.is_active() || matches!(self.step, Step::Fetching(_)) {
+            self.errors = None;
+        }
+    }
+
+    /// Records the source's high watermark.
+    fn mark(&mut self, end: Offset, now: Timestamp) {
+        self.source_end = Some((end, now));
+        if self.marks.back().is_none_or(|(_, at)| now.0 - at.0 >= MARK_INTERVAL_MS) {
+            if self.marks.len() == MARKS_MAX {
+                // The marks get coarser with the lag, and the oldest stays.
+                self.marks = self.marks.iter().copied().step_by(2).collect();
+            }
+            self.marks.push_back((end, now));
+        }
+    }
+
+    /// Updates the time up to which the copy is complete, and saves it from time to time.
+    fn advance_complete_at(&mut self) {
+        let end = self.log_end();
+        while let Some((_, at)) = self.marks.pop_front_if(|(mark, _)| *mark <= end) {
+            self.complete_at = Some(at);
+        }
+        let Some(state) = self.stored.as_ref().map(|stored| &stored.state) else { return };
+        let caught_up_at = self.source_end.filter(|(mark, _)| *mark <= end).map(|(_, at)| at);
+        self.complete_at = caught_up_at.or(self.complete_at);
+        // The next leader fails a compacted partition if the saved time is too old.
+        let age_max = self.assignment.delete_retention_ms.map_or(i64::MAX, |ms| ms / 4);
+        let age = self.complete_at.map_or(0, |at| at.0.saturating_sub(state.complete_at.unwrap_or(0)));
+        // An unverifiable log stays so until it has a new batch.
+        let is_over = |it: &Failure| it.kind != FailureKind::Unverifiable || it.offset < end.0;
+        if caught_up_at.is_some() && self.is_active() && state.failure.as_ref().is_some_and(is_over) {
+            self.change_state(|state| state.failure = None);
+        } else if age > age_max.clamp(MARK_INTERVAL_MS, COMPLETE_AT_AGE_MAX_MS) {
+            self.change_state(|_| {});
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! A mirrored partition's operations on its local log.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_broker::shard::{MirrorAction, MirrorPosition, MirrorRequest};
+use ottla_metadata::config::mirrors::MirrorState;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::record::BatchHeader;
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::Offset;
+
+use super::Partition;
+use crate::batches::Operation;
+use crate::fetcher::Settings;
+use crate::fetcher::call::ShardError;
+use crate::state::FailureKind;
+
+/// Maximum size in bytes of the appends that are not committed. A faster leader would push its followers out
+/// of the ISR.
+const UNCOMMITTED_SIZE_MAX: usize = 16 << 20;
+/// Time between two requests for the committed offset, while something waits for it and otherwise.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time after which a chunk that cannot be appended is dropped. It holds up the other partitions of its
+/// stream.
+const STALL_TIME: Duration = Duration::from_secs(2);
+
+/// Pause for each segment that an append of few bytes has begun. A source could otherwise use up the inodes.
+const ROLL_PAUSE: Duration = Duration::from_millis(100);
+const ROLL_SIZE_MIN: usize = 64 << 10;
+
+/// The operation in flight.
+#[derive(Debug)]
+pub(super) enum Running {
+    Describe,
+    /// An append of this size, with this last batch.
+    Append(usize, BatchHeader),
+    Other,
+}
+
+impl Partition {
+    /// Returns the next operation for the shard, unless one is in flight.
+    pub fn take_operation(&mut self, settings: Settings, now: Now) -> Option<Operation> {
+        if !self.pending.is_empty()
+            && self.running.is_none()
+            && now.mono.since(self.waiting_since) > STALL_TIME
+        {
+            self.drop_pending();
+            if !self.has_room() {
+                self.back_off("the local replicas or their disks are behind", now);
+            }
+        }
+        if self.running.is_some() || self.retry_at > now.mono {
+            return None;
+        }
+        let mut batches = Bytes::new();
+        let is_poll_due = self.next_describe().is_some_and(|at| at <= now.mono);
+        let start = self.first_offset().max(if settings.follows_log_start {
+            self.source_start
+        } else {
+            Offset::ZERO
+        });
+        let (running, action) = match self.position {
+            None => (Running::Describe, MirrorAction::Describe),
+            _ if self.must_stop() => (Running::Other, is_poll_due.then_some(MirrorAction::Stop)?),
+            Some(position) if self.is_active() && position.log_start < start.min(position.committed_end) => {
+                (Running::Other, MirrorAction::DeleteBefore(start))
+            }
+            Some(position) => {
+                if let Some(chunk) = self.pending.front().filter(|_| self.has_room()) {
+                    self.note_epoch(chunk.last.leader_epoch, chunk.start.max(position.log_end));
+                }
+                let is_ready = self.has_room();
+                match self.pending.pop_front_if(|_| is_ready) {
+                    Some(chunk) => {
+                        (self.pending_size, batches) = (self.pending_size - chunk.bytes.len(), chunk.bytes);
+                        let (expected_end, skips_gap) = (position.log_end, chunk.skips_gap);
+                        let action = MirrorAction::Append { expected_end, batches: Vec::new(), skips_gap };
+                        (Running::Append(batches.len(), chunk.last), action)
+                    }
+                    None => (Running::Describe, is_poll_due.then_some(MirrorAction::Describe)?),
+                }
+            }
+        };
+        self.running = Some(running);
+        let (partition, leader_epoch) = (self.assignment.id, self.assignment.leader_epoch);
+        Some(Operation { request: MirrorRequest { partition, leader_epoch, action }, batches })
+    }
+
+    pub fn on_operation(&mut self, result: Result<MirrorPosition, ShardError>, now: Now) {
+        let Some(running) = self.running.take() else { return };
+        self.described_at = now.mono;
+        let position = match result {
+            Ok(position) => position,
+            Err(error) => return self.on_operation_failed(error, now),
+        };
+        let previous_end = self.position.replace(position).map(|it| it.log_end);
+        match running {
+            Running::Append(size, last) => {
+                self.uncommitted.push_back((position.log_end, size));
+                let excess = position.roll_count.saturating_sub(size / ROLL_SIZE_MIN);
+                self.retry_at = self.retry_at.max(now.mono + ROLL_PAUSE * excess as u32);
+                (self.last_batch, self.waiting_since, self.errors) = (Some(last), now.mono, None);
+            }
+            Running::Describe => {
+                self.last_batch = position.last_batch;
+                // A repair may have truncated the log.
+                if previous_end.is_some_and(|end| end != position.log_end) {
+                    self.drop_pending();
+                }
+            }
+            Running::Other => {}
+        }
+        self.uncommitted.retain(|(end, _)| (position.committed_end.next()..=position.log_end).contains(end));
+        if position.is_stopped {
+            self.change_state(|state| state.stop_offset = Some(position.log_end.0));
+        }
+        if !self.is_active() {
+            self.errors.take_if(|_| self.stored.as_ref().is_some_and(|it| it.saved_count == it.change_count));
+        }
+        self.advance_complete_at();
+    }
+
+    fn on_operation_failed(&mut self, error: ShardError, now: Now) {
+        match error {
+            ShardError::Invalid(reason) => self.fail(FailureKind::InvalidBatch, &reason),
+            ShardError::Rejected(ErrorCode::CORRUPT_MESSAGE) => {
+                let detail = format!("a batch at or after offset {} has a wrong checksum", self.log_end());
+                self.fail(FailureKind::InvalidBatch, &detail);
+            }
+            ShardError::Rejected(ErrorCode::INVALID_TXN_STATE) => {
+                self.fail(FailureKind::InvalidBatch, "the source has too many open transactions");
+            }
+            ShardError::Rejected(code) => {
+                self.drop_pending();
+                self.back_off(&format!("cannot append to the local log: {}", code.name()), now);
+            }
+        }
+        // Some of the batches may have been appended.
+        self.position = None;
+    }
+
+    /// Returns the time at which the shard is asked for the committed offset, if that is of interest.
+    pub(super) fn next_describe(&self) -> Option<Monotonic> {
+        let position = self.position.filter(|_| self.running.is_none())?;
+        let is_awaited = self.must_stop() || !self.pending.is_empty();
+        let interval = if is_awaited { POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
+        (is_awaited || position.committed_end < position.log_end).then(|| self.described_at + interval)
+    }
+
+    /// Returns `true` if the next append waits neither for the replicas nor for a saved epoch.
+    pub(super) fn has_room(&self) -> bool {
+        self.uncommitted.iter().map(|(_, size)| size).sum::<usize>() < UNCOMMITTED_SIZE_MAX
+            && self.stored.as_ref().is_some_and(|stored| stored.saved_count >= stored.awaited_count)
+    }
+
+    fn must_stop(&self) -> bool {
+        self.assignment.state == MirrorState::Stopping
+            && self.stored.as_ref().is_some_and(|stored| stored.state.stop_offset.is_none())
+    }
+}

@@ -1,0 +1,413 @@
+//! A mirrored partition's pass over its source.
+//!
+//! ```text
+//! Metadata ────────► OffsetForLeaderEpoch ────► ListOffsets ────► Fetch from the last batch on
+//! the same cluster   the epoch of the last      nothing was       that batch is the same
+//! and topic          record has not ended       deleted before
+//!                    before it                  it was copied
+//! ```
+//!
+//! The epoch reveals an unclean election, as it does to a consumer (KIP-320). The last batch reveals a source
+//! that reuses epochs, because it was restored or recreated.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::fetch_request::FetchPartition;
+use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::record::BatchHeader;
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
+
+use super::Partition;
+use super::log::Running;
+use crate::batches::{Chunk, OFFSET_MAX, filler, first_header, is_same_batch, take_chunk};
+use crate::fetcher::call::StreamId;
+use crate::fetcher::stream::Target;
+use crate::state::FailureKind;
+
+/// Time for which the source denies having a partition before that is believed. A broker that has just
+/// started may lack metadata.
+const MISSING_TIME_MIN: Duration = Duration::from_secs(60);
+
+/// The leader of the partition at the source.
+#[derive(Clone, Debug)]
+pub(crate) struct Leader {
+    pub stream: StreamId,
+    pub epoch: LeaderEpoch,
+}
+
+/// The source's metadata of the partition.
+pub(crate) struct Lookup<'a> {
+    pub cluster_id: &'a str,
+    pub topic_id: TopicId,
+    pub leader: Result<Leader, ErrorCode>,
+}
+
+/// The request that a partition needs from the source.
+pub(crate) enum SourceNeed {
+    Leader,
+    /// The end of this epoch.
+    EpochEnd(Leader, LeaderEpoch),
+    LogStart(Leader),
+    /// The fetches of this stream, for the rest of the pass.
+    Stream(StreamId),
+}
+
+/// The progress of a pass. A `bool` is `true` once the request is in flight.
+#[derive(Debug)]
+pub(super) enum Step {
+    Idle,
+    Locating,
+    CheckingEpoch(Leader, bool),
+    FindingStart(Leader, bool),
+    Fetching(Fetching),
+}
+
+#[derive(Debug)]
+pub(super) struct Fetching {
+    leader: Leader,
+    is_in_stream: bool,
+    /// The end of the batches that were fetched.
+    offset: Offset,
+    /// The log's last batch, until the source has returned its own batch at that offset.
+    overlap: Option<BatchHeader>,
+    /// Set until the first batch after a skipped gap.
+    skips_gap: bool,
+    /// Set once a response of this pass has had the partition, and its last stable offset.
+    pub has_fetched: bool,
+    stable_end: Offset,
+    /// The last stable offset of the response before. Kafka reads it after the high watermark, so only the
+    /// next high watermark is sure to include the marker that has raised it.
+    earlier_stable_end: Offset,
+}
+
+type Fault = (FailureKind, String);
+
+impl Partition {
+    /// Returns the next request of the pass, and considers it sent.
+    pub fn take_source_need(&mut self, now: Monotonic) -> Option<SourceNeed> {
+        let is_settled = self.position.is_some()
+            && self.pending.is_empty()
+            && !matches!(self.running, Some(Running::Append(..)));
+        let (may_begin, last_epoch) = (is_settled && self.is_active() && self.has_room(), self.last_epoch());
+        match &mut self.step {
+            Step::Idle if may_begin && self.retry_at <= now => {
+                self.step = Step::Locating;
+                Some(SourceNeed::Leader)
+            }
+            Step::CheckingEpoch(leader, is_sent @ false) => {
+                *is_sent = true;
+                Some(SourceNeed::EpochEnd(leader.clone(), last_epoch.unwrap_or(LeaderEpoch::UNKNOWN)))
+            }
+            Step::FindingStart(leader, is_sent @ false) => {
+                *is_sent = true;
+                Some(SourceNeed::LogStart(leader.clone()))
+            }
+            Step::Fetching(Fetching { leader, is_in_stream: is_sent @ false, .. }) => {
+                *is_sent = true;
+                Some(SourceNeed::Stream(leader.stream.clone()))
+            }
+            _ => None,
+        }
+    }
+
+    pub const fn awaits_leader(&self) -> bool {
+        matches!(self.step, Step::Locating)
+    }
+
+    pub fn is_fetched_by(&self, stream: &StreamId) -> bool {
+        matches!(&self.step, Step::Fetching(it) if it.leader.stream == *stream)
+    }
+
+    /// Returns the position of the next fetch. Panics unless the partition [is fetched](Self::is_fetched_by).
+    pub fn target(&self) -> Target {
+        let Step::Fetching(fetching) = &self.step else {
+            unreachable!("a stream has only fetched partitions")
+        };
+        let partition = FetchPartition {
+            partition: self.assignment.id.partition,
+            current_leader_epoch: fetching.leader.epoch.0,
+            fetch_offset: fetching.fetch_offset().0,
+            ..Default::default()
+        };
+        Target {
+            topic: Arc::clone(&self.assignment.topic),
+            topic_id: self.assignment.source.topic_id,
+            partition,
+        }
+    }
+
+    pub fn on_source_failed(&mut self, reason: &str, now: Now) {
+        self.start_over();
+        self.back_off(reason, now);
+    }
+
+    pub fn on_source_error(&mut self, code: ErrorCode, now: Now) {
+        self.on_source_failed(&format!("the source responds with {}", code.name()), now);
+    }
+
+    pub fn on_lookup(&mut self, Lookup { cluster_id, topic_id, leader }: Lookup<'_>, now: Now) {
+        let (source, last_epoch) = (Arc::clone(&self.assignment.source), self.last_epoch());
+        if cluster_id != source.cluster_id {
+            let detail =
+                format!("the source is now the cluster {cluster_id} instead of {}", source.cluster_id);
+            return self.fail(FailureKind::Replaced, &detail);
+        }
+        if !source.is_of(cluster_id, topic_id) {
+            let detail =
+                format!("the topic was recreated: its id is {topic_id} instead of {}", source.topic_id);
+            return self.fail(FailureKind::Replaced, &detail);
+        }
+        let fault = match leader {
+            Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => (
+                FailureKind::Replaced,
+                format!("the source no longer has this partition of {}", self.assignment.topic),
+            ),
+            Err(code) => return self.on_source_error(code, now),
+            // A former leader would deny records that its successor has.
+            Ok(Leader { epoch, .. }) if epoch.0 >= 0 && Some(epoch) < last_epoch => {
+                (FailureKind::Diverged, format!("the source's leader epoch has gone back to {epoch}"))
+            }
+            Ok(leader) => {
+                let has_epochs = leader.epoch.0 >= 0 && last_epoch.is_some_and(|epoch| epoch.0 >= 0);
+                self.missing_since = None;
+                self.step = match has_epochs && !has_bug(Bug::TrustSourceLog) {
+                    true => Step::CheckingEpoch(leader, false),
+                    false => Step::FindingStart(leader, false),
+                };
+                return;
+            }
+        };
+        if now.mono.since(*self.missing_since.get_or_insert(now.mono)) < MISSING_TIME_MIN {
+            return self
+                .on_source_failed(&format!("{}; the partition fails if that lasts a minute", fault.1), now);
+        }
+        self.fail(fault.0, &fault.1);
+    }
+
+    /// Handles the largest epoch of the source up to that of the log's last record, and its end.
+    pub fn on_epoch_end(&mut self, epoch: LeaderEpoch, end: Offset) {
+        let Step::CheckingEpoch(leader, _) = &self.step else { return };
+        if Some(epoch) == self.last_epoch() && end >= self.log_end() {
+            self.step = Step::FindingStart(leader.clone(), false);
+            return;
+        }
+        let last = self.log_end().plus(-1);
+        let detail = match Some(epoch) == self.last_epoch() {
+            true => {
+                format!("the source has lost the records at the offsets {end} to {last}, which the copy has")
+            }
+            false => format!("the source has lost the leader epoch of the record at offset {last}"),
+        };
+        self.fail(FailureKind::Diverged, &detail);
+    }
+
+    pub fn on_log_start(&mut self, start: Offset, now: Now) {
+        let (Step::FindingStart(leader, _), Some(position)) = (&self.step, self.position) else { return };
+        if !(Offset::ZERO..OFFSET_MAX).contains(&start) {
+            return self.on_source_failed(&format!("the source reports the log start offset {start}"), now);
+        }
+        let (leader, end, is_empty) =
+            (leader.clone(), position.log_end, position.log_start == position.log_end);
+        let is_new = end < self.first_offset() || (is_empty && self.last_epoch().is_none());
+        if self
+            .out_of_range
+            .take()
+            .is_some_and(|(at, epoch)| epoch == leader.epoch && (start..=end).contains(&at))
+        {
+            let detail = format!("the source's log ends before offset {end}, where the copy ends");
+            return self.fail(FailureKind::Diverged, &detail);
+        }
+        if start > end && !is_new && !self.is_waived_here() {
+            let detail = format!(
+                "the source has deleted the offsets {end} to {} before they were copied",
+                start.0 - 1
+            );
+            return self.fail(FailureKind::Gap, &detail);
+        }
+        if is_new || start > end {
+            // The records that the source's cleaner has removed so far were never copied.
+            self.complete_at = self.complete_at.filter(|_| !is_new).or(Some(now.wall));
+            self.marks.clear();
+        }
+        if is_new && start > end.max(self.first_offset()) {
+            self.change_state(|state| state.first_offset = start.0);
+            self.await_save();
+        }
+        let overlap = self.last_batch.filter(|_| start < end && !is_empty && !has_bug(Bug::TrustSourceLog));
+        if overlap.is_none()
+            && start < end
+            && !is_empty
+            && let Err((kind, detail)) = self.require_epoch()
+        {
+            return self.fail(kind, &detail);
+        }
+        self.source_start = start;
+        self.step = Step::Fetching(Fetching {
+            leader,
+            is_in_stream: false,
+            offset: end.max(start),
+            overlap,
+            skips_gap: start > end,
+            has_fetched: false,
+            stable_end: Offset::UNKNOWN,
+            earlier_stable_end: Offset::UNKNOWN,
+        });
+    }
+
+    /// Handles a fetch response. Without `data`, nothing has changed since the last one. Returns `true` if
+    /// the partition may have new needs.
+    pub fn on_fetched(&mut self, data: Option<&PartitionData>, now: Now) -> bool {
+        let (Step::Fetching(fetching), changes) =
+            (&mut self.step, self.stored.as_ref().map(|it| it.change_count))
+        else {
+            return false;
+        };
+        fetching.earlier_stable_end = fetching.stable_end;
+        let end = match data.map(|data| (data, ErrorCode(data.error_code))) {
+            None if fetching.has_fetched => self.source_end.map(|(end, _)| end),
+            None => None,
+            Some((data, ErrorCode::NONE)) => {
+                (fetching.has_fetched, fetching.stable_end) = (true, Offset(data.last_stable_offset));
+                self.source_start = self.source_start.max(Offset(data.log_start_offset));
+                if let Err((kind, detail)) = self.accept(data, now) {
+                    self.fail(kind, &detail);
+                    return true;
+                }
+                Some(Offset(data.high_watermark).clamp(Offset::ZERO, OFFSET_MAX))
+            }
+            Some((_, code)) => {
+                let position = (fetching.fetch_offset(), fetching.leader.epoch);
+                self.out_of_range = (code == ErrorCode::OFFSET_OUT_OF_RANGE).then_some(position);
+                self.on_source_error(code, now);
+                return true;
+            }
+        };
+        // Until the last batch is compared, the source's end says nothing about the copy.
+        if let Some(end) = end.filter(|_| matches!(&self.step, Step::Fetching(it) if it.overlap.is_none())) {
+            self.mark(end, now.wall);
+            if end <= self.log_end() && self.storing.is_none() && self.store_need(Monotonic::NEVER).is_none()
+            {
+                self.errors = None;
+            }
+            self.advance_complete_at();
+            self.check_open_transaction(end);
+        }
+        data.is_some() || self.stored.as_ref().map(|it| it.change_count) != changes
+    }
+
+    /// Queues the batches of a response.
+    fn accept(&mut self, data: &PartitionData, now: Now) -> Result<(), Fault> {
+        let mut bytes = data.records.clone().unwrap_or_default();
+        self.check_overlap(&mut bytes, Offset(data.high_watermark))?;
+        let (end, is_empty) = (self.log_end(), self.position.is_some_and(|it| it.log_start == it.log_end));
+        let mut is_first =
+            is_empty && self.pending.is_empty() && !matches!(self.running, Some(Running::Append(..)));
+        let age_ms = self.complete_at.map_or(0, |at| now.wall.0 - at.0);
+        let is_overdue = self.assignment.delete_retention_ms.is_some_and(|ms| age_ms > ms);
+        let may_miss_tombstones = is_overdue && !is_first && self.waived_failure().is_none();
+        let Step::Fetching(fetching @ Fetching { overlap: None, .. }) = &mut self.step else { return Ok(()) };
+        if self.pending.is_empty() {
+            self.waiting_since = now.mono;
+        }
+        let mut push = |fetching: &mut Fetching, chunk: Chunk| {
+            fetching.offset = chunk.last.next_offset();
+            self.pending_size += chunk.bytes.len();
+            self.pending.push_back(Chunk { skips_gap: std::mem::take(&mut fetching.skips_gap), ..chunk });
+        };
+        let first_offset = fetching.offset;
+        loop {
+            // The source's log can start inside a batch.
+            let spans_start =
+                first_header(&bytes).is_ok_and(|it| it.is_some_and(|it| it.last_offset() >= fetching.offset));
+            let expected = match (std::mem::take(&mut is_first), fetching.skips_gap) {
+                (true, _) if spans_start => Offset::ZERO,
+                (_, true) if spans_start => end,
+                _ => fetching.offset,
+            };
+            match take_chunk(&mut bytes, expected) {
+                Ok(Some(chunk)) if chunk.is_compacted && may_miss_tombstones => {
+                    let detail = format!(
+                        "the copy is {} s behind, longer than delete.retention.ms, and the source has compacted the \
+                         records from offset {expected} on",
+                        age_ms / 1000
+                    );
+                    return Err((FailureKind::Tombstones, detail));
+                }
+                Ok(Some(chunk)) => push(fetching, chunk),
+                Err(reason) if fetching.offset == first_offset && self.running.is_none() => {
+                    return Err((FailureKind::InvalidBatch, reason));
+                }
+                // The next response begins with the invalid batch.
+                Ok(None) | Err(_) => break,
+            }
+        }
+        if fetching.skips_gap && Offset(data.high_watermark) == fetching.offset {
+            push(fetching, filler(fetching.offset, now.wall));
+        }
+        Ok(())
+    }
+
+    /// Compares the log's last batch with the first of `bytes`, and removes that one.
+    fn check_overlap(&mut self, bytes: &mut Bytes, high_watermark: Offset) -> Result<(), Fault> {
+        let Step::Fetching(Fetching { overlap: overlap @ Some(_), .. }) = &mut self.step else {
+            return Ok(());
+        };
+        let found = first_header(bytes).map_err(|reason| (FailureKind::InvalidBatch, reason))?;
+        let Some((found, own)) = found.and_then(|found| Some((found, overlap.take()?))) else {
+            return Ok(());
+        };
+        if found.base_offset > own.last_offset() && high_watermark > own.last_offset() {
+            // Compaction has removed it.
+            return self.require_epoch();
+        }
+        if !is_same_batch(&found, &own) {
+            let detail =
+                format!("the source has another batch at offset {} than the copy", own.last_offset());
+            return Err((FailureKind::Diverged, detail));
+        }
+        self.note_epoch(found.leader_epoch, own.last_offset());
+        *bytes = bytes.slice(found.size_bytes..);
+        Ok(())
+    }
+
+    /// Checks that the epoch has validated a log whose last batch cannot be compared.
+    fn require_epoch(&self) -> Result<(), Fault> {
+        if self.last_epoch().is_some() || self.is_waived_here() {
+            return Ok(());
+        }
+        let detail =
+            "the mirror's state is lost, and the copy's last batch cannot be compared with the source";
+        Err((FailureKind::Unverifiable, detail.to_owned()))
+    }
+
+    /// Returns `true` if the operator has allowed to continue after a failure at the current end of the log.
+    fn is_waived_here(&self) -> bool {
+        self.waived_failure().is_some_and(|failure| failure.offset == self.log_end().0)
+    }
+
+    /// Fails the partition if the log has reached `source_end`, and has an open transaction that the source
+    /// has not.
+    fn check_open_transaction(&mut self, source_end: Offset) {
+        let (Step::Fetching(fetching), Some(position)) = (&self.step, self.position) else { return };
+        // The last stable offset is at least the log start offset, even if an earlier transaction is open.
+        let ended = self.source_start..fetching.earlier_stable_end;
+        if let Some(first) =
+            position.first_open_offset.filter(|it| ended.contains(it) && position.log_end >= source_end)
+        {
+            let detail =
+                format!("the transaction from offset {first} has ended, and its marker was compacted away");
+            self.fail(FailureKind::MissedMarker, &detail);
+        }
+    }
+}
+
+impl Fetching {
+    fn fetch_offset(&self) -> Offset {
+        if self.overlap.is_some() { self.offset.plus(-1) } else { self.offset }
+    }
+}

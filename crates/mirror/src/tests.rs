@@ -1,0 +1,319 @@
+//! The fetcher against sources that no real broker would be. The simulator tests it with real ones.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_broker::shard::{MirrorAction, MirrorPosition};
+use ottla_metadata::config::mirrors::{MirrorState, SourceId};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::{
+    fetch_response as fetch, list_offsets_response as list, metadata_response as metadata,
+    offset_commit_response as commit, offset_fetch_response as load,
+    offset_for_leader_epoch_response as epochs,
+};
+use ottla_protocol::record::builder::{BatchBuilder, BatchOptions};
+use ottla_protocol::record::control::producer_reset_batch;
+use ottla_protocol::record::header::{MAGIC_OFFSET, RECORD_BATCH_OVERHEAD};
+use ottla_protocol::record::{BatchHeader, BatchMut, batches};
+use ottla_protocol::time::{Monotonic, Now, Timestamp};
+use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
+
+use crate::compare::compare;
+use crate::state::FailureKind;
+use crate::{Assignment, Call, Fetcher, Operation, Reply, Settings, ShardError};
+
+const TOPIC_ID: TopicId = TopicId(Uuid([1; 16]));
+const LOCAL_EPOCH: LeaderEpoch = LeaderEpoch(9);
+const TICK: Duration = Duration::from_millis(50);
+
+/// Returns a batch of two records at `offset`, in the source's epoch 3.
+fn batch(offset: i64, value: &[u8]) -> Vec<u8> {
+    let options =
+        BatchOptions { base_offset: Offset(offset), leader_epoch: LeaderEpoch(3), ..Default::default() };
+    let mut builder = BatchBuilder::new(options);
+    (0..2).for_each(|_| builder.append(Timestamp(1), Some(b"key"), Some(value), &[]).unwrap());
+    builder.build()
+}
+
+fn log(offsets: &[i64]) -> Vec<u8> {
+    offsets.iter().flat_map(|offset| batch(*offset, b"value")).collect()
+}
+
+fn last_header(log: &[u8]) -> Option<BatchHeader> {
+    batches(log).map_while(Result::ok).last().map(|batch| *batch.header())
+}
+
+fn end_of(log: &[u8]) -> i64 {
+    last_header(log).map_or(0, |header| header.next_offset().0)
+}
+
+/// A fetcher of one partition, its source and its log.
+struct Host {
+    fetcher: Fetcher,
+    assignment: Assignment,
+    now: Now,
+    source_id: SourceId,
+    source_start: i64,
+    source: Vec<u8>,
+    /// Bytes that the source returns after its log.
+    tail: Vec<u8>,
+    copy: Vec<u8>,
+    /// Number of segments that each append begins.
+    roll_count: usize,
+}
+
+impl Host {
+    /// Returns a host that has copied the offsets 0 to 3.
+    fn caught_up() -> Self {
+        let source_id = SourceId { cluster_id: "source".to_owned(), topic_id: TOPIC_ID };
+        let assignment = Assignment {
+            id: PartitionId { topic_id: TOPIC_ID, partition: 0 },
+            leader_epoch: LOCAL_EPOCH,
+            topic: "orders".into(),
+            source: Arc::new(source_id.clone()),
+            state: MirrorState::Mirroring,
+            attempt: 0,
+            skips_gap: false,
+            delete_retention_ms: None,
+        };
+        let (fetcher, now) =
+            (Fetcher::new("prod"), Now { wall: Timestamp(1 << 40), mono: Monotonic(1 << 40) });
+        let (source, tail, copy) = (log(&[0, 2]), Vec::new(), Vec::new());
+        let mut host =
+            Self { fetcher, assignment, now, source_id, source_start: 0, source, tail, copy, roll_count: 0 };
+        host.reassign(|_| {});
+        assert_eq!(host.run(), (4, None));
+        host
+    }
+
+    fn reassign(&mut self, change: impl FnOnce(&mut Assignment)) {
+        change(&mut self.assignment);
+        self.fetcher.assign(vec![self.assignment.clone()]);
+    }
+
+    fn advance(&mut self, time: Duration) {
+        self.now =
+            Now { wall: Timestamp(self.now.wall.0 + time.as_millis() as i64), mono: self.now.mono + time };
+    }
+
+    /// Runs for five seconds after a reconnection. Returns the copy's end, and its failure.
+    fn run(&mut self) -> (i64, Option<FailureKind>) {
+        self.fetcher.start_over();
+        for _ in 0..100 {
+            let calls: Vec<_> = std::iter::from_fn(|| self.fetcher.poll_call(self.now)).collect();
+            self.advance(TICK);
+            for (ticket, call) in calls {
+                let reply = self.reply(call);
+                self.fetcher.on_result(ticket, Ok(reply), self.now);
+            }
+        }
+        let status = self.fetcher.statuses(self.now).next().unwrap();
+        (end_of(&self.copy), status.failure.map(|failure| failure.kind))
+    }
+
+    fn reply(&mut self, call: Call) -> Reply {
+        let (name, topic_id, end) = ("orders".to_owned(), TOPIC_ID.0, end_of(&self.source));
+        match call {
+            Call::Load(_) => {
+                let partitions = vec![Default::default()];
+                let topics =
+                    vec![load::OffsetFetchResponseTopics { topic_id, partitions, ..Default::default() }];
+                let groups = vec![load::OffsetFetchResponseGroup { topics, ..Default::default() }];
+                Reply::Load(load::OffsetFetchResponse { groups, ..Default::default() })
+            }
+            Call::Save(_) => {
+                let topics = vec![commit::OffsetCommitResponseTopic {
+                    name,
+                    topic_id,
+                    partitions: vec![Default::default()],
+                }];
+                Reply::Save(commit::OffsetCommitResponse { topics, ..Default::default() })
+            }
+            Call::Shard(operations) => {
+                Reply::Shard(operations.into_iter().map(|it| self.apply(it)).collect())
+            }
+            Call::Metadata(request) => {
+                assert!(!request.allow_auto_topic_creation, "the source must not be written to");
+                let partitions =
+                    vec![metadata::MetadataResponsePartition { leader_epoch: 3, ..Default::default() }];
+                let (name, topic_id) = (Some(name), self.source_id.topic_id.0);
+                Reply::Metadata(metadata::MetadataResponse {
+                    cluster_id: Some(self.source_id.cluster_id.clone()),
+                    brokers: vec![Default::default()],
+                    topics: vec![metadata::MetadataResponseTopic {
+                        name,
+                        topic_id,
+                        partitions,
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                })
+            }
+            Call::EpochEnds(..) => {
+                let partitions =
+                    vec![epochs::EpochEndOffset { leader_epoch: 3, end_offset: end, ..Default::default() }];
+                let topics = vec![epochs::OffsetForLeaderTopicResult { topic: name, partitions }];
+                Reply::EpochEnds(epochs::OffsetForLeaderEpochResponse { topics, ..Default::default() })
+            }
+            Call::LogStarts(..) => {
+                let start =
+                    list::ListOffsetsPartitionResponse { offset: self.source_start, ..Default::default() };
+                let topics = vec![list::ListOffsetsTopicResponse { name, partitions: vec![start] }];
+                Reply::LogStarts(list::ListOffsetsResponse { topics, ..Default::default() })
+            }
+            Call::Fetch { request, .. } => {
+                let offset = Offset(request.topics[0].partitions[0].fetch_offset);
+                let found = batches(&self.source).flatten().filter(|it| it.header().last_offset() >= offset);
+                let mut records: Vec<u8> = found.take(2).flat_map(|it| it.bytes().to_vec()).collect();
+                records.extend(self.tail.iter().filter(|_| offset.0 >= end));
+                let data = fetch::PartitionData {
+                    high_watermark: end,
+                    records: Some(records.into()),
+                    ..Default::default()
+                };
+                let responses = vec![fetch::FetchableTopicResponse {
+                    topic_id,
+                    partitions: vec![data],
+                    ..Default::default()
+                }];
+                Reply::Fetch(fetch::FetchResponse { responses, ..Default::default() })
+            }
+        }
+    }
+
+    fn apply(&mut self, operation: Operation) -> Result<MirrorPosition, ShardError> {
+        match operation.prepare()?.action {
+            MirrorAction::Describe => {}
+            MirrorAction::Append { batches: bytes, .. } => {
+                for batch in batches(&bytes).map(Result::unwrap) {
+                    batch.verify_crc().map_err(|_| ShardError::Rejected(ErrorCode::CORRUPT_MESSAGE))?;
+                    assert!(batch.header().base_offset.0 >= end_of(&self.copy), "batches must not overlap");
+                    self.copy.extend(batch.bytes());
+                }
+            }
+            action => panic!("{action:?} would delete records, or stop the mirror"),
+        }
+        let log_end = Offset(end_of(&self.copy));
+        Ok(MirrorPosition {
+            log_start: Offset::ZERO,
+            log_end,
+            committed_end: log_end,
+            first_open_offset: None,
+            last_batch: last_header(&self.copy),
+            roll_count: self.roll_count,
+            is_stopped: false,
+        })
+    }
+}
+
+#[test]
+fn copy_has_the_bytes_of_its_source_with_the_local_epoch() {
+    let mut host = Host::caught_up();
+    host.source.extend(log(&[4, 10, 12]));
+    assert_eq!(host.run(), (14, None));
+    assert!(batches(&host.copy).all(|it| it.unwrap().header().leader_epoch == LOCAL_EPOCH));
+    let compared = compare(&host.source, &host.copy, (Offset(0), Offset(14)), false);
+    assert_eq!((compared.equal_count, compared.difference), (5, None));
+}
+
+#[test]
+fn another_source_fails_the_partition_and_the_copy_stays() {
+    let cases: [(fn(&mut Host), _); 5] = [
+        (|host| host.source_id.cluster_id = "other".to_owned(), FailureKind::Replaced),
+        (|host| host.source_id.topic_id = TopicId(Uuid([2; 16])), FailureKind::Replaced),
+        (|host| host.source = log(&[0]), FailureKind::Diverged),
+        (|host| host.source = [log(&[0]), batch(2, b"other"), log(&[4])].concat(), FailureKind::Diverged),
+        (|host| (host.source_start, host.source) = (6, log(&[6])), FailureKind::Gap),
+    ];
+    for (change, kind) in cases {
+        let mut host = Host::caught_up();
+        host.fetcher.configure(Settings { follows_log_start: true, ..Settings::default() });
+        change(&mut host);
+        assert_eq!(host.run(), (4, Some(kind)));
+        host.reassign(|it| it.attempt += 1);
+        assert_eq!(host.run(), (4, Some(kind)), "a plain resume");
+        host.reassign(|it| (it.attempt, it.skips_gap) = (2, true));
+        host.fetcher.configure(Settings::default());
+        assert_eq!(host.run(), if kind == FailureKind::Gap { (8, None) } else { (4, Some(kind)) });
+    }
+}
+
+#[test]
+fn compacted_source_fails_a_copy_that_may_have_missed_tombstones() {
+    for (pause, expected) in [(10, (12, None)), (100, (4, Some(FailureKind::Tombstones)))] {
+        let mut host = Host::caught_up();
+        host.reassign(|it| it.delete_retention_ms = Some(60_000));
+        host.advance(Duration::from_secs(pause));
+        host.source.extend(log(&[10]));
+        assert_eq!(host.run(), expected);
+    }
+}
+
+#[test]
+fn invalid_batch_fails_the_partition() {
+    let changed = |position: usize, byte: u8| {
+        let mut bytes = log(&[4]);
+        bytes[position] = byte;
+        bytes
+    };
+    let mut unknown_control = producer_reset_batch(Timestamp(1));
+    BatchMut::first_of(&mut unknown_control).unwrap().set_base_offset(Offset(4));
+    unknown_control[RECORD_BATCH_OVERHEAD + 4] = 0;
+    for (case, tail) in [
+        ("overlap", log(&[3])),
+        ("huge offset", changed(0, 0x7f)),
+        ("negative offset", changed(0, 0xff)),
+        ("old format", changed(MAGIC_OFFSET, 1)),
+        ("unknown format", changed(MAGIC_OFFSET, 7)),
+        ("checksum", changed(MAGIC_OFFSET + 1, 0)),
+        ("record count", changed(RECORD_BATCH_OVERHEAD - 1, 100)),
+        ("control record", unknown_control),
+    ] {
+        let mut host = Host::caught_up();
+        host.tail = tail;
+        assert_eq!(host.run(), (4, Some(FailureKind::InvalidBatch)), "{case}");
+    }
+}
+
+#[test]
+fn no_changed_byte_of_a_response_panics_or_changes_the_copy() {
+    let original = log(&[4]);
+    for (position, byte) in (0..original.len()).flat_map(|at| [0, 0x7f, 0x80, 0xff].map(|byte| (at, byte))) {
+        let mut host = Host::caught_up();
+        let before = host.copy.clone();
+        host.tail.clone_from(&original);
+        host.tail[position] = byte;
+        host.run();
+        assert!(host.copy.starts_with(&before));
+        let _ = compare(&host.tail, &original, (Offset(4), Offset(i64::MAX)), true);
+    }
+}
+
+#[test]
+fn source_cannot_create_segments_quickly() {
+    let mut host = Host::caught_up();
+    host.source.extend(log(&Vec::from_iter((2..40).map(|index| 2 * index))));
+    host.roll_count = 20;
+    assert!((8..=20).contains(&host.run().0));
+}
+
+#[test]
+fn throttle_limits_the_fetched_bytes() {
+    let mut host = Host::caught_up();
+    host.source.extend((2..40).flat_map(|index| batch(2 * index, &[0; 5_000])));
+    host.fetcher.configure(Settings { bytes_per_second: Some(20_000), ..Settings::default() });
+    host.run();
+    assert!((80_000..=121_000).contains(&host.fetcher.fetched_size()), "{}", host.fetcher.fetched_size());
+}
+
+#[test]
+fn comparison_accepts_only_what_compaction_explains() {
+    let (whole, range) = (log(&[0, 2, 4]), (Offset(0), Offset(6)));
+    let difference =
+        |source: &[u8], copy: &[u8], is_compacted| compare(source, copy, range, is_compacted).difference;
+    assert_eq!(difference(&whole, &log(&[0, 4]), true), None);
+    assert_eq!(difference(&whole, &log(&[0, 4]), false).unwrap(), "only the source has a batch at offset 2");
+    assert_eq!(difference(&log(&[0, 4]), &whole, false).unwrap(), "only the copy has a batch at offset 2");
+    let other = [log(&[0]), batch(2, b"other"), log(&[4])].concat();
+    assert_eq!(difference(&whole, &other, true).unwrap(), "the batches differ at offset 2");
+}

@@ -1,0 +1,279 @@
+//! The reports, the metrics and the findings of the mirrors, whose service reports to the monitor of its
+//! node.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::config::mirrors::{self, ATTEMPT, MirrorSettings};
+use ottla_metadata::image::ConfigResource;
+use ottla_protocol::error::ErrorCode;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::Monitor;
+use crate::format::{duration, plural};
+use crate::metrics::{Metric, Writer};
+use crate::report::{
+    Finding, MirrorPartition, MirrorProgress, MirrorReport, MirrorSelection, MirrorTopic, Severity,
+    SourceQuery, SourceReply, Subject,
+};
+use crate::viewer::Viewer;
+
+/// Lag in seconds from which a mirror topic is reported.
+const LAG_SECONDS_MAX: f64 = 60.0;
+/// Maximum number of findings of one mirror, and of the items that one lists.
+const FINDINGS_MAX: usize = 50;
+const LISTED_MAX: usize = 5;
+/// Maximum number of queries that wait for the service.
+const QUERIES_MAX: usize = 64;
+
+/// A query for the service, with the channel for its result.
+type SourceCall = (SourceQuery, oneshot::Sender<Result<SourceReply, String>>);
+
+#[derive(Default)]
+pub(crate) struct MirrorState {
+    progress: Mutex<BTreeMap<String, MirrorProgress>>,
+    calls: Mutex<Option<mpsc::Sender<SourceCall>>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Monitor {
+    /// Replaces this broker's progress with the mirror `name`.
+    pub fn set_mirror(&self, name: &str, progress: MirrorProgress) {
+        lock(&self.mirrors.progress).insert(name.to_owned(), progress);
+    }
+
+    /// Removes the progress of the mirrors that have ended.
+    pub fn retain_mirrors(&self, is_running: impl Fn(&str) -> bool) {
+        lock(&self.mirrors.progress).retain(|name, _| is_running(name));
+    }
+
+    /// Returns the receiver of all later queries about sources. They are authorized.
+    pub fn serve_mirror_sources(&self) -> mpsc::Receiver<SourceCall> {
+        let (sender, receiver) = mpsc::channel(QUERIES_MAX);
+        *lock(&self.mirrors.calls) = Some(sender);
+        receiver
+    }
+}
+
+impl MirrorState {
+    pub fn call(
+        &self,
+        viewer: &Viewer<'_>,
+        query: SourceQuery,
+    ) -> impl Future<Output = Result<Result<SourceReply, String>, ErrorCode>> + use<> {
+        let (allowed, calls) = (viewer.check_cluster(AclOperation::Alter), lock(&self.calls).clone());
+        async move {
+            allowed?;
+            let file = format!("{}.properties", query.name);
+            let Some(calls) = calls.filter(|calls| !calls.is_closed()) else {
+                return Ok(Err(format!(
+                    "the broker has no ottla.mirror.config.dir, the directory of {file}"
+                )));
+            };
+            let (reply, result) = oneshot::channel();
+            drop(calls.try_send((query, reply)));
+            Ok(result.await.unwrap_or_else(|_| Err("the broker is busy or stopping".to_owned())))
+        }
+    }
+
+    /// Errors: the viewer may not describe the cluster.
+    pub fn reports(&self, viewer: &Viewer<'_>) -> Result<Vec<MirrorReport>, ErrorCode> {
+        viewer.check_cluster(AclOperation::Describe)?;
+        let configs = &viewer.image.configs;
+        let report = |name: &str| {
+            let (settings, mut progress) = (
+                MirrorSettings::of(configs, name),
+                lock(&self.progress).get(name).cloned().unwrap_or_default(),
+            );
+            if !viewer.sees_all() {
+                progress.partitions =
+                    progress.partitions.iter().filter(|it| viewer.sees_topic(&it.topic)).cloned().collect();
+                // They name topics and groups.
+                if viewer.check_cluster(AclOperation::Alter).is_err()
+                    && let Some(sync) = &mut progress.sync
+                {
+                    sync.problems.fill(
+                        "a problem that needs the operation Alter on the cluster to be shown".to_owned(),
+                    );
+                    sync.local_groups.retain(|id| viewer.sees_group(id));
+                    sync.active_groups.retain(|id| viewer.sees_group(id));
+                }
+            }
+            let topics = configs
+                .mirror_topics()
+                .iter()
+                .filter(|(topic, it)| ***it == *name && viewer.sees_topic(topic));
+            let topics = topics.filter_map(|(topic, _)| {
+                let overrides = configs.get(&ConfigResource::topic(topic))?;
+                Some(MirrorTopic {
+                    name: topic.to_string(),
+                    state: mirrors::MirrorState::of(overrides)?.name().to_owned(),
+                    attempt: overrides.get(ATTEMPT).and_then(|it| it.trim().parse().ok()).unwrap_or(0),
+                    partition_count: viewer.image.topics.by_name(topic)?.partitions.len(),
+                })
+            });
+            let MirrorSettings {
+                topics: pattern, excluded_topics, promoted_topics, groups, has_acls, ..
+            } = settings;
+            MirrorReport {
+                name: name.to_owned(),
+                selection: MirrorSelection {
+                    topics: pattern,
+                    excluded_topics,
+                    promoted_topics,
+                    groups,
+                    has_acls,
+                },
+                bytes_per_second: settings.bytes_per_second,
+                topic_configs: settings.topic_configs,
+                topics: topics.collect(),
+                progress,
+            }
+        };
+        Ok(configs.mirrors().into_iter().map(report).collect())
+    }
+
+    pub fn write_metrics(&self, monitor: &Monitor, out: &mut Writer) {
+        for (name, progress) in lock(&self.progress).clone() {
+            out.add(Metric::MirrorFetchedBytes, &[&name], progress.fetched_bytes);
+            if let Some(at) = progress.sync.and_then(|sync| sync.synced_at) {
+                out.add(
+                    Metric::MirrorOffsetsAge,
+                    &[&name],
+                    (monitor.sources.host.now().wall.0 - at).max(0) as f64 / 1e3,
+                );
+            }
+            for partitions in progress.partitions.chunk_by(|a, b| a.topic == b.topic) {
+                let labels: [&dyn std::fmt::Display; 2] = [&name, &partitions[0].topic];
+                let failed_count = partitions.iter().filter(|it| it.failure.is_some()).count();
+                out.add(Metric::MirrorFailedPartitions, &labels, failed_count);
+                if let Some(lag) = crate::mirrors::lag(partitions.iter()) {
+                    out.add(Metric::MirrorLagRecords, &labels, lag);
+                }
+                if let Some(seconds) = lag_seconds(partitions) {
+                    out.add(Metric::MirrorLagSeconds, &labels, seconds);
+                }
+            }
+        }
+    }
+
+    pub fn findings(&self, monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
+        let (node, mut findings) = (monitor.sources.config.node.id, Vec::new());
+        for MirrorReport { name, topics, progress, .. } in self.reports(viewer).unwrap_or_default() {
+            let state =
+                |topic: &str| Some(&*topics[topics.binary_search_by(|it| (*it.name).cmp(topic)).ok()?].state);
+            let by_topic = progress.partitions.chunk_by(|a, b| a.topic == b.topic);
+            let mut of_topics: Vec<_> = by_topic
+                .filter_map(|partitions| topic_finding(&name, state(&partitions[0].topic)?, partitions))
+                .collect();
+            // All topics of an unreachable source would say the same.
+            let stalled: Vec<_> = of_topics.extract_if(.., |it| it.kind == STALLED).collect();
+            of_topics.sort_by_key(|it| std::cmp::Reverse(it.severity));
+            findings.extend(of_topics.into_iter().take(FINDINGS_MAX));
+            let mut errors: Vec<_> = stalled.into_iter().flat_map(|it| it.evidence).collect();
+            errors.extend(progress.definition_error.iter().map(|error| format!("The reason: {error}.")));
+            errors.sort();
+            errors.dedup();
+            errors.truncate(LISTED_MAX);
+            if !errors.is_empty() {
+                let summary = format!("Broker {node} cannot copy records of the mirror {name}.");
+                let remedy = format!(
+                    "`ottla mirror check {name}` tests the file, the network and the rights. The mirror continues by itself. \
+                     If the source is lost for good, run `ottla mirror promote {name} --force`."
+                );
+                findings.push(Finding::new(
+                    STALLED,
+                    Severity::Warning,
+                    Subject::Broker(node.0),
+                    summary,
+                    errors,
+                    remedy,
+                ));
+            }
+            if let Some(sync) = progress.sync.filter(|sync| !sync.problems.is_empty()) {
+                findings.push(Finding::new(
+                    "mirror_not_synchronized",
+                    Severity::Warning,
+                    Subject::Broker(node.0),
+                    format!(
+                        "Some topics, offsets, ACLs or schemas of the mirror {name} do not follow its source."
+                    ),
+                    sync.problems
+                        .iter()
+                        .take(LISTED_MAX)
+                        .map(|problem| format!("The reason: {problem}."))
+                        .collect(),
+                    format!(
+                        "Remove that cause. `ottla mirror check {name}` tests the source and the selection."
+                    ),
+                ));
+            }
+        }
+        findings
+    }
+}
+
+const STALLED: &str = "mirror_stalled";
+
+fn lag_seconds(partitions: &[MirrorPartition]) -> Option<f64> {
+    partitions.iter().filter_map(|it| it.lag_seconds).reduce(f64::max)
+}
+
+fn topic_finding(name: &str, state: &str, partitions: &[MirrorPartition]) -> Option<Finding> {
+    let topic = &partitions[0].topic;
+    let finding = |kind, severity, summary: String, evidence: Vec<String>, remedy: String| {
+        let evidence = evidence.into_iter().take(LISTED_MAX).collect();
+        Some(Finding::new(kind, severity, Subject::Topic(topic.to_string()), summary, evidence, remedy))
+    };
+    let failures: Vec<_> =
+        partitions.iter().filter_map(|it| Some((it.partition, it.failure.as_ref()?))).collect();
+    if !failures.is_empty() && state != mirrors::MirrorState::Stopping.name() {
+        let summary =
+            format!("The mirror {name} has stopped copying {topic}, and keeps the records that it has.");
+        let evidence =
+            failures.iter().map(|(index, it)| format!("Partition {index}: {}.", it.reason)).collect();
+        let is_skippable = failures.iter().all(|(_, failure)| failure.is_skippable);
+        return finding(
+            "mirror_failed",
+            Severity::Critical,
+            summary,
+            evidence,
+            crate::mirrors::remedy(name, topic, is_skippable),
+        );
+    }
+    let errors: Vec<_> =
+        partitions.iter().filter_map(|it| Some(format!("The reason: {}.", it.error.as_ref()?))).collect();
+    if !errors.is_empty() {
+        return finding(STALLED, Severity::Warning, String::new(), errors, String::new());
+    }
+    let seconds = lag_seconds(partitions).filter(|seconds| *seconds >= LAG_SECONDS_MAX)?;
+    let evidence = format!("The copy last had all records of its source {} ago.", duration(seconds));
+    if state == mirrors::MirrorState::Paused.name() {
+        let remedy = format!(
+            "Run `ottla mirror resume {name}` before the source's retention deletes the next records."
+        );
+        return finding(
+            "mirror_paused",
+            Severity::Notice,
+            format!("The mirror topic {topic} is paused."),
+            vec![evidence],
+            remedy,
+        );
+    }
+    let lag =
+        crate::mirrors::lag(partitions.iter()).map(|lag| format!("It lacks {}.", plural(lag, "record")));
+    finding(
+        "mirror_lagging",
+        Severity::Warning,
+        format!("The mirror topic {topic} is behind its source."),
+        [evidence].into_iter().chain(lag).collect(),
+        format!(
+            "This is normal during the first copy. If the lag grows, raise `ottla mirror start {name} --throttle`, or \
+             the source's quota for the mirror's user."
+        ),
+    )
+}

@@ -1,0 +1,200 @@
+//! The mirrors of a cluster, combined from the reports of its brokers, for the command line and the console.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use crate::report::{MirrorPartition, MirrorReport, MirrorSelection, MirrorSync, MirrorsQuery};
+use crate::{Cluster, QueryError, Unavailable};
+
+/// All mirrors.
+#[derive(Clone, Debug, Serialize)]
+pub struct Mirrors {
+    /// The mirrors, by name.
+    pub mirrors: Vec<Mirror>,
+    /// The brokers whose partitions are missing.
+    pub unavailable: Vec<Unavailable>,
+}
+
+/// One mirror.
+#[derive(Clone, Debug, Serialize)]
+pub struct Mirror {
+    /// Its name.
+    pub name: String,
+    /// The topics and groups that it selects.
+    pub selection: MirrorSelection,
+    /// The throttle of each broker.
+    pub bytes_per_second: Option<u64>,
+    /// The topic configs that replace the source's.
+    pub topic_configs: BTreeMap<String, String>,
+    /// Its topics, by name.
+    pub topics: Vec<Topic>,
+    /// The last synchronization, if there was one.
+    pub sync: Option<MirrorSync>,
+    /// `true` if it imports the schemas of another registry.
+    pub imports_schemas: bool,
+    /// The broker that synchronizes it.
+    pub synchronizer: Option<i32>,
+    /// The reason why a broker cannot use its file, by broker id.
+    pub definition_errors: BTreeMap<i32, String>,
+}
+
+/// One mirror topic.
+#[derive(Clone, Debug, Serialize)]
+pub struct Topic {
+    /// Its name.
+    pub name: String,
+    /// Its condition.
+    pub status: Status,
+    /// `ottla.mirror.attempt`.
+    #[serde(skip)]
+    pub attempt: i64,
+    /// Number of its partitions.
+    pub partition_count: usize,
+    /// Number of offsets that it lacked when the source last responded, if that is known for all partitions.
+    pub lag: Option<u64>,
+    /// Longest time since a partition had all records of the source, if that is known for all.
+    pub lag_seconds: Option<f64>,
+    /// The partitions whose leaders have reported, in order.
+    pub partitions: Vec<MirrorPartition>,
+}
+
+/// The condition of a mirror topic, from the worst to the best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Status {
+    /// A partition is no longer mirrored.
+    Failed,
+    /// A partition has errors, and keeps trying.
+    Stalled,
+    /// A partition has no leader that reports it, or that has heard from the source.
+    Unknown,
+    /// Its promotion has begun.
+    Stopping,
+    /// An operator has paused it.
+    Paused,
+    /// It is being copied.
+    Mirroring,
+}
+
+impl Status {
+    /// Returns its name in lowercase.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        ["failed", "stalled", "unknown", "stopping", "paused", "mirroring"][self as usize]
+    }
+}
+
+impl Topic {
+    /// Returns the distinct failures and errors, each with the partitions that have it.
+    #[must_use]
+    pub fn problems(&self) -> BTreeMap<&str, Vec<i32>> {
+        let mut problems = BTreeMap::<_, Vec<_>>::new();
+        for partition in &self.partitions {
+            let reason = partition.failure.as_ref().map(|it| &it.reason).or(partition.error.as_ref());
+            reason
+                .into_iter()
+                .for_each(|reason| problems.entry(&**reason).or_default().push(partition.partition));
+        }
+        problems
+    }
+
+    /// Returns the remedy, if a partition of this topic of the mirror `name` has failed.
+    #[must_use]
+    pub fn remedy(&self, name: &str) -> Option<String> {
+        let mut failures = self.partitions.iter().filter_map(|it| it.failure.as_ref());
+        (self.status == Status::Failed).then(|| remedy(name, &self.name, failures.all(|it| it.is_skippable)))
+    }
+}
+
+/// Reads the mirrors from all brokers. Errors: none responds, or the user may not describe the cluster.
+pub async fn load(cluster: &Cluster) -> Result<Mirrors, QueryError> {
+    let all = cluster.query_all(&MirrorsQuery {}).await?;
+    if all.results.is_empty() {
+        let is_kafka = all.unavailable.iter().all(|it| it.is_apache_kafka);
+        return Err(if is_kafka { QueryError::Unsupported } else { QueryError::TimedOut });
+    }
+    let mut by_name = BTreeMap::<String, Vec<(i32, MirrorReport)>>::new();
+    for (node, reports) in all.results {
+        reports
+            .into_iter()
+            .for_each(|report| by_name.entry(report.name.clone()).or_default().push((node.0, report)));
+    }
+    Ok(Mirrors {
+        mirrors: by_name.values().map(|reports| combine(reports)).collect(),
+        unavailable: all.unavailable,
+    })
+}
+
+fn combine(reports: &[(i32, MirrorReport)]) -> Mirror {
+    let mut partitions = BTreeMap::<&str, BTreeMap<i32, &MirrorPartition>>::new();
+    for partition in reports.iter().flat_map(|(_, report)| &*report.progress.partitions) {
+        // A former leader may not know yet. Of two reports, the lower end is the safer one.
+        let known =
+            partitions.entry(&partition.topic).or_default().entry(partition.partition).or_insert(partition);
+        if partition.committed_end < known.committed_end {
+            *known = partition;
+        }
+    }
+    // A broker's metadata may lack a new topic, or new partitions.
+    let mut all: Vec<_> = reports.iter().flat_map(|(_, report)| &report.topics).collect();
+    all.sort_by_key(|it| (&it.name, std::cmp::Reverse((it.partition_count, it.attempt))));
+    all.dedup_by_key(|it| &it.name);
+    let topics = all.into_iter().map(|topic| {
+        let partitions: Vec<_> =
+            partitions.remove(&*topic.name).unwrap_or_default().into_values().cloned().collect();
+        let is_whole = partitions.len() == topic.partition_count;
+        let has = |condition: fn(&MirrorPartition) -> bool| partitions.iter().any(condition);
+        let status = match &*topic.state {
+            "stopping" => Status::Stopping,
+            _ if has(|it| it.failure.is_some()) => Status::Failed,
+            "paused" => Status::Paused,
+            _ if has(|it| it.error.is_some()) => Status::Stalled,
+            _ if !is_whole || has(|it| it.source_end.is_none()) => Status::Unknown,
+            _ => Status::Mirroring,
+        };
+        let seconds = partitions.iter().try_fold(0.0, |max, it| Some(it.lag_seconds?.max(max)));
+        Topic {
+            name: topic.name.clone(),
+            status,
+            attempt: topic.attempt,
+            partition_count: topic.partition_count,
+            lag: lag(partitions.iter()).filter(|_| is_whole),
+            lag_seconds: seconds.filter(|_| is_whole),
+            partitions,
+        }
+    });
+    let (first, synchronizer) = (&reports[0].1, reports.iter().find(|(_, it)| it.progress.sync.is_some()));
+    let errors = reports.iter().filter_map(|(node, it)| Some((*node, it.progress.definition_error.clone()?)));
+    Mirror {
+        name: first.name.clone(),
+        selection: first.selection.clone(),
+        bytes_per_second: first.bytes_per_second,
+        topic_configs: first.topic_configs.clone(),
+        topics: topics.collect(),
+        sync: synchronizer.and_then(|(_, report)| report.progress.sync.clone()),
+        imports_schemas: reports.iter().any(|(_, report)| report.progress.imports_schemas),
+        synchronizer: synchronizer.map(|(node, _)| *node),
+        definition_errors: errors.collect(),
+    }
+}
+
+/// Returns the sum of the lags, if all are known.
+pub(crate) fn lag<'a>(mut partitions: impl Iterator<Item = &'a MirrorPartition>) -> Option<u64> {
+    partitions.try_fold(0u64, |sum, partition| Some(sum.saturating_add(partition.lag()?)))
+}
+
+/// Returns the remedy for the failed `topic` of the mirror `name`.
+pub(crate) fn remedy(name: &str, topic: &str, is_skippable: bool) -> String {
+    let afresh =
+        format!("`ottla topic delete {topic}` discards the copy, and the mirror then makes a new one.");
+    match is_skippable {
+        true => format!(
+            "`ottla mirror resume {name} --topic {topic} --skip-gap` continues with that loss. {afresh}"
+        ),
+        false => format!(
+            "If the source is repaired, run `ottla mirror resume {name}`. To use the copy instead, run `ottla mirror \
+             promote {name} --topic {topic} --force`. {afresh}"
+        ),
+    }
+}

@@ -1,0 +1,246 @@
+//! Mirrors: their progress on a broker, and the queries that a broker answers from their source.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+/// A query for the mirrors of one broker.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct MirrorsQuery {}
+
+/// One mirror, as one broker sees it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct MirrorReport {
+    /// Its name.
+    pub name: String,
+    /// The topics and groups that it selects.
+    pub selection: MirrorSelection,
+    /// The throttle of each broker.
+    pub bytes_per_second: Option<u64>,
+    /// The topic configs that replace the source's.
+    pub topic_configs: std::collections::BTreeMap<String, String>,
+    /// All its topics, by name.
+    pub topics: Vec<MirrorTopic>,
+    /// The broker's own part.
+    pub progress: MirrorProgress,
+}
+
+/// The things that a mirror copies. Patterns match whole names.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct MirrorSelection {
+    /// The pattern of topics. It is empty while the whole mirror is being promoted.
+    pub topics: String,
+    /// The pattern of the exceptions.
+    pub excluded_topics: String,
+    /// The pattern of the topics that were promoted.
+    pub promoted_topics: String,
+    /// The pattern of groups.
+    pub groups: String,
+    /// `true` if ACLs follow.
+    pub has_acls: bool,
+}
+
+/// A mirror topic in the metadata.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct MirrorTopic {
+    /// Its name.
+    pub name: String,
+    /// `ottla.mirror.state`.
+    pub state: String,
+    /// `ottla.mirror.attempt`.
+    pub attempt: i64,
+    /// Number of its partitions.
+    pub partition_count: usize,
+}
+
+/// The work of one broker for a mirror.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct MirrorProgress {
+    /// The partitions that it leads. Those of a topic are adjacent.
+    pub partitions: Arc<[MirrorPartition]>,
+    /// Bytes that it has fetched since it started.
+    pub fetched_bytes: u64,
+    /// The reason why it cannot use the mirror's file.
+    pub definition_error: Option<String>,
+    /// `true` if that file names a registry.
+    pub imports_schemas: bool,
+    /// The last synchronization, on the broker that runs them.
+    pub sync: Option<MirrorSync>,
+}
+
+/// One mirrored partition.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct MirrorPartition {
+    /// The topic.
+    pub topic: Arc<str>,
+    /// The partition's index.
+    pub partition: i32,
+    /// The end of the records that are copied and committed.
+    pub committed_end: Option<i64>,
+    /// The source's high watermark, when this leader last saw it.
+    pub source_end: Option<i64>,
+    /// Time since the copy last had all records of the source.
+    pub lag_seconds: Option<f64>,
+    /// `true` if the source responds, and has no record that is not appended.
+    pub is_caught_up: bool,
+    /// `true` if the copy has an open transaction.
+    pub has_open_transaction: bool,
+    /// The reason why it is no longer mirrored.
+    pub failure: Option<MirrorFailure>,
+    /// An error that has lasted for some seconds. The partition keeps trying.
+    pub error: Option<String>,
+}
+
+impl MirrorPartition {
+    /// Returns the number of offsets that the copy lacked when the source last responded.
+    #[must_use]
+    pub fn lag(&self) -> Option<u64> {
+        Some(self.source_end?.saturating_sub(self.committed_end?).max(0).unsigned_abs())
+    }
+}
+
+/// The failure of a mirrored partition.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct MirrorFailure {
+    /// The evidence, as a lowercase clause.
+    pub reason: String,
+    /// `true` if `ottla mirror resume --skip-gap` continues after it.
+    pub is_skippable: bool,
+}
+
+/// The result of a synchronization of topics, offsets, ACLs and schemas.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct MirrorSync {
+    /// The time at which the offsets were last synchronized.
+    pub synced_at: Option<i64>,
+    /// `true` if it has read the offsets, and has found no new topic or partition.
+    pub is_complete: bool,
+    /// Number of groups whose offsets follow.
+    pub group_count: usize,
+    /// Some groups whose offsets do not, because they consume from this cluster.
+    pub local_groups: Vec<String>,
+    /// Some groups that have members at the source. Only a promotion looks for them.
+    pub active_groups: Vec<String>,
+    /// Number of ACLs that follow.
+    pub acl_count: Option<usize>,
+    /// Number of the versions in the registry that the mirror's file names.
+    pub schema_count: Option<usize>,
+    /// The things that do not follow, each with its reason.
+    pub problems: Vec<String>,
+    /// Number of the first `problems`, with which a promotion could lose something.
+    pub obstacle_count: usize,
+}
+
+/// A query for which a broker contacts the source of a mirror. It needs ALTER on the cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SourceQuery {
+    /// The mirror's name. It needs a file, but need not be started.
+    pub name: String,
+    /// The work.
+    pub task: SourceTask,
+}
+
+/// The work of a [`SourceQuery`]. Only `Synchronize` changes anything.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SourceTask {
+    /// Log in to every broker of the source.
+    Reach,
+    /// Report what a mirror would copy.
+    Check(MirrorSelection),
+    /// Read the ends of these topics.
+    Ends(Vec<String>),
+    /// Run a synchronization now.
+    Synchronize,
+    /// Compare a part of a partition.
+    Verify(VerifyRange),
+}
+
+/// The result of the [`SourceTask`] in the same position.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[expect(missing_docs, reason = "the tasks describe them")]
+pub enum SourceReply {
+    Reached,
+    Checked(SourceCheck),
+    Ends(Vec<PartitionEnd>),
+    Synchronized(MirrorSync),
+    Verified(Verified),
+}
+
+/// The findings of `ottla mirror check`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct SourceCheck {
+    /// The source's cluster id.
+    pub cluster_id: String,
+    /// Number of its brokers.
+    pub broker_count: usize,
+    /// The topics that match.
+    pub topics: Vec<CheckedTopic>,
+    /// Number of the groups that match.
+    pub group_count: usize,
+    /// The reasons why the mirror would not do what was asked.
+    pub problems: Vec<String>,
+    /// The things that will not carry over.
+    pub notes: Vec<String>,
+}
+
+/// A topic of the source. A value is `None` if the source does not reveal it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct CheckedTopic {
+    /// Its name.
+    pub name: String,
+    /// Number of its partitions.
+    pub partition_count: usize,
+    /// Number of its offsets, which includes markers and compacted records.
+    pub record_count: Option<u64>,
+    /// The size of one replica on the brokers' disks.
+    pub size_bytes: Option<u64>,
+    /// `cleanup.policy`.
+    pub cleanup_policy: Option<String>,
+}
+
+/// The end of a partition at the source.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct PartitionEnd {
+    /// The topic.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The high watermark.
+    pub end: i64,
+    /// The last stable offset.
+    pub stable_end: i64,
+}
+
+/// The offsets of a partition that are still to be compared.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct VerifyRange {
+    /// The topic.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The first offset.
+    pub offset: i64,
+    /// The end, or `None` for the copy's high watermark.
+    pub end: Option<i64>,
+}
+
+/// The result of comparing a [`VerifyRange`] for a few seconds.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Verified {
+    /// The first offset that both sides have in the range.
+    pub start: i64,
+    /// The offset up to which they were compared.
+    pub offset: i64,
+    /// The end of the range.
+    pub end: i64,
+    /// Number of batches that are equal, apart from their leader epochs.
+    pub equal_count: u64,
+    /// Their size.
+    pub equal_bytes: u64,
+    /// Number of batches that compaction has changed or removed on either side.
+    pub compacted_count: u64,
+    /// The first difference.
+    pub difference: Option<String>,
+}

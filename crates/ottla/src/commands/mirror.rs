@@ -1,0 +1,133 @@
+//! `ottla mirror`: checks, starts, pauses, verifies and promotes the mirrors of other clusters.
+
+mod promote;
+mod start;
+mod status;
+mod verify;
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use ottla_metadata::config::mirrors::validate_name;
+use ottla_monitor::Cluster;
+use ottla_monitor::format::counted;
+use ottla_monitor::mirrors::{Mirror, Status};
+use ottla_operations::mirror::{Control, select};
+use ottla_registry::Registry;
+use serde_json::{Value, json};
+
+use super::lookup;
+use super::output::{or_broken_pipe, print, print_json};
+use crate::cli::{Confirmation, MirrorArgs, MirrorCommand, MirrorTopics, Span};
+
+/// Runs `ottla mirror`.
+pub async fn run(args: MirrorArgs) -> anyhow::Result<ExitCode> {
+    let (client, is_json) = (super::connect(&args.cluster, super::BRIEF_WAIT).await?, args.output.json);
+    let cluster = &Cluster::new(client.clone());
+    let running = async {
+        match &args.command {
+            MirrorCommand::Check { name, selection } => {
+                start::check(&control(cluster, name)?, selection, is_json).await
+            }
+            MirrorCommand::Start(options) => {
+                start::start(&control(cluster, &options.name)?, options, is_json).await
+            }
+            MirrorCommand::Status { name, partitions, wait } => {
+                status::run(cluster, name.as_deref(), *partitions, wait.map(Span::duration), is_json).await
+            }
+            MirrorCommand::Pause(topics) => set_state(cluster, topics, None, is_json).await,
+            MirrorCommand::Resume { topics, skip_gap } => {
+                set_state(cluster, topics, Some(*skip_gap), is_json).await
+            }
+            MirrorCommand::Verify(topics) => verify::run(cluster, topics, is_json).await,
+            MirrorCommand::Delete { topics, confirmation } => {
+                delete(cluster, topics, *confirmation, is_json).await
+            }
+            MirrorCommand::Promote(options) => promote::run(cluster, options, is_json).await,
+        }
+    };
+    let result = running.await;
+    super::close(&client).await;
+    or_broken_pipe(result.map(|is_sound| if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE }))
+}
+
+fn control<'a>(cluster: &'a Cluster, name: &'a str) -> anyhow::Result<Control<'a>> {
+    validate_name(name).map_err(anyhow::Error::msg)?;
+    Ok(Control { cluster, name })
+}
+
+/// Returns the mirror `name`. Errors: it is not started.
+async fn load(cluster: &Cluster, name: &str) -> anyhow::Result<Mirror> {
+    let mut all = ottla_operations::mirror::load(cluster).await?.mirrors;
+    match all.iter().position(|mirror| mirror.name == name) {
+        Some(index) => Ok(all.swap_remove(index)),
+        None => Err(lookup::unknown(
+            "mirror",
+            name,
+            all.into_iter().map(|mirror| mirror.name).collect::<Vec<_>>(),
+        )),
+    }
+}
+
+/// Pauses topics, or resumes them if `skips_gap` is given.
+async fn set_state(
+    cluster: &Cluster,
+    MirrorTopics { name, topic }: &MirrorTopics,
+    skips_gap: Option<bool>,
+    is_json: bool,
+) -> anyhow::Result<bool> {
+    let (mirror, control) = (load(cluster, name).await?, control(cluster, name)?);
+    let mut topics = select(&mirror, topic.as_deref())?;
+    topics.retain(|topic| topic.status != Status::Stopping);
+    let done = match skips_gap {
+        None => control.pause(&topics).await.map(|()| "paused")?,
+        Some(skips_gap) => control.resume(&topics, skips_gap).await.map(|()| "resumed")?,
+    };
+    match is_json {
+        true => print_json(&json!({ done: topics.iter().map(|topic| &topic.name).collect::<Vec<_>>() }))?,
+        false => print(&format!("{done} {} of the mirror {name}\n", counted(topics.len(), "topic")))?,
+    }
+    Ok(true)
+}
+
+async fn delete(
+    cluster: &Cluster,
+    MirrorTopics { name, topic }: &MirrorTopics,
+    confirmation: Confirmation,
+    is_json: bool,
+) -> anyhow::Result<bool> {
+    let (mirror, pattern) = (load(cluster, name).await?, topic.as_deref());
+    let names: Vec<_> = select(&mirror, pattern)?.into_iter().map(|topic| &topic.name).collect();
+    let subject = match (pattern, counted(names.len(), "topic")) {
+        (Some(_), count) => format!("{count} of the mirror {name}"),
+        (None, count) => format!("the mirror {name} and its {count}"),
+    };
+    confirmation.confirm(&format!("Delete {subject}? Records that the source no longer has are lost."))?;
+    if !confirmation.mode.is_dry_run {
+        control(cluster, name)?.delete(&mirror, pattern).await?;
+        if pattern.is_none() {
+            end_import(cluster, &mirror).await?;
+        }
+    }
+    match is_json {
+        true => print_json(&json!({ "deleted": names }))?,
+        false => print(&format!("{} {subject}\n", confirmation.mode.select("deleted", "would delete")))?,
+    }
+    confirmation.mode.finish();
+    Ok(true)
+}
+
+/// Lets the registry assign ids again, if `mirror` has imported schemas.
+async fn end_import(cluster: &Cluster, mirror: &Mirror) -> anyhow::Result<()> {
+    if mirror.imports_schemas {
+        let (registry, mode) = (Registry::of_cluster(cluster), json!({ "mode": "READWRITE" }));
+        let result = registry.call::<Value>("PUT", "/mode", &mode).await;
+        result.context("the registry is still in the mode IMPORT, so set READWRITE with PUT /mode")?;
+    }
+    Ok(())
+}
+
+/// Prints lines, which may quote the source.
+fn print_lines(prefix: &str, lines: &[String]) -> std::io::Result<()> {
+    lines.iter().try_for_each(|line| print(&format!("{prefix}{line}\n")))
+}

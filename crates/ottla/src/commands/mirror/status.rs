@@ -1,0 +1,170 @@
+//! `ottla mirror status`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_monitor::Cluster;
+use ottla_monitor::format::{self, counted, list_partitions};
+use ottla_monitor::mirrors::{Mirror, Status};
+use tokio::time::{Instant, sleep};
+
+use super::print_lines;
+use crate::commands::explain::print_notice;
+use crate::commands::output::{align_right, bytes, print, print_json, print_table, table};
+
+/// Time between two checks of a mirror that is awaited, and between two lines about it.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum number of problems that are printed for one mirror.
+const PROBLEMS_MAX: usize = 20;
+
+pub(super) async fn run(
+    cluster: &Cluster,
+    name: Option<&str>,
+    has_partitions: bool,
+    wait: Option<Duration>,
+    is_json: bool,
+) -> anyhow::Result<bool> {
+    let is_caught_up = match name.zip(wait) {
+        Some((name, wait)) => await_copy(cluster, name, wait).await?,
+        None => true,
+    };
+    let mut all = ottla_operations::mirror::load(cluster).await?;
+    if let Some(name) = name {
+        all.mirrors = vec![super::load(cluster, name).await?];
+    }
+    if is_json {
+        print_json(&serde_json::to_value(&all)?)?;
+    } else {
+        all.mirrors.iter().try_for_each(|mirror| print_mirror(mirror, has_partitions))?;
+        all.unavailable
+            .iter()
+            .for_each(|it| eprintln!("warning: broker {} did not report: {}", it.node, it.reason));
+        if all.mirrors.is_empty() {
+            eprintln!("note: there is no mirror; `ottla mirror start --help` shows how to start one");
+        }
+    }
+    let is_synchronized =
+        all.mirrors.iter().filter_map(|it| it.sync.as_ref()).all(|it| it.obstacle_count == 0);
+    Ok(is_caught_up
+        && is_synchronized
+        && all.mirrors.iter().flat_map(|mirror| &mirror.topics).all(|topic| topic.status > Status::Stalled))
+}
+
+/// Waits until every partition has the records that the source had when it first responded after this call.
+async fn await_copy(cluster: &Cluster, name: &str, wait: Duration) -> anyhow::Result<bool> {
+    let (started, mut targets) = (Instant::now(), BTreeMap::new());
+    let mut notice_at = started + NOTICE_INTERVAL;
+    loop {
+        // The brokers report a few times a second, and their long polls take up to half a second.
+        sleep(if targets.is_empty() { 4 * POLL_INTERVAL } else { POLL_INTERVAL }).await;
+        let mirror = super::load(cluster, name).await?;
+        let mut is_done =
+            mirror.sync.as_ref().is_some_and(|sync| sync.is_complete && sync.obstacle_count == 0);
+        for topic in &mirror.topics {
+            is_done &= topic.status == Status::Mirroring;
+            for partition in &topic.partitions {
+                let key = (partition.topic.clone(), partition.partition);
+                let target = partition.source_end.map(|end| *targets.entry(key).or_insert(end));
+                is_done &= target.is_some() && partition.committed_end >= target;
+            }
+        }
+        if is_done || started.elapsed() >= wait || mirror.topics.iter().any(|it| it.status == Status::Failed)
+        {
+            if !is_done {
+                eprintln!("error: the mirror {name} has not caught up");
+            }
+            return Ok(is_done);
+        }
+        if notice_at <= Instant::now() {
+            notice_at += NOTICE_INTERVAL;
+            let lag = mirror.topics.iter().filter_map(|topic| topic.lag).fold(0, u64::saturating_add);
+            print_notice(&format!("the copy lacks {}", format::plural(lag, "record")));
+        }
+    }
+}
+
+pub(super) fn print_mirror(mirror: &Mirror, has_partitions: bool) -> std::io::Result<()> {
+    let mut settings = vec![format!("topics `{}`", mirror.selection.topics)];
+    settings.extend(
+        Some(&mirror.selection.excluded_topics)
+            .filter(|it| !it.is_empty())
+            .map(|it| format!("except `{it}`")),
+    );
+    let promoted = Some(&mirror.selection.promoted_topics).filter(|it| !it.is_empty());
+    settings.extend(promoted.map(|it| format!("promoted `{it}`")));
+    settings.extend(mirror.bytes_per_second.map(|rate| format!("at most {}/s per broker", bytes(rate))));
+    settings.extend(mirror.topic_configs.iter().map(|(key, value)| format!("{key}={value}")));
+    print(&format!("mirror {}: {}\n", mirror.name, settings.join(", ")))?;
+    let unknown = || "?".to_owned();
+    let lags = |lag: Option<u64>, seconds: Option<f64>| {
+        [
+            lag.map_or_else(unknown, format::count),
+            seconds.map_or_else(unknown, |it| format::duration(it.round())),
+        ]
+    };
+    let mut rows = match has_partitions {
+        true => table(&["TOPIC", "PARTITION", "END", "SOURCE END", "LAG", "BEHIND"]),
+        false => table(&["TOPIC", "STATE", "PARTITIONS", "LAG", "BEHIND"]),
+    };
+    for topic in &mirror.topics {
+        if !has_partitions {
+            let cells =
+                [topic.name.clone(), topic.status.name().to_owned(), topic.partition_count.to_string()];
+            rows.add_row(cells.into_iter().chain(lags(topic.lag, topic.lag_seconds)));
+        }
+        for it in topic.partitions.iter().filter(|_| has_partitions) {
+            let ends =
+                [it.committed_end, it.source_end].map(|end| end.map_or_else(unknown, |end| end.to_string()));
+            let cells = [topic.name.clone(), it.partition.to_string()].into_iter().chain(ends);
+            rows.add_row(cells.chain(lags(it.lag(), it.lag_seconds)));
+        }
+    }
+    align_right(&mut rows, if has_partitions { &[1, 2, 3, 4, 5] } else { &[2, 3, 4] });
+    if !mirror.topics.is_empty() {
+        print_table(&rows)?;
+    }
+    if let Some(sync) = &mirror.sync {
+        let mut counts = vec![format!("the offsets of {}", counted(sync.group_count, "group"))];
+        counts.extend(sync.acl_count.map(|count| counted(count, "ACL")));
+        counts.extend(sync.schema_count.map(|count| counted(count, "schema version")));
+        let age = sync.synced_at.map(|at| format::duration(((format::now() - at).max(0) / 1_000) as f64));
+        let lines = age.map(|age| match sync.problems.is_empty() {
+            true => format!("synchronized {age} ago: {}", counts.join(", ")),
+            false => format!("offsets were last synchronized {age} ago"),
+        });
+        print_lines("", lines.as_slice())?;
+        if !sync.local_groups.is_empty() {
+            print(&format!(
+                "groups that consume here, and keep their own offsets: {}\n",
+                sync.local_groups.join(", ")
+            ))?;
+        }
+    }
+    print_lines("problem: ", &problems(mirror))?;
+    let remedies = mirror.topics.iter().filter_map(|topic| topic.remedy(&mirror.name));
+    print_lines("remedy: ", &remedies.take(3).collect::<Vec<_>>())
+}
+
+fn problems(mirror: &Mirror) -> Vec<String> {
+    let mut by_reason = BTreeMap::<_, Vec<_>>::new();
+    for topic in &mirror.topics {
+        for (reason, indexes) in topic.problems() {
+            by_reason
+                .entry(reason)
+                .or_default()
+                .extend(indexes.iter().map(|index| format!("{}-{index}", topic.name)));
+        }
+    }
+    let of_files: BTreeSet<_> = mirror.definition_errors.values().collect();
+    by_reason.retain(|reason, _| {
+        !of_files.iter().any(|error| reason.contains(&error[..error.floor_char_boundary(100)]))
+    });
+    let of_partitions = by_reason.iter().map(|(reason, names)| match &names[..] {
+        [name] => format!("{name}: {reason}"),
+        names => format!("{reason}; partitions: {}", list_partitions(names)),
+    });
+    let of_brokers = mirror.definition_errors.iter().map(|(node, error)| format!("broker {node}: {error}"));
+    let of_sync = mirror.sync.iter().flat_map(|sync| sync.problems.iter().cloned());
+    of_brokers.chain(of_partitions.take(PROBLEMS_MAX)).chain(of_sync).collect()
+}

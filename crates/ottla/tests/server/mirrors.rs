@@ -1,0 +1,291 @@
+//! Mirrors of another Ottla cluster, through the command line. The compat suite `mirror` has Kafka as the
+//! source.
+
+use std::fs;
+
+use ottla_client::{IsolationLevel, NewTopic, OffsetSpec, Producer, Record, TopicPartition};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::admin::{Cluster, column, node};
+use crate::harness::{Server, eventually};
+use crate::secure_mode::{admin, secure_node};
+
+const CAUGHT_UP: &str = "mirror status prod --wait 50s";
+const PROMOTE: &str = "mirror promote prod --yes --quiet-time 1s";
+const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"int"}]}"#;
+
+/// Gives `node` the mirror `prod`, whose file has the lines `properties`.
+pub fn with_mirror(node: Server, properties: &str) -> Server {
+    fs::write(node.path("prod.properties"), format!("{properties}\nmirror.refresh.interval.ms=200\n"))
+        .unwrap();
+    let dir = node.path("").display().to_string();
+    node.set("ottla.mirror.config.dir", &dir).set("ottla.monitor.interval.ms", "200")
+}
+
+fn with_registry(node: Server) -> Server {
+    node.set("ottla.registry.listener", "127.0.0.1:0")
+}
+
+/// Returns a source whose topic `orders` has three records, and a cluster that mirrors it.
+async fn start(copy: Server) -> (Cluster, Cluster) {
+    let source = Cluster::start([with_registry(node())]).await;
+    source.create("orders", "--partitions 1 -c retention.ms=3600000").await;
+    source.shell.run("produce orders", "a\nb\nc\n").unwrap();
+    let copy =
+        Cluster::start([with_mirror(copy, &format!("bootstrap.servers={}", source.nodes[0].address()))])
+            .await;
+    copy.run("mirror start prod --topic .*");
+    copy.run(CAUGHT_UP);
+    (source, copy)
+}
+
+async fn wait_for_finding(cluster: &Cluster, kind: &str) -> Value {
+    let find = async || {
+        let findings = cluster.nodes[0].http().json("/api/v1/diagnosis").await["items"].take();
+        findings.as_array()?.iter().find(|it| it["kind"] == kind).cloned()
+    };
+    eventually(&format!("there is a finding {kind}"), find).await
+}
+
+#[tokio::test]
+async fn copy_follows_its_source_and_is_read_only_until_the_promotion() {
+    let (source, mut copy) = start(node()).await;
+    for (line, error) in [
+        ("produce orders", "read-only mirror topic"),
+        ("topic alter orders --partitions 2 --yes", "has the partitions of its source"),
+        ("topic alter orders --delete ottla.mirror.name --yes", "cannot be changed"),
+        ("topic alter orders --set retention.ms=5 --yes", "follows its source"),
+        (
+            "topic create own -c ottla.mirror.name=prod -c ottla.mirror.source=a/AAAAAAAAAAAAAAAAAAAAAA",
+            "running mirror",
+        ),
+        ("topic delete-records orders --all --yes", "POLICY_VIOLATION"),
+        ("mirror start ../prod --topic .*", "letters, digits"),
+        ("mirror start other --topic .*", "other.properties"),
+        ("mirror start prod --config retention.ms=soon", "no valid value"),
+        ("mirror promote pord --yes", "prod"),
+    ] {
+        copy.shell.fails(line, error);
+    }
+    copy.prints("migrate status", "blocked: the mirror prod is not promoted");
+    source.run("consume orders --group billing --from beginning --count 2");
+    source.run("topic alter orders --partitions 2 --set retention.ms=7200000 --yes");
+    source.create("clicks", "").await;
+    copy.wait_for("mirror status", |it| {
+        column(&it["mirrors"][0]["topics"], "partition_count") == json!([1, 2])
+    })
+    .await;
+    copy.shell.prints("topic describe orders", "", "7200000").await;
+    assert!(copy.nodes[0].http().get("/mirrors").await.body.contains("clicks"));
+    assert!(!copy.run("group list").contains("__ottla"));
+
+    copy.run("mirror pause prod --topic orders");
+    source.shell.run("produce orders --partition 0", "d\n").unwrap();
+    copy.shell.fails(&format!("{PROMOTE} --wait 1s"), "partitions are paused");
+    assert_eq!(copy.run("consume orders --from beginning"), "a\nb\nc\n");
+    copy.run("mirror resume prod");
+    copy.prints(&format!("{PROMOTE} --topic orders"), "promoted 1 topic");
+    assert!(!copy.run("mirror start prod --exclude other").contains("problem"));
+    copy.shell.fails("produce clicks", "read-only mirror topic");
+    // The producer gets the id of the source's first one, and the state after the crash comes from the log.
+    copy.nodes[0].stop(Signal::KILL).await;
+    copy.nodes[0].start().await;
+    copy.shell.run("produce orders --partition 0", "e\nf\ng\n").unwrap();
+    assert_eq!(copy.run("consume orders --group billing --count 5"), "c\nd\ne\nf\ng\n");
+    copy.prints(PROMOTE, "promoted 1 topic");
+    assert_eq!(copy.json("mirror status")["mirrors"], json!([]));
+    assert!(!copy.run("migrate status").contains("blocked"));
+    assert_eq!(source.run("consume orders --from beginning"), "a\nb\nc\nd\n");
+}
+
+#[tokio::test]
+async fn mistakes_at_the_source_delete_nothing_in_the_copy() {
+    let (source, copy) = start(node()).await;
+    copy.run("mirror pause prod");
+    source.shell.run("produce orders", "lost\n").unwrap();
+    source.run("topic delete-records orders --all --yes");
+    source.shell.run("produce orders", "e\n").unwrap();
+    copy.run("mirror resume prod");
+    let remedy = wait_for_finding(&copy, "mirror_failed").await.to_string();
+    copy.shell.fails("mirror status", "has deleted the offsets 3 to 3");
+    copy.run(remedy.split("`ottla ").nth(1).unwrap().split('`').next().unwrap());
+    copy.shell.prints("consume orders --from beginning", "", "a\nb\nc\ne\n").await;
+
+    source.run("topic delete orders --yes");
+    source.create("orders", "--partitions 3 -c retention.ms=1").await;
+    source.shell.run("produce orders --partition 0", &"other\n".repeat(10)).unwrap();
+    copy.wait_for("mirror status", |it| it.to_string().contains("the topic was recreated")).await;
+    copy.shell.fails("mirror verify prod", "is not the one that was mirrored");
+    copy.shell.fails(PROMOTE, "--force");
+    copy.run("mirror promote prod --force --yes");
+    assert_eq!(copy.run("consume orders --from beginning"), "a\nb\nc\ne\n");
+    copy.prints("topic describe orders", "3600000");
+}
+
+#[tokio::test]
+async fn promotion_is_refused_while_something_would_stay_behind() {
+    let (source, copy) = start(node()).await;
+    copy.create("taken", "").await;
+    source.create("taken", "").await;
+    source.run("queue delay jobs");
+    copy.wait_for("mirror status", |it| it["mirrors"][0]["sync"]["obstacle_count"] == 2).await;
+    copy.shell.fails("mirror status prod --wait 1s", "this cluster has one of that name");
+    copy.shell.fails(&format!("{PROMOTE} --wait 1s"), "`ottla mirror delete prod --topic jobs.later`");
+    copy.run("mirror start prod --exclude taken");
+    copy.run("mirror delete prod --topic jobs.later --yes");
+    copy.prints("mirror promote prod --dry-run --quiet-time 1s", "would promote 2 topics");
+    copy.run("mirror delete prod --yes");
+    copy.wait_for("mirror status", |it| it["mirrors"] == json!([])).await;
+    assert_eq!(column(&copy.json("topic list"), "topic"), json!(["taken"]));
+
+    fs::write(copy.nodes[0].path("own.properties"), format!("bootstrap.servers={}", copy.nodes[0].address()))
+        .unwrap();
+    copy.shell.fails("mirror start own --topic .*", "this cluster itself");
+}
+
+#[tokio::test]
+async fn offsets_follow_into_a_new_copy_and_back_after_a_restart() {
+    let (source, mut copy) = start(node()).await;
+    let has_offset = async |copy: &Cluster, offset: i64| {
+        let read =
+            async || Some(copy.admin.list_group_offsets("billing").await.ok()?.pop_first()?.1.offset.0);
+        eventually("the offset follows", async || read().await.filter(|it| *it == offset)).await
+    };
+    source.run("consume orders --group billing --from beginning --count 3");
+    has_offset(&copy, 3).await;
+    copy.run("topic delete orders --yes");
+    copy.shell.prints(CAUGHT_UP, "", "orders").await;
+    has_offset(&copy, 3).await;
+    copy.nodes[0].stop(Signal::KILL).await;
+    source.run("group reset billing -t orders --to-offset 1 --yes");
+    copy.nodes[0].start().await;
+    has_offset(&copy, 1).await;
+}
+
+#[tokio::test]
+async fn copy_starts_where_its_source_starts() {
+    let (source, copy) = start(node()).await;
+    source.run("topic delete-records orders --all --yes");
+    copy.run("topic delete orders --yes");
+    let partition = TopicPartition::new("orders", 0);
+    eventually("the empty copy starts at 3", async || {
+        let start =
+            copy.admin.list_offset(&partition, OffsetSpec::Earliest, IsolationLevel::ReadUncommitted).await;
+        start.ok()?.offset.filter(|offset| offset.0 == 3)
+    })
+    .await;
+    source.shell.run("produce orders", "d\n").unwrap();
+    copy.shell.prints("consume orders --from beginning", "", "d\n").await;
+    copy.run("mirror verify prod");
+}
+
+#[tokio::test]
+async fn frozen_source_affects_no_other_topic_and_needs_force() {
+    let (source, copy) = start(node()).await;
+    let path = copy.nodes[0].path("prod.properties");
+    fs::write(&path, fs::read_to_string(&path).unwrap() + "request.timeout.ms=1000\n").unwrap();
+    copy.run("mirror check prod");
+    source.nodes[0].signal(Signal::STOP);
+    copy.create("own", "").await;
+    copy.shell.run("produce own", "x\n").unwrap();
+    wait_for_finding(&copy, "mirror_stalled").await;
+    copy.prints("mirror promote prod --force --dry-run", "orders may lack");
+    copy.shell.fails("produce orders", "read-only mirror topic");
+    copy.run("mirror promote prod --force --yes");
+    copy.shell.run("produce orders", "d\ne\nf\n").unwrap();
+    source.nodes[0].signal(Signal::CONT);
+    assert_eq!(copy.run("consume orders --from beginning"), "a\nb\nc\nd\ne\nf\n");
+}
+
+#[tokio::test]
+async fn schemas_keep_their_ids_through_the_topic_and_through_the_url() {
+    let (source, copy) = start(with_registry(node())).await;
+    source.shell.run("schema register first - --type avro", r#""int""#).unwrap();
+    source.shell.run("schema register orders-value - --type avro", ORDER).unwrap();
+    source.shell.run("produce orders --schema", "{\"id\": 7}\n").unwrap();
+    let output = source.nodes[0].output();
+    let url = output.lines().find_map(|line| line.strip_prefix("registry ")).unwrap();
+    let properties =
+        format!("bootstrap.servers={}\nmirror.schema.registry.url={url}", source.nodes[0].address());
+    let importer = Cluster::start([with_mirror(with_registry(node()), &properties)]).await;
+    importer.run("mirror start prod --topic orders");
+    for copy in [copy, importer] {
+        copy.shell.prints("consume orders --from beginning", "", r#"{"id":7}"#).await;
+        assert!(copy.shell.run("schema register own - --type avro", r#""long""#).is_err());
+        copy.run(PROMOTE);
+        copy.shell.prints("schema register own - --type avro", r#""long""#, "with the id 3").await;
+    }
+}
+
+#[tokio::test]
+async fn copy_can_be_tiered() {
+    let (store, configs) = (tempfile::tempdir().unwrap(), "--config remote.storage.enable=true");
+    let tiered = node().set("ottla.remote.storage.url", &format!("file://{}", store.path().display()));
+    let tiered =
+        tiered.set("remote.log.manager.task.interval.ms", "100").set("log.initial.task.delay.ms", "0");
+    let tiered = tiered.set("rlmm.config.remote.log.metadata.topic.num.partitions", "1");
+    let (source, copy) = start(tiered.set("log.retention.check.interval.ms", "100")).await;
+    copy.run(&format!(
+        "mirror start prod {configs} --config segment.bytes=1048576 --config local.retention.bytes=1"
+    ));
+    source.admin.create_topic(&NewTopic::new("large").partitions(1)).await.unwrap();
+    let producer = Producer::builder(source.admin.client()).start();
+    for _ in 0..8 {
+        producer.send(Record::new("large").value(vec![b'x'; 600_000])).await.unwrap().await.unwrap();
+    }
+    copy.shell.prints("mirror status prod --wait 50s", "", "large").await;
+    let first_segment = copy.nodes[0].path("data/large-0/00000000000000000000.log");
+    eventually("the first segment is only remote", async || (!first_segment.exists()).then_some(())).await;
+    let verified = copy.json("mirror verify prod --topic large");
+    assert_eq!(
+        [&verified[0]["result"]["equal_count"], &verified[0]["result"]["difference"]],
+        [&json!(8), &Value::Null]
+    );
+}
+
+#[tokio::test]
+async fn acls_follow_only_for_the_copies_and_credentials_stay_in_the_file() {
+    let (mut source, _) = secure_node();
+    source.start().await;
+    let (at_source, properties) =
+        (admin(&source), fs::read_to_string(source.path("data/client.properties")).unwrap());
+    let mut copy =
+        with_mirror(secure_node().0, &format!("{properties}\nmirror.principal.map=User:old->User:eve"));
+    copy.start().await;
+    let at_copy = admin(&copy);
+    at_source.run("topic create orders", "").unwrap();
+    at_source.run("acl add old --topic * --operation all", "").unwrap();
+    at_copy.run("topic create secret", "").unwrap();
+    at_copy.run("acl add local --topic orders --operation read", "").unwrap();
+    at_copy.run("user create eve", "s3cret\n").unwrap();
+    at_copy.run("mirror start prod --topic .* --acls", "").unwrap();
+    let eve = at_copy.with("OTTLA_SASL_USER", "eve").with("OTTLA_SASL_PASSWORD", "s3cret");
+    eve.prints("topic list", "", "orders").await;
+    eve.fails("consume secret", "secret");
+    eve.fails("mirror check prod", "operation");
+    eve.fails("topic alter orders --set ottla.mirror.state=stopping --yes", "alter the cluster");
+    eve.fails(
+        "topic alter orders --set ottla.mirror.state=stopping --yes --client-id ottla-mirror",
+        "alter the cluster",
+    );
+    at_copy.run("acl add eve --group * --operation all", "").unwrap();
+    eve.fails("group alter __ottla.mirror.prod --set ottla.mirror.topics=x", "AUTHORIZATION_FAILED");
+    at_source.run("acl remove old --topic * --operation all --yes", "").unwrap();
+    eventually("the ACL is revoked", async || {
+        (!eve.run("topic list", "").ok()?.contains("orders")).then_some(())
+    })
+    .await;
+    at_copy.prints("acl list", "", "local").await;
+
+    let wrong = properties.replace("password=\"", "password=\"hunter2");
+    assert_ne!(wrong, properties);
+    fs::write(copy.path("prod.properties"), wrong).unwrap();
+    let mut shown = at_copy.run("mirror check prod", "").unwrap_err();
+    assert!(shown.contains("broker 1"), "{shown}");
+    for line in ["mirror status", "diagnose", "topic describe orders"] {
+        let (Ok(output) | Err(output)) = at_copy.run(line, "");
+        shown += &output;
+    }
+    assert!(!(shown + &copy.output()).contains("hunter2"));
+}

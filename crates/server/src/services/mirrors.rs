@@ -1,0 +1,283 @@
+//! Mirrors of other clusters (docs/decisions/0064).
+//!
+//! Every broker fetches the partitions that it leads. The unfenced broker with the lowest id also
+//! synchronizes topics, offsets, ACLs and schemas, and ends promotions. All mirrors share this thread, but
+//! neither a connection nor a task, and long computations run as jobs.
+
+mod acls;
+mod check;
+mod definition;
+mod fetch;
+mod offsets;
+mod promotion;
+mod schemas;
+mod sync;
+mod topics;
+mod verify;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{anyhow, ensure};
+use ottla_client::{AutoCreate, Client};
+use ottla_metadata::config::mirrors::{MIRROR_CLIENT_ID, MirrorSettings, validate_name};
+use ottla_metadata::image::MetadataImage;
+use ottla_mirror::Assignment;
+use ottla_monitor::report::{MirrorProgress, SourceQuery, SourceReply, SourceTask};
+use ottla_monitor::{Monitor, Route, Sources};
+use ottla_protocol::messages::Request;
+use tokio::sync::{Mutex, Semaphore, watch};
+use tokio::task::{JoinSet, LocalSet};
+use tokio::time::{sleep, timeout};
+
+use self::definition::Definition;
+
+pub(super) const SERVICE: super::Definition = super::Definition {
+    name: "mirrors",
+    has_role: |sources| {
+        sources.inter_broker_address.is_some()
+            && !(sources.config.mirrors.definitions_dir.is_empty()
+                && sources.image().configs.mirrors().is_empty())
+    },
+    run: |context| Box::pin(async { LocalSet::new().run_until(run(context.monitor)).await }),
+};
+
+/// Timeout of a call of either cluster, with its retries.
+const API_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of an operator's query, and the maximum number of those in progress.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(25);
+const QUERIES_MAX: usize = 8;
+/// Minimum time between two metadata images that are applied.
+const IMAGE_INTERVAL: Duration = Duration::from_millis(10);
+/// Time between two reads of a definition.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The node, as its mirrors use it.
+struct Node {
+    monitor: Arc<Monitor>,
+    client: Mutex<Option<(Route, Client)>>,
+}
+
+/// The state that the tasks of one mirror share.
+struct Mirror {
+    name: String,
+    node: Rc<Node>,
+    /// The definition, or the reason why there is none.
+    definition: watch::Sender<Result<Arc<Definition>, String>>,
+    assignments: watch::Sender<Vec<Assignment>>,
+    settings: watch::Sender<MirrorSettings>,
+    /// The client of the source for everything but fetches, with the definition that it was made from.
+    source: RefCell<Option<(Arc<Definition>, Client)>>,
+    /// Its lock also keeps two synchronizations apart.
+    synced: Mutex<sync::Synced>,
+    progress: RefCell<MirrorProgress>,
+}
+
+/// Removes the reports when the service stops.
+struct Reporter(Arc<Monitor>);
+
+impl Drop for Reporter {
+    fn drop(&mut self) {
+        self.0.retain_mirrors(|_| false);
+    }
+}
+
+async fn run(monitor: Arc<Monitor>) {
+    let (reporter, mut queries) = (Reporter(Arc::clone(&monitor)), monitor.serve_mirror_sources());
+    let node = Rc::new(Node { monitor, client: Mutex::default() });
+    let mut images = node.sources().images.clone();
+    images.mark_changed();
+    // Dropping a set aborts its tasks.
+    let (mut running, mut others) = (BTreeMap::<String, (Rc<Mirror>, JoinSet<()>)>::new(), JoinSet::new());
+    others.spawn_local(promotion::run(Rc::clone(&node)));
+    let turns = Rc::new(Semaphore::new(QUERIES_MAX));
+    loop {
+        tokio::select! {
+            Ok(()) = images.changed() => {
+                let image = Arc::clone(&images.borrow_and_update());
+                apply(&node, &image, &mut running).await;
+                reporter.0.retain_mirrors(|name| running.contains_key(name));
+                sleep(IMAGE_INTERVAL).await;
+            }
+            Some((query, reply)) = queries.recv() => {
+                let mirror = running.get(&query.name).map(|(mirror, _)| Rc::clone(mirror));
+                let (node, turns) = (Rc::clone(&node), Rc::clone(&turns));
+                others.spawn_local(async move {
+                    let serving = async { (turns.acquire().await, serve(node, mirror, query).await).1 };
+                    let result = timeout(QUERY_TIMEOUT, serving).await;
+                    let result = result.unwrap_or_else(|_| Err(anyhow!("the source did not respond in time")));
+                    drop(reply.send(result.map_err(|error| describe(&error))));
+                });
+                while others.try_join_next().is_some() {}
+            }
+            else => return,
+        }
+    }
+}
+
+/// Starts, updates and stops the mirrors of `image`.
+async fn apply(
+    node: &Rc<Node>,
+    image: &MetadataImage,
+    running: &mut BTreeMap<String, (Rc<Mirror>, JoinSet<()>)>,
+) {
+    let Ok(config) = node.sources().config_resolver.broker(image) else { return };
+    let (names, mut assignments) =
+        (image.configs.mirrors(), Assignment::all(image, config.node.id, &config.topic_config));
+    running.retain(|name, _| names.contains(&**name));
+    for name in names {
+        if !running.contains_key(name) {
+            let (mirror, mut tasks) = (Mirror::load(Rc::clone(node), name).await, JoinSet::new());
+            tasks.spawn_local(reload(Rc::clone(&mirror)));
+            tasks.spawn_local(fetch::run(Rc::clone(&mirror)));
+            tasks.spawn_local(sync::run(Rc::clone(&mirror)));
+            running.insert(name.to_owned(), (mirror, tasks));
+        }
+        update(&running[name].0.assignments, assignments.remove(name).unwrap_or_default());
+        update(&running[name].0.settings, MirrorSettings::of(&image.configs, name));
+    }
+}
+
+fn update<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|known| (*known != value).then(|| *known = value).is_some());
+}
+
+/// Applies changes of a mirror's file, such as a new password.
+async fn reload(mirror: Rc<Mirror>) {
+    loop {
+        sleep(RELOAD_INTERVAL).await;
+        mirror.reload().await;
+    }
+}
+
+async fn serve(
+    node: Rc<Node>,
+    mirror: Option<Rc<Mirror>>,
+    query: SourceQuery,
+) -> anyhow::Result<SourceReply> {
+    validate_name(&query.name).map_err(anyhow::Error::msg)?;
+    let mirror = match mirror {
+        Some(mirror) => mirror,
+        None => Mirror::load(node, &query.name).await,
+    };
+    Ok(match query.task {
+        SourceTask::Reach => check::reach(&mirror).await.map(|()| SourceReply::Reached)?,
+        SourceTask::Check(selection) => SourceReply::Checked(check::check(&mirror, &selection).await?),
+        SourceTask::Ends(topics) => SourceReply::Ends(check::ends(&mirror, &topics).await?),
+        SourceTask::Synchronize => {
+            SourceReply::Synchronized(sync::synchronize(&mirror, sync::Extent::Everything).await)
+        }
+        SourceTask::Verify(range) => SourceReply::Verified(verify::verify(&mirror, &range).await?),
+    })
+}
+
+/// Returns an error as one line of bounded length. It may quote the source.
+fn describe(error: &anyhow::Error) -> String {
+    let text = format!("{error:#}");
+    text[..text.floor_char_boundary(500)].replace(char::is_control, " ")
+}
+
+impl Node {
+    fn sources(&self) -> &Sources {
+        &self.monitor.sources
+    }
+
+    /// Returns `true` if this broker synchronizes the mirrors. For a moment, two may think so.
+    fn is_synchronizer(&self) -> bool {
+        let first = self.sources().image().cluster.unfenced_brokers().map(|broker| broker.id).min();
+        first == Some(self.sources().config.node.id)
+    }
+
+    /// Returns the client of the local cluster.
+    async fn client(&self) -> anyhow::Result<Client> {
+        let (mut known, route) = (self.client.lock().await, self.sources().route());
+        if let Some((_, client)) = known.as_ref().filter(|(known, _)| *known == route) {
+            return Ok(client.clone());
+        }
+        let client = self.sources().connect(|options| {
+            MIRROR_CLIENT_ID.clone_into(&mut options.connection.client_id);
+            (options.api_timeout, options.connection.request_timeout) = (API_TIMEOUT, API_TIMEOUT);
+            (options.retry_backoff, options.unknown_topic_wait) = (Duration::from_millis(20), Duration::ZERO);
+        });
+        Ok(known.insert((route, client.await?)).1.clone())
+    }
+
+    /// Sends a request to the coordinator of `group`, once.
+    async fn call_coordinator<R: Request>(&self, group: &str, request: &R) -> anyhow::Result<R::Response> {
+        let client = self.client().await?;
+        Ok(client.send_to(client.group_coordinator(group).await?, request).await?)
+    }
+}
+
+impl Mirror {
+    async fn load(node: Rc<Node>, name: &str) -> Rc<Self> {
+        let mirror = Rc::new(Self {
+            name: name.to_owned(),
+            definition: watch::Sender::new(Err(String::new())),
+            assignments: watch::Sender::default(),
+            settings: watch::Sender::new(MirrorSettings::of(&node.sources().image().configs, name)),
+            node,
+            source: RefCell::default(),
+            synced: Mutex::default(),
+            progress: RefCell::default(),
+        });
+        mirror.reload().await;
+        mirror
+    }
+
+    async fn reload(&self) {
+        let (dir, name) = (self.node.sources().config.mirrors.definitions_dir.clone(), self.name.clone());
+        let known = self.definition.borrow().clone().ok();
+        if let Ok(loaded) = tokio::task::spawn_blocking(move || Definition::load(&dir, &name, known)).await {
+            update(&self.definition, loaded.map_err(|error| describe(&error)));
+        }
+    }
+
+    fn definition(&self) -> anyhow::Result<Arc<Definition>> {
+        self.definition.borrow().clone().map_err(anyhow::Error::msg)
+    }
+
+    /// Returns the client of the source.
+    async fn source(&self) -> anyhow::Result<Client> {
+        let definition = self.definition()?;
+        let known = self.source.borrow().clone().filter(|(known, _)| Arc::ptr_eq(known, &definition));
+        if let Some((_, client)) = known {
+            return Ok(client);
+        }
+        let client =
+            Client::builder(&definition.bootstrap).options(definition.options.clone()).connect().await?;
+        self.source.replace(Some((definition, client.clone())));
+        Ok(client)
+    }
+
+    /// Returns the client of the source with the current metadata of all its topics.
+    async fn source_with_topics(&self) -> anyhow::Result<Client> {
+        let client = self.source().await?;
+        let refreshed = client.refresh_all().await;
+        // The client would keep the leader epochs of a source that was replaced.
+        let brokers = refreshed.inspect_err(|_| drop(self.source.take()))?.brokers.len();
+        ensure!(brokers <= ottla_mirror::BROKERS_MAX, "the source reports {brokers} brokers");
+        // Clusters that were formatted by the same script have the same id.
+        let (cluster, sources) = (client.cluster(), self.node.sources());
+        let is_own = cluster.cluster_id.as_ref() == Some(&sources.cluster_id)
+            && cluster.topics.values().any(|topic| sources.image().topics.by_id(topic.id).is_some());
+        ensure!(!is_own, "bootstrap.servers of the mirror's file names this cluster itself");
+        Ok(client)
+    }
+
+    /// Changes this broker's report.
+    fn report(&self, change: impl FnOnce(&mut MirrorProgress)) {
+        let mut progress = self.progress.borrow_mut();
+        change(&mut progress);
+        self.node.monitor.set_mirror(&self.name, progress.clone());
+    }
+}
+
+/// Returns the client with the current brokers, because it may know none that was added since.
+async fn with_brokers(client: Client) -> anyhow::Result<Client> {
+    client.refresh(&[], AutoCreate::Forbidden).await?;
+    Ok(client)
+}

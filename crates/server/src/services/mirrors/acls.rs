@@ -1,0 +1,102 @@
+//! The source's ACLs on the mirrored topics and on their groups.
+//!
+//! Each is copied as a literal ACL of those names. A prefix or a wildcard would let the source grant rights
+//! on topics that it has nothing to do with.
+
+use std::collections::BTreeSet;
+
+use anyhow::ensure;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ottla_client::{Acl, AclFilter, AclPermission, ConfigChange, ConfigResource, PatternType, ResourceType};
+use ottla_metadata::config::mirrors::{CREATED_ACLS, group_id};
+use sha2::{Digest, Sha256};
+
+use super::sync::Round;
+
+/// Maximum number of ACLs of a mirror. Their fingerprints must fit one config value.
+const ACLS_MAX: usize = 3_500;
+/// Maximum number of the source's ACLs times the number of names that they are matched against.
+const MATCHES_MAX: usize = 200_000_000;
+
+pub(super) async fn synchronize(round: &mut Round<'_>, groups: &[String]) -> anyhow::Result<()> {
+    let (admin, all) = (round.local.admin(), AclFilter::default());
+    let (theirs, local) = (round.source.admin().describe_acls(&all).await?, admin.describe_acls(&all).await?);
+    let created = round.settings.created_acls.clone();
+    let own: Vec<_> = local.iter().filter(|acl| created.contains(&fingerprint(acl))).collect();
+    // A group keeps its ACLs when it has no offsets for a while, or its topics are promoted.
+    let own_groups =
+        own.iter().filter(|it| it.resource_type == ResourceType::GROUP).map(|it| &it.resource_name);
+    let groups =
+        groups.iter().chain(own_groups).filter(|id| *id != "*").map(|id| (ResourceType::GROUP, id.clone()));
+    let topics = round.topics.iter().map(|topic| (ResourceType::TOPIC, topic.name.to_string()));
+    let (resources, principals): (Vec<_>, _) =
+        (topics.chain(groups).collect(), round.definition.principals.clone());
+    ensure!(theirs.len().saturating_mul(resources.len()) <= MATCHES_MAX, "the source has too many");
+    let narrowing = tokio::task::spawn_blocking(move || {
+        let copies = resources.iter().flat_map(|resource| {
+            theirs.iter().filter(|acl| applies(acl, resource)).map(|acl| Acl {
+                resource_name: resource.1.clone(),
+                pattern_type: PatternType::LITERAL,
+                principal: principals.get(&acl.principal).unwrap_or(&acl.principal).clone(),
+                ..acl.clone()
+            })
+        });
+        (copies.take(4 * ACLS_MAX).collect::<Vec<_>>(), resources)
+    });
+    let (wanted, resources) = narrowing.await?;
+    let (wanted_prints, local_prints) = (fingerprints(wanted.iter()), fingerprints(local.iter()));
+    ensure!(wanted.len() < 4 * ACLS_MAX && wanted_prints.len() <= ACLS_MAX, "there are more than {ACLS_MAX}");
+    let is_revoked = |acl: &&Acl| {
+        !wanted_prints.contains(&fingerprint(acl)) && resources.iter().any(|resource| applies(acl, resource))
+    };
+    let (revoked, kept): (Vec<&Acl>, Vec<&Acl>) = own.into_iter().partition(is_revoked);
+    let new: Vec<_> = wanted.iter().filter(|acl| !local_prints.contains(&fingerprint(acl))).collect();
+    // The ACLs of a promoted topic are the operator's.
+    let is_followed =
+        |acl: &&Acl| acl.resource_type != ResourceType::TOPIC || round.state_of(&acl.resource_name).is_some();
+    let recorded =
+        fingerprints(kept.into_iter().filter(is_followed).chain(new.iter().chain(&revoked).copied()));
+    if recorded != created {
+        let change = ConfigChange::set(CREATED_ACLS, recorded.into_iter().collect::<Vec<_>>().join(","));
+        admin.alter_configs(&ConfigResource::Group(group_id(&round.mirror.name)), &[change]).await?;
+    }
+    // No step in between allows more than the source did before or does now.
+    let with = |acls: &[&Acl], permission| -> Vec<Acl> {
+        acls.iter().filter(|acl| acl.permission == permission).map(|acl| (*acl).clone()).collect()
+    };
+    for permission in [AclPermission::DENY, AclPermission::ALLOW] {
+        if let acls @ [_, ..] = &*with(&new, permission) {
+            admin.create_acls(acls).await?;
+        }
+    }
+    for permission in [AclPermission::ALLOW, AclPermission::DENY] {
+        if let filters @ [_, ..] =
+            &*with(&revoked, permission).into_iter().map(AclFilter::from).collect::<Vec<_>>()
+        {
+            admin.delete_acls(filters).await?;
+        }
+    }
+    round.report.acl_count = Some(wanted_prints.len());
+    Ok(())
+}
+
+fn applies(acl: &Acl, (kind, name): &(ResourceType, String)) -> bool {
+    acl.resource_type == *kind
+        && match acl.pattern_type {
+            PatternType::PREFIXED => name.starts_with(&acl.resource_name),
+            _ => acl.resource_name == *name || acl.resource_name == "*",
+        }
+}
+
+fn fingerprint(acl: &Acl) -> String {
+    let Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
+    let codes = [resource_type.0, pattern_type.0, operation.0, permission.0].map(i8::cast_unsigned);
+    let digest =
+        Sha256::new().chain_update(codes).chain_update([&**resource_name, principal, host].join("\0"));
+    URL_SAFE_NO_PAD.encode(&digest.finalize()[..6])
+}
+
+fn fingerprints<'a>(acls: impl Iterator<Item = &'a Acl>) -> BTreeSet<String> {
+    acls.map(fingerprint).collect()
+}

@@ -1,0 +1,245 @@
+//! The queries about a source that change nothing: `ottla mirror check`, and the ends for a promotion.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use anyhow::{Context, ensure};
+use futures_util::stream::{self, TryStreamExt};
+use ottla_client::{AclFilter, Client, IsolationLevel, OffsetSpec, Topic, TopicPartition};
+use ottla_metadata::config::is_service_id;
+use ottla_metadata::config::mirrors::{SOURCE, SourceId, either};
+use ottla_metadata::image::ConfigResource;
+use ottla_metadata::topic_name::SCHEMAS;
+use ottla_monitor::format::{counted, list_partitions};
+use ottla_monitor::report::{CheckedTopic, MirrorSelection, PartitionEnd, SourceCheck};
+use ottla_protocol::messages::fetch_request::FetchRequest;
+use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+
+use super::sync::select;
+use super::{Mirror, describe, topics};
+
+/// The bit of the operation READ in a topic's authorized operations.
+const READ: i32 = 1 << 3;
+/// Number of brokers that are asked at a time.
+const CONCURRENCY: usize = 16;
+
+/// Checks that this broker can log in to every broker of the source, and fetch from it.
+pub(super) async fn reach(mirror: &Mirror) -> anyhow::Result<()> {
+    mirror.reload().await;
+    let source = &mirror.source_with_topics().await?;
+    let brokers = stream::iter(source.cluster().brokers.keys().copied().map(Ok).collect::<Vec<_>>());
+    let connect = async |id| {
+        let version = source.connection(id).await?.versions().pick_within::<FetchRequest>(11, i16::MAX);
+        version.map(drop).with_context(|| format!("broker {id} of the source is older than Kafka 2.4"))
+    };
+    brokers.try_for_each_concurrent(CONCURRENCY, connect).await
+}
+
+pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyhow::Result<SourceCheck> {
+    let (source, definition) = (mirror.source_with_topics().await?, mirror.definition()?);
+    let (cluster, sources) = (source.cluster(), mirror.node.sources());
+    let excluded = either(&selection.excluded_topics, &selection.promoted_topics);
+    let matching = topics::matching(&source, [&selection.topics, &excluded]).await?;
+    let count: usize = matching.iter().map(|topic| topic.partitions.len()).sum();
+    let limit = definition.partition_count_max;
+    ensure!(
+        count <= limit,
+        "{count} partitions match, but mirror.partitions.max in the mirror's file is {limit}"
+    );
+    let mut report = SourceCheck {
+        cluster_id: cluster.cluster_id.clone().unwrap_or_default(),
+        broker_count: cluster.brokers.len(),
+        ..SourceCheck::default()
+    };
+    let SourceCheck { problems, notes, .. } = &mut report;
+    let (image, mut configs) = (sources.image(), topics::describe(&source, &matching, None).await?);
+    let is_taken = |topic: &&Arc<Topic>| {
+        image.topics.by_name(&topic.name).is_some()
+            && image.configs.mirror_topics().get(&topic.name).is_none_or(|name| **name != *mirror.name)
+    };
+    let mut add = |topics: Vec<String>, problem: &str| {
+        problems.extend((!topics.is_empty()).then(|| format!("{problem}: {}", list_partitions(&topics))));
+    };
+    let names =
+        |topics: &mut dyn Iterator<Item = &Arc<Topic>>| topics.map(|it| it.name.to_string()).collect();
+    add(
+        names(&mut matching.iter().filter(is_taken)),
+        "topics of these names exist here, and will be left alone",
+    );
+    add(unreadable(&source, &matching).await?, "the source's user needs the operation Read on these topics");
+    add(
+        names(&mut matching.iter().filter(|it| !configs.get(&*it.name).is_some_and(Result::is_ok))),
+        "the source's user needs the operation DescribeConfigs on these topics, or their copies keep all records",
+    );
+    add(
+        names(&mut matching.iter().filter(|it| {
+            configs.get(&*it.name).is_some_and(|it| it.as_ref().is_ok_and(|it| it.is_delay_topic))
+        })),
+        "these are delay topics, whose copies would not release their pending records",
+    );
+    let copies = image.configs.mirror_topics().iter().filter(|(_, name)| ***name == *mirror.name);
+    let lost =
+        copies.map(|(topic, _)| topic.to_string()).filter(|topic| !cluster.topics.contains_key(&**topic));
+    add(lost.collect(), "the source no longer has these mirrored topics");
+    if matching.is_empty() {
+        let count = counted(cluster.topics.len(), "topic");
+        problems.push(format!(
+            "no topic matches; the source shows {count}, which are those that its user may read"
+        ));
+    }
+    let other_keys: BTreeSet<_> = configs.values().flatten().flat_map(|it| it.others.clone()).collect();
+    if !other_keys.is_empty() {
+        let keys = other_keys.into_iter().take(20).collect::<Vec<_>>().join(", ");
+        notes.push(format!("these topic configs do not follow; `--config` sets them: {keys}"));
+    }
+    if cluster.topics.contains_key(SCHEMAS)
+        && definition.registry.is_none()
+        && !matching.iter().any(|it| *it.name == *SCHEMAS)
+    {
+        notes.push(format!("schemas do not follow, because {SCHEMAS} does not match"));
+    }
+    if !definition.unused_keys.is_empty() {
+        notes.push(format!("these keys of the file have no effect: {}", definition.unused_keys.join(", ")));
+    }
+    check_access(mirror, &source, selection, &mut report).await?;
+    let (record_counts, sizes) = (record_counts(&source, &matching).await, sizes(&source).await);
+    report.topics.extend(matching.iter().map(|topic| CheckedTopic {
+        name: topic.name.to_string(),
+        partition_count: topic.partitions.len(),
+        record_count: record_counts.get(&topic.name).copied().flatten(),
+        size_bytes: sizes.as_ref().map(|sizes| sizes.get(&topic.name).copied().unwrap_or(0)),
+        cleanup_policy:
+            configs.remove(&*topic.name).and_then(|it| it.ok()?.followed.remove("cleanup.policy")),
+    }));
+    Ok(report)
+}
+
+/// Checks the groups, the ACLs and the registry.
+async fn check_access(
+    mirror: &Mirror,
+    source: &Client,
+    selection: &MirrorSelection,
+    SourceCheck { group_count, problems, notes, .. }: &mut SourceCheck,
+) -> anyhow::Result<()> {
+    let mut groups = source.admin().list_groups().await?;
+    groups.retain(|group| !is_service_id(&group.id));
+    *group_count = select(groups, |group| &group.id, [&selection.groups, ""]).await?.len();
+    if *group_count == 0 && !selection.groups.is_empty() {
+        notes.push("no group matches; the source shows only those that its user may describe".to_owned());
+    }
+    match (source.admin().describe_acls(&AclFilter::default()).await, selection.has_acls) {
+        (Ok(acls), false) if !acls.is_empty() => {
+            notes.push(format!(
+                "the source has {}, which follow only with --acls",
+                counted(acls.len(), "ACL")
+            ));
+        }
+        (Ok(_), true) if !mirror.node.sources().config.authorizer.is_enabled => {
+            problems.push("ACLs cannot follow, because this cluster has no authorizer".to_owned());
+        }
+        (Ok(_), true) => notes.push("ACLs on the cluster and on transactional ids do not follow".to_owned()),
+        (Err(error), true) => {
+            let error = describe(&error.into());
+            problems.push(format!(
+                "the source's user needs the operation Describe on the cluster for ACLs: {error}"
+            ));
+        }
+        (_, false) => {}
+    }
+    if let Some(registry) = &mirror.definition()?.registry
+        && let Err(error) = registry.get::<serde_json::Value>("/config").await
+    {
+        problems.push(describe(&error.into()));
+    }
+    notes.push("users, quotas and transactional ids never follow".to_owned());
+    Ok(())
+}
+
+async fn unreadable(source: &Client, topics: &[Arc<Topic>]) -> anyhow::Result<Vec<String>> {
+    let topic =
+        |it: &Arc<Topic>| MetadataRequestTopic { name: Some(it.name.to_string()), ..Default::default() };
+    let request = MetadataRequest {
+        topics: Some(topics.iter().map(topic).collect()),
+        allow_auto_topic_creation: false,
+        include_topic_authorized_operations: true,
+        ..Default::default()
+    };
+    // A source that does not report the operations sends the lowest number.
+    let is_denied = |operations: i32| operations != i32::MIN && operations & READ == 0;
+    let topics = source.send_to_any(&request).await?.topics.into_iter();
+    Ok(topics.filter(|it| is_denied(it.topic_authorized_operations)).filter_map(|it| it.name).collect())
+}
+
+fn partitions(topics: &[Arc<Topic>], spec: OffsetSpec) -> Vec<(TopicPartition, OffsetSpec)> {
+    let of = |topic: &Arc<Topic>| {
+        let name = Arc::clone(&topic.name);
+        (0..topic.partition_count()).map(move |index| (TopicPartition::new(Arc::clone(&name), index), spec))
+    };
+    topics.iter().flat_map(of).collect()
+}
+
+/// Returns the number of offsets of each topic, or `None` if a partition does not respond.
+async fn record_counts(source: &Client, topics: &[Arc<Topic>]) -> BTreeMap<Arc<str>, Option<u64>> {
+    let list = async |spec| {
+        source.admin().list_offsets(&partitions(topics, spec), IsolationLevel::ReadUncommitted).await
+    };
+    let (starts, ends) = tokio::join!(list(OffsetSpec::Earliest), list(OffsetSpec::Latest));
+    let mut counts = BTreeMap::new();
+    for ((partition, start), (_, end)) in starts.into_iter().zip(ends) {
+        let sum = counts.entry(partition.topic).or_insert(Some(0u64));
+        *sum = (|| Some((*sum)?.saturating_add(end.ok()?.offset?.0.abs_diff(start.ok()?.offset?.0))))();
+    }
+    counts
+}
+
+/// Returns the size of one replica of each topic, if the user may describe the cluster.
+async fn sizes(source: &Client) -> Option<BTreeMap<Arc<str>, u64>> {
+    let (cluster, mut sizes) = (source.cluster(), BTreeMap::<_, u64>::new());
+    for id in cluster.brokers.keys() {
+        let dirs = source.admin().describe_log_dirs(*id).await.ok().filter(|dirs| !dirs.is_empty())?;
+        for replica in dirs.into_iter().flat_map(|dir| dir.replicas).filter(|it| !it.is_future) {
+            let TopicPartition { topic, partition } = replica.partition;
+            if cluster.leader(&topic, partition).is_some_and(|leader| leader.id == *id) {
+                let sum = sizes.entry(topic).or_default();
+                *sum = sum.saturating_add(u64::try_from(replica.size_bytes).unwrap_or(0));
+            }
+        }
+    }
+    Some(sizes)
+}
+
+/// Returns the ends of all partitions of the source's topics `names`.
+///
+/// Errors: one is unknown, or a copy was made from another topic than the source has now.
+pub(super) async fn ends(mirror: &Mirror, names: &[String]) -> anyhow::Result<Vec<PartitionEnd>> {
+    let source = mirror.source_with_topics().await?;
+    let topics: Vec<_> =
+        names.iter().map(|name| source_topic(mirror, &source, name)).collect::<Result<_, _>>()?;
+    let partitions = partitions(&topics, OffsetSpec::Latest);
+    ensure!(
+        partitions.len() <= mirror.definition()?.partition_count_max,
+        "the topics have too many partitions"
+    );
+    let stable_ends = source.admin().list_offsets(&partitions, IsolationLevel::ReadCommitted).await;
+    let ends = source.admin().list_offsets(&partitions, IsolationLevel::ReadUncommitted).await;
+    let ends = ends.into_iter().zip(stable_ends).map(
+        |((TopicPartition { topic, partition }, end), (_, stable_end))| {
+            let (end, stable_end) =
+                end?.offset.zip(stable_end?.offset).context("the source returned no offset")?;
+            Ok(PartitionEnd { topic: topic.to_string(), partition, end: end.0, stable_end: stable_end.0 })
+        },
+    );
+    ends.collect()
+}
+
+/// Returns the source's topic `name`. Errors: it has none, or not the one that the copy was made from.
+pub(super) fn source_topic(mirror: &Mirror, source: &Client, name: &str) -> anyhow::Result<Arc<Topic>> {
+    let (cluster, image) = (source.cluster(), mirror.node.sources().image());
+    let topic = cluster.topics.get(name).with_context(|| format!("the source has no topic {name}"))?;
+    let copied =
+        image.configs.get(&ConfigResource::topic(name)).and_then(|it| SourceId::parse(it.get(SOURCE)?));
+    let is_same =
+        copied.is_none_or(|id| id.is_of(cluster.cluster_id.as_deref().unwrap_or_default(), topic.id));
+    ensure!(is_same, "the source's topic {name} is not the one that was mirrored");
+    Ok(Arc::clone(topic))
+}

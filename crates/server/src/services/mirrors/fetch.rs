@@ -1,0 +1,259 @@
+//! The host of a mirror's [`Fetcher`]: it performs the fetcher's calls, and reports its progress.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use ottla_broker::shard::{MirrorPosition, MirrorRequest, owner_of};
+use ottla_client::{Address, CloseReason, Connection, ConnectionOptions, RequestError};
+use ottla_metadata::config::mirrors::group_id;
+use ottla_mirror::{
+    Call, CallError, Endpoint, Fetcher, Operation, PartitionStatus, Reply, Settings, ShardError, StreamId,
+};
+use ottla_monitor::report::{MirrorFailure, MirrorPartition};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::Request;
+use ottla_protocol::messages::fetch_request::FetchRequest;
+use ottla_protocol::time::Now;
+use ottla_protocol::types::PartitionId;
+use tokio::sync::Semaphore;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+use super::{Mirror, describe};
+
+/// Time between two reports to the monitor.
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+/// Size in bytes up to which uncompressed batches are validated without a job. That takes about 20 µs.
+const INLINE_SIZE_MAX: usize = 64 << 10;
+/// Maximum number of one mirror's jobs, so that a hostile source leaves threads for the others.
+const JOBS_MAX: usize = 4;
+/// Maximum number of the source's brokers that are asked about their logs at a time.
+const CHECKS_MAX: usize = 16;
+
+/// The connections and limits of a fetcher's calls.
+struct Host<'a> {
+    mirror: &'a Mirror,
+    /// The connection of each stream, while it has no fetch in flight.
+    streams: RefCell<BTreeMap<StreamId, Connection>>,
+    /// The idle connections for the other requests to a broker.
+    idle: RefCell<BTreeMap<Option<Endpoint>, Connection>>,
+    /// The brokers of the last Metadata response. All bootstrap addresses may be gone by now.
+    brokers: RefCell<Vec<Address>>,
+    attempt_count: std::cell::Cell<usize>,
+    jobs: Semaphore,
+    checks: Semaphore,
+}
+
+pub(super) async fn run(mirror: Rc<Mirror>) {
+    let host = Host {
+        mirror: &mirror,
+        streams: RefCell::default(),
+        idle: RefCell::default(),
+        brokers: RefCell::default(),
+        attempt_count: Default::default(),
+        jobs: Semaphore::new(JOBS_MAX),
+        checks: Semaphore::new(CHECKS_MAX),
+    };
+    let (mut assignments, mut definition) = (mirror.assignments.subscribe(), mirror.definition.subscribe());
+    assignments.mark_changed();
+    let (mut fetcher, mut calls, mut failed) =
+        (Fetcher::new(&mirror.name), FuturesUnordered::new(), BTreeSet::new());
+    let mut reports = interval(REPORT_INTERVAL);
+    reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let now = mirror.node.sources().host.now();
+        fetcher.configure(Settings {
+            bytes_per_second: mirror.settings.borrow().bytes_per_second,
+            follows_log_start: definition.borrow().as_ref().is_ok_and(|it| it.follows_log_start),
+        });
+        while let Some((ticket, call)) = fetcher.poll_call(now) {
+            let host = &host;
+            calls.push(async move { (ticket, host.perform(call).await) });
+        }
+        let wait = fetcher.poll_deadline(now.mono).max(now.mono).since(now.mono);
+        tokio::select! {
+            Some((ticket, result)) = calls.next() => fetcher.on_result(ticket, result, mirror.node.sources().host.now()),
+            Ok(()) = assignments.changed() => fetcher.assign(assignments.borrow_and_update().clone()),
+            Ok(()) = definition.changed() => {
+                // The partitions must check the source that the file names now.
+                host.streams.borrow_mut().clear();
+                host.idle.borrow_mut().clear();
+                host.brokers.borrow_mut().clear();
+                fetcher.start_over();
+            }
+            _ = reports.tick() => {
+                let streams: BTreeSet<_> = fetcher.streams().collect();
+                host.streams.borrow_mut().retain(|id, _| streams.contains(id));
+                report(&mirror, &fetcher, &mut failed, mirror.node.sources().host.now());
+            }
+            () = sleep(wait), if wait < REPORT_INTERVAL => {}
+        }
+    }
+}
+
+/// Passes the fetcher's progress to the monitor, and logs the partitions that were not among `failed`.
+fn report(mirror: &Mirror, fetcher: &Fetcher, failed: &mut BTreeSet<PartitionId>, now: Now) {
+    let known = std::mem::take(failed);
+    let partitions = fetcher.statuses(now).map(|status: PartitionStatus| {
+        let (topic, partition) = (status.topic, status.id.partition);
+        if let Some(failure) = status.failure.as_ref().filter(|_| failed.insert(status.id) && !known.contains(&status.id)) {
+            let (mirror, reason) = (&mirror.name, &failure.detail);
+            tracing::error!(mirror, %topic, partition, reason, "mirrored partition has failed; its records are kept");
+        }
+        let lag_ms = status.complete_at.map(|at| if status.is_caught_up { 0 } else { (now.wall.0 - at.0).max(0) });
+        MirrorPartition {
+            topic,
+            partition,
+            committed_end: status.committed_end.map(|offset| offset.0),
+            source_end: status.source_end.map(|offset| offset.0),
+            lag_seconds: lag_ms.map(|ms| ms as f64 / 1e3),
+            is_caught_up: status.is_caught_up,
+            has_open_transaction: status.has_open_transaction,
+            failure: status.failure.map(|it| MirrorFailure { reason: it.detail, is_skippable: it.kind.is_skippable() }),
+            error: status.error,
+        }
+    });
+    let partitions: Arc<[_]> = partitions.collect();
+    mirror.report(|progress| {
+        (progress.partitions, progress.fetched_bytes) = (partitions, fetcher.fetched_size());
+        progress.definition_error = mirror.definition.borrow().as_ref().err().cloned();
+        progress.imports_schemas = mirror.definition().is_ok_and(|it| it.registry.is_some());
+    });
+}
+
+impl Host<'_> {
+    async fn perform(&self, call: Call) -> Result<Reply, CallError> {
+        let (node, group) = (&self.mirror.node, || group_id(&self.mirror.name));
+        let result = match call {
+            Call::Load(request) => node.call_coordinator(&group(), &request).await.map(Reply::Load),
+            Call::Save(request) => node.call_coordinator(&group(), &request).await.map(Reply::Save),
+            Call::Shard(operations) => self.call_shards(operations).await.map(Reply::Shard),
+            Call::Metadata(request) => self.call_source(None, &request).await.map(|response| {
+                let brokers = response.brokers.iter().take(ottla_mirror::BROKERS_MAX);
+                let addresses =
+                    brokers.filter_map(|it| Some(Address::new(&*it.host, it.port.try_into().ok()?)));
+                self.brokers.replace(addresses.collect());
+                Reply::Metadata(response)
+            }),
+            Call::EpochEnds(broker, request) => {
+                self.call_source(Some(broker), &request).await.map(Reply::EpochEnds)
+            }
+            Call::LogStarts(broker, request) => {
+                self.call_source(Some(broker), &request).await.map(Reply::LogStarts)
+            }
+            Call::Fetch { stream, request, version_max, response_size_max } => {
+                self.fetch(stream, &request, version_max, response_size_max).await
+            }
+        };
+        result.map_err(|error| match error.downcast_ref() {
+            Some(RequestError::Closed(CloseReason::TooLarge { .. })) => CallError::TooLarge,
+            _ => CallError::Failed(describe(&error)),
+        })
+    }
+
+    /// Sends a request to a broker of the source, or to any.
+    async fn call_source<R: Request>(
+        &self,
+        broker: Option<Endpoint>,
+        request: &R,
+    ) -> anyhow::Result<R::Response> {
+        let (definition, _turn) = (self.mirror.definition()?, self.checks.acquire().await?);
+        let known = self.idle.borrow_mut().remove(&broker).filter(|connection| !connection.is_closed());
+        let connection = match (known, &broker) {
+            (Some(connection), _) => connection,
+            (None, Some(broker)) => {
+                Connection::connect(&address(broker), definition.options.connection.clone()).await?
+            }
+            (None, None) => {
+                let addresses = [&definition.addresses[..], &self.brokers.borrow()].concat();
+                let index = self.attempt_count.replace(self.attempt_count.get() + 1) % addresses.len();
+                Connection::connect(&addresses[index], definition.options.connection.clone()).await?
+            }
+        };
+        let response = connection.send(request).await?;
+        let mut idle = self.idle.borrow_mut();
+        // A broker that is cut off from its cluster would return the same stale metadata forever.
+        if broker.is_some() && idle.len() < CHECKS_MAX && self.mirror.definition()? == definition {
+            idle.insert(broker, connection);
+        }
+        Ok(response)
+    }
+
+    async fn fetch(
+        &self,
+        stream: StreamId,
+        request: &FetchRequest,
+        version_max: i16,
+        response_size_max: usize,
+    ) -> anyhow::Result<Reply> {
+        let definition = self.mirror.definition()?;
+        let known = self.streams.borrow_mut().remove(&stream);
+        let connection =
+            match known.filter(|it| it.is_closed() || it.options().response_size_max == response_size_max) {
+                Some(connection) => connection,
+                None => {
+                    let options =
+                        ConnectionOptions { response_size_max, ..definition.options.connection.clone() };
+                    Connection::connect(&address(&stream.endpoint), options).await?
+                }
+            };
+        // From version 9 on, the source checks the leader epoch.
+        let version = connection.versions().pick_within::<FetchRequest>(9, version_max)?;
+        let response = connection
+            .enqueue(request, version, connection.options().request_timeout)
+            .await?
+            .response()
+            .await?;
+        if self.mirror.definition()? == definition {
+            self.streams.borrow_mut().insert(stream, connection);
+        }
+        Ok(Reply::Fetch(response))
+    }
+
+    /// Waits for the shards without a timeout: a late operation must not overlap the next.
+    async fn call_shards(
+        &self,
+        operations: Vec<Operation>,
+    ) -> anyhow::Result<Vec<Result<MirrorPosition, ShardError>>> {
+        let is_quick = operations.iter().map(Operation::size).sum::<usize>() <= INLINE_SIZE_MAX
+            && !operations.iter().any(Operation::is_compressed);
+        let prepare = move || operations.into_iter().map(Operation::prepare).collect::<Vec<_>>();
+        let prepared = match is_quick {
+            true => prepare(),
+            false => (self.jobs.acquire().await?, tokio::task::spawn_blocking(prepare).await?).1,
+        };
+        let (sources, mut results) = (self.mirror.node.sources(), Vec::new());
+        let (image, shard_count) = (sources.image(), u16::try_from(sources.shard_count)?);
+        let mut by_shard = BTreeMap::<_, Vec<(usize, MirrorRequest)>>::new();
+        for request in prepared {
+            let rejected = request.map(|request| {
+                if let Some(topic) = image.topics.by_id(request.partition.topic_id) {
+                    let shard = owner_of(&topic.name, request.partition.partition, shard_count);
+                    by_shard.entry(shard).or_default().push((results.len(), request));
+                }
+                ShardError::Rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+            });
+            results.push(Err(rejected.unwrap_or_else(|invalid| invalid)));
+        }
+        let calls = by_shard.into_iter().map(|(shard, requests)| {
+            sources.on_shard(shard.0.into(), |shard, now| {
+                requests
+                    .into_iter()
+                    .map(|(index, request)| (index, shard.mirror(request, now)))
+                    .collect::<Vec<_>>()
+            })
+        });
+        for (index, result) in join_all(calls).await.into_iter().flatten().flatten() {
+            results[index] = result.map_err(ShardError::Rejected);
+        }
+        Ok(results)
+    }
+}
+
+fn address(broker: &Endpoint) -> Address {
+    Address::new(&*broker.host, broker.port)
+}

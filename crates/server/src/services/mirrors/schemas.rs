@@ -1,0 +1,96 @@
+//! The import of another registry's schemas, with their ids, for a source that does not expose `_schemas`.
+//!
+//! The local registry stays in the mode IMPORT until the mirror is promoted, so that it assigns no id that
+//! the source may use next.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, ensure};
+use ottla_metadata::config::mirrors::MirrorSettings;
+use ottla_metadata::topic_name::SCHEMAS;
+use ottla_monitor::Cluster;
+use ottla_registry::{Entry, Registry, encode_segment};
+use serde_json::{Value, json};
+
+use super::sync::Round;
+
+/// Number of versions in one response.
+const PAGE_SIZE: usize = 500;
+/// Maximum size in bytes of all versions.
+const SIZE_MAX: usize = 256 << 20;
+
+/// Versions by id, subject and number. A schema has a higher id than its references.
+type Versions = BTreeMap<(i32, String, i32), Entry>;
+
+/// Imports the versions that are missing. Returns the number of all.
+pub(super) async fn import(round: &Round<'_>, source: &Registry) -> anyhow::Result<usize> {
+    ensure!(
+        round.state_of(SCHEMAS).is_none(),
+        "{SCHEMAS} is mirrored too: remove mirror.schema.registry.url"
+    );
+    let local = Registry::of_cluster(&Cluster::new(round.local.with_own_connections()));
+    // Records can still have the id of a version that was deleted softly.
+    let (all, live) = (list(source, "&deleted=true").await?, list(source, "").await?);
+    let (known, known_live) =
+        (list(&local, "&deleted=true&brief=true").await?, list(&local, "&brief=true").await?);
+    if local.get::<Value>("/mode").await?["mode"] != "IMPORT" {
+        // A promotion may have ended the mode since this round began.
+        let settings = MirrorSettings::of(&round.mirror.node.sources().image().configs, &round.mirror.name);
+        ensure!(!settings.topics.is_empty(), "the mirror is promoted");
+        local.call::<Value>("PUT", "/mode?force=true", &json!({ "mode": "IMPORT" })).await?;
+    }
+    let mut configs = BTreeSet::from(["/config".to_owned()]);
+    let mut first_error = None;
+    for (key @ (_, subject, number), entry) in &all {
+        let path = format!("/subjects/{}/versions", encode_segment(subject));
+        let importing = async {
+            if !known.contains_key(key) {
+                local.call::<Value>("POST", &path, &serde_json::to_value(entry)?).await?;
+                configs.insert(format!("/config/{}", encode_segment(subject)));
+            }
+            anyhow::Ok(())
+        };
+        let result = importing.await.with_context(|| format!("version {number} of the subject {subject}"));
+        first_error = first_error.or(result.err());
+    }
+    for key @ (_, subject, number) in all.keys().rev().filter(|key| !live.contains_key(key)) {
+        if known_live.contains_key(key) || !known.contains_key(key) {
+            let path = format!("/subjects/{}/versions/{number}", encode_segment(subject));
+            first_error = first_error.or(local
+                .call::<Value>("DELETE", &path, &Value::Null)
+                .await
+                .err()
+                .map(Into::into));
+        }
+    }
+    for path in configs {
+        // A subject without a level of its own has no config.
+        let level = async |registry: &Registry| {
+            Some(registry.get::<Value>(&path).await.ok()?["compatibilityLevel"].take())
+        };
+        if let Some(wanted) = level(source).await.filter(Value::is_string)
+            && level(&local).await.as_ref() != Some(&wanted)
+        {
+            local.call::<Value>("PUT", &path, &json!({ "compatibility": wanted })).await?;
+        }
+    }
+    first_error.map_or(Ok(all.len()), Err)
+}
+
+async fn list(registry: &Registry, options: &str) -> anyhow::Result<Versions> {
+    let (mut versions, mut size) = (Versions::new(), 0);
+    loop {
+        let known_count = versions.len();
+        let page: Vec<Entry> =
+            registry.get(&format!("/schemas?offset={known_count}&limit={PAGE_SIZE}{options}")).await?;
+        for entry in page {
+            size += 200 + serde_json::to_string(&entry)?.len();
+            versions.insert((entry.id, entry.subject.clone(), entry.version), entry);
+        }
+        ensure!(size <= SIZE_MAX, "the source has more than {} MiB of schemas", SIZE_MAX >> 20);
+        // Karapace ignores the paging, and returns all versions again.
+        if versions.len() - known_count < PAGE_SIZE {
+            return Ok(versions);
+        }
+    }
+}

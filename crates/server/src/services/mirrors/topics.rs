@@ -1,0 +1,252 @@
+//! New topics, new partitions and topic configs of a mirror.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use anyhow::{anyhow, bail};
+use ottla_client::{Client, ConfigChange, ConfigResource, ConfigSource, NewTopic, Topic};
+use ottla_metadata::config::mirrors::{
+    FOLLOWED_KEYS, MirrorState, NAME, SOURCE, SourceId, TOPIC_KEYS, either,
+};
+use ottla_metadata::config::queues::{DELAY_SOURCE, DELAY_TARGET};
+use ottla_metadata::config::topic_def;
+use ottla_metadata::image::{self, ConfigResourceType};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+
+use super::sync::{Round, select};
+
+/// Maximum number of topics in one request, and of the partitions in one that creates topics.
+const TOPICS_MAX: usize = 100;
+const NEW_PARTITIONS_MAX: usize = 2_000;
+/// The configs of a copy whose source does not reveal its own. They delete nothing.
+const UNKNOWN_CONFIGS: [(&str, &str); 3] =
+    [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+
+/// The configs of a topic at the source.
+#[derive(Default)]
+pub(super) struct SourceConfigs {
+    /// The valid values of the [`FOLLOWED_KEYS`], also the defaults.
+    pub followed: BTreeMap<String, String>,
+    /// The other keys that are set on the topic.
+    pub others: Vec<String>,
+    pub is_delay_topic: bool,
+    /// The cluster whose topic it is a copy of.
+    origin: Option<String>,
+}
+
+/// Returns the source's topics that match a pattern and not its exceptions. Internal topics never do.
+pub(super) async fn matching(source: &Client, patterns: [&str; 2]) -> anyhow::Result<Vec<Arc<Topic>>> {
+    let cluster = source.cluster();
+    let topics = cluster.topics.values().filter(|it| !it.is_internal && !it.name.starts_with("__"));
+    select(topics.filter(|it| !it.partitions.is_empty()).cloned().collect(), |topic| &topic.name, patterns)
+        .await
+}
+
+/// Returns the configs of `topics` by name. With `keys`, the source returns only those.
+pub(super) async fn describe(
+    source: &Client,
+    topics: &[Arc<Topic>],
+    keys: Option<&[&str]>,
+) -> anyhow::Result<BTreeMap<String, Result<SourceConfigs, ErrorCode>>> {
+    let mut all = BTreeMap::new();
+    for topics in topics.chunks(TOPICS_MAX) {
+        let resources = topics.iter().map(|topic| DescribeConfigsResource {
+            resource_type: ConfigResourceType::Topic.id(),
+            resource_name: topic.name.to_string(),
+            configuration_keys: keys.map(|keys| keys.iter().map(|key| (*key).to_owned()).collect()),
+        });
+        let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+        let is_requested = |name: &str| topics.iter().any(|topic| *topic.name == *name);
+        for result in source.send_to_any(&request).await?.results.into_iter().take(TOPICS_MAX) {
+            let mut configs = SourceConfigs::default();
+            for entry in result.configs.into_iter().take(TOPICS_MAX) {
+                let value = entry.value.as_deref().unwrap_or_default();
+                configs.is_delay_topic |= entry.name == DELAY_TARGET && !value.is_empty();
+                if entry.name == SOURCE {
+                    configs.origin = SourceId::parse(value).map(|id| id.cluster_id);
+                }
+                if TOPIC_KEYS.contains(&&*entry.name) || [DELAY_SOURCE, DELAY_TARGET].contains(&&*entry.name)
+                {
+                    continue;
+                }
+                let def = topic_def(&entry.name).filter(|_| FOLLOWED_KEYS.contains(&&*entry.name));
+                match entry
+                    .value
+                    .filter(|value| value.len() < 64 && def.is_some_and(|def| def.parse(value).is_ok()))
+                {
+                    Some(value) => drop(configs.followed.insert(entry.name, value)),
+                    None if ConfigSource::from(entry.config_source) == ConfigSource::Topic
+                        && entry.name.len() < 100 =>
+                    {
+                        configs.others.push(entry.name);
+                    }
+                    None => {}
+                }
+            }
+            if is_requested(&result.resource_name) {
+                let code = ErrorCode(result.error_code);
+                all.insert(
+                    result.resource_name,
+                    if code == ErrorCode::NONE { Ok(configs) } else { Err(code) },
+                );
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Returns `true` if it has added topics or partitions, or has failed to.
+pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
+    let image = Arc::clone(&round.image);
+    let own: Vec<_> =
+        image.configs.mirror_topics().keys().filter_map(|it| Some((it, round.state_of(it)?))).collect();
+    let is_paused = !own.is_empty() && own.iter().all(|(_, state)| *state == MirrorState::Paused);
+    let count: usize =
+        own.iter().filter_map(|(name, _)| Some(image.topics.by_name(name)?.partitions.len())).sum();
+    let mut room = round.definition.partition_count_max.saturating_sub(count);
+    let mut topics = round.topics.clone();
+    topics.retain(|topic| round.state_of(&topic.name) == Some(MirrorState::Mirroring));
+    let (mirror, excluded) =
+        (&round.mirror.name, either(&round.settings.excluded_topics, &round.settings.promoted_topics));
+    let mut others = matching(&round.source, [&round.settings.topics, &excluded]).await?;
+    others.retain(|topic| round.state_of(&topic.name).is_none());
+    let limit = round.definition.partition_count_max;
+    anyhow::ensure!(
+        others.len() <= limit,
+        "more than {limit} topics match: raise mirror.partitions.max in the mirror's file"
+    );
+    let keys = [&FOLLOWED_KEYS[..], &[SOURCE, DELAY_TARGET]].concat();
+    let mut configs = describe(&round.source, &[&topics[..], &others].concat(), Some(&keys)).await?;
+    for topic in others {
+        let origin = configs.get(&*topic.name).and_then(|it| it.as_ref().ok()?.origin.as_ref());
+        match image.topics.by_name(&topic.name) {
+            // A mirror in the other direction has made it.
+            _ if origin == Some(&round.mirror.node.sources().cluster_id) => {}
+            None => topics.extend((!is_paused).then_some(topic)),
+            Some(_) => round.add_problem(&anyhow!(
+                "the topic {} is not mirrored, because this cluster has one of that name: add it to the pattern of \
+                 `ottla mirror start {mirror} --exclude`, or delete it if its records are not needed",
+                topic.name
+            )),
+        }
+    }
+    let added = |topic: &Topic| {
+        topic
+            .partitions
+            .len()
+            .saturating_sub(image.topics.by_name(&topic.name).map_or(0, |it| it.partitions.len()))
+    };
+    let before = topics.len();
+    topics.retain(|topic| room.checked_sub(added(topic)).map(|left| room = left).is_some());
+    if topics.len() < before {
+        round.add_problem(&anyhow!(
+            "the mirror would exceed {limit} partitions: raise mirror.partitions.max in its file"
+        ));
+    }
+    let mut new = Vec::new();
+    for topic in &topics {
+        let configs = configs.remove(&*topic.name).unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
+        let (name, is_new) = (&topic.name, image.topics.by_name(&topic.name).is_none());
+        let result = match (wanted_configs(round, topic, configs, is_new), is_new) {
+            (Ok(configs), true) => {
+                new.push((new_topic(round, topic, configs), topic.partitions.len()));
+                continue;
+            }
+            (Ok(configs), false) => update(round, topic, configs, added(topic) > 0).await,
+            (Err(error), _) => Err(error),
+        };
+        if let Err(error) = result {
+            round.add_problem(&error.context(format!("cannot synchronize the topic {name}")));
+        }
+    }
+    create(round, new).await?;
+    Ok(topics.iter().any(|topic| added(topic) > 0))
+}
+
+fn wanted_configs(
+    round: &mut Round<'_>,
+    topic: &Topic,
+    configs: Result<SourceConfigs, ErrorCode>,
+    is_new: bool,
+) -> anyhow::Result<BTreeMap<String, String>> {
+    if configs.as_ref().is_ok_and(|configs| configs.is_delay_topic) {
+        round.add_problem(&anyhow!(
+            "{0} is a delay topic, and its copy releases nothing: before a promotion, let the source release its \
+             pending records, and run `ottla mirror delete {1} --topic {0}`",
+            topic.name,
+            round.mirror.name
+        ));
+    }
+    let mut wanted = match configs {
+        Ok(configs) if configs.followed.contains_key("cleanup.policy") => configs.followed,
+        Ok(_) | Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+            let name = &topic.name;
+            round.add_warning(&anyhow!(
+                "the configs of {name} do not follow: the source's user needs DescribeConfigs"
+            ));
+            let unknown = UNKNOWN_CONFIGS.into_iter().filter(|_| is_new);
+            unknown.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+        }
+        Err(code) => bail!("the source responds with {}", code.name()),
+    };
+    wanted.extend(round.settings.topic_configs.clone());
+    // A compacted topic cannot be tiered.
+    if wanted.get("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
+        wanted.retain(|key, _| !key.starts_with("remote.") && !key.starts_with("local.retention."));
+    }
+    Ok(wanted)
+}
+
+fn new_topic(round: &Round<'_>, topic: &Topic, configs: BTreeMap<String, String>) -> NewTopic {
+    let source = SourceId {
+        cluster_id: round.source.cluster().cluster_id.clone().unwrap_or_default(),
+        topic_id: topic.id,
+    };
+    let new = NewTopic::new(&*topic.name).partitions(topic.partition_count());
+    let new = new.replication_factor(round.settings.replication_factor.unwrap_or(-1));
+    let new = new.config(NAME, &round.mirror.name).config(SOURCE, source.to_string());
+    configs.into_iter().fold(new, |new, (key, value)| new.config(key, value))
+}
+
+/// Creates topics, each of which is given with its number of partitions.
+async fn create(round: &mut Round<'_>, topics: Vec<(NewTopic, usize)>) -> anyhow::Result<()> {
+    let mut rest = topics.into_iter().peekable();
+    while rest.peek().is_some() {
+        let (mut group, mut size) = (Vec::new(), 0);
+        while let Some((topic, count)) = rest.next_if(|(_, count)| {
+            group.is_empty() || (group.len() < TOPICS_MAX && size + count <= NEW_PARTITIONS_MAX)
+        }) {
+            group.push(topic);
+            size += count;
+        }
+        for (topic, result) in round.local.admin().create_topics(&group).await? {
+            match result {
+                Ok(_) => tracing::info!(mirror = round.mirror.name, topic, "mirror topic created"),
+                Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
+                Err(error) => round.add_problem(&error.into()),
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn update(
+    round: &Round<'_>,
+    topic: &Topic,
+    wanted: BTreeMap<String, String>,
+    has_new_partitions: bool,
+) -> anyhow::Result<()> {
+    let (admin, known) =
+        (round.local.admin(), round.image.configs.get_or_empty(&image::ConfigResource::topic(&topic.name)));
+    if has_new_partitions {
+        admin.create_partitions(&topic.name, topic.partition_count()).await?;
+    }
+    let changed =
+        wanted.into_iter().filter(|(key, value)| known.get(&**key).is_none_or(|known| **known != **value));
+    let changes: Vec<_> = changed.map(|(key, value)| ConfigChange::set(key, value)).collect();
+    if !changes.is_empty() {
+        admin.alter_configs(&ConfigResource::Topic(topic.name.to_string()), &changes).await?;
+    }
+    Ok(())
+}

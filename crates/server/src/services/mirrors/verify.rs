@@ -1,0 +1,134 @@
+//! One step of `ottla mirror verify`: it fetches a range of a partition from both clusters, and compares it.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use ottla_broker::config::source::EffectiveTopicConfig;
+use ottla_client::{
+    ApiError, AutoCreate, Client, Connection, ConnectionOptions, IsolationLevel, Offset, OffsetSpec,
+    TopicPartition,
+};
+use ottla_mirror::compare::compare;
+use ottla_monitor::report::{Verified, VerifyRange};
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use tokio::time::{Instant, sleep_until};
+
+use super::{Mirror, check};
+
+/// Time after which a step returns.
+const STEP_TIME: Duration = Duration::from_secs(2);
+/// Size of a fetch in bytes, and the maximum of its response, whose first batch is whole.
+const FETCH_SIZE: u64 = 4 << 20;
+const RESPONSE_SIZE_MAX: usize = 128 << 20;
+/// The versions of Fetch that name topics.
+const VERSIONS: (i16, i16) = (4, 12);
+
+pub(super) async fn verify(mirror: &Mirror, range: &VerifyRange) -> anyhow::Result<Verified> {
+    let (sources, name, started) = (mirror.node.sources(), &*range.topic, Instant::now());
+    let (source, local, image) = (mirror.source().await?, mirror.node.client().await?, sources.image());
+    ensure!(
+        image.configs.mirror_topics().get(name).is_some_and(|it| **it == *mirror.name),
+        "it is not mirrored"
+    );
+    let is_compacted =
+        EffectiveTopicConfig::of_topic(name, &image, &sources.config).topic.cleanup_policy.compact;
+    if !source.cluster().topics.contains_key(name) || (range.partition, range.end) == (0, None) {
+        source.refresh(&[name], AutoCreate::Forbidden).await?;
+    }
+    check::source_topic(mirror, &source, name)?;
+    let partition = TopicPartition::new(name, range.partition);
+    // The source's end is read last, so it cannot be below the copy's.
+    let ((own_start, own_end), (their_start, their_end)) =
+        (bounds(&local, &partition).await?, bounds(&source, &partition).await?);
+    let (start, end) =
+        (Offset(range.offset).max(own_start).max(their_start), range.end.map_or(own_end, Offset));
+    let mut result = Verified { start: start.0, offset: start.0, end: end.0, ..Verified::default() };
+    if their_end < end {
+        result.difference = Some(format!("the copy ends at offset {end}, and the source at {their_end}"));
+    }
+    if start >= end || result.difference.is_some() {
+        return Ok(result);
+    }
+    let (theirs, own) = (connect(&source, &partition).await?, connect(&local, &partition).await?);
+    let (rate, mut fetched_size) = (mirror.settings.borrow().bytes_per_second, 0);
+    let size = rate.map_or(FETCH_SIZE, |rate| rate.min(FETCH_SIZE));
+    while result.offset < end.0
+        && result.difference.is_none()
+        && (fetched_size == 0 || started.elapsed() < STEP_TIME)
+    {
+        let offset = Offset(result.offset);
+        let (theirs, own) = tokio::try_join!(
+            fetch(&theirs, &partition, offset, size),
+            fetch(&own, &partition, offset, size)
+        )?;
+        fetched_size += theirs.len() as u64;
+        let compared =
+            tokio::task::spawn_blocking(move || compare(&theirs, &own, (offset, end), is_compacted)).await?;
+        ensure!(
+            compared.end > offset || compared.difference.is_some(),
+            "a side has no batch at offset {offset}"
+        );
+        result.equal_count += compared.equal_count;
+        result.equal_bytes += compared.equal_size;
+        result.compacted_count += compared.compacted_count;
+        (result.offset, result.difference) = (compared.end.0, compared.difference);
+        if let Some(rate) = rate {
+            sleep_until(
+                started + Duration::from_secs_f64(fetched_size as f64 / rate as f64).min(2 * STEP_TIME),
+            )
+            .await;
+        }
+    }
+    Ok(result)
+}
+
+async fn bounds(client: &Client, partition: &TopicPartition) -> anyhow::Result<(Offset, Offset)> {
+    let list = async |spec| {
+        let listed = client.admin().list_offset(partition, spec, IsolationLevel::ReadUncommitted).await?;
+        listed.offset.context("the leader returned no offset")
+    };
+    tokio::try_join!(list(OffsetSpec::Earliest), list(OffsetSpec::Latest))
+}
+
+async fn connect(client: &Client, partition: &TopicPartition) -> anyhow::Result<Connection> {
+    let options =
+        ConnectionOptions { response_size_max: RESPONSE_SIZE_MAX, ..client.options().connection.clone() };
+    Ok(Connection::connect(&client.leader(&partition.topic, partition.partition).await?.address, options)
+        .await?)
+}
+
+async fn fetch(
+    connection: &Connection,
+    partition: &TopicPartition,
+    offset: Offset,
+    size: u64,
+) -> anyhow::Result<Bytes> {
+    let (max_bytes, fetch_offset) = (i32::try_from(size)?, offset.0);
+    let wanted = FetchPartition {
+        partition: partition.partition,
+        fetch_offset,
+        partition_max_bytes: max_bytes,
+        ..Default::default()
+    };
+    let topics = vec![FetchTopic {
+        topic: partition.topic.to_string(),
+        partitions: vec![wanted],
+        ..Default::default()
+    }];
+    let request = FetchRequest {
+        max_wait_ms: 5_000,
+        min_bytes: 1,
+        max_bytes,
+        session_epoch: -1,
+        topics,
+        ..Default::default()
+    };
+    let version = connection.versions().pick_within::<FetchRequest>(VERSIONS.0, VERSIONS.1)?;
+    let response =
+        connection.enqueue(&request, version, connection.options().request_timeout).await?.response().await?;
+    let data =
+        response.responses.into_iter().flat_map(|topic| topic.partitions).next().context("empty response")?;
+    ApiError::check(data.error_code, None)?;
+    Ok(data.records.unwrap_or_default())
+}
