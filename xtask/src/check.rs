@@ -32,6 +32,7 @@ const SUITES: &[Suite] = &[
             "cargo xtask sim --nodes 3 --seeds 0..60 --determinism-check-every 20 --regressions",
             "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1400 --determinism-check-every 50",
             "cargo xtask sim --nodes 3 --operator --tiering-percent 50 --think-time-factor 50 --seeds 0..80",
+            "cargo xtask sim --nodes 3 --mirror --think-time-factor 10 --seeds 0..60 --determinism-check-every 20",
         ],
     ),
 ];

@@ -125,6 +125,12 @@ impl Client {
         link
     }
 
+    /// Returns `true` if the node has closed this client's connection.
+    #[must_use]
+    pub fn was_disconnected(&self, machine: usize) -> bool {
+        self.links.get(&machine).is_some_and(|link| !self.sim.is_open(*link))
+    }
+
     /// Closes the connection to a node. Requests already sent may still arrive.
     pub fn disconnect(&mut self, machine: usize) {
         if let Some(link) = self.links.remove(&machine) {

@@ -6,7 +6,7 @@ use ottla_broker::shard::job::Job;
 
 use crate::kernel::TaskId;
 use crate::network::{Frame, LinkId};
-use crate::process::Message;
+use crate::process::{Message, MirrorCall};
 use crate::tiering::TieringEvent;
 
 /// A scheduled event.
@@ -75,6 +75,13 @@ pub enum Event {
         thread: usize,
         /// The message.
         message: Message,
+    },
+    /// A mirror's fetcher calls a shard of its node.
+    Mirror {
+        /// Index of the node.
+        machine: usize,
+        /// The call.
+        call: Box<MirrorCall>,
     },
     /// A node's process is started, if it is not running.
     Start(usize),

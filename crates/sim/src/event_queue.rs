@@ -40,6 +40,11 @@ impl EventQueue {
         self.order.push(Reverse((at, number, slot)));
     }
 
+    /// Returns the time of the next event.
+    pub fn next_time(&self) -> Option<u64> {
+        self.order.peek().map(|Reverse((at, ..))| *at)
+    }
+
     /// Removes the next event and returns it with its time.
     pub fn pop(&mut self) -> Option<(u64, Event)> {
         let Reverse((at, number, slot)) = self.order.pop()?;

@@ -76,6 +76,8 @@ pub struct Kernel {
     current: Cell<TaskId>,
     hash: Cell<u64>,
     is_verbose: bool,
+    /// The prefix of its lines in the trace.
+    label: Cell<&'static str>,
     think_time_factor: u64,
     only: Parts,
     /// Whether the nodes enforce ACLs.
@@ -110,6 +112,7 @@ impl Kernel {
             current: Cell::new(0),
             hash: Cell::new(seed),
             is_verbose,
+            label: Cell::new(""),
             network: RefCell::new(Network::new(options.nodes)),
             think_time_factor: options.think_time_factor,
             only: options.only,
@@ -160,6 +163,23 @@ impl Kernel {
         self.now.set(at);
         self.mix(at);
         Some(event)
+    }
+
+    /// Returns the time of the next event.
+    #[must_use]
+    pub fn next_time(&self) -> Option<u64> {
+        self.queue.borrow().next_time()
+    }
+
+    /// Advances the clock to that of another cluster. No event may be due before `now`.
+    pub fn advance_to(&self, now: u64) {
+        self.now.set(now);
+    }
+
+    /// Returns `true` if a task is ready.
+    #[must_use]
+    pub fn has_ready(&self) -> bool {
+        !self.ready.borrow().is_empty()
     }
 
     /// Draws from the random generator.
@@ -222,8 +242,13 @@ impl Kernel {
         }
     }
 
+    /// Sets the prefix of this cluster's lines in the trace.
+    pub fn set_label(&self, label: &'static str) {
+        self.label.set(label);
+    }
+
     fn line(&self, what: &str) -> String {
-        format!("{:>11.6} {what}", self.now.get() as f64 / SECOND as f64)
+        format!("{:>11.6} {}{what}", self.now.get() as f64 / SECOND as f64, self.label.get())
     }
 
     /// Spawns a client task.
@@ -270,10 +295,11 @@ impl Kernel {
         self.tasks.borrow().values().map(|task| task.name.clone()).collect()
     }
 
-    /// Drops all tasks. They hold the kernel, so this breaks a reference cycle.
+    /// Drops all tasks and events. They hold the kernel, so this breaks a reference cycle.
     pub fn drop_tasks(&self) {
         let tasks = std::mem::take(&mut *self.tasks.borrow_mut());
         drop(tasks);
+        drop(self.queue.take());
     }
 
     /// Waits for `nanos` virtual nanoseconds.

@@ -29,6 +29,7 @@ pub mod process;
 pub mod random;
 mod replacement;
 pub mod tiering;
+mod two_clusters;
 mod workload;
 pub mod world;
 

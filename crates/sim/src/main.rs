@@ -39,6 +39,9 @@ struct Arguments {
     /// Add an operator who restores, clones, replaces and misconfigures nodes. Needs `--nodes 3`.
     #[arg(long)]
     operator: bool,
+    /// Add a second cluster with its own faults, which the first mirrors and is promoted to replace.
+    #[arg(long, conflicts_with_all = ["operator", "regressions"])]
+    mirror: bool,
     /// Run one seed and print its trace.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
@@ -63,7 +66,8 @@ struct Arguments {
     #[arg(long, num_args = 0..=1, default_missing_value = "info")]
     logs: Option<String>,
     /// Plant a bug, or `all` bugs one at a time, and print the first seed that finds it. Fails if no seed
-    /// does. `--operator` and `--tiering` select the bugs that need them; the others run without.
+    /// does. `--operator`, `--tiering` and `--mirror` select the bugs that need them; the others run
+    /// without.
     #[cfg(feature = "planted-bugs")]
     #[arg(long)]
     plant: Option<String>,
@@ -84,6 +88,7 @@ impl Arguments {
             authorizer_percent: self.authorizer_percent,
             tiering_percent: if self.tiering { 100 } else { self.tiering_percent },
             has_operator: self.operator,
+            has_mirror: self.mirror,
             only: self.only,
         }
     }
@@ -113,6 +118,7 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
     std::panic::set_hook(Box::new(|_| {}));
     let (mut planted, mut found_count) = (0, 0);
     let (bugs, options) = match options {
+        RunOptions { has_mirror: true, .. } => (&Bug::MIRRORED[..], options),
         RunOptions { has_operator: true, .. } => (&Bug::OPERATED[..], options),
         RunOptions { tiering_percent: 100, .. } => (&Bug::TIERED[..], options),
         RunOptions { nodes: 1, .. } => (&Bug::ALL[..], RunOptions { tiering_percent: 0, ..options }),

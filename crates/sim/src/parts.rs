@@ -106,6 +106,13 @@ impl Parts {
     /// No part.
     pub const NONE: Self = Self(0);
 
+    /// Returns the set without the clients other than `kinds`.
+    #[must_use]
+    pub fn with_clients(self, kinds: &[Clients]) -> Self {
+        let is_kept = |part: &Part| !matches!(part, Part::Clients(kind) if !kinds.contains(kind));
+        Part::all().filter(|part| self.has(*part) && is_kept(part)).collect()
+    }
+
     /// Returns `true` if the set contains `part`.
     #[must_use]
     pub fn has(self, part: Part) -> bool {

@@ -13,9 +13,12 @@ use ottla_broker::request::ordering::RequestClass;
 use ottla_broker::request::response::{Dispatch, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
 use ottla_broker::security::Principal;
-use ottla_broker::shard::{ReplicaStatus, Shard, ShardEffect, ShardInput};
+use ottla_broker::shard::{
+    MirrorPosition, MirrorRequest, ReplicaStatus, Shard, ShardEffect, ShardInput, owner_of,
+};
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::LeaderEpoch;
 
@@ -42,7 +45,12 @@ pub enum Message {
     Resume(ConnectionId),
     /// A client has closed its connection.
     ClientClosed(ConnectionId),
+    /// An operation of a mirror's fetcher.
+    Mirror(Box<MirrorCall>),
 }
+
+/// An operation of a mirror's fetcher, and the receiver of its result.
+pub type MirrorCall = (MirrorRequest, Box<dyn FnOnce(Result<MirrorPosition, ErrorCode>)>);
 
 /// The exit reason of a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -196,6 +204,15 @@ impl Process {
         self.schedule(sim, thread, sim.now() + delay);
     }
 
+    /// Sends a call to the shard of its partition, or drops it if this node does not know the topic.
+    pub fn send_mirror_call(&mut self, sim: &Sim, call: Box<MirrorCall>) {
+        let id = call.0.partition;
+        if let Some(topic) = self.image().topics.by_id(id.topic_id) {
+            let shard = owner_of(&topic.name, id.partition, self.factory.shard_count);
+            self.send_message(sim, usize::from(shard.0) + 1, Message::Mirror(call));
+        }
+    }
+
     /// Delivers a request, and accepts its connection first if it is new.
     pub fn accept(
         &mut self,
@@ -321,6 +338,7 @@ impl Process {
                 self.shard(thread).handle(ShardInput::ConnectionClosed(id), now);
             }
             Message::ClientClosed(_) => {}
+            Message::Mirror(call) => call.1(self.shard(thread).mirror(call.0, now)),
         }
     }
 

@@ -27,6 +27,7 @@ mod consumer;
 mod consumer_member;
 mod dead_letters;
 mod fetch;
+pub mod mirror;
 mod operator;
 mod pipeline;
 mod producer;
@@ -73,7 +74,9 @@ pub fn audited_topics(sim: &Kernel) -> Vec<(&'static str, i32)> {
 
 /// Returns `true` if a topic is tiered at the end of a run with tiered storage.
 pub fn is_tiered(topic: &str) -> bool {
-    [ARCHIVE, TAIL, churn::NAME].contains(&topic) || TOPICS.iter().any(|(name, _)| *name == topic)
+    [ARCHIVE, TAIL, churn::NAME].contains(&topic)
+        || mirror::COPIES.contains(&topic)
+        || TOPICS.iter().any(|(name, _)| *name == topic)
 }
 
 /// Starts the client that checks that an outage of the object store leaves the end of a log usable.

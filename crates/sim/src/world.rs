@@ -67,6 +67,10 @@ pub struct World {
     pub(crate) checker: InvariantChecker,
     pub(crate) tiering: Option<TieringState>,
     pub(crate) operator: Operator,
+    /// Number of events handled.
+    events: u64,
+    /// The time from which the timeout of the current phase counts, or 0.
+    entered: u64,
 }
 
 /// The options of a run, apart from its seed.
@@ -84,6 +88,8 @@ pub struct RunOptions {
     pub tiering_percent: u64,
     /// Whether an operator makes mistakes, in a cluster of three nodes.
     pub has_operator: bool,
+    /// Whether the cluster mirrors a second one.
+    pub has_mirror: bool,
     /// The enabled faults and client kinds.
     pub only: Parts,
 }
@@ -97,6 +103,7 @@ impl RunOptions {
         authorizer_percent: 25,
         tiering_percent: 33,
         has_operator: false,
+        has_mirror: false,
         only: Parts::ALL,
     };
     /// Three nodes, with faults.
@@ -112,8 +119,10 @@ impl RunOptions {
             authorizer_percent,
             tiering_percent,
             has_operator,
+            has_mirror,
             only,
         } = self;
+        let mirror = if has_mirror { " --mirror" } else { "" };
         let operator = if has_operator { " --operator" } else { "" };
         let faults = if has_faults { "" } else { " --no-faults" };
         let only = if only == Parts::ALL { String::new() } else { format!(" --only {only}") };
@@ -127,7 +136,7 @@ impl RunOptions {
             percent => format!(" --tiering-percent {percent}"),
         };
         format!(
-            "cargo xtask sim --nodes {nodes} {factor}{faults}{acls}{tiering}{operator} --seed {seed}{only}"
+            "cargo xtask sim --nodes {nodes} {factor}{faults}{acls}{tiering}{operator}{mirror} --seed {seed}{only}"
         )
     }
 }
@@ -135,43 +144,50 @@ impl RunOptions {
 /// Runs one seed. If `is_verbose`, prints the trace.
 #[must_use]
 pub fn run(options: RunOptions, seed: u64, is_verbose: bool) -> Outcome {
-    let sim = Kernel::new(seed, options, is_verbose);
-    let context = ClientContext::new(&sim);
-    let mut world = World::new(&sim, &context);
-    if !options.has_faults {
-        world.fault_kinds.clear();
+    if options.has_mirror {
+        return crate::two_clusters::run(options, seed, is_verbose);
     }
-    let mut events = 0;
-    let result = std::panic::catch_unwind(AssertUnwindSafe(|| world.run(&mut events)));
-    if let Err(panic) = result {
-        let text = panic.downcast_ref::<String>().cloned();
-        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        context.history().fail("no assertion fails", text.unwrap_or_default());
-    }
-    if !context.history().is_clean() {
-        world.log_replicas();
-    }
-    // The tasks and the kernel hold each other.
-    let _ = std::panic::catch_unwind(AssertUnwindSafe(|| sim.drop_tasks()));
-    let network = sim.network.borrow();
-    let mut faults = std::mem::take(&mut world.faults);
-    faults.insert("late requests", network.late);
-    faults.insert("repeated requests", network.repeated);
-    let mut history = context.history();
-    Outcome {
-        seed,
-        virtual_time: sim.now(),
-        events,
-        faults,
-        parts: sim.parts.take(),
-        operations: std::mem::take(&mut history.operations),
-        hash: sim.hash(),
-        violation: history.violation.take(),
-    }
+    let mut world = World::new(options, seed, is_verbose);
+    let result = std::panic::catch_unwind(AssertUnwindSafe(|| {
+        world.begin(|sim| sim.range(40 * SECOND, 100 * SECOND));
+        while world.settle() && world.step() {}
+    }));
+    world.finish(seed, result)
 }
 
 impl World {
-    fn new(sim: &Sim, context: &ClientContext) -> Self {
+    /// Ends a run. `result` has its panic, if there was one.
+    pub(crate) fn finish(mut self, seed: u64, result: std::thread::Result<()>) -> Outcome {
+        let (sim, context) = (Rc::clone(&self.sim), self.context.clone());
+        if let Err(panic) = result {
+            let text = panic.downcast_ref::<String>().cloned();
+            let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
+            context.history().fail("no assertion fails", text.unwrap_or_default());
+        }
+        if !context.history().is_clean() {
+            self.log_replicas();
+        }
+        // The tasks and the kernel hold each other.
+        let _ = std::panic::catch_unwind(AssertUnwindSafe(|| sim.drop_tasks()));
+        let network = sim.network.borrow();
+        let mut faults = std::mem::take(&mut self.faults);
+        faults.insert("late requests", network.late);
+        faults.insert("repeated requests", network.repeated);
+        let mut history = context.history();
+        Outcome {
+            seed,
+            virtual_time: sim.now(),
+            events: self.events,
+            faults,
+            parts: sim.parts.take(),
+            operations: std::mem::take(&mut history.operations),
+            hash: sim.hash(),
+            violation: history.violation.take(),
+        }
+    }
+
+    pub(crate) fn new(options: RunOptions, seed: u64, is_verbose: bool) -> Self {
+        let sim = &Kernel::new(seed, options, is_verbose);
         // A short timeout makes several nodes start elections at once.
         let election_timeout_ms = if sim.nodes() > 1 { [20, 200, 1000][sim.index(3)] } else { 1000 };
         // Each durability mechanism gets a share of the seeds (docs/decisions/0029).
@@ -221,11 +237,16 @@ impl World {
         if sim.has_operator {
             fault_kinds.extend(vec![ClusterFault::Mistake; fault_kinds.len()]);
         }
+        if !options.has_faults {
+            fault_kinds.clear();
+        }
         Self {
             operator: Operator::default(),
+            events: 0,
+            entered: 0,
             tiering: sim.tiering.as_ref().map(|_| TieringState::new(sim.random(Random::split))),
             sim: Rc::clone(sim),
-            context: context.clone(),
+            context: ClientContext::new(sim),
             fault_random: sim.random(Random::split),
             machines,
             faults: BTreeMap::new(),
@@ -238,7 +259,8 @@ impl World {
         }
     }
 
-    fn run(&mut self, events: &mut u64) {
+    /// Starts the nodes, the clients, and the faults, for the time that `fault_duration` draws.
+    pub(crate) fn begin(&mut self, fault_duration: impl FnOnce(&Kernel) -> u64) {
         let sim = Rc::clone(&self.sim);
         for machine in 0..self.machines.len() {
             sim.after(MS, Event::Start(machine));
@@ -248,17 +270,21 @@ impl World {
         if sim.has_operator {
             sim.after(SECOND, Event::Operate);
         }
-        let fault_duration = sim.range(40 * SECOND, 100 * SECOND);
+        let fault_duration = fault_duration(&sim);
         sim.after(sim.range(4 * SECOND, 10 * SECOND), Event::Fault(0));
         sim.after(fault_duration, Event::NextPhase);
-        let mut entered = 0;
+    }
+
+    /// Runs the tasks that are ready, and enters the phases that are due. Returns `false` if the run is over.
+    pub(crate) fn settle(&mut self) -> bool {
+        let sim = Rc::clone(&self.sim);
         loop {
             sim.run_tasks();
             if self.context.history().violation.is_some() {
-                return;
+                return false;
             }
             // A share group that has waited for its dead-letter topic can have a long backlog.
-            entered = entered.max(self.context.history().drained_at);
+            self.entered = self.entered.max(self.context.history().drained_at);
             match sim.phase() {
                 // A late request would change the logs during the audit.
                 Phase::Finishing
@@ -267,44 +293,48 @@ impl World {
                         && self.unfinished_operation().is_none() =>
                 {
                     sim.enter(Phase::Audit);
-                    entered = sim.now();
+                    self.entered = sim.now();
                     workload::audit(&self.context);
-                    continue;
                 }
                 Phase::Audit if !sim.has_unfinished() && self.is_healthy() && self.advance_tiering() => {
-                    entered = sim.now();
-                    continue;
+                    self.entered = sim.now();
                 }
                 Phase::Audit
                     if !sim.has_unfinished() && self.is_healthy() && self.unfinished_tiering().is_none() =>
                 {
                     self.final_check();
                     if !self.begin_disaster() {
-                        return;
+                        return false;
                     }
-                    continue;
                 }
-                Phase::Disaster if self.operator.is_done() => return,
-                Phase::Finishing | Phase::Audit if entered > 0 && sim.now() > entered + PHASE_TIMEOUT => {
+                Phase::Disaster if self.operator.is_done() => return false,
+                Phase::Finishing | Phase::Audit
+                    if self.entered > 0 && sim.now() > self.entered + PHASE_TIMEOUT =>
+                {
                     let waiting = self.unhealthy_reason().or_else(|| self.unfinished_operation());
                     let waiting = waiting.or_else(|| self.unfinished_tiering().map(str::to_owned));
                     let waiting = waiting.unwrap_or_else(|| sim.unfinished().join(", "));
                     self.context.history().fail("all operations complete after healing", waiting);
-                    return;
+                    return false;
                 }
-                _ => {}
+                _ => return true,
             }
-            let Some(event) = sim.next_event() else { return };
-            *events += 1;
-            if *events > EVENTS_MAX {
-                self.context.history().fail("no livelock", format!("{events} events"));
-                return;
-            }
-            if let Event::NextPhase = event {
-                entered = sim.now();
-            }
-            self.handle_event(event);
         }
+    }
+
+    /// Handles the next event. Returns `false` if there is none, or there were too many.
+    pub(crate) fn step(&mut self) -> bool {
+        let Some(event) = self.sim.next_event() else { return false };
+        self.events += 1;
+        if self.events > EVENTS_MAX {
+            self.context.history().fail("no livelock", format!("{} events", self.events));
+            return false;
+        }
+        if let Event::NextPhase = event {
+            self.entered = self.sim.now();
+        }
+        self.handle_event(event);
+        true
     }
 
     /// Describes an operator's unfinished replacement, repair or mistake, if there is one.
@@ -364,6 +394,11 @@ impl World {
             Event::Message { machine, incarnation, thread, message } => {
                 if let Some(process) = self.process(machine, incarnation) {
                     process.send_message(&sim, thread, message);
+                }
+            }
+            Event::Mirror { machine, call } => {
+                if let Some(process) = self.machines.get_mut(machine).and_then(|it| it.process.as_mut()) {
+                    process.send_mirror_call(&sim, call);
                 }
             }
             Event::Start(machine) => self.start(machine),

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ottla_metadata::image::ConfigResource;
+use ottla_protocol::record::control::may_reset_producers;
 use ottla_protocol::types::{Offset, PartitionId, ProducerId};
 use ottla_storage::producer_state::snapshot;
 use ottla_storage::remote::RemotePartition;
@@ -16,6 +17,7 @@ use crate::invariants::local_start;
 use crate::kernel::MS;
 use crate::machine::EPOCH;
 use crate::process::Process;
+use crate::workload::mirror::ARCHIVE_COPY;
 use crate::workload::{ARCHIVE, CHURNED};
 
 /// Checker of the invariants of tiered storage, with the states that it has observed.
@@ -95,10 +97,16 @@ impl TieringChecker {
             history.count("segments copied", 1);
             let dir = &stem[..stem.rfind('/').map_or(0, |slash| slash + 1)];
             let copied = self.copied.entry(dir.to_owned()).or_default();
-            let mut offsets: Option<Range<Offset>> = None;
+            // A mirror skips the records that its source has deleted, and a segment can begin in that gap.
+            let has_gaps = dir.starts_with(ARCHIVE_COPY);
+            let start =
+                stem[dir.len()..].split('-').next().and_then(|start| start.parse().ok()).filter(|_| has_gaps);
+            let mut offsets: Option<Range<Offset>> = start.map(|start| Offset(start)..Offset(start));
             for batch in parse(bytes) {
                 let base_offset = batch.header.base_offset;
-                let follows = offsets.as_ref().is_none_or(|offsets| offsets.end == base_offset);
+                let follows = offsets
+                    .as_ref()
+                    .is_none_or(|it| it.end == base_offset || (has_gaps && it.end < base_offset));
                 if !follows || copied.entry(base_offset).or_insert(batch).checksum != batch.checksum {
                     history.fail("remote segments hold the committed log", format!("{key} at {base_offset}"));
                 }
@@ -253,7 +261,10 @@ impl TieringChecker {
         history.count("producer snapshots checked", 1);
         // The epoch, the last offset unless a marker follows it, and the start of the open transaction.
         let mut expected = BTreeMap::<ProducerId, (_, Option<Offset>, Option<Offset>)>::new();
-        for header in copied.range(..offset).map(|(_, it)| it.header).filter(|it| it.producer_id.0 >= 0) {
+        let headers = copied.range(..offset).map(|(_, it)| it.header);
+        // The promotion of a mirror topic has reset the producers.
+        let reset = headers.clone().rfind(may_reset_producers).map(|it| it.base_offset);
+        for header in headers.filter(|it| it.producer_id.0 >= 0 && Some(it.base_offset) > reset) {
             let is_data = !header.attributes.is_control();
             let open = expected.get(&header.producer_id).and_then(|(.., open)| *open);
             let open =

@@ -20,7 +20,7 @@ use crate::machine::EPOCH;
 
 /// A record to send.
 #[derive(Clone, Debug, Default)]
-struct Outgoing {
+pub(super) struct Outgoing {
     key: Option<Bytes>,
     value: Option<Bytes>,
     headers: Vec<(String, Option<Bytes>)>,
@@ -28,7 +28,7 @@ struct Outgoing {
 
 impl Outgoing {
     /// Creates a record with one of a few keys, and with a header that has a number.
-    fn new(key: u32, value: Value, header: Option<(&str, i64)>) -> Self {
+    pub fn new(key: u32, value: Value, header: Option<(&str, i64)>) -> Self {
         Self {
             key: Some(Value { producer: 0, number: key }.to_string().into()),
             value: Some(format!("{value} {}", "-".repeat(value.number as usize * 37 % 200)).into()),
@@ -41,7 +41,7 @@ impl Outgoing {
 }
 
 /// Returns the correct Unix time in milliseconds.
-fn wall_ms(sim: &Kernel) -> i64 {
+pub(super) fn wall_ms(sim: &Kernel) -> i64 {
     EPOCH + (sim.now() / MS) as i64
 }
 
@@ -70,9 +70,9 @@ fn batch(sim: &Kernel, sender: Sender, timestamp: i64, records: &[Outgoing]) -> 
 }
 
 /// An idempotent producer with one batch in flight.
-struct Writer {
-    client: Client,
-    sender: Sender,
+pub(super) struct Writer {
+    pub client: Client,
+    pub sender: Sender,
     /// The next value.
     next: Value,
     /// Number of requests that the last batch has needed.
@@ -80,7 +80,7 @@ struct Writer {
 }
 
 impl Writer {
-    async fn start(context: &ClientContext, name: String) -> Self {
+    pub async fn start(context: &ClientContext, name: String) -> Self {
         let mut client = Client::new(context, name);
         let (producer_id, producer_epoch) = new_producer_id(context, &mut client).await;
         let sender = Sender { producer_id, producer_epoch, base_sequence: 0, is_transactional: false };
@@ -88,13 +88,13 @@ impl Writer {
         Self { client, sender, next, attempt_count: 0 }
     }
 
-    fn new_value(&mut self) -> Value {
+    pub fn new_value(&mut self) -> Value {
         self.next.number += 1;
         self.next
     }
 
     /// Sends a batch until it is acknowledged, and returns its offset. Errors: it was rejected.
-    async fn send(
+    pub async fn send(
         &mut self,
         topic_partition: &TopicPartition,
         timestamp: i64,

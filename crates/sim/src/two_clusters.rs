@@ -1,0 +1,76 @@
+//! A run with two clusters, of which one mirrors the other. Each has its own kernel and faults, and their
+//! events are handled in the order of one virtual time.
+
+use std::panic::AssertUnwindSafe;
+
+use crate::kernel::{Phase, SECOND};
+use crate::parts::Clients;
+use crate::workload::mirror;
+use crate::world::{Outcome, RunOptions, World};
+
+/// Distinguishes the source's seed from the target's.
+const SOURCE_STREAM: u64 = 0x50c2 << 32;
+
+/// Runs one seed. The target has `options.nodes`. A quarter of the sources have one node, whose power loss
+/// removes records that were already fetched.
+pub fn run(options: RunOptions, seed: u64, is_verbose: bool) -> Outcome {
+    let writers = options.only.with_clients(&[Clients::Producers, Clients::Transactions, Clients::Archive]);
+    let nodes = if seed % 4 == 3 { 1 } else { 3 };
+    let source = World::new(RunOptions { nodes, only: writers, ..options }, seed ^ SOURCE_STREAM, is_verbose);
+    let target = World::new(RunOptions { only: options.only.with_clients(&[]), ..options }, seed, is_verbose);
+    source.sim.set_label("source: ");
+    let mut worlds = [source, target];
+    let result = std::panic::catch_unwind(AssertUnwindSafe(|| run_both(&mut worlds)));
+    let [source, target] = worlds;
+    let (source, mut outcome) = (source.finish(seed, Ok(())), target.finish(seed, result));
+    for (sums, counts) in [(&mut outcome.faults, source.faults), (&mut outcome.operations, source.operations)]
+    {
+        counts.into_iter().for_each(|(name, count)| *sums.entry(name).or_default() += count);
+    }
+    outcome.parts.extend(source.parts);
+    Outcome {
+        events: outcome.events + source.events,
+        hash: outcome.hash ^ source.hash,
+        violation: outcome.violation.or(source.violation),
+        ..outcome
+    }
+}
+
+fn run_both(worlds: &mut [World; 2]) {
+    let [source, target] = worlds;
+    // A planned promotion follows the end of the source's clients, and should meet faults too.
+    let source_duration = source.sim.range(30 * SECOND, 60 * SECOND);
+    source.begin(|_| source_duration);
+    target.begin(|sim| source_duration + sim.range(15 * SECOND, 60 * SECOND));
+    mirror::begin(&source.context, &target.context, source_duration);
+    let mut is_over = [false; 2];
+    loop {
+        // The checks of the copies read the source, whose last tests take its object store down.
+        let is_held = [worlds[0].sim.phase() == Phase::Audit && worlds[1].sim.phase() < Phase::Audit, false];
+        for ((world, is_over), is_held) in worlds.iter_mut().zip(&mut is_over).zip(is_held) {
+            world.sim.run_tasks();
+            *is_over = *is_over || (!is_held && !world.settle());
+        }
+        if worlds.iter().any(|world| !world.context.history().is_clean()) {
+            return;
+        }
+        if is_over == [true; 2] {
+            let [source, target] = worlds;
+            return target
+                .compare_logs(&mirror::uncompacted_copies(&source.sim), &mut target.context.history());
+        }
+        // A task of one cluster may have started or woken one of the other.
+        if worlds.iter().any(|world| world.sim.has_ready()) {
+            continue;
+        }
+        let Some((now, index)) =
+            (0..2).filter_map(|index| Some((worlds[index].sim.next_time()?, index))).min()
+        else {
+            return;
+        };
+        worlds[1 - index].sim.advance_to(now);
+        if !worlds[index].step() {
+            return;
+        }
+    }
+}

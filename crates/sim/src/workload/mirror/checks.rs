@@ -1,0 +1,198 @@
+//! The checks of a promoted partition: it is a prefix of its source, and new producers lose nothing in it.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use ottla_mirror::compare::compare;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::record::control::{EndTransactionMarker, TransactionResult};
+use ottla_protocol::record::{BatchView, batches, records};
+use ottla_protocol::types::Offset;
+
+use super::super::fetch::{Isolation, fetch, values};
+use super::super::queues::{Outgoing, Writer, wall_ms};
+use super::super::replay::{EARLIEST, list_offset};
+use super::host::on_source;
+use super::{LEDGER, Mirror, PREFIX, TRANSFERS};
+use crate::client::Client;
+use crate::history::TopicPartition;
+use crate::kernel::{MS, SECOND};
+
+/// The records of the source that a copy must have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Promise {
+    /// None, because the partition has failed.
+    None,
+    /// All up to some offset.
+    Prefix,
+    /// All.
+    Everything,
+}
+
+/// Checks one partition, by its name at the source.
+pub async fn run(mirror: Rc<Mirror>, partition: TopicPartition, promise: Promise) {
+    let (copy, mut client) =
+        ((format!("{PREFIX}{}", partition.0), partition.1), mirror.client(&mirror.target));
+    let fail = |rule, detail: String| mirror.target.history().fail(rule, format!("{copy:?}: {detail}"));
+    let (own_start, own) = read_all(&mut client, &copy).await;
+    let name = partition.clone();
+    let (their_start, theirs) = on_source(&mirror, async move |client| read_all(client, &name).await).await;
+    // The promotion has added abort markers and the reset batch.
+    let (start, end) = (own_start.max(their_start), data_end(&own));
+    let compared = compare(&theirs, &own, (start, end), partition.0 == LEDGER);
+    mirror.target.history().count("mirrored batches compared", compared.equal_count);
+    mirror.target.history().count("mirrored batches compacted", compared.compacted_count);
+    if promise != Promise::None && (compared.difference.is_some() || compared.end < end) {
+        fail("a mirror is a prefix of its source", format!("{compared:?} below {end}"));
+    }
+    if promise == Promise::Everything && data_end(&theirs) > end.max(start) {
+        fail(
+            "a planned promotion loses nothing",
+            format!("it ends at {end}, its source at {}", data_end(&theirs)),
+        );
+    }
+    if partition.0 == TRANSFERS && promise != Promise::None {
+        read_committed(&mirror, &mut client, &copy, &partition, end).await;
+    }
+    client.disconnect_all();
+    let ids = batches(&own).flatten().map(|it| *it.header()).filter(|it| it.has_producer_id());
+    let ids: BTreeMap<_, _> = ids.map(|it| (it.producer_id.0, it.producer_epoch.0)).collect();
+    let mut acknowledged = Vec::new();
+    for (producer_id, producer_epoch) in ids.into_iter().take(2) {
+        let mut writer = Writer::start(&mirror.target, "promoted-writer".to_owned()).await;
+        // Both clusters count their producer ids from 0.
+        (writer.sender.producer_id, writer.sender.producer_epoch) = (producer_id, producer_epoch);
+        for _ in 0..3 {
+            let (sim, value) = (client.sim.clone(), writer.new_value());
+            let record = Outgoing::new(1_000 * value.producer + value.number, value, None);
+            match writer.send(&copy, wall_ms(&sim), std::slice::from_ref(&record)).await {
+                Ok(offset) => acknowledged.push((offset, value)),
+                // This node's image is older than the end of the promotion.
+                Err(ErrorCode::POLICY_VIOLATION) => {}
+                Err(error) => return fail("a promoted topic accepts new producers", error.name().to_owned()),
+            }
+            sim.sleep(sim.range(MS, if sim.is_working() { 5 * SECOND } else { 2 * MS })).await;
+        }
+        writer.client.disconnect_all();
+    }
+    // A former leader may not know yet that it is one.
+    let last = acknowledged.iter().map(|(offset, _)| *offset).max();
+    let found = loop {
+        let bytes = read_all(&mut client, &copy).await.1;
+        if Some(data_end(&bytes).0) > last {
+            break values(bytes);
+        }
+        client.refresh();
+        client.sim.sleep(200 * MS).await;
+    };
+    for (offset, value) in &acknowledged {
+        if *offset < end.0 || found.get(offset) != Some(value) {
+            fail(
+                "lost write",
+                format!("{value} was acknowledged at {offset}, which has {:?}", found.get(offset)),
+            );
+        }
+    }
+    mirror.target.history().count("records with colliding producer ids", acknowledged.len() as u64);
+    client.disconnect_all();
+}
+
+/// Returns the end of the last batch that is neither an abort marker nor a reset batch.
+fn data_end(bytes: &[u8]) -> Offset {
+    let is_data = |batch: &BatchView<'_>| {
+        let first = || records(batch.records_bytes(), batch.header().record_count).next()?.ok();
+        let marker = || first().and_then(|it| EndTransactionMarker::from_record(it.key, it.value).ok()?);
+        !batch.header().attributes.is_control()
+            || marker().is_some_and(|it| it.result == TransactionResult::Commit)
+    };
+    let data = batches(bytes).flatten().filter(|it| it.header().record_count > 0).filter(is_data);
+    data.last().map_or(Offset::ZERO, |batch| batch.header().next_offset())
+}
+
+/// Passes the committed records to the source's history, which fails on an aborted one. No transaction may
+/// stay open.
+async fn read_committed(
+    mirror: &Mirror,
+    client: &mut Client,
+    copy: &TopicPartition,
+    name: &TopicPartition,
+    end: Offset,
+) {
+    let mut next = 0;
+    while next < end.0 {
+        match fetch(client, copy, next, Isolation::Committed).await {
+            Ok(Some(fetched)) => {
+                fetched
+                    .records
+                    .iter()
+                    .for_each(|read| mirror.source.history().read(name, read.offset, read.value));
+                next = fetched.next_offset;
+            }
+            _ => client.sim.sleep(200 * MS).await,
+        }
+    }
+}
+
+/// Returns the log start offset and all batches.
+async fn read_all(client: &mut Client, partition: &TopicPartition) -> (Offset, Bytes) {
+    'attempt: loop {
+        let (start, mut data) = fetch_first(client, partition).await;
+        // A new leader's high watermark can be low, but it then returns no end offset.
+        let Some(end) = list_offset(client, partition, -1).await else {
+            client.sim.sleep(200 * MS).await;
+            continue;
+        };
+        let (mut next, mut all) = (start.0, Vec::new());
+        loop {
+            for batch in batches(&data.records.unwrap_or_default()).map_while(Result::ok) {
+                next = batch.header().next_offset().0;
+                all.extend_from_slice(batch.bytes());
+            }
+            if next >= end {
+                return (start, all.into());
+            }
+            let Some(fetched) = fetch_at(client, partition, next).await else { continue 'attempt };
+            data = fetched;
+        }
+    }
+}
+
+/// Returns the log start offset and a response from there, retrying until there is one.
+pub async fn fetch_first(client: &mut Client, partition: &TopicPartition) -> (Offset, PartitionData) {
+    loop {
+        if let Some(start) = list_offset(client, partition, EARLIEST).await
+            && let Some(data) = fetch_at(client, partition, start).await
+        {
+            return (Offset(start), data);
+        }
+        client.sim.sleep(200 * MS).await;
+    }
+}
+
+async fn fetch_at(
+    client: &mut Client,
+    (topic, index): &TopicPartition,
+    offset: i64,
+) -> Option<PartitionData> {
+    let (topic_id, node) = client.leader(topic, *index).await;
+    let partitions = vec![FetchPartition {
+        partition: *index,
+        current_leader_epoch: client.leader_epoch(topic_id, *index),
+        fetch_offset: offset,
+        partition_max_bytes: 1 << 20,
+        ..Default::default()
+    }];
+    let topics = vec![FetchTopic { topic: topic.clone(), topic_id, partitions }];
+    let request =
+        FetchRequest { max_wait_ms: 50, min_bytes: 1, session_epoch: -1, topics, ..Default::default() };
+    let response = client.call(node, &request).await.ok();
+    let data = response.and_then(|it| it.responses.into_iter().next()?.partitions.into_iter().next());
+    let data = data.filter(|data| data.error_code == 0);
+    if data.is_none() {
+        client.refresh();
+    }
+    data
+}

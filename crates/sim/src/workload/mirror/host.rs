@@ -1,0 +1,206 @@
+//! The host of one node's [`Fetcher`]. It outlives the node's crashes and learns of metadata late, so former
+//! leaders keep calling. It also restarts at random, while its calls continue.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::Poll;
+
+use ottla_broker::shard::{MirrorAction, MirrorPosition};
+use ottla_metadata::config::{TopicConfig, mirrors};
+use ottla_mirror::{
+    Assignment, Call, CallError, Fetcher, Operation, Reply, Settings, ShardError, StreamId, state,
+};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::offset_commit_response::OffsetCommitResponse;
+use ottla_protocol::time::{Monotonic, Now, Timestamp};
+
+use super::super::queues::wall_ms;
+use super::{ARCHIVE_COPY, Mirror, NAME, PREFIX, REMOTE_TASK};
+use crate::client::{Client, CoordinatorType};
+use crate::event::Event;
+use crate::kernel::{MS, SECOND, Sim, TaskId};
+use crate::machine::broker_id;
+use crate::network::RequestError;
+
+/// Maximum time to wait for a shard.
+const SHARD_TIMEOUT: u64 = 2 * SECOND;
+
+/// A queue for which one task waits.
+struct Inbox<T> {
+    sim: Sim,
+    task: TaskId,
+    items: RefCell<VecDeque<T>>,
+}
+
+impl<T> Inbox<T> {
+    /// Creates a queue for the current task.
+    fn new(sim: &Sim) -> Rc<Self> {
+        Rc::new(Self { sim: sim.clone(), task: sim.current_task(), items: RefCell::default() })
+    }
+
+    fn push(&self, item: T) {
+        self.items.borrow_mut().push_back(item);
+        self.sim.wake(self.task);
+    }
+
+    /// Waits for an item, for at most `timeout` nanoseconds.
+    async fn pop(&self, timeout: u64) -> Option<T> {
+        let mut sleep = pin!(self.sim.sleep(timeout));
+        poll_fn(|cx| match self.items.borrow_mut().pop_front() {
+            Some(item) => Poll::Ready(Some(item)),
+            None => sleep.as_mut().poll(cx).map(|()| None),
+        })
+        .await
+    }
+}
+
+/// Runs `work` as a task of the source's kernel, with a new client.
+pub async fn on_source<T: 'static>(mirror: &Mirror, work: impl AsyncFnOnce(&mut Client) -> T + 'static) -> T {
+    let (inbox, mut client) = (Inbox::new(&mirror.target.sim), mirror.client(&mirror.source));
+    let results = Rc::clone(&inbox);
+    mirror.source.sim.spawn(REMOTE_TASK, async move {
+        results.push(work(&mut client).await);
+        client.disconnect_all();
+    });
+    loop {
+        if let Some(result) = inbox.pop(60 * SECOND).await {
+            return result;
+        }
+    }
+}
+
+/// The clients of the streams that have no fetch in flight.
+type Streams = Rc<RefCell<BTreeMap<StreamId, Client>>>;
+
+/// Runs the fetcher of a node until the promotion is complete.
+pub async fn run(mirror: Rc<Mirror>, node: usize) {
+    let (sim, defaults) = (mirror.target.sim.clone(), TopicConfig::default());
+    let now = || Now { wall: Timestamp(wall_ms(&sim)), mono: Monotonic(sim.now()) };
+    while !mirror.is_promoted.get() {
+        let (mut fetcher, inbox, streams) = (Fetcher::new(NAME), Inbox::new(&sim), Streams::default());
+        let bytes_per_second = sim.chance(200).then_some(100_000);
+        fetcher.configure(Settings { bytes_per_second, follows_log_start: sim.chance(300) });
+        let (restart_at, mut update_at) = (sim.now() + sim.range(SECOND, 100 * SECOND), 0);
+        while sim.now() < restart_at && !mirror.is_promoted.get() {
+            if update_at <= sim.now() {
+                update_at = sim.now() + if sim.chance(30) { 10 * SECOND } else { 500 * MS };
+                let assignments =
+                    Assignment::all(&mirror.image(), broker_id(node), &defaults).into_values().flatten();
+                let renamed =
+                    assignments.map(|it| Assignment { topic: it.topic[PREFIX.len()..].into(), ..it });
+                fetcher.assign(renamed.collect());
+                fetcher.statuses(now()).for_each(|status| mirror.observe(status));
+            }
+            while let Some((ticket, call)) = fetcher.poll_call(now()) {
+                let (mirror, inbox, streams) = (Rc::clone(&mirror), Rc::clone(&inbox), Rc::clone(&streams));
+                // The task of a call of the source runs in the source's kernel.
+                let is_local = matches!(call, Call::Load(_) | Call::Save(_) | Call::Shard(_));
+                let kernel = if is_local { &mirror.target.sim } else { &mirror.source.sim }.clone();
+                kernel.spawn(REMOTE_TASK, async move {
+                    inbox.push((ticket, perform(&mirror, node, &streams, call).await))
+                });
+            }
+            let deadline = fetcher.poll_deadline(now().mono).0.min(update_at);
+            if let Some((ticket, result)) = inbox.pop(deadline.saturating_sub(sim.now()).max(1)).await {
+                sim.log(|| format!("fetcher {}: {}", node + 1, describe(&result)));
+                fetcher.on_result(ticket, result, now());
+            }
+        }
+        streams.borrow_mut().values_mut().for_each(Client::disconnect_all);
+    }
+}
+
+fn describe(result: &Result<Reply, CallError>) -> String {
+    let Ok(Reply::Fetch(response)) = result else { return format!("{result:?}") };
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions).map(|it| {
+        (it.partition_index, it.error_code, it.high_watermark, it.records.as_ref().map(bytes::Bytes::len))
+    });
+    format!("fetched {:?}, error {}", partitions.collect::<Vec<_>>(), response.error_code)
+}
+
+async fn perform(mirror: &Mirror, node: usize, streams: &Streams, call: Call) -> Result<Reply, CallError> {
+    let (mut local, mut source) = (mirror.client(&mirror.target), mirror.client(&mirror.source));
+    let (group, machine) = (mirrors::group_id(NAME), |id: i32| id as usize - 1);
+    let result = match call {
+        Call::Load(request) => {
+            let code = |response: &_| state::loaded(response).err().map_or(0, |code| code.0);
+            local
+                .call_coordinator(CoordinatorType::Group, &group, &request, code)
+                .await
+                .map(|it| Reply::Load(it.0))
+        }
+        Call::Save(request) => {
+            let code = |_: &OffsetCommitResponse| 0;
+            local
+                .call_coordinator(CoordinatorType::Group, &group, &request, code)
+                .await
+                .map(|it| Reply::Save(it.0))
+        }
+        Call::Shard(operations) => Ok(Reply::Shard(call_shards(mirror, node, operations).await)),
+        Call::Metadata(request) => source.call(source.any_node(), &request).await.map(Reply::Metadata),
+        Call::EpochEnds(broker, request) => {
+            source.call(machine(broker.id), &request).await.map(Reply::EpochEnds)
+        }
+        Call::LogStarts(broker, request) => {
+            source.call(machine(broker.id), &request).await.map(Reply::LogStarts)
+        }
+        Call::Fetch { stream, mut request, .. } => {
+            let mut client =
+                streams.borrow_mut().remove(&stream).unwrap_or_else(|| mirror.client(&mirror.source));
+            // Small responses leave a backlog, and long polls save events.
+            request.max_bytes = request.max_bytes.min([300, 3_000, 1 << 20][client.sim.index(3)]);
+            request.max_wait_ms *= 4;
+            let result = match client.was_disconnected(machine(stream.endpoint.id)) {
+                true => Err(RequestError::Disconnected),
+                false => client.call(machine(stream.endpoint.id), &request).await.map(Reply::Fetch),
+            };
+            if result.is_ok() {
+                streams.borrow_mut().insert(stream, client);
+            }
+            result
+        }
+    };
+    local.disconnect_all();
+    source.disconnect_all();
+    result.map_err(|error| CallError::Failed(error.to_string()))
+}
+
+async fn call_shards(
+    mirror: &Mirror,
+    machine: usize,
+    operations: Vec<Operation>,
+) -> Vec<Result<MirrorPosition, ShardError>> {
+    let sim = &mirror.target.sim;
+    let send = |operation: Operation| {
+        let (request, inbox) = (operation.prepare()?, Inbox::new(sim));
+        // Only the source's archive loses records.
+        if let MirrorAction::DeleteBefore(start) = request.action {
+            mirror
+                .target
+                .history()
+                .delete_records(&(ARCHIVE_COPY.to_owned(), request.partition.partition), start.0);
+        }
+        let results = Rc::clone(&inbox);
+        sim.after(
+            sim.range(1, MS),
+            Event::Mirror { machine, call: Box::new((request, Box::new(move |it| results.push(it)))) },
+        );
+        Ok(inbox)
+    };
+    let (sent, deadline): (Vec<_>, _) =
+        (operations.into_iter().map(send).collect(), sim.now() + SHARD_TIMEOUT);
+    let mut results = Vec::new();
+    for inbox in sent {
+        results.push(match inbox {
+            Ok(inbox) => {
+                let result = inbox.pop(deadline.saturating_sub(sim.now())).await;
+                result.unwrap_or(Err(ErrorCode::REQUEST_TIMED_OUT)).map_err(ShardError::Rejected)
+            }
+            Err(error) => Err(error),
+        });
+    }
+    results
+}
