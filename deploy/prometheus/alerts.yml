@@ -210,3 +210,22 @@ groups:
         annotations:
           summary: "{{ $labels.topic }} has received no records for 10 minutes"
           description: Check its producers, and search the log for "request rejected".
+
+  - name: ottla-mirrors
+    rules:
+      - alert: OttlaMirrorFailed
+        expr: sum by (job, mirror, topic) (ottla_mirror_failed_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The mirror {{ $labels.mirror }} has stopped copying {{ $labels.topic }}
+          description: The copy keeps its records. `ottla mirror status` shows the cause and the remedy.
+
+      - alert: OttlaMirrorBehind
+        # The lag in seconds also grows while the source is unreachable, unlike that in records.
+        expr: max by (job, mirror) (ottla_mirror_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source
+          description: A lost source would lose that much. `ottla mirror status` shows the cause.

@@ -78,6 +78,12 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/helm -m compat"],
     ),
     Suite::new(
+        "mirror",
+        15,
+        "mirrors of Apache Kafka 2.8 and 4.3, and their promotion",
+        &["pytest compat/ottla_compat/mirror -m compat"],
+    ),
+    Suite::new(
         "queues",
         15,
         "delays, order, backoff, expiry and conditions",

@@ -32,6 +32,11 @@ pub const SUITES: &[Suite] = &[
         &["cargo xtask sim --nodes 3 --operator --tiering-percent 50 --think-time-factor 50 --seeds 0..3000"],
     ),
     long(
+        "sim-mirror",
+        "simulator: 2,000 seeds of two clusters, of which one mirrors the other",
+        &["cargo xtask sim --nodes 3 --mirror --think-time-factor 10 --seeds 0..2000"],
+    ),
+    long(
         "sim-load",
         "simulator: 1,500 seeds of three nodes under full load",
         &["cargo xtask sim --nodes 3 --seeds 0..1500"],
@@ -59,6 +64,7 @@ pub const SUITES: &[Suite] = &[
             "cargo xtask sim --plant all --nodes 3 --seeds 0..200",
             "cargo xtask sim --plant all --nodes 3 --tiering --seeds 0..200",
             "cargo xtask sim --plant all --nodes 3 --operator --tiering-percent 50 --seeds 0..200",
+            "cargo xtask sim --plant all --nodes 3 --mirror --think-time-factor 10 --seeds 0..400",
             "cargo xtask sim --plant AbandonElr --nodes 5 --think-time-factor 50 --seeds 0..200",
         ],
     ),
@@ -117,6 +123,7 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/tiered -m full"],
     ),
     long("metadata", "metadata logs of Kafka 4.3 and 4.4", &["pytest compat/ottla_compat/metadata -m full"]),
+    long("mirror", "a mirror of Kafka 2.4", &["pytest compat/ottla_compat/mirror -m full"]),
     long("acls", "ACL requests in mixed clusters", &["pytest compat/ottla_compat/acls -m full"]),
     long(
         "security",

@@ -46,7 +46,10 @@ def shell(work_dir):
 @pytest.mark.ottla_only
 @pytest.mark.parametrize(
     "page",
-    ["README.md", *(f"docs/guide/{name}.md" for name in ("queues", "backups", "schemas", "http-producer"))],
+    [
+        "README.md",
+        *(f"docs/guide/{name}.md" for name in ("queues", "backups", "schemas", "http-producer", "mirrors")),
+    ],
 )
 def test_page(checks, shell, page):
     runner = Runner(checks, {"localhost": shell})

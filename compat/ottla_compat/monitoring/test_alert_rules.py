@@ -43,6 +43,8 @@ FAULTS = {
         f"kafka_topic_partition_current_offset{PARTITION}": "1500+1x120",
     },
     "OttlaLateTransactions": {f"{REPLICAS}partitionswithlatetransactionscount": "0x60 1x60"},
+    "OttlaMirrorFailed": {"ottla_mirror_failed_partitions": "0x60 1x60"},
+    "OttlaMirrorBehind": {"ottla_mirror_lag_seconds": "1x60 1+60x60"},
     "OttlaTopicIdle": {f"kafka_topic_partition_current_offset{PARTITION}": "0+1x100 100x20"},
 }
 

@@ -54,6 +54,7 @@ class Setup:
         self.nodes = self.cluster.nodes
         for node in self.nodes.values():
             node.configs["ottla.http.listener"] = f"127.0.0.1:{broker.free_port()}"
+            node.configs["ottla.mirror.config.dir"] = directory
         self.second_dir = os.path.join(self.nodes[3].directory, "second")
         self.nodes[3].configs["log.dirs"] = f"{self.nodes[3].data},{self.second_dir}"
         targets = [node.configs["ottla.http.listener"] for node in self.nodes.values()]
@@ -189,7 +190,15 @@ def test_every_dashboard_query_returns_data(setup):
     eventually("queries without data", without_data, [])
 
 
-def test_every_alert_rule_evaluates_and_reads_existing_metrics(setup):
+def test_every_alert_rule_evaluates_and_reads_existing_metrics(setup, work_dir):
+    with broker.Broker("ottla", work_dir, broker.free_port()) as source:
+        with open(os.path.join(setup.cluster.directory, "prod.properties"), "w") as file:
+            file.write(f"bootstrap.servers={source.address}\n")
+        for line in (
+            f"topic create copied -b {source.address}",
+            f"mirror start prod --topic copied -b {setup.cluster.addresses}",
+        ):
+            subprocess.run([paths.ottla_binary(), *line.split()], check=True, capture_output=True)
     names = set(re.findall(r"\b(?:kafka|ottla|process)_\w+", RULES.read_text()))
     eventually("unknown metrics", lambda: {name for name in names if not setup.prometheus.query(name)}, set())
     rules = [rule for group in setup.prometheus.api("rules")["groups"] for rule in group["rules"]]
