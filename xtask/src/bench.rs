@@ -12,6 +12,7 @@ mod failover;
 mod figures;
 mod generator;
 mod machine;
+mod mirror;
 mod network;
 mod partitions;
 mod queues;
@@ -57,6 +58,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "start", title: "Start-up and idle memory", run: start::run },
     Suite { name: "artemis", title: "Comparison with ActiveMQ Artemis", run: artemis::run },
     Suite { name: "queues", title: "Delays and per-key order", run: queues::run },
+    Suite { name: "mirror", title: "Mirrors, beside MirrorMaker 2", run: mirror::run },
     // Ottla alone.
     Suite { name: "network", title: "Replication over links with a delay", run: network::run },
     Suite { name: "shards", title: "More cores", run: shards::run },

@@ -41,12 +41,14 @@ pub fn run(arguments: &Arguments) -> Outcome {
         (arguments.number("rate")?, arguments.number("size")?, arguments.number("acks")?);
     let records_in = |name| arguments.number::<f64>(name).map(|seconds| (seconds * rate) as usize);
     let (lead_in, measured) = (records_in("lead-in")?, records_in("seconds")?);
-    let (mut producer, mut consumer) = (TcpStream::connect(broker)?, TcpStream::connect(broker)?);
+    let copy = arguments.text("copy").unwrap_or(broker);
+    let (mut producer, mut consumer) = (TcpStream::connect(broker)?, TcpStream::connect(copy)?);
     producer.set_nodelay(true)?;
     consumer.set_nodelay(true)?;
     // After a write with acks=all, the high watermark is the offset of the next record.
     produce(&mut producer, &topic, &wire::batch(1, size), -1)?;
-    let first_offset = fetch(&mut consumer, &topic, 0)?.high_watermark;
+    let first_offset = fetch(&mut producer, &topic, 0)?.high_watermark;
+    fetch(&mut consumer, &topic, first_offset - 1)?;
 
     let mut report = Report::start(&[]);
     let schedule = Schedule { started: Instant::now(), rate, count: lead_in + measured, lead_in };

@@ -7,6 +7,7 @@ mod arguments;
 mod clients;
 mod connection;
 mod consume;
+mod copied;
 mod drive;
 mod exchange;
 mod failover;
@@ -55,7 +56,10 @@ ottla-load reassign --broker HOST:PORT --topic T --node ID
                     make the node the only replica of partition 0, and measure the time until it is the leader
 ottla-load delete   --broker HOST:PORT --topic T
 ottla-load latency  --broker HOST:PORT --topic T --rate RECORDS/S --size BYTES --acks A --lead-in S --seconds S
-                    measure the time from a record's due time until a consumer has it, and until it is acknowledged
+                    measure the time from a record's due time until a consumer has it, and until it is acknowledged;
+                    with [--copy HOST:PORT] the consumer reads that broker's copy, which has the same offsets
+ottla-load copied   --broker HOST:PORT --copy HOST:PORT --topic T --partitions P
+                    wait until the copy has as many records as the broker, and measure their rate
 ottla-load failover --broker HOST:PORT --pid BROKER --topic T --partitions P
                     kill the active controller's node, and measure the longest time without an acknowledgment
 ottla-load syncs    --file F --in-flight N --size B --seconds S
@@ -97,6 +101,7 @@ fn run(command: &str, arguments: &Arguments) -> Outcome {
         "reassign" => topic::reassign(arguments),
         "delete" => topic::delete(arguments),
         "exchange" => exchange::run(arguments),
+        "copied" => copied::run(arguments),
         "latency" => latency::run(arguments),
         "failover" => failover::run(arguments),
         "syncs" => limits::syncs(arguments),

@@ -1,6 +1,6 @@
 //! The suite `network`: replication between three nodes whose links have a delay and a limited bandwidth.
 
-mod proxy;
+pub(super) mod proxy;
 
 use std::time::Duration;
 
