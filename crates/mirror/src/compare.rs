@@ -52,13 +52,16 @@ pub fn compare(
             result.end = end;
             break;
         }
+        // A leader may begin its epoch with an empty batch in a gap, which not every replica of the source has.
+        let is_placeholder = own_header.record_count == 0
+            && !own_header.has_producer_id()
+            && !is_same_batch(their_header, own_header);
         let (difference, next) = if their_header.last_offset() < own_header.base_offset {
             source.next();
             (Some("only the source has a batch").filter(|_| !is_compacted), their_header.next_offset())
-        } else if own_header.last_offset() < their_header.base_offset {
+        } else if own_header.last_offset() < their_header.base_offset || is_placeholder {
             copy.next();
-            // A leader may begin its epoch with an empty batch in a gap.
-            let is_explained = is_compacted || own_header.record_count == 0;
+            let is_explained = is_compacted || is_placeholder;
             (Some("only the copy has a batch").filter(|_| !is_explained), own_header.next_offset())
         } else {
             (_, _) = (source.next(), copy.next());

@@ -317,3 +317,12 @@ fn comparison_accepts_only_what_compaction_explains() {
     let other = [log(&[0]), batch(2, b"other"), log(&[4])].concat();
     assert_eq!(difference(&whole, &other, true).unwrap(), "the batches differ at offset 2");
 }
+
+#[test]
+fn placeholder_is_a_gap_even_where_a_less_compacted_replica_of_the_source_has_a_batch() {
+    let placeholder = crate::batches::filler(Offset(1), ottla_protocol::time::Timestamp(0)).bytes;
+    let (source, copy) = (log(&[0, 2, 4]), [&placeholder[..], &log(&[4])].concat());
+    let compared = |is_compacted| compare(&source, &copy, (Offset(0), Offset(6)), is_compacted);
+    assert_eq!((compared(true).end, compared(true).difference), (Offset(6), None));
+    assert_eq!(compared(false).difference.unwrap(), "only the source has a batch at offset 0");
+}
