@@ -217,7 +217,8 @@ impl Totals {
 }
 
 /// Returns the seeds that once failed, each with its think time factor, its percentages of the authorizer
-/// and of tiered storage, and 1 for an operator. They are the first word of each line of a file in `seeds/`.
+/// and of tiered storage, and 1 for an operator or 2 for a mirror. They are the first word of each line of a
+/// file in `seeds/`.
 fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
     let file = match options.nodes {
         1 => include_str!("../seeds/regressions.txt"),
@@ -229,11 +230,9 @@ fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
         let (seed, think_time_factor) = (numbers.next()?, numbers.next()?);
         let (authorizer_percent, tiering_percent) =
             (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-        let has_operator = numbers.next() == Some(1);
-        Some((
-            seed,
-            RunOptions { think_time_factor, authorizer_percent, tiering_percent, has_operator, ..options },
-        ))
+        let extra = numbers.next();
+        let options = RunOptions { has_operator: extra == Some(1), has_mirror: extra == Some(2), ..options };
+        Some((seed, RunOptions { think_time_factor, authorizer_percent, tiering_percent, ..options }))
     })
 }
 

@@ -90,6 +90,12 @@ impl<T> Purgatory<T> {
         self.parked.get(id.index).is_some_and(|parked| parked.generation == id.generation)
     }
 
+    /// Returns `true` if the operation is still delayed, and its deadline is not after `now`.
+    #[must_use]
+    pub fn is_due(&self, id: DelayedOperationId, now: Monotonic) -> bool {
+        self.contains(id) && self.parked[id.index].deadline <= now
+    }
+
     /// Removes and returns the operation, if it is still delayed.
     pub fn take(&mut self, id: DelayedOperationId) -> Option<T> {
         if !self.contains(id) {

@@ -58,6 +58,11 @@ pub(crate) enum DelayedOperation {
 pub(crate) fn expire_due(apis: &mut Apis<'_>, now: Now) {
     while let Some(id) = apis.state.purgatory.first_due(now.mono) {
         expire(apis, id, now);
+        if apis.state.purgatory.is_due(id, now.mono) {
+            debug_assert!(false, "an operation is still due after it was handled");
+            // The time does not advance in this loop, so it would never end.
+            apis.state.purgatory.set_deadline(id, now.mono + Duration::from_millis(1));
+        }
     }
 }
 

@@ -312,7 +312,7 @@ pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) 
             let next_check = delayed.next_check(now);
             apis.state.purgatory.set_deadline(waiter, next_check);
             retry(apis, waiter, now);
-            true
+            !apis.state.purgatory.is_due(waiter, now.mono) || is_due(apis, waiter, now)
         }
         Some(DelayedOperation::Fetch(delayed)) if delayed.deadline > now.mono && !is_stopping => {
             let throttled_shards = delayed.throttled_shards(now.mono);
@@ -320,6 +320,11 @@ pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) 
             throttled_shards.iter().for_each(|shard| read_again(apis, waiter, *shard, now));
             if throttled_shards.is_empty() {
                 retry(apis, waiter, now);
+            }
+            // The deadline may have been that of a remote read, which has ended before another read.
+            if let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter) {
+                let next_check = delayed.next_check(now);
+                apis.state.purgatory.set_deadline(waiter, next_check);
             }
             true
         }
