@@ -5,9 +5,11 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::fetch_view::FetchView;
 use ottla_protocol::messages::request::RequestKind;
+use ottla_protocol::produce_view::ProduceView;
 use ottla_protocol::wire::{DecodeError, Footprint, Reader};
 
 use crate::security::Principal;
@@ -102,16 +104,34 @@ pub(crate) struct RequestOrigin {
     pub context: RequestContext,
 }
 
+/// A request frame, without its size field.
+#[derive(Clone, Copy, Debug)]
+pub struct RequestFrame<'a> {
+    /// The header and the body.
+    pub bytes: &'a [u8],
+    /// The buffer that contains `bytes`, if other shards may hold parts of it until they have appended them.
+    pub buffer: Option<&'a Bytes>,
+}
+
+impl<'a> From<&'a [u8]> for RequestFrame<'a> {
+    fn from(bytes: &'a [u8]) -> Self {
+        Self { bytes, buffer: None }
+    }
+}
+
 /// The body of a request, borrowed from its frame.
 pub(crate) struct RequestBody<'a> {
     pub bytes: &'a [u8],
-    /// Kept so that the authorize stage and the handler decode a Fetch only once.
+    /// See [`RequestFrame::buffer`].
+    pub buffer: Option<&'a Bytes>,
+    /// Kept so that all stages together validate a Fetch or a Produce only once.
     fetch: Option<FetchView<'a>>,
+    produce: Option<ProduceView<'a>>,
 }
 
 impl<'a> RequestBody<'a> {
     pub fn new(bytes: &'a [u8]) -> Self {
-        Self { bytes, fetch: None }
+        Self { bytes, buffer: None, fetch: None, produce: None }
     }
 
     /// Returns the body as a Fetch request. Errors: it is malformed.
@@ -119,6 +139,23 @@ impl<'a> RequestBody<'a> {
         match &mut self.fetch {
             Some(view) => Ok(view),
             empty => Ok(empty.insert(FetchView::new(self.bytes, 0, version)?)),
+        }
+    }
+
+    /// Returns the body as a Produce request. Errors: it is malformed.
+    pub fn as_produce(&mut self, version: i16) -> Result<&ProduceView<'a>, DecodeError> {
+        match &mut self.produce {
+            Some(view) => Ok(view),
+            empty => Ok(empty.insert(ProduceView::new(self.bytes, 0, version)?)),
+        }
+    }
+
+    /// Measures the body without allocating its contents. Errors: it is malformed.
+    pub fn footprint(&mut self, api: ApiKey, version: i16) -> Result<Footprint, DecodeError> {
+        match api {
+            ApiKey::Fetch => Ok(self.as_fetch(version)?.footprint),
+            ApiKey::Produce => Ok(self.as_produce(version)?.footprint),
+            _ => footprint(api, version, self.bytes),
         }
     }
 }

@@ -44,6 +44,7 @@ use ottla_protocol::types::{Offset, PartitionId, TopicId};
 use ottla_storage::io::Disk;
 use ottla_storage::remote::RemoteStorage;
 use remote::RemoteLogManager;
+use replica::partition::Partition;
 use replica::{ReplicaEvent, ReplicaManager};
 use rpc::fan_out::{FanOutPurpose, SubRequest};
 use rpc::outbound::{OutboundRequestKind, decode_response};
@@ -57,7 +58,7 @@ use crate::metrics::{ShardMetrics, TopicCounters};
 use crate::peer::{PeerResponse, PeerResponseBody};
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
-use crate::request::{ConnectionId, RequestId, RequestOrigin, ShardId};
+use crate::request::{ConnectionId, RequestFrame, RequestId, RequestOrigin, ShardId};
 use crate::security::authorizer::Authorizer;
 use crate::security::sasl::SaslListener;
 use crate::telemetry::TelemetryQueue;
@@ -249,7 +250,7 @@ impl Shard {
         sink: &mut ResponseSink,
         now: Now,
     ) -> Dispatch {
-        self.request_timed(connection, request, frame, sink, now, Duration::default)
+        self.request_timed(connection, request, frame.into(), sink, now, Duration::default)
     }
 
     /// Like [`Self::request`], for a host that measures request time. `elapsed` returns the time since `now`.
@@ -257,7 +258,7 @@ impl Shard {
         &mut self,
         connection: &mut ConnectionState,
         request: RequestId,
-        frame: &[u8],
+        frame: RequestFrame<'_>,
         sink: &mut ResponseSink,
         now: Now,
         elapsed: impl FnOnce() -> Duration,
@@ -350,11 +351,16 @@ impl Shard {
         self.remote.run(&mut self.cx, &mut self.replicas, now);
         self.run_coordinators(now);
         while let Some(id) = self.replicas.pop_changed() {
-            delayed::complete_flushed(&mut self.apis(), id);
+            let has_waiters = self.replicas.partition(id).is_some_and(Partition::has_waiters);
+            if has_waiters {
+                delayed::complete_flushed(&mut self.apis(), id);
+            }
             self.replicas.advance(&mut self.cx, id, now);
             // A failed directory must release its requests with an error before their offsets are checked.
             self.dispatch_events(now);
-            delayed::check_and_complete(&mut self.apis(), id, now);
+            if has_waiters {
+                delayed::check_and_complete(&mut self.apis(), id, now);
+            }
             self.share.on_partition_changed(&mut self.cx, &self.replicas, id);
             self.coordinators.on_partition_changed(&self.replicas, id, now);
             self.run_coordinators(now);
@@ -501,6 +507,7 @@ impl Shard {
     }
 
     /// Performs the coordinators' effects, and handles all that follows from them.
+    #[inline]
     fn run_coordinators(&mut self, now: Now) {
         self.dispatch_events(now);
         while !self.coordinators.is_idle() {
@@ -510,7 +517,16 @@ impl Shard {
     }
 
     /// Passes each component's events to their receivers, until no component has any.
+    #[inline]
     fn dispatch_events(&mut self, now: Now) {
+        let Self { cx, replicas, coordinators, share, .. } = self;
+        // This runs several times for each request, and mostly finds none.
+        if replicas.has_events() || cx.rpc.has_events() || coordinators.has_events() || share.has_events() {
+            self.dispatch_queued_events(now);
+        }
+    }
+
+    fn dispatch_queued_events(&mut self, now: Now) {
         loop {
             if let Some(event) = self.replicas.poll_event(&mut self.cx) {
                 self.on_replica_event(event, now);

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use crate::message::Message;
 use crate::messages::fetch_request::{FetchPartition, FetchRequest, ReplicaState};
 use crate::types::Uuid;
-use crate::wire::{DecodeError, Reader};
+use crate::wire::{DecodeError, Footprint, Reader};
 
 /// First version with fetch sessions.
 const SESSION_VERSION: i16 = 7;
@@ -42,6 +42,8 @@ pub struct FetchView<'a> {
     pub session_epoch: i32,
     /// The consumer's rack; empty for none.
     pub rack_id: Cow<'a, str>,
+    /// The same as [`Reader::measure`] returns for the request.
+    pub footprint: Footprint,
     topics: FetchTopics<'a>,
     forgotten_topics: ForgottenTopics<'a>,
 }
@@ -70,19 +72,25 @@ impl<'a> FetchView<'a> {
             session_id: if version >= SESSION_VERSION { reader.i32()? } else { 0 },
             session_epoch: if version >= SESSION_VERSION { reader.i32()? } else { -1 },
             rack_id: Cow::Borrowed(""),
+            footprint: Footprint::default(),
             topics: FetchTopics { left: reader.array_length(1)?, reader: reader.clone(), version },
             forgotten_topics: ForgottenTopics { left: 0, reader, version },
         };
-        let mut reader = view.topics.end()?;
+        let footprint = &mut view.footprint;
+        let mut reader = view.topics.end(|it| footprint.add_text(it.topic.len(), it.partitions.len()))?;
         if version >= SESSION_VERSION {
             let left = reader.array_length(1)?;
             view.forgotten_topics = ForgottenTopics { left, reader, version };
-            reader = view.forgotten_topics.end()?;
+            reader =
+                view.forgotten_topics.end(|it| footprint.add_text(it.topic.len(), it.partitions().len()))?;
         }
         if version >= RACK_VERSION {
             view.rack_id = reader.str()?;
         }
         view.read_tagged_fields(&mut reader, version)?;
+        view.footprint.elements = reader.element_count();
+        let text_bytes = view.rack_id.len() + view.cluster_id.as_deref().map_or(0, str::len);
+        view.footprint.add_text(text_bytes, reader.element_count());
         Ok(view)
     }
 
@@ -126,11 +134,11 @@ fn read_topic<'a>(reader: &mut Reader<'a>, version: i16) -> Result<(Cow<'a, str>
 macro_rules! validated_iterator {
     ($iterator:ident yields $item:ty) => {
         impl<'a> $iterator<'a> {
-            /// Validates all remaining elements and returns a reader positioned after them.
-            fn end(&self) -> Result<Reader<'a>, DecodeError> {
+            /// Validates and visits all remaining elements, and returns a reader positioned after them.
+            fn end(&self, mut visit: impl FnMut($item)) -> Result<Reader<'a>, DecodeError> {
                 let mut walk = self.clone();
                 while walk.left > 0 {
-                    walk.read()?;
+                    visit(walk.read()?);
                 }
                 Ok(walk.reader)
             }
@@ -172,7 +180,7 @@ impl<'a> FetchTopics<'a> {
         let (topic, topic_id) = read_topic(&mut self.reader, self.version)?;
         let left = self.reader.array_length(1)?;
         let partitions = FetchPartitions { reader: self.reader.clone(), left, version: self.version };
-        self.reader = partitions.end()?;
+        self.reader = partitions.end(drop)?;
         self.reader.skip_tagged_fields()?;
         Ok(FetchTopicView { topic, topic_id, partitions })
     }
@@ -299,6 +307,8 @@ mod tests {
                 let frame = [b"head".to_vec(), request.to_vec(version)].concat();
                 let view = FetchView::new(&frame, 4, version).unwrap();
                 assert_eq!(owned(&view, version), request);
+                let measured = Reader::measure(&frame[4..], |reader| FetchRequest::decode(reader, version));
+                assert_eq!(Ok(view.footprint), measured);
             }
         }
     }

@@ -113,6 +113,19 @@ pub fn decode_request_head(frame: &[u8]) -> Result<RequestHead<'_>, RequestHeadE
     Ok(RequestHead { api_key, api_version, correlation_id, client_id, body_start: reader.position() })
 }
 
+/// Returns the API, the version and the body of a request frame, without decoding its client id. Returns
+/// `None` if the header is truncated, or the API or the version is unknown.
+#[must_use]
+pub fn peek_request(frame: &[u8]) -> Option<(ApiKey, i16, &[u8])> {
+    let mut reader = Reader::new(frame);
+    let (api_key, version) = (ApiKey::try_from(reader.i16().ok()?).ok()?, reader.i16().ok()?);
+    let (_correlation_id, client_id_size) = (reader.i32().ok()?, reader.i16().ok()?);
+    reader.raw(usize::try_from(client_id_size).unwrap_or(0)).ok().filter(|_| api_key.has_version(version))?;
+    reader.set_flexible(RequestHeader::is_flexible(api_key.request_header_version(version)));
+    reader.skip_tagged_fields().ok()?;
+    Some((api_key, version, reader.rest()))
+}
+
 /// Position of the length prefix of a frame that is being written.
 #[derive(Clone, Copy, Debug)]
 #[must_use = "a frame must be ended"]

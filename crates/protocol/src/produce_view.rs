@@ -4,12 +4,11 @@
 //! The iterators then decode the same bytes again.
 
 use std::borrow::Cow;
-use std::ops::Range;
 
 use crate::message::Message;
 use crate::messages::produce_request::ProduceRequest;
 use crate::types::Uuid;
-use crate::wire::{DecodeError, Reader};
+use crate::wire::{DecodeError, Footprint, Reader};
 
 /// First version that identifies topics by id.
 const TOPIC_ID_VERSION: i16 = 13;
@@ -23,6 +22,8 @@ pub struct ProduceView<'a> {
     pub acks: i16,
     /// Maximum time that the leader waits for the in-sync replicas, in milliseconds.
     pub timeout_ms: i32,
+    /// The same as [`Reader::measure`] returns for the request.
+    pub footprint: Footprint,
     topics: ProduceTopics<'a>,
 }
 
@@ -44,12 +45,24 @@ impl<'a> ProduceView<'a> {
         let count = reader.array_length(1)?;
         let topics =
             ProduceTopics { reader: reader.clone(), left: count, has_topic_ids: version >= TOPIC_ID_VERSION };
-        let mut walk = topics.clone();
+        let (mut walk, mut footprint) = (topics.clone(), Footprint::default());
         while walk.left > 0 {
-            walk.read()?;
+            let topic = walk.read()?;
+            footprint.add_text(topic.name.len(), topic.partitions.left);
         }
         walk.reader.skip_tagged_fields()?;
-        Ok(Self { transactional_id, acks, timeout_ms, topics })
+        footprint.elements = walk.reader.element_count();
+        footprint.add_text(transactional_id.as_deref().map_or(0, str::len), footprint.elements);
+        Ok(Self { transactional_id, acks, timeout_ms, footprint, topics })
+    }
+
+    /// Returns the `acks` of a request body without a transactional id, and reads nothing else. Returns
+    /// `None` if it has such an id, or ends before `acks`.
+    #[must_use]
+    pub fn acks_without_transaction(body: &[u8], version: i16) -> Option<i16> {
+        let mut reader = Reader::new(body);
+        reader.set_flexible(ProduceRequest::is_flexible(version));
+        reader.nullable_str().ok()?.is_none().then(|| reader.i16().ok())?
     }
 
     /// Returns the topics in request order.
@@ -130,20 +143,20 @@ pub struct ProducePartitions<'a> {
 }
 
 impl<'a> ProducePartitions<'a> {
+    #[inline]
     fn read(&mut self) -> Result<ProducePartition<'a>, DecodeError> {
         self.left -= 1;
         let index = self.reader.i32()?;
         let records = self.reader.nullable_slice()?;
-        let end = self.reader.position();
         self.reader.skip_tagged_fields()?;
-        let range = end - records.map_or(0, <[u8]>::len)..end;
-        Ok(ProducePartition { index, records, range })
+        Ok(ProducePartition { index, records })
     }
 }
 
 impl<'a> Iterator for ProducePartitions<'a> {
     type Item = ProducePartition<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<ProducePartition<'a>> {
         if self.left == 0 {
             return None;
@@ -166,8 +179,6 @@ pub struct ProducePartition<'a> {
     pub index: i32,
     /// The record batches, not yet validated.
     pub records: Option<&'a [u8]>,
-    /// Byte range of the record batches in the frame.
-    pub range: Range<usize>,
 }
 
 #[cfg(test)]
@@ -179,18 +190,15 @@ mod tests {
     use crate::messages::produce_request::{PartitionProduceData, TopicProduceData};
 
     /// Converts the view to the owned message.
-    fn owned(view: &ProduceView<'_>, frame: &[u8]) -> ProduceRequest {
+    fn owned(view: &ProduceView<'_>) -> ProduceRequest {
         let topic = |topic: ProduceTopic<'_>| TopicProduceData {
             name: topic.name.to_string(),
             topic_id: topic.topic_id,
             partition_data: topic
                 .partitions()
-                .map(|partition| {
-                    assert_eq!(&frame[partition.range.clone()], partition.records.unwrap_or_default());
-                    PartitionProduceData {
-                        index: partition.index,
-                        records: partition.records.map(Bytes::copy_from_slice),
-                    }
+                .map(|partition| PartitionProduceData {
+                    index: partition.index,
+                    records: partition.records.map(Bytes::copy_from_slice),
                 })
                 .collect(),
         };
@@ -210,7 +218,11 @@ mod tests {
                 let request = ProduceRequest::arbitrary(&mut random, version);
                 let frame = [b"head".to_vec(), request.to_vec(version)].concat();
                 let view = ProduceView::new(&frame, 4, version).unwrap();
-                assert_eq!(owned(&view, &frame), request);
+                assert_eq!(owned(&view), request);
+                let measured = Reader::measure(&frame[4..], |reader| ProduceRequest::decode(reader, version));
+                assert_eq!(Ok(view.footprint), measured);
+                let acks = request.transactional_id.is_none().then_some(request.acks);
+                assert_eq!(ProduceView::acks_without_transaction(&frame[4..], version), acks);
             }
         }
     }
@@ -227,7 +239,7 @@ mod tests {
                 if matches!(message, Err(DecodeError::OverBudget { .. })) {
                     continue; // The view does not allocate, so it has no budget.
                 }
-                assert_eq!(view.map(|view| owned(&view, &frame)), message, "version {version}: {frame:?}");
+                assert_eq!(view.map(|view| owned(&view)), message, "version {version}: {frame:?}");
             }
         }
     }

@@ -383,8 +383,7 @@ impl Log {
     }
 
     fn active_mut(&mut self) -> &mut Segment {
-        let last = self.segments.len() - 1;
-        &mut self.segments[last]
+        self.segments.last_mut()
     }
 
     /// Returns the exclusive upper bound of the offsets in the segment at `index`.

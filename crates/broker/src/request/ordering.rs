@@ -50,18 +50,15 @@ pub enum RequestClass {
 }
 
 impl RequestClass {
-    /// Classifies a request frame without its size field. A malformed request is `Exclusive`.
+    /// Classifies a request frame without its size field. The class of a malformed request is irrelevant:
+    /// its connection is closed after the responses to all earlier ones.
     #[must_use]
     pub fn of(frame: &[u8]) -> Self {
-        let head = frame::decode_request_head(frame).ok().filter(|head| head.is_version_known());
-        let Some(head) = head else { return Self::Exclusive };
-        let version = head.api_version;
-        match route(head.api_key).overlap {
+        let Some((api, version, body)) = frame::peek_request(frame) else { return Self::Exclusive };
+        match route(api).overlap {
             Overlap::Never => Self::Exclusive,
-            Overlap::Produce => produce(frame, head.body_start, version).unwrap_or(Self::Exclusive),
-            Overlap::AddPartitionsToTxn => {
-                add_partitions(&frame[head.body_start..], version).unwrap_or(Self::Exclusive)
-            }
+            Overlap::Produce => produce(body, version).unwrap_or(Self::Exclusive),
+            Overlap::AddPartitionsToTxn => add_partitions(body, version).unwrap_or(Self::Exclusive),
             Overlap::WriteTxnMarkers => Self::WriteTxnMarkers,
             Overlap::WriteShareGroupState => Self::WriteShareGroupState,
             Overlap::Fetch => Self::Fetch,
@@ -83,18 +80,18 @@ impl RequestClass {
     }
 }
 
-/// Returns `None` if the request is malformed, or has a transactional id and batches that do not all belong
-/// to the transaction of one producer.
-fn produce(frame: &[u8], body_start: usize, version: i16) -> Option<RequestClass> {
-    let request = ProduceView::new(frame, body_start, version).ok()?;
-    let mut transactional_producer = None;
-    if request.transactional_id.is_some() {
-        for partition in request.topics().flat_map(|topic| topic.partitions()) {
-            let header = BatchHeader::parse(partition.records?).ok()?;
-            let producer = *transactional_producer.get_or_insert(header.producer_id);
-            if !header.attributes.is_transactional() || header.producer_id != producer {
-                return None;
-            }
+/// Returns `None` if the request has a transactional id, and is malformed or has batches that do not all
+/// belong to the transaction of one producer.
+fn produce(body: &[u8], version: i16) -> Option<RequestClass> {
+    if let Some(acks) = ProduceView::acks_without_transaction(body, version) {
+        return Some(RequestClass::Produce { has_response: acks != 0, transactional_producer: None });
+    }
+    let (request, mut transactional_producer) = (ProduceView::new(body, 0, version).ok()?, None);
+    for partition in request.topics().flat_map(|topic| topic.partitions()) {
+        let header = BatchHeader::parse(partition.records?).ok()?;
+        let producer = *transactional_producer.get_or_insert(header.producer_id);
+        if !header.attributes.is_transactional() || header.producer_id != producer {
+            return None;
         }
     }
     Some(RequestClass::Produce { has_response: request.acks != 0, transactional_producer })

@@ -220,6 +220,10 @@ impl CoordinatorRuntime {
         }
     }
 
+    pub fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
     pub fn poll_event(&mut self) -> Option<CoordinatorEvent> {
         self.events.pop_front()
     }

@@ -122,6 +122,10 @@ impl LogManager {
         &mut self.cleaner
     }
 
+    pub fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
     pub fn poll_event(&mut self) -> Option<LogEvent> {
         self.events.pop_front()
     }

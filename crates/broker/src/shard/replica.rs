@@ -188,6 +188,11 @@ impl ReplicaManager {
         self.changed_partitions.pop()
     }
 
+    /// Returns `true` if [`Self::poll_event`] has anything to do.
+    pub fn has_events(&self) -> bool {
+        !self.events.is_empty() || self.logs.has_events()
+    }
+
     /// Returns the next event, after handling those of the [`LogManager`].
     pub fn poll_event(&mut self, cx: &mut ShardContext) -> Option<ReplicaEvent> {
         while let Some(event) = self.logs.poll_event() {

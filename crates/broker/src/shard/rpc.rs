@@ -179,6 +179,10 @@ impl Rpc {
         self.effects.pop_front()
     }
 
+    pub fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
     pub fn poll_event(&mut self) -> Option<RpcEvent> {
         self.events.pop_front()
     }

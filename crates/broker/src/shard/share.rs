@@ -82,6 +82,10 @@ pub(crate) struct SharePartitionManager {
 }
 
 impl SharePartitionManager {
+    pub fn has_events(&self) -> bool {
+        !self.events.is_empty()
+    }
+
     pub fn poll_event(&mut self) -> Option<ShareEvent> {
         self.events.pop_front()
     }

@@ -704,6 +704,8 @@ impl BrokerHost {
         let mut sink = ResponseSink::default();
         let _no_syncs = self.disk.forbid_syncs();
         let shard = &mut self.shards[usize::from(connection.shard().0)];
+        let buffer = bytes::Bytes::copy_from_slice(frame);
+        let frame = crate::request::RequestFrame { bytes: &buffer, buffer: Some(&buffer) };
         (request, shard.request_timed(state, request, frame, &mut sink, self.now, || self.request_time), sink)
     }
 

@@ -232,6 +232,7 @@ impl BatchHeader {
     /// Parses the header from the first 61 bytes of a batch. The records need not be present.
     ///
     /// Errors: fewer than 61 bytes, a length too small for a header, or a magic other than 2.
+    #[inline]
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         let peek = BatchPeek::parse(bytes)?;
         peek.require_v2()?;
@@ -393,6 +394,7 @@ pub struct BatchPeek {
 impl BatchPeek {
     /// Parses the first 17 bytes. Errors: fewer bytes, a length below the format's minimum, or an unknown
     /// magic.
+    #[inline]
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         let Some(head) = bytes.first_chunk::<HEADER_SIZE_UP_TO_MAGIC>() else {
             return Err(BatchError::Incomplete { needed: HEADER_SIZE_UP_TO_MAGIC, available: bytes.len() });

@@ -41,6 +41,14 @@ pub struct Footprint {
     pub repeated_text_bytes: usize,
 }
 
+impl Footprint {
+    /// Adds `size` bytes of the strings of a struct that contains `nested` array elements.
+    pub(crate) fn add_text(&mut self, size: usize, nested: usize) {
+        self.text_bytes += size;
+        self.repeated_text_bytes = self.repeated_text_bytes.saturating_add(size.saturating_mul(nested));
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     Untrusted,
@@ -121,10 +129,13 @@ impl<'a> Reader<'a> {
         let elements_before = self.footprint.elements;
         decode(self)?;
         let text_bytes = std::mem::replace(&mut self.struct_text_bytes, outer_text_bytes);
-        let repeated = text_bytes.saturating_mul(self.footprint.elements - elements_before);
-        self.footprint.text_bytes += text_bytes;
-        self.footprint.repeated_text_bytes = self.footprint.repeated_text_bytes.saturating_add(repeated);
+        self.footprint.add_text(text_bytes, self.footprint.elements - elements_before);
         Ok(())
+    }
+
+    /// Returns the number of elements of all arrays so far.
+    pub(crate) fn element_count(&self) -> usize {
+        self.footprint.elements
     }
 
     /// Returns `true` if lengths are compact and structs end with tagged fields.
@@ -248,7 +259,18 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an unsigned varint (LEB128) of at most 5 bytes and 32 bits.
+    #[inline]
     pub fn unsigned_varint(&mut self) -> Result<u32, DecodeError> {
+        match self.bytes.get(self.position) {
+            Some(&byte) if byte < 0x80 => {
+                self.position += 1;
+                Ok(byte.into())
+            }
+            _ => self.long_unsigned_varint(),
+        }
+    }
+
+    fn long_unsigned_varint(&mut self) -> Result<u32, DecodeError> {
         let position = self.position;
         let mut value = 0u32;
         for shift in [0, 7, 14, 21, 28] {

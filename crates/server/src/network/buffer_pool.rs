@@ -2,6 +2,8 @@
 
 use std::cell::RefCell;
 
+use bytes::{Bytes, BytesMut};
+
 /// Maximum size of the cached buffers of one shard, and of all shards together, in bytes.
 const SHARD_BYTES_MAX: usize = 8 << 20;
 const BROKER_BYTES_MAX: usize = 24 << 20;
@@ -14,7 +16,8 @@ pub(crate) struct BufferPool {
 
 #[derive(Default)]
 struct FreeList {
-    buffers: Vec<Vec<u8>>,
+    /// Other shards may still hold batches in some of them.
+    buffers: Vec<Bytes>,
     bytes: usize,
 }
 
@@ -26,27 +29,44 @@ impl BufferPool {
         Self { bytes_max, free: RefCell::default() }
     }
 
-    /// Returns a buffer of at least `size` bytes. A pooled buffer is reused only if it is less than four
-    /// times as large.
-    pub(crate) fn acquire(&self, size: usize) -> Vec<u8> {
+    /// Returns a buffer of at least `size` bytes. A pooled buffer is reused only if it is less than twice
+    /// as large.
+    pub(crate) fn acquire(&self, size: usize) -> BytesMut {
         let mut free = self.free.borrow_mut();
-        let fitting = free.buffers.iter().rposition(|buffer| (size..size * 4).contains(&buffer.len()));
-        match fitting {
+        let is_usable = |buffer: &Bytes| (size..size * 2).contains(&buffer.len()) && buffer.is_unique();
+        match free.buffers.iter().rposition(is_usable) {
             Some(index) => {
                 let buffer = free.buffers.swap_remove(index);
                 free.bytes -= buffer.len();
-                buffer
+                buffer.into()
             }
-            None => vec![0; size.next_multiple_of(4096)],
+            None => BytesMut::zeroed(size.next_multiple_of(4096)),
         }
     }
 
-    /// Returns a buffer to the pool, or drops it if the pool is full.
-    pub(crate) fn release(&self, buffer: Vec<u8>) {
-        let mut free = self.free.borrow_mut();
+    /// Returns a buffer to the pool, or drops it if the pool is full. It is reused once it is not shared.
+    pub(crate) fn release(&self, buffer: impl Into<Bytes>) {
+        let (mut free, buffer) = (self.free.borrow_mut(), buffer.into());
         if !buffer.is_empty() && free.bytes + buffer.len() <= self.bytes_max {
             free.bytes += buffer.len();
             free.buffers.push(buffer);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buffer_is_reused_only_after_its_last_part_is_dropped() {
+        let pool = BufferPool::new(1);
+        let buffer = pool.acquire(5000).freeze();
+        let (address, part) = (buffer.as_ptr(), buffer.slice(10..20));
+        pool.release(buffer);
+        assert_ne!(pool.acquire(5000).as_ptr(), address);
+        drop(part);
+        let reused = pool.acquire(5000);
+        assert_eq!((reused.as_ptr(), reused.len()), (address, 8192));
     }
 }

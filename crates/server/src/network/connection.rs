@@ -7,6 +7,7 @@
 //!
 //! Small frames are read through a buffer that all connections of a shard share, so that an idle connection
 //! holds no buffer. An incomplete frame is kept in a per-connection buffer, which grows only as bytes arrive.
+//! A large frame is read into such a buffer from the start, and other shards append its batches from there.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::VecDeque;
@@ -15,13 +16,15 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker, ready};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::Duration;
 
+use bytes::{Bytes, BytesMut};
 use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::ordering::RequestClass;
 use ottla_broker::request::response::{Dispatch, ResponseSink};
-use ottla_broker::request::{ConnectionId, RequestId};
+use ottla_broker::request::{ConnectionId, RequestFrame, RequestId};
 use ottla_broker::security::Principal;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::budget::{Budget, Reservation, Tenant};
@@ -40,7 +43,7 @@ use super::usage::Counters;
 
 /// The interface between a connection and the thread of its shard.
 pub(crate) trait ConnectionHost {
-    /// Returns the current monotonic time.
+    /// Returns the monotonic time at which the latest step began or ended. It reads no clock.
     fn monotonic(&self) -> Monotonic;
     /// Returns the limits of each connection.
     fn limits(&self) -> Limits;
@@ -57,7 +60,7 @@ pub(crate) trait ConnectionHost {
         &self,
         connection: &mut ConnectionState,
         request: RequestId,
-        frame: &mut [u8],
+        frame: RequestFrame<'_>,
         sink: &mut ResponseSink,
     ) -> Dispatch;
     /// Performs the effects of the requests since the last round. A connection calls this soon after it has
@@ -79,10 +82,12 @@ pub(crate) struct Limits {
     pub waiting_bytes: usize,
     /// Bytes of unsent responses above which the connection stops reading.
     pub response_bytes: u64,
+    /// Minimum size in bytes of a frame that is read directly into a per-connection buffer.
+    pub large_frame_bytes: usize,
 }
 
-/// Minimum size in bytes of a frame that is read directly into a per-connection buffer.
-const LARGE_FRAME: usize = 48 * 1024;
+/// Minimum size in bytes of a deferred response that is charged to the memory budget at once.
+const LARGE_RESPONSE: usize = 48 * 1024;
 /// Maximum number of bytes of consecutive large requests that are read before their responses are sent.
 const READ_BATCH_BYTES: usize = 256 * 1024;
 /// Time after which a connection with more requests yields to the other connections of its shard.
@@ -193,7 +198,7 @@ impl Mailbox {
         slots.bytes += size;
         // Wake the connection if it can send this response next, or if it must charge a large one to the
         // memory budget.
-        let should_wake = index == 0 || size >= LARGE_FRAME;
+        let should_wake = index == 0 || size >= LARGE_RESPONSE;
         drop(slots);
         if should_wake {
             self.wake();
@@ -275,7 +280,7 @@ pub(crate) async fn serve<H: ConnectionHost>(
     let (stream, write_half) = stream.split();
     // Clients send no priority data, so this completes at the client's FIN or reset. Unlike a read, it does
     // so while requests that may not start yet are still in the socket.
-    let mut half_closed = pin!(write_half.ready(Interest::PRIORITY));
+    let mut half_closed = pin!(poll_when_woken(write_half.ready(Interest::PRIORITY)));
     mailbox.set_tenant(&host.tenant(&mailbox.state.borrow()));
     let charged_as = mailbox.state.borrow().principal().clone();
     let mut connection = Connection {
@@ -307,6 +312,29 @@ pub(crate) async fn serve<H: ConnectionHost>(
     connection.stream.notify_close();
 }
 
+/// Runs a future that is expensive to poll, in a task that is mostly woken for other reasons. The future is
+/// polled only after it has been woken itself. It must stay in the same task.
+async fn poll_when_woken<F: Future>(future: F) -> F::Output {
+    struct Flag {
+        is_woken: AtomicBool,
+        task: Waker,
+    }
+    impl Wake for Flag {
+        fn wake(self: Arc<Self>) {
+            self.is_woken.store(true, Ordering::Release);
+            self.task.wake_by_ref();
+        }
+    }
+    let task = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+    let flag = Arc::new(Flag { is_woken: AtomicBool::new(true), task });
+    let (waker, mut future) = (Waker::from(Arc::clone(&flag)), pin!(future));
+    poll_fn(|_| match flag.is_woken.load(Ordering::Relaxed) && flag.is_woken.swap(false, Ordering::Acquire) {
+        true => future.as_mut().poll(&mut Context::from_waker(&waker)),
+        false => Poll::Pending,
+    })
+    .await
+}
+
 struct Connection<'a, H> {
     stream: Stream<'a>,
     limits: Limits,
@@ -334,7 +362,7 @@ struct Connection<'a, H> {
 /// are valid.
 #[derive(Default)]
 struct PartialFrame {
-    buffer: Vec<u8>,
+    buffer: BytesMut,
     filled: usize,
     /// Size of the last frame including its size field if that frame was large, otherwise 0. The next frame
     /// is probably of a similar size.
@@ -546,14 +574,31 @@ impl<H: ConnectionHost> Connection<'_, H> {
 
     /// Dispatches the complete frames in the per-connection buffer. Returns `true` if there were any.
     fn dispatch_buffered(&mut self) -> bool {
-        let mut buffer = std::mem::take(&mut self.partial.buffer);
-        let consumed = self.dispatch_frames(&mut buffer[..self.partial.filled]);
-        if consumed > 0 {
-            buffer.copy_within(consumed..self.partial.filled, 0);
+        if self.partial.filled == 0 {
+            self.blocked = None;
+            return false;
         }
+        let (buffer, filled) = (std::mem::take(&mut self.partial.buffer).freeze(), self.partial.filled);
+        let consumed = self.dispatch_frames(&buffer[..filled], Some(&buffer));
         self.partial.filled -= consumed;
-        self.partial.buffer = buffer;
-        self.partial.release_if_empty(self.host.buffers());
+        let buffers = self.host.buffers();
+        match buffer.try_into_mut() {
+            Ok(mut buffer) => {
+                if consumed > 0 {
+                    buffer.copy_within(consumed..filled, 0);
+                }
+                self.partial.buffer = buffer;
+                self.partial.release_if_empty(buffers);
+            }
+            Err(shared) => {
+                if consumed < filled {
+                    self.partial.buffer =
+                        buffers.acquire(self.partial.last_large_size.max(filled - consumed + 1));
+                    self.partial.buffer[..filled - consumed].copy_from_slice(&shared[consumed..filled]);
+                }
+                buffers.release(shared);
+            }
+        }
         consumed > 0
     }
 
@@ -595,7 +640,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
         ready!(Pin::new(&mut self.stream).poll_read(cx, &mut into))?;
         let read = into.filled().len();
         self.record_transfer(&self.mailbox.counters.bytes_in, read as u64);
-        let consumed = self.dispatch_frames(&mut shared[..read]);
+        let consumed = self.dispatch_frames(&shared[..read], None);
         let rest = &shared[consumed..read];
         if !rest.is_empty() {
             self.partial.buffer = grow_buffer(rest, host.buffers());
@@ -605,8 +650,8 @@ impl<H: ConnectionHost> Connection<'_, H> {
     }
 
     /// Dispatches the complete frames in `bytes`, as far as the limits allow. Returns the number of bytes
-    /// consumed.
-    fn dispatch_frames(&mut self, bytes: &mut [u8]) -> usize {
+    /// consumed. `buffer` contains `bytes`, if it belongs to this connection.
+    fn dispatch_frames(&mut self, bytes: &[u8], buffer: Option<&Bytes>) -> usize {
         let mut consumed = 0;
         self.blocked = None;
         while let Some(size) = bytes.get(consumed..consumed + 4) {
@@ -632,9 +677,14 @@ impl<H: ConnectionHost> Connection<'_, H> {
                 self.blocked = Some(class);
                 break;
             }
-            self.partial.last_large_size = if size >= LARGE_FRAME { 4 + size } else { 0 };
+            let is_large = size >= self.limits.large_frame_bytes;
+            self.partial.last_large_size = if is_large { 4 + size } else { 0 };
             consumed = end;
-            if let Err(reason) = self.dispatch_frame(class, &mut bytes[end - size..end]) {
+            // The budget counts only the frame while it is in flight, so its buffer must not be much larger.
+            let buffer = buffer.filter(|buffer| is_large && buffer.len() <= 2 * size);
+            if let Err(reason) =
+                self.dispatch_frame(class, RequestFrame { bytes: &bytes[end - size..end], buffer })
+            {
                 self.close_reason = Some(reason);
                 consumed = bytes.len();
                 break;
@@ -643,7 +693,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
         consumed
     }
 
-    fn dispatch_frame(&mut self, class: RequestClass, frame: &mut [u8]) -> io::Result<()> {
+    fn dispatch_frame(&mut self, class: RequestClass, frame: RequestFrame<'_>) -> io::Result<()> {
         let request = RequestId { connection: self.state().id(), sequence: self.sequence };
         let is_next = self.mailbox.slots.borrow().queue.is_empty();
         let mut deferred = ResponseSink::default();
@@ -666,9 +716,9 @@ impl<H: ConnectionHost> Connection<'_, H> {
             Dispatch::Close => return Err(io::Error::new(io::ErrorKind::InvalidData, "bad request")),
             Dispatch::Done | Dispatch::NoResponse if is_next => slots.first = self.sequence,
             Dispatch::Done | Dispatch::NoResponse => {
-                slots.push(class, frame.len() + deferred.memory_size(), Some(deferred))
+                slots.push(class, frame.bytes.len() + deferred.memory_size(), Some(deferred))
             }
-            Dispatch::Deferred => slots.push(class, frame.len(), None),
+            Dispatch::Deferred => slots.push(class, frame.bytes.len(), None),
         }
         Ok(())
     }
@@ -687,7 +737,7 @@ fn is_produce(request: &[u8]) -> bool {
 
 /// Copies the start of a frame into a larger buffer. The buffer grows with the bytes that have been received,
 /// so that a size field alone cannot reserve memory.
-fn grow_buffer(received: &[u8], buffers: &BufferPool) -> Vec<u8> {
+fn grow_buffer(received: &[u8], buffers: &BufferPool) -> BytesMut {
     let size =
         frame_end(received).unwrap_or(0).min(received.len() * 2).max(PARTIAL_MIN).max(received.len() + 1);
     let mut buffer = buffers.acquire(size);

@@ -1,7 +1,6 @@
 //! The usage of each connection, and the pages in which a shard reports it to the monitor.
 
 use std::cell::Cell;
-use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -9,6 +8,7 @@ use ottla_broker::request::ConnectionId;
 use ottla_broker::shard::Shard;
 use ottla_monitor::usage::{ConnectionPage, ConnectionSample, SampleEnd, Usage, reported_client_id};
 use ottla_protocol::time::Monotonic;
+use rustc_hash::FxHashMap;
 
 use super::connection::Mailbox;
 
@@ -39,7 +39,7 @@ impl Sampler {
     pub fn next_page(
         &mut self,
         is_first: bool,
-        mailboxes: &HashMap<ConnectionId, Rc<Mailbox>>,
+        mailboxes: &FxHashMap<ConnectionId, Rc<Mailbox>>,
         shard: &mut Shard,
         now: Monotonic,
     ) -> ConnectionPage {

@@ -1,31 +1,30 @@
 //! A data-plane thread: runs one [`Shard`], serves its connections and performs its effects.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ottla_broker::node::NodeInput;
 use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::response::{Dispatch, ResponseSink};
-use ottla_broker::request::{ConnectionId, RequestId, ShardId};
+use ottla_broker::request::{ConnectionId, RequestFrame, RequestId, ShardId};
 use ottla_broker::shard::job::{Job, JobDone};
 use ottla_broker::shard::{Shard, ShardEffect, ShardInput, ShardSetup};
 use ottla_monitor::ShardRequest;
 use ottla_monitor::queue::QuerySender;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::frame::decode_request_head;
-use ottla_protocol::time::Monotonic;
+use ottla_protocol::time::{Monotonic, Now};
+use rustc_hash::FxHashMap;
 use tokio::net::TcpStream;
 use tokio::runtime::LocalOptions;
 use tokio::sync::{Notify, mpsc};
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 
 use super::job_pools::JobPools;
 use super::steps::{self, Steps};
@@ -119,11 +118,7 @@ pub(crate) fn run(setup: ThreadSetup) -> anyhow::Result<()> {
     // Run the loop as a task, like the connections: the future passed to `block_on` is polled whenever any
     // task wakes.
     let serving = runtime.spawn_local(serve(setup.host, shard, id));
-    if let Err(error) = runtime.block_on(serving)
-        && error.is_panic()
-    {
-        std::panic::resume_unwind(error.into_panic());
-    }
+    resume_panic(runtime.block_on(serving));
     Ok(())
 }
 
@@ -140,6 +135,7 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
         image_count: setup.image_count,
         seen_image_count: Cell::new(0),
         clock: setup.clock,
+        latest_time: Cell::new(setup.clock.monotonic()),
         security: setup.security,
         limits: setup.limits,
         budget: setup.connection_memory,
@@ -159,10 +155,12 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
         is_round_open: Cell::new(false),
         stopped: Cell::new(false),
     });
-    let mut messages = Vec::new();
     let mut connections = Connections::default();
-    let mut periodic_tasks = JoinSet::new();
-    periodic_tasks.spawn_local(sweep(Rc::clone(&host), setup.idle_max, setup.progress));
+    // Each frequent event has a task of its own, so that it polls nothing else.
+    let mut tasks = JoinSet::new();
+    tasks.spawn_local(sweep(Rc::clone(&host), setup.idle_max, setup.progress));
+    tasks.spawn_local(receive_messages(Rc::clone(&host)));
+    tasks.spawn_local(receive_syncs(Rc::clone(&host)));
     let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
     host.run_effects();
     while !host.stopped.get() {
@@ -171,44 +169,62 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
             timer.as_mut().reset(deadline);
         }
         tokio::select! {
-            count = poll_fn(|cx| host.poll_inbox(cx, &mut messages)) => match count {
-                0 => return,
-                _ => host.handle_messages(&mut messages, &mut connections),
-            },
-            Some(done) = poll_fn(|cx| host.synced.borrow_mut().poll_recv(cx)) => {
-                host.handle(ShardInput::JobDone(done));
-            }
             () = &mut timer => {
                 host.handle(ShardInput::Tick);
                 host.armed.set(host.shard.borrow().poll_deadline());
-            }
-            () = host.timer.notified() => {}
-            Some(ended) = connections.tasks.join_next() => {
-                if let Err(error) = ended
-                    && error.is_panic()
-                {
-                    // After a panic, the shard's state may be inconsistent.
-                    std::panic::resume_unwind(error.into_panic());
+                // The next step of a long task is due at once, and the connections must run before it.
+                if host.armed.get() <= host.monotonic() {
+                    tokio::task::yield_now().await;
                 }
             }
+            () = host.timer.notified() => host.handle_postponed(&mut connections),
+            Some(ended) = connections.tasks.join_next() => resume_panic(ended),
+            // The inbox is closed.
+            Some(ended) = tasks.join_next() => return resume_panic(ended),
         }
     }
     // Requests that started before the shutdown still get their responses, if the clients read them.
     host.finish_connections();
-    let finished = async {
-        while !connections.tasks.is_empty() {
-            tokio::select! {
-                1.. = poll_fn(|cx| host.poll_inbox(cx, &mut messages)) => for message in messages.drain(..) {
-                    if let ShardMessage::Input(input) = message {
-                        host.handle(input);
-                    }
-                },
-                _ = connections.tasks.join_next() => {}
-            }
-        }
-    };
+    let finished = async { while connections.tasks.join_next().await.is_some() {} };
     // Responses that are still unsent at the timeout are dropped.
     let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, finished).await;
+}
+
+/// Ends the thread if a task has panicked: the shard's state may be inconsistent.
+fn resume_panic(ended: Result<(), JoinError>) {
+    if let Err(error) = ended
+        && error.is_panic()
+    {
+        std::panic::resume_unwind(error.into_panic());
+    }
+}
+
+/// Handles the messages of other threads in batches, until the inbox is closed.
+async fn receive_messages(host: Rc<ShardHost>) {
+    let mut messages = Vec::new();
+    loop {
+        let count =
+            poll_fn(|cx| host.inbox.borrow_mut().poll_recv_many(cx, &mut messages, MESSAGE_BATCH_MAX)).await;
+        if count == 0 {
+            return;
+        }
+        let mut now = host.now();
+        for message in messages.drain(..) {
+            host.receive(message, now);
+            now.mono = host.monotonic();
+        }
+        host.run_effects_at(now);
+        if count == MESSAGE_BATCH_MAX {
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// Handles the completed syncs that no connection has taken first.
+async fn receive_syncs(host: Rc<ShardHost>) {
+    while let Some(done) = poll_fn(|cx| host.synced.borrow_mut().poll_recv(cx)).await {
+        host.handle(ShardInput::JobDone(done));
+    }
 }
 
 /// Returns the callback that passes responses from other nodes to the shard, directly from the task that read
@@ -308,12 +324,14 @@ struct ShardHost {
     to_synced: mpsc::UnboundedSender<JobDone>,
     synced: RefCell<mpsc::UnboundedReceiver<JobDone>>,
     inbox: RefCell<mpsc::UnboundedReceiver<ShardMessage>>,
-    /// Messages that [`Self::apply_published_images`] has taken from the inbox, but that are not inputs.
+    /// Messages from the inbox that are not inputs. The main task handles them.
     postponed: RefCell<Vec<ShardMessage>>,
     image_count: Arc<AtomicU64>,
     /// The value of `image_count` before the latest request.
     seen_image_count: Cell<u64>,
     clock: Clock,
+    /// The latest reading of the monotonic clock.
+    latest_time: Cell<Monotonic>,
     security: Arc<NodeSecurity>,
     limits: Limits,
     budget: Arc<MemoryBudget>,
@@ -321,7 +339,7 @@ struct ShardHost {
     response_bytes_max: usize,
     buffers: BufferPool,
     read_buffer: RefCell<Vec<u8>>,
-    mailboxes: RefCell<HashMap<ConnectionId, Rc<Mailbox>>>,
+    mailboxes: RefCell<FxHashMap<ConnectionId, Rc<Mailbox>>>,
     sampler: RefCell<Sampler>,
     steps: RefCell<Steps>,
     peers: RefCell<Peers>,
@@ -340,7 +358,7 @@ struct ShardHost {
 
 impl ConnectionHost for ShardHost {
     fn monotonic(&self) -> Monotonic {
-        self.clock.monotonic()
+        self.latest_time.get()
     }
 
     fn limits(&self) -> Limits {
@@ -390,15 +408,15 @@ impl ConnectionHost for ShardHost {
         &self,
         connection: &mut ConnectionState,
         request: RequestId,
-        frame: &mut [u8],
+        frame: RequestFrame<'_>,
         sink: &mut ResponseSink,
     ) -> Dispatch {
         self.is_round_open.set(true);
         self.apply_published_images();
-        let now = self.clock.now();
-        let elapsed = || self.monotonic() - now.mono;
+        let now = self.now();
+        let elapsed = || self.read_clock() - now.mono;
         let dispatch = self.shard.borrow_mut().request_timed(connection, request, frame, sink, now, elapsed);
-        let api = || decode_request_head(frame).map_or("request", |head| head.api_key.name());
+        let api = || decode_request_head(frame.bytes).map_or("request", |head| head.api_key.name());
         self.steps.borrow_mut().record(now.mono, self.monotonic(), api);
         dispatch
     }
@@ -406,7 +424,7 @@ impl ConnectionHost for ShardHost {
     fn end_round(&self) {
         while let Ok(done) = self.synced.borrow_mut().try_recv() {
             self.is_round_open.set(true);
-            self.handle_in_round(ShardInput::JobDone(done));
+            self.handle_in_round(ShardInput::JobDone(done), self.now());
         }
         if self.is_round_open.get() {
             self.run_effects();
@@ -419,9 +437,33 @@ impl ConnectionHost for ShardHost {
 }
 
 impl ShardHost {
+    /// Reads the monotonic clock.
+    fn read_clock(&self) -> Monotonic {
+        self.latest_time.set(self.clock.monotonic());
+        self.latest_time.get()
+    }
+
+    /// Reads both clocks.
+    fn now(&self) -> Now {
+        let now = self.clock.now();
+        self.latest_time.set(now.mono);
+        now
+    }
+
     fn handle(&self, input: ShardInput) {
-        self.handle_in_round(input);
+        self.handle_in_round(input, self.now());
         self.run_effects();
+    }
+
+    /// Handles an input from the inbox, and postpones any other message. The caller ends the round.
+    fn receive(&self, message: ShardMessage, now: Now) {
+        match message {
+            ShardMessage::Input(input) => self.handle_in_round(input, now),
+            message => {
+                self.postponed.borrow_mut().push(message);
+                self.timer.notify_one();
+            }
+        }
     }
 
     /// Handles the inputs in the inbox now if a new image is among them. Another shard may already have told
@@ -433,48 +475,38 @@ impl ShardHost {
         }
         let mut inbox = self.inbox.borrow_mut();
         for _ in 0..inbox.len() {
-            match inbox.try_recv() {
-                Ok(ShardMessage::Input(input)) => self.handle_in_round(input),
-                Ok(message) => {
-                    self.postponed.borrow_mut().push(message);
-                    self.timer.notify_one();
-                }
-                Err(_) => break,
-            }
+            let Ok(message) = inbox.try_recv() else { break };
+            self.receive(message, self.now());
         }
-    }
-
-    /// Moves the next messages to `messages`. Returns their number, or 0 if the inbox is closed.
-    fn poll_inbox(&self, cx: &mut Context<'_>, messages: &mut Vec<ShardMessage>) -> Poll<usize> {
-        messages.append(&mut self.postponed.borrow_mut());
-        if !messages.is_empty() {
-            return Poll::Ready(messages.len());
-        }
-        self.inbox.borrow_mut().poll_recv_many(cx, messages, MESSAGE_BATCH_MAX)
     }
 
     /// Passes an input to the shard. The caller ends the round.
-    fn handle_in_round(&self, input: ShardInput) {
-        let (name, now) = (steps::name_of(&input), self.clock.now());
-        self.shard.borrow_mut().handle_timed(input, now, || self.monotonic() - now.mono);
-        self.steps.borrow_mut().record(now.mono, self.monotonic(), || name);
+    fn handle_in_round(&self, input: ShardInput, now: Now) {
+        let name = steps::name_of(&input);
+        self.shard.borrow_mut().handle_timed(input, now, || self.read_clock() - now.mono);
+        self.steps.borrow_mut().record(now.mono, self.read_clock(), || name);
     }
 
     /// Runs `work`, and records it as a step.
     fn step<T>(&self, name: &'static str, work: impl FnOnce() -> T) -> T {
-        let start = self.monotonic();
+        let start = self.read_clock();
         let result = work();
-        self.steps.borrow_mut().record(start, self.monotonic(), || name);
+        self.steps.borrow_mut().record(start, self.read_clock(), || name);
         result
     }
 
-    /// Handles a batch of messages from other threads, and then performs their effects together.
-    fn handle_messages(self: &Rc<Self>, messages: &mut Vec<ShardMessage>, connections: &mut Connections) {
-        for message in messages.drain(..) {
+    /// Handles the postponed messages, and then performs their effects together.
+    fn handle_postponed(self: &Rc<Self>, connections: &mut Connections) {
+        let messages = self.postponed.take();
+        if messages.is_empty() {
+            return;
+        }
+        for message in messages {
+            let now = self.now();
             match message {
-                ShardMessage::Input(input) => self.handle_in_round(input),
+                ShardMessage::Input(input) => self.handle_in_round(input, now),
                 ShardMessage::Monitor(ShardRequest::Read(read)) => {
-                    let (mut shard, now) = (self.shard.borrow_mut(), self.clock.now());
+                    let mut shard = self.shard.borrow_mut();
                     shard.metrics_mut().longest_step = self.steps.borrow_mut().longest(now.mono);
                     self.step("read by the monitor", || read(&mut shard, now));
                 }
@@ -484,7 +516,7 @@ impl ShardHost {
                     let _ = reply.send(sampler.next_page(is_first, &mailboxes, &mut shard, self.monotonic()));
                 }
                 ShardMessage::Monitor(ShardRequest::Respond(response)) => {
-                    self.handle_in_round(ShardInput::NodeResponse(response));
+                    self.handle_in_round(ShardInput::NodeResponse(response), now);
                 }
                 ShardMessage::Listener(ListenerEvent::Closed(name)) => {
                     let mailboxes = self.mailboxes.borrow();
@@ -509,8 +541,12 @@ impl ShardHost {
 
     /// Performs the shard's effects in order, and arms the timer.
     fn run_effects(&self) {
+        self.run_effects_at(self.now());
+    }
+
+    /// Like [`Self::run_effects`], for a caller that has just read the clocks.
+    fn run_effects_at(&self, now: Now) {
         self.is_round_open.set(false);
-        let now = self.clock.now();
         self.shard.borrow_mut().end_round(now);
         loop {
             let effect = self.shard.borrow_mut().poll_effect();
@@ -526,7 +562,7 @@ impl ShardHost {
             self.armed.set(deadline);
             self.timer.notify_one();
         }
-        self.steps.borrow_mut().record(now.mono, self.monotonic(), || "end of a round");
+        self.steps.borrow_mut().record(now.mono, self.read_clock(), || "end of a round");
     }
 
     fn perform(&self, effect: ShardEffect) {
@@ -605,7 +641,7 @@ impl ShardHost {
 
     /// Closes connections that have been idle for too long.
     fn close_idle(&self, idle_max: Option<Duration>) {
-        let now = self.monotonic();
+        let now = self.read_clock();
         for mailbox in self.mailboxes.borrow().values() {
             let timeout = match mailbox.is_draining() {
                 true => Some(DRAIN_TIMEOUT),

@@ -12,8 +12,9 @@ use ottla_broker::shard::ShardInput;
 use ottla_broker::shard::job::JobDone;
 use ottla_protocol::time::Monotonic;
 
-/// Minimum duration of a step that is logged.
+/// Minimum duration of a step that is logged as a warning, and at the level `debug`.
 const SLOW_STEP: Duration = Duration::from_secs(1);
+const LONG_STEP: Duration = Duration::from_millis(20);
 /// Minimum time for which a step counts as recent, so that a scrape in each minute misses none.
 const PERIOD: Duration = Duration::from_secs(60);
 
@@ -51,6 +52,13 @@ impl Steps {
                 duration_ms,
                 suppressed,
                 "slow step; the shard's requests were delayed"
+            );
+        } else if duration >= LONG_STEP {
+            tracing::debug!(
+                shard = self.shard.0,
+                step = name(),
+                duration_ms = duration.as_millis(),
+                "long step"
             );
         }
     }

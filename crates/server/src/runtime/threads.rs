@@ -297,7 +297,7 @@ impl Threads {
             clock: self.clock,
             peers: self.peers.clone(),
             security: Arc::clone(&self.security),
-            limits: limits(config),
+            limits: limits(config, self.shard_count),
             buffers: BufferPool::new(self.shard_count),
             // The controller shard has a separate budget, so that clients cannot delay the quorum.
             connection_memory: if id < self.shard_count {
@@ -398,12 +398,14 @@ fn connection_memory(budgets: &BrokerBudgets, usage: Budget, config: &BrokerConf
     MemoryBudget::new(budgets.process_memory.for_connections(config) as u64, usage)
 }
 
-fn limits(config: &BrokerConfig) -> Limits {
+fn limits(config: &BrokerConfig, shard_count: u16) -> Limits {
     Limits {
         frame_bytes: usize::try_from(config.network.request_bytes_max).unwrap_or(0),
         requests_in_flight: REQUESTS_IN_FLIGHT,
         waiting_bytes: WAITING_BYTES,
         response_bytes: RESPONSE_BYTES,
+        // A frame with a buffer of its own needs a read of its own, but its batches change shards uncopied.
+        large_frame_bytes: if shard_count > 1 { 15 * 1024 } else { 48 * 1024 },
     }
 }
 

@@ -160,14 +160,12 @@ impl Log {
             return Ok(());
         }
         let count = group.count as usize;
-        let empty: &[u8] = &[];
-        let mut slices = [IoSlice::new(empty); 2 * GROUP_BATCHES_MAX];
         let waiting = batches[group.first..].iter().filter(|batch| batch.outcome.is_none()).take(count);
-        for (slices, batch) in slices.chunks_exact_mut(2).zip(waiting) {
-            slices[0] = IoSlice::new(&batch.head);
-            slices[1] = IoSlice::new(&batch.records);
+        let mut slices = waiting.map(|batch| [IoSlice::new(&batch.head), IoSlice::new(&batch.records)]);
+        match count {
+            1 => self.write_slices(&slices.next().expect("the group has a batch"))?,
+            _ => self.write_slices(slices.collect::<Vec<_>>().as_flattened())?,
         }
-        self.write_slices(&slices[..2 * count])?;
         let waiting = batches[group.first..].iter_mut().filter(|batch| batch.outcome.is_none()).take(count);
         for batch in waiting {
             let header = batch.header;
@@ -349,8 +347,7 @@ impl Log {
         if self.active().transactions.known().is_none() {
             self.transaction_entries(last)?;
         }
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
-        self.active_mut().file(&*disk, &dir)
+        self.segments.last_mut().file(&*self.disk, &self.dir)
     }
 
     #[inline]
@@ -382,8 +379,7 @@ impl Log {
             self.apply_transaction(change);
         }
         self.changes = changes;
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
-        if let Err(error) = self.active_mut().maybe_spill(&*disk, &dir) {
+        if let Err(error) = self.segments.last_mut().maybe_spill(&*self.disk, &self.dir) {
             tracing::warn!(%error, "failed to write index entries; keeping them in memory");
         }
     }
@@ -420,10 +416,7 @@ impl Log {
         let created = active.created;
         let first = match active.size {
             0 => group.first_timestamp,
-            _ => {
-                let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
-                self.active_mut().first_timestamp(&*disk, &dir)?
-            }
+            _ => self.segments.last_mut().first_timestamp(&*self.disk, &self.dir)?,
         };
         let waited = match first {
             Some(first) if first >= Timestamp(0) => max_timestamp.0.saturating_sub(first.0),

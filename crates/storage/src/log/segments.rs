@@ -48,6 +48,12 @@ impl Segments {
         (index < self.len()).then(|| &self[index])
     }
 
+    /// Returns the active segment. Panics if there is none.
+    pub(super) fn last_mut(&mut self) -> &mut Segment {
+        let last = self.len() - 1;
+        &mut self[last]
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = &Segment> {
         self.range(..)
     }

@@ -45,7 +45,7 @@ pub(super) fn run(
         }};
     }
     Ok(match api {
-        ShardApi::Produce => produce::handle(apis, origin, bytes, sink, now)?,
+        ShardApi::Produce => produce::handle(apis, origin, body, sink, now)?,
         ShardApi::Fetch => fetch::handle(apis, origin, body.as_fetch(version)?, sink, now),
         ShardApi::Group(api) => groups::handle(apis, api, origin, bytes, now)?,
         ShardApi::Transaction(api) => transactions::handle(apis, api, origin, bytes, now)?,

@@ -25,7 +25,9 @@ use crate::metrics::RequestKind;
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::route::{FanOut, Handler, Quota, ShardApi, route};
-use crate::request::{RequestBody, RequestId, RequestOrigin, controller_limits, error_response};
+use crate::request::{
+    RequestBody, RequestFrame, RequestId, RequestOrigin, controller_limits, error_response,
+};
 
 #[cfg(test)]
 mod tests;
@@ -61,18 +63,18 @@ pub(super) struct AuthorizedRequest {
     pub uncharged_size: Option<usize>,
 }
 
-/// Processes one request frame of a client, without its size field.
+/// Processes one request frame of a client.
 pub(crate) fn process(
     apis: &mut Apis<'_>,
     connection: &mut ConnectionState,
     request: RequestId,
-    frame: &[u8],
+    frame: RequestFrame<'_>,
     sink: &mut ResponseSink,
     now: Now,
 ) -> Dispatch {
     let dispatch = run_stages(apis, connection, request, frame, sink, now).unwrap_or_else(|error| {
         if let Some(suppressed) = apis.state.rejection_log.allow(now.mono) {
-            log_rejection(connection, frame, &error, suppressed);
+            log_rejection(connection, frame.bytes, &error, suppressed);
         }
         Dispatch::Close
     });
@@ -101,7 +103,7 @@ fn run_stages(
     apis: &mut Apis<'_>,
     connection: &mut ConnectionState,
     request: RequestId,
-    frame: &[u8],
+    RequestFrame { bytes: frame, buffer }: RequestFrame<'_>,
     sink: &mut ResponseSink,
     now: Now,
 ) -> Result<Dispatch, RequestError> {
@@ -113,6 +115,7 @@ fn run_stages(
     // Header.
     let head = frame::decode_request_head(frame)?;
     let mut body = RequestBody::new(&frame[head.body_start..]);
+    body.buffer = buffer;
 
     // Route.
     let route = route(head.api_key);
@@ -191,7 +194,7 @@ fn run_stages(
     };
 
     // Admit, and handle.
-    Ok(match request_memory::admit(apis, request, body.bytes, held_until, now)? {
+    Ok(match request_memory::admit(apis, request, &mut body, held_until, now)? {
         Admission::Admitted(request) => handle(apis, request, &mut body, sink, now)?,
         Admission::Queued => Dispatch::Deferred,
         Admission::Stopping => Dispatch::Close,

@@ -4,18 +4,19 @@
 //! the response is sent at once; with acks=all it waits until the write is as durable as the topic requires.
 //! Source: Kafka `KafkaApis.handleProduceRequest`, `ReplicaManager.appendRecords`, `DelayedProduce`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use append::{Rejection, append, rejected};
 use bytes::Bytes;
+use ottla_metadata::image::TopicImage;
 use ottla_metadata::topic_name;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::produce_response::{NodeEndpoint, PartitionProduceResponse};
 use ottla_protocol::produce_response::ProduceResponseEncoder;
-use ottla_protocol::produce_view::{ProducePartition, ProduceTopic, ProduceView};
+use ottla_protocol::produce_view::{ProduceTopic, ProduceView};
 use ottla_protocol::record::BatchHeader;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, TopicId};
@@ -28,7 +29,7 @@ use super::metadata::{self, LeaderEndpoint};
 use super::verification::VerificationResult;
 use crate::request::rejection_log::Cause;
 use crate::request::response::{Dispatch, FrameWriter, ResponseSink};
-use crate::request::{RequestOrigin, ShardId};
+use crate::request::{RequestBody, RequestOrigin, ShardId};
 use crate::security::access::Access;
 use crate::security::operations::AclOperation;
 use crate::shard::context::ShardContext;
@@ -66,7 +67,7 @@ pub(crate) struct DelayedProduce {
     acks: i16,
     /// Sorted by `request_index`.
     outcomes: Vec<Outcome>,
-    /// The indexes in `outcomes` of the partitions that were pending when the request was delayed, sorted.
+    /// The indexes in `outcomes` of this shard's partitions that were pending at first, sorted.
     by_partition: Vec<(PartitionId, usize)>,
     /// Number of pending outcomes.
     waiting: usize,
@@ -109,23 +110,25 @@ enum Pending {
 pub(crate) fn handle(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
-    body: &[u8],
+    body: &mut RequestBody<'_>,
     sink: &mut ResponseSink,
     now: Now,
 ) -> Result<Dispatch, DecodeError> {
-    let version = origin.context.api_version;
-    let request = ProduceView::new(body, 0, version)?;
+    let (version, buffer) = (origin.context.api_version, body.buffer);
+    let request = body.as_produce(version)?;
     let access = apis.cx.access(&origin.context);
-    let topics: Vec<ResolvedTopic> =
-        request.topics().map(|topic| find_topic(apis.cx, access, &topic)).collect();
-    let writer = match check_transaction(access, &request).and_then(|()| Writer::of(&request, version)) {
+    let (topics, mut partitions) = resolve(apis.cx, access, request);
+    let writer = check_transaction(access, request, &partitions).and_then(|()| Writer::of(request, version));
+    remove_duplicates(&mut partitions);
+    let writer = match writer {
         Ok(writer) => writer,
-        Err(error) => return Ok(reject_all(apis.cx, &origin, &request, &topics, error, sink)),
+        Err(error) => {
+            return Ok(reject_all(apis.cx, &origin, request.acks, &topics, &partitions, error, sink));
+        }
     };
-    let mut outcomes = Vec::with_capacity(1);
-    let mut by_shard = BTreeMap::<ShardId, Vec<ShardBatch>>::new();
+    let mut outcomes = Vec::with_capacity(partitions.len());
+    let mut by_shard = Vec::<(ShardId, Vec<ShardBatch>)>::new();
     let (mut unverified, mut queued) = (Vec::new(), Vec::new());
-    let partitions = distinct_partitions(&request, &topics);
     let mut params = AppendParams {
         connection: origin.request.connection,
         tenant: apis.cx.tenant(&origin.context),
@@ -135,42 +138,38 @@ pub(crate) fn handle(
         inline_work_left: validation::INLINE_WORK_MAX,
         hinted_partition: None,
     };
-    for (request_index, (topic, partition)) in partitions.into_iter().enumerate() {
+    for (request_index, &RequestedPartition { topic, id, records }) in partitions.iter().enumerate() {
         let found = &topics[topic];
-        let topic_id = found.topic.as_ref().map_or(TopicId::ZERO, |(id, _)| *id);
-        let id = PartitionId { topic_id, partition: partition.index };
-        let records = partition.records.unwrap_or_default();
-        let allowed = may_append(apis.cx, apis.replicas, &origin, &request, found, id);
+        let allowed = may_append(apis.cx, apis.replicas, found, id);
         if allowed.is_ok() && apis.state.refresh_hints.rejects(apis.cx, &params, id, records, now.mono) {
             params.hinted_partition = Some(id);
         }
+        let copy = || ShardBatch { index: request_index, id, records: Bytes::copy_from_slice(records) };
         let (response, pending) = match allowed {
             Err(error) => (Rejection::Code(error).response(apis.cx, apis.replicas, id), Pending::Nothing),
             Ok(()) if !apis.cx.is_owner(id) => {
-                apis.cx.metrics.shard_copied_bytes += records.len() as u64;
-                let records = Bytes::copy_from_slice(records);
-                by_shard.entry(apis.cx.owner(id)).or_default().push(ShardBatch {
-                    index: request_index,
-                    id,
-                    records,
-                });
+                let batch = match buffer {
+                    Some(buffer) => {
+                        ShardBatch { index: request_index, id, records: buffer.slice_ref(records) }
+                    }
+                    None => copy(),
+                };
+                apis.cx.metrics.shard_copied_bytes += if buffer.is_some() { 0 } else { records.len() as u64 };
+                let owner = apis.cx.owner(id);
+                match by_shard.binary_search_by_key(&owner, |(shard, _)| *shard) {
+                    Ok(at) => by_shard[at].1.push(batch),
+                    Err(at) => by_shard.insert(at, (owner, vec![batch])),
+                }
                 (PartitionProduceResponse::default(), Pending::Shard)
             }
             Ok(()) if writer.as_ref().is_some_and(|writer| writer.needs_verification(apis, id, records)) => {
-                unverified.push(ShardBatch {
-                    index: request_index,
-                    id,
-                    records: Bytes::copy_from_slice(records),
-                });
+                unverified.push(copy());
                 (PartitionProduceResponse::default(), Pending::Verification)
             }
             Ok(()) => append(apis, id, &mut params, records, VerificationResult::Unchecked, None, now),
         };
         if pending == Pending::Validation {
-            queued.push((
-                ShardBatch { index: request_index, id, records: Bytes::copy_from_slice(records) },
-                VerificationResult::Unchecked,
-            ));
+            queued.push((copy(), VerificationResult::Unchecked));
         }
         outcomes.push(Outcome { request_index, topic: found.key.clone(), id, response, pending });
     }
@@ -207,21 +206,21 @@ pub(crate) fn handle(
 fn reject_all(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
-    request: &ProduceView<'_>,
+    acks: i16,
     topics: &[ResolvedTopic],
+    partitions: &[RequestedPartition<'_>],
     error: ErrorCode,
     sink: &mut ResponseSink,
 ) -> Dispatch {
-    let partitions = distinct_partitions(request, topics).into_iter().enumerate();
-    let outcomes = partitions.map(|(request_index, (topic, partition))| Outcome {
+    let outcomes = partitions.iter().enumerate().map(|(request_index, requested)| Outcome {
         request_index,
-        topic: topics[topic].key.clone(),
-        id: PartitionId { topic_id: TopicId::ZERO, partition: partition.index },
-        response: rejected(partition.index, error),
+        topic: topics[requested.topic].key.clone(),
+        id: PartitionId { topic_id: TopicId::ZERO, ..requested.id },
+        response: rejected(requested.id.partition, error),
         pending: Pending::Nothing,
     });
     let outcomes: Vec<Outcome> = outcomes.collect();
-    build_response(cx, origin, request.acks, &outcomes, sink)
+    build_response(cx, origin, acks, &outcomes, sink)
 }
 
 /// Builds the response to a request without pending outcomes.
@@ -258,14 +257,17 @@ pub(crate) fn append_for_shard(apis: &mut Apis<'_>, from: ShardId, request: Shar
         let (request_index, id) = (batch.index, batch.id);
         let needs_verification =
             writer.as_ref().is_some_and(|writer| writer.needs_verification(apis, id, &batch.records));
+        // A batch that waits must not keep the buffer of its whole request, which no budget would count.
+        let copy = || ShardBatch { records: Bytes::copy_from_slice(&batch.records), ..batch };
         let (response, pending) = if needs_verification {
-            unverified.push(batch);
+            unverified.push(copy());
             (PartitionProduceResponse::default(), Pending::Verification)
         } else {
             let outcome =
                 append(apis, id, &mut params, &batch.records, VerificationResult::Unchecked, None, now);
-            queued
-                .extend((outcome.1 == Pending::Validation).then_some((batch, VerificationResult::Unchecked)));
+            if outcome.1 == Pending::Validation {
+                queued.push((copy(), VerificationResult::Unchecked));
+            }
             outcome
         };
         outcomes.push(Outcome { request_index, topic: TopicKey::Id(id.topic_id), id, response, pending });
@@ -330,76 +332,102 @@ fn update_outcome(
 
 /// Checks that a request with transactional batches names a transactional id that the client may use.
 /// Source: CVE-2018-17196.
-fn check_transaction(access: Access<'_>, request: &ProduceView<'_>) -> Result<(), ErrorCode> {
+fn check_transaction(
+    access: Access<'_>,
+    request: &ProduceView<'_>,
+    partitions: &[RequestedPartition<'_>],
+) -> Result<(), ErrorCode> {
+    let mut headers = partitions.iter().filter_map(|partition| BatchHeader::parse(partition.records).ok());
     match request.transactional_id.as_deref() {
-        _ if !has_transactional_batch(request) => Ok(()),
+        _ if !headers.any(|header| header.attributes.is_transactional()) => Ok(()),
         Some(id) => access.check_transaction(AclOperation::Write, id),
         None => Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
     }
 }
 
-/// Returns `true` if any batch has the transactional flag.
-fn has_transactional_batch(request: &ProduceView<'_>) -> bool {
-    let mut batches =
-        request.topics().flat_map(|topic| topic.partitions()).filter_map(|partition| partition.records);
-    batches
-        .any(|records| BatchHeader::parse(records).is_ok_and(|header| header.attributes.is_transactional()))
-}
-
-/// Returns the distinct partitions of a request, each with the index of its topic. As in Kafka, a duplicate
-/// keeps the position of its first entry and the records of its last.
-fn distinct_partitions<'a>(
-    request: &ProduceView<'a>,
-    topics: &[ResolvedTopic],
-) -> Vec<(usize, ProducePartition<'a>)> {
-    let mut all =
-        request.topics().enumerate().flat_map(|(at, topic)| topic.partitions().map(move |p| (at, p)));
-    if let (Some(only), None) = (all.next(), all.next()) {
-        return vec![only];
-    }
-    let mut partitions: Vec<(usize, ProducePartition<'a>)> = Vec::with_capacity(1);
-    let mut positions = BTreeMap::new();
-    for (at, topic) in request.topics().enumerate() {
-        let topic_id = topics[at].topic.as_ref().map(|(id, _)| *id);
-        for partition in topic.partitions() {
-            // Nothing is appended to an unknown topic, so its duplicates do no harm.
-            let id = topic_id.map(|topic_id| PartitionId { topic_id, partition: partition.index });
-            if let Ok(Some(first)) = id.map(|id| positions.insert(id, partitions.len())) {
-                positions.insert(
-                    PartitionId { topic_id: topic_id.unwrap_or_default(), partition: partition.index },
-                    first,
-                );
-                partitions[first].1 = partition;
-            } else {
-                partitions.push((at, partition));
-            }
-        }
-    }
-    partitions
-}
-
-/// A topic of the request, with its id and name from the metadata image.
+/// A topic of the request.
 struct ResolvedTopic {
     key: TopicKey,
-    topic: Result<(TopicId, Arc<str>), ErrorCode>,
+    /// The error of all its partitions, if the topic is unknown or denied.
+    access: Result<(), ErrorCode>,
+    /// The error of those of its partitions that exist.
+    writability: Result<(), ErrorCode>,
+}
+
+/// A partition of the request.
+#[derive(Clone, Copy)]
+struct RequestedPartition<'a> {
+    /// Index of its [`ResolvedTopic`].
+    topic: usize,
+    /// The topic id is zero if the topic is unknown or denied.
+    id: PartitionId,
+    records: &'a [u8],
+}
+
+/// Returns the topics and the partitions of a request, in its order.
+fn resolve<'a>(
+    cx: &ShardContext,
+    access: Access<'_>,
+    request: &ProduceView<'a>,
+) -> (Vec<ResolvedTopic>, Vec<RequestedPartition<'a>>) {
+    let requested = request.topics();
+    let mut partitions = Vec::with_capacity(request.footprint.elements - requested.len());
+    let mut topics = Vec::with_capacity(requested.len());
+    for topic in requested {
+        let (key, found) = find_topic(cx, access, &topic);
+        let topic_id = found.map_or(TopicId::ZERO, |found| found.id);
+        for partition in topic.partitions() {
+            let id = PartitionId { topic_id, partition: partition.index };
+            let records = partition.records.unwrap_or_default();
+            partitions.push(RequestedPartition { topic: topics.len(), id, records });
+        }
+        let writability = found.and_then(|found| check_writable(cx, access, request.acks, &found.name));
+        topics.push(ResolvedTopic { key, access: found.map(drop), writability });
+    }
+    (topics, partitions)
+}
+
+/// As in Kafka, a duplicate partition keeps the position of its first entry and the records of its last.
+/// Nothing is appended to an unknown topic, so its duplicates do no harm.
+fn remove_duplicates(partitions: &mut Vec<RequestedPartition<'_>>) {
+    if partitions.len() < 2 {
+        return;
+    }
+    let key = |id: PartitionId| (u128::from_ne_bytes(id.topic_id.0.0), id.partition);
+    let mut sorted: Vec<_> = partitions.iter().enumerate().map(|(at, it)| (key(it.id), at)).collect();
+    sorted.sort_unstable();
+    let mut later = BTreeSet::new();
+    for same in sorted.chunk_by(|a, b| a.0 == b.0) {
+        if let [(_, first), .., (_, last)] = *same
+            && partitions[first].id.topic_id != TopicId::ZERO
+        {
+            partitions[first].records = partitions[last].records;
+            later.extend(same[1..].iter().map(|(_, at)| *at));
+        }
+    }
+    if !later.is_empty() {
+        let mut indexes = 0..;
+        partitions.retain(|_| indexes.next().is_some_and(|at| !later.contains(&at)));
+    }
 }
 
 /// Resolves and authorizes a topic. The error for a denied name does not reveal whether the topic exists.
-fn find_topic(cx: &ShardContext, access: Access<'_>, topic: &ProduceTopic<'_>) -> ResolvedTopic {
+fn find_topic<'a>(
+    cx: &'a ShardContext,
+    access: Access<'_>,
+    topic: &ProduceTopic<'_>,
+) -> (TopicKey, Result<&'a TopicImage, ErrorCode>) {
     let topics = &cx.image.topics;
     if access.context.api_version >= TOPIC_IDS_FROM {
         let id = TopicId(topic.topic_id);
-        let topic = topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID).and_then(|found| {
-            check_write(cx, access, &found.name)?;
-            Ok((id, Arc::clone(&found.name)))
-        });
-        return ResolvedTopic { key: TopicKey::Id(id), topic };
+        let found = topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID);
+        return (TopicKey::Id(id), found.and_then(|it| check_write(cx, access, &it.name).map(|()| &**it)));
     }
-    let found = topics.by_name(&topic.name);
+    let found = topics.by_name(&topic.name).map(|found| &**found);
     let name = found.map_or_else(|| Arc::from(&*topic.name), |found| Arc::clone(&found.name));
-    let topic = check_write(cx, access, &name)
-        .and_then(|()| Ok((found.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.id, Arc::clone(&name))));
-    ResolvedTopic { key: TopicKey::Name(name), topic }
+    let found =
+        check_write(cx, access, &name).and_then(|()| found.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+    (TopicKey::Name(name), found)
 }
 
 fn check_write(cx: &ShardContext, access: Access<'_>, topic: &str) -> Result<(), ErrorCode> {
@@ -421,22 +449,16 @@ fn check_write(cx: &ShardContext, access: Access<'_>, topic: &str) -> Result<(),
     Ok(())
 }
 
-fn may_append(
+fn check_writable(
     cx: &ShardContext,
-    replicas: &ReplicaManager,
-    origin: &RequestOrigin,
-    request: &ProduceView<'_>,
-    found: &ResolvedTopic,
-    id: PartitionId,
+    access: Access<'_>,
+    acks: i16,
+    name: &Arc<str>,
 ) -> Result<(), ErrorCode> {
-    let (_, name) = found.topic.as_ref().map_err(|error| *error)?;
-    if replicas.partition(id).is_none() && cx.image.topics.partition(id).is_none() {
-        return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-    }
-    if !matches!(request.acks, -1..=1) {
+    if !matches!(acks, -1..=1) {
         return Err(ErrorCode::INVALID_REQUIRED_ACKS);
     }
-    if topic_name::is_internal(name) && origin.context.client_id.as_deref() != Some(ADMIN_CLIENT) {
+    if topic_name::is_internal(name) && access.context.client_id.as_deref() != Some(ADMIN_CLIENT) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
     let mirror_topics = cx.image.configs.mirror_topics();
@@ -446,9 +468,22 @@ fn may_append(
     Ok(())
 }
 
+fn may_append(
+    cx: &ShardContext,
+    replicas: &ReplicaManager,
+    topic: &ResolvedTopic,
+    id: PartitionId,
+) -> Result<(), ErrorCode> {
+    topic.access?;
+    if replicas.partition(id).is_none() && cx.image.topics.partition(id).is_none() {
+        return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    }
+    topic.writability
+}
+
 fn park(apis: &mut Apis<'_>, mut delayed: DelayedProduce, deadline: Monotonic) -> DelayedOperationId {
-    let pending =
-        delayed.outcomes.iter().enumerate().filter(|(_, outcome)| outcome.pending != Pending::Nothing);
+    let is_local = |outcome: &Outcome| !matches!(outcome.pending, Pending::Nothing | Pending::Shard);
+    let pending = delayed.outcomes.iter().enumerate().filter(|(_, outcome)| is_local(outcome));
     delayed.by_partition = pending.map(|(index, outcome)| (outcome.id, index)).collect();
     delayed.by_partition.sort_unstable();
     let needs = delayed.outcomes.iter().filter_map(|outcome| match outcome.pending {

@@ -23,7 +23,7 @@ use super::pipeline::{self, AuthorizedRequest, RequestError};
 use super::throttling;
 use super::{Apis, describe_configs};
 use crate::request::route::{Handler, ShardApi, route};
-use crate::request::{ConnectionId, RequestId, footprint};
+use crate::request::{ConnectionId, RequestBody, RequestId};
 use crate::security::authorizer::ResourceType;
 use crate::shard::context::ShardContext;
 
@@ -146,13 +146,14 @@ pub(super) enum Admission {
 pub(super) fn admit(
     apis: &mut Apis<'_>,
     request: AuthorizedRequest,
-    body: &[u8],
+    body: &mut RequestBody<'_>,
     held_until: Option<Monotonic>,
     now: Now,
 ) -> Result<Admission, RequestError> {
     let origin = &request.origin;
     let (api, connection) = (origin.context.api_key, origin.request.connection);
     let (estimate, elements) = measure(api, origin.context.api_version, body)?;
+    let body = body.bytes;
     let limit = apis.cx.budgets.process_memory.for_one_request();
     if estimate > limit {
         return Err(RequestError::TooLarge { api, estimate, limit });
@@ -372,16 +373,16 @@ fn close(apis: &mut Apis<'_>, connection: ConnectionId) {
 /// Estimates the peak memory for handling a request, in bytes. It does not include the frame, which the
 /// connection accounts for, or the part of a response that depends on the size of the cluster alone.
 pub(crate) fn estimate(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {
-    Ok(measure(api, version, body)?.0)
+    Ok(measure(api, version, &mut RequestBody::new(body))?.0)
 }
 
 /// Returns the [`estimate`] of a request, and the number of its array elements.
-fn measure(api: ApiKey, version: i16, body: &[u8]) -> Result<(usize, usize), DecodeError> {
+fn measure(api: ApiKey, version: i16, body: &mut RequestBody<'_>) -> Result<(usize, usize), DecodeError> {
     if api == ApiKey::PushTelemetry {
         // Its handler copies the payload at most once, and accepts a null one, which cannot be measured.
-        return Ok((body.len(), 0));
+        return Ok((body.bytes.len(), 0));
     }
-    let Footprint { elements, text_bytes, repeated_text_bytes } = footprint(api, version, body)?;
+    let Footprint { elements, text_bytes, repeated_text_bytes } = body.footprint(api, version)?;
     let bytes_per_element = match api {
         // Their state for one element passes through several queues, or is a large struct.
         ApiKey::Fetch
@@ -399,12 +400,12 @@ fn measure(api: ApiKey, version: i16, body: &[u8]) -> Result<(usize, usize), Dec
     // A string is decoded, copied into the response and into its error message, and encoded twice.
     let content = elements * bytes_per_element + 4 * text_bytes;
     let content = content.saturating_add(repeated_text_bytes.saturating_mul(3));
-    let copies = 2 * body.len();
+    let copies = 2 * body.bytes.len();
     let estimate = match api {
         // Records are appended from the frame.
         ApiKey::Produce => content,
         ApiKey::DescribeConfigs => content.saturating_add(describe_configs::response_estimate(elements)),
-        ApiKey::Envelope => enclosed_estimate(body).unwrap_or(0).max(content + copies),
+        ApiKey::Envelope => enclosed_estimate(body.bytes).unwrap_or(0).max(content + copies),
         _ => content.saturating_add(copies),
     };
     Ok((estimate, elements))

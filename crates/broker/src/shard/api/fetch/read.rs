@@ -89,8 +89,7 @@ pub(super) fn read_one(
     if target.max_bytes < 0 || reader.params.bytes_max < 0 {
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
     }
-    let missing = cx.missing_partition_error(id);
-    let partition = replicas.partition(id).ok_or(missing)?;
+    let partition = replicas.partition(id).ok_or_else(|| cx.missing_partition_error(id))?;
     check_reader(&cx.image, partition, target, reader.params)?;
     let kind = reader.params.reader();
     let is_follower = kind == ReaderKind::Follower;
@@ -103,7 +102,7 @@ pub(super) fn read_one(
         is_throttled: is_follower && replicas.is_throttled_for(cx, id, BrokerId(reader.params.replica_id)),
     };
     let beyond_log_end_error = cx.beyond_log_end_error(reader.now).filter(|_| !is_follower);
-    let partition = replicas.partition_mut(id).ok_or(missing)?;
+    let partition = replicas.partition_mut(id).ok_or_else(|| cx.missing_partition_error(id))?;
     // Opening the log initializes the high watermark.
     let log = partition.get_or_open_log(cx, reader.now)?;
     if let Some(error) = beyond_log_end_error
@@ -122,7 +121,7 @@ pub(super) fn read_one(
             replicas.mark_changed(id);
         }
     }
-    let partition = replicas.partition_mut(id).ok_or(missing)?;
+    let partition = replicas.partition_mut(id).ok_or_else(|| cx.missing_partition_error(id))?;
     let high_watermark = partition.high_watermark();
     let end = partition.readable_end(kind);
     let preferred = preferred_read_replica(&cx.image, partition, target.fetch_offset, reader.params);

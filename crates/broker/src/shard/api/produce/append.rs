@@ -80,23 +80,23 @@ fn append_to(
     if let VerificationResult::Rejected(error) = verification_result {
         return Err(Rejection::Unverified(error, operation));
     }
-    let verifies = apis.cx.config.transactions.is_partition_verification_enabled;
-    let missing = apis.cx.missing_partition_error(id);
-    let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
+    let missing = |cx: &ShardContext| Rejection::Code(cx.missing_partition_error(id));
+    let partition = apis.replicas.partition_mut(id).ok_or_else(|| missing(apis.cx))?;
     // For a mirror topic, the connection's shard has a newer image, in which it is promoted.
     let is_writable = partition.is_leader() && !partition.is_mirror();
     if !is_writable || apis.cx.may_be_replaced(now) || is_isolated(apis.cx, partition, now) {
         return Err(Rejection::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
-    let (topic_config, log_dir) = (Arc::clone(partition.topic_config()), partition.log_dir());
+    let (topic_config, log_dir) = (partition.topic_config(), partition.log_dir());
+    let is_stamped = topic_config.rules.timestamp_type == TimestampType::LogAppendTime;
     if acks == -1 && !partition.has_enough_replicas() {
         return Err(Rejection::Code(ErrorCode::NOT_ENOUGH_REPLICAS));
     }
-    let codec = BatchHeader::parse(records).ok().and_then(|header| header.attributes.compression().ok());
-    if version < 7 && codec == Some(Compression::Zstd) {
+    let codec = || BatchHeader::parse(records).ok()?.attributes.compression().ok();
+    if version < 7 && codec() == Some(Compression::Zstd) {
         return Err(Rejection::Code(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE));
     }
-    let inline = || apis.state.validation_queue.try_inline(params, records, &topic_config, apis.cx, now.wall);
+    let inline = || apis.state.validation_queue.try_inline(params, records, topic_config, apis.cx, now.wall);
     let Some(validated) = validated.or_else(inline) else {
         return Ok((PartitionProduceResponse::default(), Pending::Validation));
     };
@@ -116,31 +116,10 @@ fn append_to(
         apis.replicas.resign(apis.cx, id);
         return Err(Rejection::Code(ErrorCode::KAFKA_STORAGE_ERROR));
     }
-    let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
-    partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?;
-    if header.attributes.is_transactional() {
-        check_verified(partition, &header, verifies, verification_result)?;
+    if header.has_producer_id() || header.attributes.is_transactional() {
+        check_producer(apis, id, params, &header, verification_result, now)?;
     }
-    let topic = Arc::clone(partition.topic());
-    let log = partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?;
-    // The log checks the sequence of a producer that it knows, so no later batch can overtake this one.
-    if params.hinted_partition == Some(id)
-        && log.producer_epoch(header.producer_id) == Some(header.producer_epoch)
-    {
-        return Err(Rejection::RefreshHint);
-    }
-    let is_empty = log.log_end_offset().0 == 0;
-    let is_new_producer = header.has_producer_id() && log.producer_epoch(header.producer_id).is_none();
-    // An empty log has forgotten no producer, so an earlier batch is still in flight (KAFKA-15591). Only the
-    // producers of a recreated topic continue their sequences, and librdkafka would treat the error as fatal.
-    if is_empty && header.has_producer_id() && header.base_sequence != 0 && !apis.replicas.was_deleted(&topic)
-    {
-        return Err(Rejection::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
-    }
-    if is_new_producer && !apis.replicas.admit_producer(apis.cx, id, &params.tenant) {
-        return Err(Rejection::Code(ErrorCode::THROTTLING_QUOTA_EXCEEDED));
-    }
-    let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
+    let partition = apis.replicas.partition_mut(id).ok_or_else(|| missing(apis.cx))?;
     let conditions = batch.take_conditions();
     match &conditions {
         Some(conditions) => check_conditions(apis.cx, partition, &mut batch, conditions, acks, now)?,
@@ -155,7 +134,6 @@ fn append_to(
         }
     };
     let log_start_offset = log.log_start_offset();
-    let is_stamped = topic_config.rules.timestamp_type == TimestampType::LogAppendTime;
     let appended = batch.into_outcome().map_err(Rejection::Append)?;
     if let Some(conditions) = conditions.filter(|_| !appended.is_duplicate) {
         partition.key_writes(apis.cx, appended.base_offset).record(&conditions, appended.base_offset);
@@ -181,6 +159,45 @@ fn append_to(
         ..PartitionProduceResponse::default()
     };
     Ok((response, pending))
+}
+
+/// Checks a batch of an idempotent or transactional producer, apart from its sequence, which the log checks.
+fn check_producer(
+    apis: &mut Apis<'_>,
+    id: PartitionId,
+    params: &AppendParams,
+    header: &BatchHeader,
+    verification_result: VerificationResult,
+    now: Now,
+) -> Result<(), Rejection> {
+    let partition = apis.replicas.partition_mut(id);
+    let partition = partition.ok_or_else(|| Rejection::Code(apis.cx.missing_partition_error(id)))?;
+    if header.attributes.is_transactional() {
+        partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?;
+        let verifies = apis.cx.config.transactions.is_partition_verification_enabled;
+        check_verified(partition, header, verifies, verification_result)?;
+    }
+    let log = partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?;
+    let (known_epoch, is_empty) = (log.producer_epoch(header.producer_id), log.log_end_offset().0 == 0);
+    // The log checks the sequence of a producer that it knows, so no later batch can overtake this one.
+    if params.hinted_partition == Some(id) && known_epoch == Some(header.producer_epoch) {
+        return Err(Rejection::RefreshHint);
+    }
+    if !header.has_producer_id() {
+        return Ok(());
+    }
+    // An empty log has forgotten no producer, so an earlier batch is still in flight (KAFKA-15591). Only the
+    // producers of a recreated topic continue their sequences, and librdkafka would treat the error as fatal.
+    if is_empty && header.base_sequence != 0 {
+        let topic = Arc::clone(partition.topic());
+        if !apis.replicas.was_deleted(&topic) {
+            return Err(Rejection::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
+        }
+    }
+    if known_epoch.is_none() && !apis.replicas.admit_producer(apis.cx, id, &params.tenant) {
+        return Err(Rejection::Code(ErrorCode::THROTTLING_QUOTA_EXCEEDED));
+    }
+    Ok(())
 }
 
 /// Decides the conditions of a batch. The append fails if one does not hold, unless the batch is a duplicate.

@@ -33,6 +33,15 @@ impl Partition {
         self.flush_waiters.pop_front_if(|(end, _)| *end <= log.recovery_point())
     }
 
+    /// Returns `true` if any request may wait for the partition.
+    pub fn has_waiters(&self) -> bool {
+        !(self.produce_waiters.is_empty()
+            && self.flush_waiters.is_empty()
+            && self.fetch_waiters.is_empty()
+            && self.delete_waiters.is_empty()
+            && self.replicas.as_ref().is_none_or(|replicas| replicas.waiters.is_empty()))
+    }
+
     /// Removes and returns all delayed requests of the partition.
     pub fn take_waiters(&mut self) -> PartitionWaiters {
         let mut produces = std::mem::take(&mut self.produce_waiters);
