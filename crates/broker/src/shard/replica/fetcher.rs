@@ -12,6 +12,9 @@
 //!
 //! The leader may hold a request for `replica.fetch.wait.max.ms`. If a partition becomes ready meanwhile, the
 //! fetcher interrupts that long poll (docs/decisions/0035).
+//!
+//! A leader does not end a long poll for a new high watermark. While consumers of this follower wait for one,
+//! the fetcher therefore asks for a short wait (docs/decisions/0065).
 //! Source: Kafka `AbstractFetcherThread`, `FetchSessionHandler`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +36,9 @@ const FAILURE_BACKOFF_MIN: Duration = Duration::from_millis(50);
 /// First backoff of a partition that the leader has rejected; it doubles likewise. A leader often applies the
 /// metadata of a new topic or epoch a moment after its follower, and its first writes wait for the retry.
 const REJECTION_BACKOFF_MIN: Duration = Duration::from_millis(2);
+/// First wait of a request while consumers wait for the high watermark: about the time in which the other
+/// followers fetch the same records. It doubles with each request that does not bring new records.
+const WATERMARK_WAIT_MIN: Duration = Duration::from_millis(1);
 
 /// The fetch position of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,6 +136,14 @@ pub(crate) struct Fetcher {
     /// them could wait at the leader for `replica.fetch.wait.max.ms`, and their acknowledgements with it.
     flushing: BTreeSet<PartitionId>,
     flush_deadline: Option<Monotonic>,
+    /// Partitions whose consumers wait for records that the log has, but that are above its high watermark.
+    awaited: BTreeSet<PartitionId>,
+    /// The wait of the next request, if any partition is awaited.
+    watermark_wait: Duration,
+    /// The time at which the leader ends the wait of the request in flight.
+    wait_ends_at: Monotonic,
+    /// The time at which that request is interrupted for an awaited partition.
+    interrupt_at: Monotonic,
 }
 
 /// The identity of the fetching broker.
@@ -158,6 +172,10 @@ impl Fetcher {
             next_poll: Monotonic::NEVER,
             flushing: BTreeSet::new(),
             flush_deadline: None,
+            awaited: BTreeSet::new(),
+            watermark_wait: WATERMARK_WAIT_MIN,
+            wait_ends_at: Monotonic(0),
+            interrupt_at: Monotonic::NEVER,
         }
     }
 
@@ -176,6 +194,7 @@ impl Fetcher {
     /// Stops fetching a partition.
     pub fn forget(&mut self, id: PartitionId) {
         self.changed.remove(&id);
+        self.awaited.remove(&id);
         if self.flushing.remove(&id) {
             self.next_poll = Monotonic(0);
         }
@@ -197,6 +216,23 @@ impl Fetcher {
         }
     }
 
+    /// Records that a consumer waits for a higher high watermark of the partition.
+    pub fn await_high_watermark(&mut self, id: PartitionId, now: Monotonic) {
+        if self.partitions.contains_key(&id) && self.awaited.insert(id) {
+            self.watermark_wait = WATERMARK_WAIT_MIN;
+            // Under load, the response arrives first.
+            if self.wait_ends_at > now + 2 * WATERMARK_WAIT_MIN {
+                self.interrupt_at = self.interrupt_at.min(now + WATERMARK_WAIT_MIN);
+            }
+        }
+    }
+
+    /// Records that the partition has new records or a complete high watermark. Its consumers must then
+    /// [await](Self::await_high_watermark) it again.
+    pub fn end_watermark_wait(&mut self, id: PartitionId) {
+        self.awaited.remove(&id);
+    }
+
     /// Returns `true` if the fetcher has no partitions.
     pub fn is_empty(&self) -> bool {
         self.partitions.is_empty()
@@ -213,7 +249,7 @@ impl Fetcher {
         match self.in_flight {
             None => self.next_poll,
             Some(_) if self.is_interrupted => Monotonic::NEVER,
-            Some(_) if self.changed.is_empty() => self.next_wake,
+            Some(_) if self.changed.is_empty() => self.next_wake.min(self.interrupt_at),
             Some(_) => Monotonic(0),
         }
     }
@@ -308,7 +344,7 @@ impl Fetcher {
         let request = FetchRequest {
             replica_id: identity.broker.0,
             replica_state: ReplicaState { replica_id: identity.broker.0, replica_epoch: identity.epoch.0 },
-            max_wait_ms: config.fetch_wait_ms_max,
+            max_wait_ms: self.begin_wait(config, now),
             min_bytes: config.fetch_bytes_min,
             max_bytes: config.fetch_response_bytes_max,
             session_id: self.session_id,
@@ -321,6 +357,17 @@ impl Fetcher {
         self.sent_at = now;
         (self.in_flight, self.is_interrupted) = (Some(self.requests), false);
         Some((self.requests, request))
+    }
+
+    /// Returns the time for which the leader may hold the request that is sent now, in milliseconds.
+    fn begin_wait(&mut self, config: &ReplicationConfig, now: Monotonic) -> i32 {
+        let mut wait = Duration::from_millis(u64::try_from(config.fetch_wait_ms_max).unwrap_or(0));
+        if !self.awaited.is_empty() {
+            wait = wait.min(self.watermark_wait);
+            self.watermark_wait = 2 * wait;
+        }
+        (self.wait_ends_at, self.interrupt_at) = (now + wait, Monotonic::NEVER);
+        i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
     }
 
     /// Returns `true` if the next request is postponed for flushes. A slow disk delays the other partitions

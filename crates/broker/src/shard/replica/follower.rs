@@ -20,6 +20,7 @@ use ottla_storage::append::{AppendError, FollowerContext};
 use ottla_storage::log::Log;
 
 use super::fetcher::{Fetcher, Identity, Next, Position, Readiness};
+use super::partition::Partition;
 use super::tiered::PausedFollower;
 use super::{ReplicaEvent, ReplicaManager};
 use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
@@ -65,6 +66,11 @@ impl ReplicaManager {
     /// Stops fetching a partition.
     pub(super) fn unfollow(&mut self, id: PartitionId) {
         self.fetchers.values_mut().for_each(|fetcher| fetcher.forget(id));
+    }
+
+    /// Makes a follower learn the high watermark soon, because a consumer has read all records below it.
+    pub(crate) fn await_high_watermark(&mut self, id: PartitionId, now: Now) {
+        self.fetchers.values_mut().for_each(|fetcher| fetcher.await_high_watermark(id, now.mono));
     }
 
     /// Sends the Fetch requests that are due.
@@ -230,6 +236,13 @@ impl ReplicaManager {
             let next = self.apply_fetched(cx, id, position, &data, now);
             if let Some(fetcher) = self.fetchers.get_mut(&leader) {
                 fetcher.on_processed(id, next, &config.replication, now.mono);
+                let behind = self.partitions.get(&id).filter(|it| it.has_uncommitted_records());
+                if behind.is_none() || data.records.is_some_and(|records| !records.is_empty()) {
+                    fetcher.end_watermark_wait(id);
+                }
+                if behind.is_some_and(Partition::has_waiting_consumers) {
+                    fetcher.await_high_watermark(id, now.mono);
+                }
             }
             let Some(leader_epoch) = self.partitions.get(&id).map(|it| it.leader_epoch()) else { continue };
             if next == Next::RequestBounds {

@@ -1,6 +1,6 @@
-//! A partition that joins a fetcher does not wait for the long poll of the fetcher's other partitions
-//! (issue 30).
+//! Neither a partition that joins a fetcher nor a consumer of a follower waits for the fetcher's long poll.
 
+use ottla_broker::testkit::{metadata, requests};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -159,4 +159,55 @@ fn follower_interrupts_long_poll_once_and_continues_if_leader_does_not_end_it() 
     cluster.advance(millis(1));
     assert_eq!(produced(&mut cluster, ticket), Some((0, 0)));
     assert_eq!(cluster.delivered[&ApiKey::ApiVersions], 1);
+}
+
+/// Sends a consumer's long poll to broker 2, which is a follower.
+fn wait_on_follower(cluster: &mut Cluster, offset: i64) -> Ticket {
+    let topic = metadata::Topic { name: TOPIC, id: cluster.id(0).topic_id, ..metadata::ORDERS };
+    cluster.send(2, 12, &requests::fetch_from(topic, &[(0, offset)], 30_000, 1))
+}
+
+fn received(cluster: &mut Cluster, ticket: Ticket) -> Option<Vec<String>> {
+    cluster.take::<FetchRequest>(ticket).map(|response| values(requests::fetched(&response)))
+}
+
+#[test]
+fn consumer_of_follower_gets_record_within_milliseconds() {
+    with_long_polls(|cluster| {
+        create(cluster, &[1, 2, 3], &[]);
+        let early = wait_on_follower(cluster, 0);
+        acknowledged(cluster, 1, &["a"]);
+        cluster.advance(millis(2));
+        assert_eq!(received(cluster, early).unwrap(), ["a"]);
+        cluster.advance(seconds(1));
+        acknowledged(cluster, 1, &["b"]);
+        let late = wait_on_follower(cluster, 1);
+        cluster.advance(millis(2));
+        assert_eq!(received(cluster, late).unwrap(), ["b"]);
+    });
+}
+
+#[test]
+fn follower_backs_off_while_the_high_watermark_waits_for_another_follower() {
+    let mut cluster = Cluster::new(3, 1, &[]);
+    create(&mut cluster, &[1, 2, 3], &[]);
+    cluster.pause(3);
+    let ticket = wait_on_follower(&mut cluster, 0);
+    cluster.delivered.clear();
+    produce(&mut cluster, 1, 1, &["a"]);
+    cluster.advance(seconds(2));
+    assert_eq!(received(&mut cluster, ticket), None);
+    assert!((10..=14).contains(&cluster.delivered[&ApiKey::Fetch]), "{:?}", cluster.delivered);
+}
+
+#[test]
+fn follower_without_consumers_fetches_once_for_each_record() {
+    let mut cluster = Cluster::new(2, 1, &[]);
+    create(&mut cluster, &[1, 2], &[]);
+    cluster.delivered.clear();
+    for _ in 0..5 {
+        acknowledged(&mut cluster, 1, &["a"]);
+        cluster.advance(millis(100));
+    }
+    assert_eq!(Vec::from_iter(cluster.delivered), [(ApiKey::Fetch, 5)]);
 }

@@ -93,14 +93,17 @@ pub(super) fn read_one(
     check_reader(&cx.image, partition, target, reader.params)?;
     let kind = reader.params.reader();
     let is_follower = kind == ReaderKind::Follower;
+    let is_stalled = replicas.log_dirs().get(partition.log_dir()).is_stalled;
     let disk = LocalRead {
-        access: if replicas.log_dirs().get(partition.log_dir()).is_stalled {
-            Access::Overdue
-        } else {
-            reader.access
-        },
+        access: if is_stalled { Access::Overdue } else { reader.access },
         is_throttled: is_follower && replicas.is_throttled_for(cx, id, BrokerId(reader.params.replica_id)),
     };
+    if !partition.is_leader()
+        && target.fetch_offset >= partition.high_watermark()
+        && partition.has_uncommitted_records()
+    {
+        replicas.await_high_watermark(id, reader.now);
+    }
     let beyond_log_end_error = cx.beyond_log_end_error(reader.now).filter(|_| !is_follower);
     let partition = replicas.partition_mut(id).ok_or_else(|| cx.missing_partition_error(id))?;
     // Opening the log initializes the high watermark.

@@ -42,6 +42,16 @@ impl Partition {
             && self.replicas.as_ref().is_none_or(|replicas| replicas.waiters.is_empty()))
     }
 
+    /// Returns `true` if a consumer's fetch has waited since the high watermark last changed.
+    pub fn has_waiting_consumers(&self) -> bool {
+        !self.fetch_waiters.is_empty()
+    }
+
+    /// Returns `true` if the log has records at or above the high watermark.
+    pub fn has_uncommitted_records(&self) -> bool {
+        matches!(&self.log, LogState::Open(log) if log.log_end_offset() > self.high_watermark())
+    }
+
     /// Removes and returns all delayed requests of the partition.
     pub fn take_waiters(&mut self) -> PartitionWaiters {
         let mut produces = std::mem::take(&mut self.produce_waiters);
