@@ -174,7 +174,11 @@ pub fn group(overrides: &ConfigMap, layers: &ConfigLayers) -> Vec<ConfigEntry> {
         };
         entry(def.name, Some(def), own.or_else(inherited), synonyms)
     };
-    group_defs().filter(|def| !def.internal || overrides.get(def.name).is_some()).map(entry).collect()
+    // The configs of a mirror mean nothing for any other group.
+    let shown = group_defs().filter(|def| {
+        !(def.internal || def.name.starts_with("ottla.mirror.")) || overrides.get(def.name).is_some()
+    });
+    shown.map(entry).collect()
 }
 
 /// Returns the configs of a client metrics subscription, sorted by name.
