@@ -52,7 +52,8 @@ pub fn compare(
             result.end = end;
             break;
         }
-        // A leader may begin its epoch with an empty batch in a gap, which not every replica of the source has.
+        // A leader may begin its epoch with an empty batch in a gap, which not every replica of the source
+        // has.
         let is_placeholder = own_header.record_count == 0
             && !own_header.has_producer_id()
             && !is_same_batch(their_header, own_header);
