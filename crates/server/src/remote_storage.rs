@@ -5,6 +5,7 @@
 //! Every call to a store blocks its thread, so it must not be made in an async task.
 
 mod backend;
+mod buffers;
 mod calls;
 mod errors;
 mod start_check;

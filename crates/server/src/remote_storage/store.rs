@@ -18,6 +18,7 @@ use ottla_storage::remote::{ObjectInfo, ObjectStore, RemoteError, RemoteErrorKin
 use tokio::sync::Semaphore;
 
 use super::backend::Backend;
+use super::buffers::Buffers;
 use super::calls::{Calls, Cancellation};
 use super::errors;
 
@@ -36,6 +37,7 @@ pub(super) struct Store {
     location: String,
     backend: Backend,
     calls: Calls,
+    buffers: Buffers,
     part_size: u64,
     /// One permit for each part in memory.
     parts: Semaphore,
@@ -56,6 +58,7 @@ impl Store {
             location: config.to_string(),
             backend: Backend::new(config)?,
             calls: Calls::new(config.call_timeout, cpu_count, cancellation)?,
+            buffers: Buffers::default(),
             part_size: config.part_size as u64,
             parts: Semaphore::new((upload_memory / config.part_size).max(PARTS_IN_MEMORY_MIN)),
             attributes: class.collect(),
@@ -79,7 +82,7 @@ impl Store {
             }
             match objects.get_opts(&path, GetOptions::new().with_range(range)).await {
                 Err(error) if errors::is_beyond_end(&error) => Ok(Bytes::new()),
-                result => result?.bytes().await,
+                result => self.buffers.collect(result?).await,
             }
         })
         .await
