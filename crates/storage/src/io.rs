@@ -6,7 +6,7 @@
 use std::fmt;
 use std::io::IoSlice;
 use std::os::fd::BorrowedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_protocol::time::Timestamp;
@@ -101,6 +101,9 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Removes the permissions of other users from a file or directory. A failure is logged: a mounted volume
     /// may belong to another user. Only a real file system has permissions.
     fn make_private(&self, _path: &Path) {}
+    /// Reads the start of small files into the page cache, many at a time, and ignores errors. Only a real
+    /// file system does anything. Blocks on disk I/O.
+    fn prefetch(&self, _paths: &[PathBuf]) {}
     /// Renames a file or directory; an existing file at `to` is replaced atomically.
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StorageError>;
     /// Removes a file. Returns `false` if it does not exist.
@@ -178,6 +181,11 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Evicts the pages from `position` on that are not waiting to be written, so that reads return what is
     /// or will be on the disk. Linux keeps the pages of a failed sync readable, but never writes them.
     fn evict_clean_pages(&self, _position: u64) {}
+
+    /// Returns the content from `position` on, if the heap holds it.
+    fn memory_at(&self, _position: u64) -> Option<&[u8]> {
+        None
+    }
 
     /// Returns the number of heap bytes that hold the file's content, which is 0 for a real file.
     fn memory_size(&self) -> usize {

@@ -194,12 +194,13 @@ fn send(stream: &TcpStream, bytes: &[u8], has_more: bool) -> io::Result<usize> {
 /// Sends all or part of a splice from its file to the socket. Returns the number of bytes sent.
 fn send_file(stream: &TcpStream, splice: &Splice) -> io::Result<usize> {
     let count = splice.size.min(SENDFILE_BYTES_MAX) as usize;
-    let sent = match splice.file.as_fd() {
-        Some(fd) => stream.try_io(Interest::WRITABLE, || {
+    let sent = match (splice.file.as_fd(), splice.file.memory_at(splice.position)) {
+        (_, Some(bytes)) => send(stream, &bytes[..count.min(bytes.len())], false)?,
+        (Some(fd), None) => stream.try_io(Interest::WRITABLE, || {
             let mut position = splice.position;
             Ok(rustix::fs::sendfile(stream, fd, Some(&mut position), count)?)
         })?,
-        None => {
+        (None, None) => {
             let mut copy = vec![0; count.min(64 * 1024)];
             let read = splice.file.read_at(&mut copy, splice.position).map_err(io::Error::other)?;
             stream.try_write(&copy[..read])?

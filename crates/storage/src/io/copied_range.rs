@@ -43,8 +43,7 @@ impl DiskFile for CopiedRange {
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> Result<usize, StorageError> {
-        let from = position.checked_sub(self.start).ok_or_else(|| self.unsupported(Operation::Read))?;
-        let rest = usize::try_from(from).ok().and_then(|from| self.bytes.get(from..)).unwrap_or_default();
+        let rest = self.memory_at(position).ok_or_else(|| self.unsupported(Operation::Read))?;
         let size = rest.len().min(buffer.len());
         buffer[..size].copy_from_slice(&rest[..size]);
         Ok(size)
@@ -76,6 +75,11 @@ impl DiskFile for CopiedRange {
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {
         None
+    }
+
+    fn memory_at(&self, position: u64) -> Option<&[u8]> {
+        let from = position.checked_sub(self.start)?;
+        Some(usize::try_from(from).ok().and_then(|from| self.bytes.get(from..)).unwrap_or_default())
     }
 
     fn memory_size(&self) -> usize {

@@ -2,7 +2,7 @@
 
 use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
@@ -23,6 +23,9 @@ mod progress;
 
 /// Maximum number of slices in one vectored write (`IOV_MAX`).
 const SLICES_MAX: usize = 1024;
+/// Maximum number of files that [`Disk::prefetch`] reads at a time, and the minimum number for each thread.
+const PREFETCH_THREADS_MAX: usize = 16;
+const PREFETCH_FILES_MIN: usize = 64;
 
 /// Descriptors are a resource of the process, so all [`PosixDisk`] values share one count.
 static OPEN_FILES: LazyLock<OpenFiles> = LazyLock::new(OpenFiles::default);
@@ -151,6 +154,21 @@ impl Disk for PosixDisk {
         open_dir(dir)
             .and_then(|fd| retry(|| fs::fsync(&fd)))
             .map_err(|errno| StorageError::new(Operation::SyncDir, dir, errno))
+    }
+
+    fn prefetch(&self, paths: &[PathBuf]) {
+        let prefetch = |path| {
+            let file = fs::open(path, OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
+            fs::fadvise(file, 0, std::num::NonZero::new(4096), Advice::WillNeed)
+        };
+        let count = paths.len().div_ceil(PREFETCH_THREADS_MAX).max(PREFETCH_FILES_MIN);
+        std::thread::scope(|scope| {
+            for paths in paths.chunks(count).filter(|paths| paths.len() >= PREFETCH_FILES_MIN) {
+                let read = move || paths.iter().for_each(|path| _ = prefetch(path));
+                // Without the thread, the caller reads these files more slowly.
+                let _ = std::thread::Builder::new().name("prefetch".to_owned()).spawn_scoped(scope, read);
+            }
+        });
     }
 
     fn sync_all(&self, dir: &Path) -> Result<(), StorageError> {

@@ -18,7 +18,8 @@ use ottla_storage::io::Disk;
 use ottla_storage::io::overlay::OverlayDisk;
 use ottla_storage::journal::Journal;
 use ottla_storage::layout::{
-    CLUSTER_METADATA_DIR, FileKind, FileName, ReplicaDirKind, ReplicaDirName, TopicPartition,
+    CLUSTER_METADATA_DIR, FileKind, FileName, PARTITION_METADATA, ReplicaDirKind, ReplicaDirName,
+    TopicPartition,
 };
 use ottla_storage::log_dir::{Checkpoints, CleanShutdown, LogDir, LogDirError, MetaProperties};
 use ottla_storage::meta_properties::check_agreement;
@@ -355,6 +356,8 @@ pub(in crate::node) fn take_inventory(
     let (mut replicas, mut copies) = (Vec::new(), Vec::new());
     let mut to_remove = Vec::new();
     let mut strays = Vec::new();
+    // After a reboot, each of these files would otherwise wait for the disk in turn.
+    dir.disk().prefetch(&Vec::from_iter(replica_dirs.iter().map(|(_, path)| path.join(PARTITION_METADATA))));
     for (name, path) in replica_dirs {
         let was_synced = clean_shutdown.is_some() || checkpoints.has_synced_records(&name.topic_partition);
         let find_reason = |disk: &dyn Disk| match stray_reason(disk, image, node_id, &name, &path)? {
