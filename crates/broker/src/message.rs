@@ -1,5 +1,6 @@
 //! Messages between a broker's data plane and control plane, and types that both share with the host.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -66,6 +67,24 @@ pub struct NodeResponse {
     pub request: RequestId,
     /// A whole response frame: size, header, body. `None` closes the connection without a response.
     pub frame: Option<Vec<u8>>,
+}
+
+/// A change of some of the checkpoint entries that a shard has reported.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CheckpointChange {
+    /// The topics and partition indexes whose entries are removed, in every log directory.
+    pub names: BTreeSet<(Arc<str>, i32)>,
+    /// The entries that replace them.
+    pub entries: Vec<PartitionCheckpoint>,
+}
+
+impl CheckpointChange {
+    /// Returns a shard's entries after the change.
+    #[must_use]
+    pub fn apply(&self, entries: &[PartitionCheckpoint]) -> Vec<PartitionCheckpoint> {
+        let kept = entries.iter().filter(|it| !self.names.contains(&(Arc::clone(&it.topic), it.partition)));
+        kept.chain(&self.entries).cloned().collect()
+    }
 }
 
 /// The offsets of one partition's log, for the checkpoint files of its log directory.
@@ -198,6 +217,13 @@ pub enum NodeMessage {
         shard: ShardId,
         /// One entry for each of the shard's logs.
         entries: Vec<PartitionCheckpoint>,
+    },
+    /// A change of the entries of a shard that has sent `Checkpoints` before.
+    CheckpointsChanged {
+        /// The shard that the partitions are on.
+        shard: ShardId,
+        /// The change.
+        change: CheckpointChange,
     },
     /// A shard has opened the logs of the first image: once all have, the broker is unfenced.
     ShardReady {

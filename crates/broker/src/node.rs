@@ -388,6 +388,10 @@ impl Node {
                 }
                 Ok(())
             }
+            NodeInput::FromShard(NodeMessage::CheckpointsChanged { shard, change }) => {
+                self.checkpoints.change(shard, &change);
+                Ok(())
+            }
             NodeInput::FromShard(NodeMessage::ShardReady { shard }) => self.shard_ready(shard),
             NodeInput::FromShard(NodeMessage::ReplicasPlaced { replicas }) => {
                 self.assign_replicas(&replicas);

@@ -139,6 +139,8 @@ pub struct ShardSetup {
     pub id: ShardId,
     /// Number of shards of the broker.
     pub shard_count: u16,
+    /// Maximum number of replicas that a periodic task visits in one step.
+    pub step_size: usize,
     /// The identity of the broker.
     pub identity: Identity,
     /// The file system.
@@ -159,6 +161,11 @@ pub struct ShardSetup {
     pub seed: u64,
     /// Seed of hash keys that clients must not predict. In production it comes from the operating system.
     pub secret_seed: [u8; 32],
+}
+
+impl ShardSetup {
+    /// The `step_size` of a real broker. Such a step takes less than a millisecond.
+    pub const STEP_SIZE: usize = 256;
 }
 
 /// One shard of the data plane. It owns its components, and passes inputs and events between them.
@@ -188,6 +195,7 @@ impl Shard {
         let cx = ShardContext {
             id: setup.id,
             shard_count: setup.shard_count.max(1),
+            step_size: setup.step_size.max(1),
             identity: setup.identity,
             disk: setup.disk,
             remote_storage: setup.remote_storage,
@@ -640,7 +648,7 @@ impl Shard {
                 apis.replicas.take_log_dir_offline(apis.cx, dir_index)
             }
             InterShardMessage::FollowerClosed(connection) => {
-                apis.replicas.on_follower_disconnected(connection, now)
+                apis.replicas.on_follower_disconnected(apis.cx, connection, now)
             }
             InterShardMessage::CleanerThreadFree => apis.replicas.wake_cleaner(),
         }
@@ -792,6 +800,7 @@ impl Shard {
             api::evict_idle(&mut self.apis(), now);
             self.coordinators.evict_members(&self.cx, now);
         }
+        self.remote.apply_late_configs(&mut self.replicas);
         self.remote.run(&mut self.cx, &mut self.replicas, now);
         if self.offsets_collector.queue.is_empty() {
             self.offsets_collector.queue = self.remote.take_due_offsets(&self.cx, &self.replicas);

@@ -491,7 +491,10 @@ impl ShardFactory {
     /// Creates a shard, which opens its logs. Errors: the reason why that failed.
     pub fn make(&self, sim: &Sim, id: u16, start: &BrokerStart, now: Now) -> Result<Shard, String> {
         let node_id: BrokerId = self.identity.node_id;
+        let seed = sim.random(crate::random::Random::next_u64);
         let setup = ShardSetup {
+            // The simulated shards have few replicas.
+            step_size: if seed.is_multiple_of(2) { 3 } else { ShardSetup::STEP_SIZE },
             schemas: None,
             secret_seed: secret_seed(id, now),
             id: ShardId(id),
@@ -504,7 +507,7 @@ impl ShardFactory {
             image: Arc::clone(&start.image),
             budgets: self.budgets.clone(),
             remote_storage: self.remote_storage.clone().filter(|_| id < self.shard_count),
-            seed: sim.random(crate::random::Random::next_u64),
+            seed,
         };
         Shard::new(setup, now).map_err(|error| error.to_string())
     }

@@ -155,7 +155,7 @@ impl Run {
             Step::Retain => {
                 self.begin();
                 let end = self.log.log().log_end_offset();
-                let retained = self.log.log().apply_retention(end, end, at(0).wall).unwrap();
+                let retained = self.log.log().apply_retention(end, end, usize::MAX, at(0).wall).unwrap();
                 retained.unlink.run(&*self.log.disk.shared()).unwrap();
             }
             Step::Roll => {

@@ -138,12 +138,6 @@ impl EffectiveTopicConfig {
         config
     }
 
-    /// Returns the config of a topic without overrides.
-    #[must_use]
-    pub fn defaults(broker: &BrokerConfig) -> Self {
-        Self::new(broker.topic_config.clone(), broker)
-    }
-
     fn new(topic: TopicConfig, broker: &BrokerConfig) -> Self {
         Self {
             log: Arc::new(log_config(&topic, broker)),

@@ -14,7 +14,7 @@ use ottla_storage::layout::TopicPartition;
 use ottla_storage::log_dir::{CheckpointKind, Checkpoints as StoredCheckpoints, LogDir};
 
 use super::job::{CheckpointFile, Work};
-use crate::message::PartitionCheckpoint;
+use crate::message::{CheckpointChange, PartitionCheckpoint};
 use crate::request::ShardId;
 
 type Entries = BTreeMap<TopicPartition, Offset>;
@@ -130,6 +130,13 @@ impl CheckpointWriter {
             if has_removed_entry {
                 file.due = Monotonic(0);
             }
+        }
+    }
+
+    /// Replaces some entries of a shard that has reported.
+    pub(super) fn change(&mut self, shard: ShardId, change: &CheckpointChange) {
+        if let Some(entries) = self.by_shard.get(&shard) {
+            self.update(shard, change.apply(entries));
         }
     }
 

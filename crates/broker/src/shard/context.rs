@@ -60,6 +60,8 @@ pub(crate) struct ShardContext {
     pub id: ShardId,
     /// Number of shards that own partitions; at least 1.
     pub shard_count: u16,
+    /// Maximum number of replicas that a periodic task visits in one step.
+    pub step_size: usize,
     pub identity: Identity,
     pub disk: Arc<dyn Disk>,
     /// The object store; `None` unless the config enables tiered storage.

@@ -15,7 +15,6 @@ use ottla_protocol::time::{ClockWatch, Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::io::StorageError;
 use ottla_storage::log::{FlushTicket, JournalTicket, Log};
-use rustc_hash::FxHashMap;
 
 use crate::config::source::EffectiveTopicConfig;
 use crate::shard::context::{ShardContext, millis};
@@ -25,13 +24,20 @@ use cleaner::LogCleaner;
 use dirs::LogDirs;
 use flush::Flushes;
 use free_space::FreeSpace;
+pub(crate) use logs::{Cursor, Logs};
 use retention::Removals;
 
 mod cleaner;
 pub(crate) mod dirs;
 pub(crate) mod flush;
 mod free_space;
+mod logs;
 mod retention;
+
+/// A shard closes its logs in at most this many jobs per directory, each with at least this many logs. The
+/// jobs run in parallel, and each may sync the whole file system.
+const CLOSE_JOBS_MAX: usize = 4;
+const CLOSE_JOB_LOGS_MIN: usize = 1000;
 
 /// A replica's log, as the [`LogManager`] sees it.
 pub(crate) trait ManagedLog {
@@ -57,9 +63,6 @@ pub(crate) trait ManagedLog {
     fn start_commit(&mut self) -> Option<JournalTicket>;
 }
 
-/// The logs of a shard.
-pub(crate) type Logs<L> = FxHashMap<PartitionId, L>;
-
 /// A result of the [`LogManager`]'s work that the owner of the log must handle.
 pub(crate) enum LogEvent {
     /// An operation on the partition's log failed, which may take its directory offline.
@@ -81,6 +84,10 @@ pub(crate) struct LogManager {
     next_retention: Monotonic,
     /// The time of the next attempt to free space; never while no directory is full.
     next_reclaim: Monotonic,
+    /// Indexed like `log_dirs`: `true` if the last attempt to free space found the directory full.
+    is_reclaimed: Vec<bool>,
+    /// Logs whose retention check is due, or has more segments to delete; with `true` in a full directory.
+    due_retention: VecDeque<(PartitionId, bool)>,
     /// Logs whose retention check is repeated when their job ends.
     postponed_retention: BTreeSet<PartitionId>,
     /// Both clocks at the last retention check.
@@ -102,6 +109,8 @@ impl LogManager {
             removals: Removals::default(),
             next_retention: now.mono + millis(config.initial_task_delay_ms),
             next_reclaim: Monotonic::NEVER,
+            is_reclaimed: Vec::new(),
+            due_retention: VecDeque::new(),
             postponed_retention: BTreeSet::new(),
             retention_clock: ClockWatch::new(now),
             has_clock_jumped: false,
@@ -132,15 +141,22 @@ impl LogManager {
 
     /// Returns the time of the next retention check, compaction step or file removal.
     pub fn next_deadline(&self) -> Monotonic {
+        if !self.due_retention.is_empty() {
+            return Monotonic(0);
+        }
         let removal = self.removals.first_due().unwrap_or(Monotonic::NEVER);
         self.next_retention.min(self.next_reclaim).min(self.cleaner.next_deadline()).min(removal)
     }
 
-    /// Starts the job that closes and flushes logs in the directory at index `at`.
-    pub fn close_logs(&mut self, cx: &mut ShardContext, at: usize, logs: Vec<Log>) {
-        let (disk, path) = (Arc::clone(&cx.disk), self.log_dirs.get(at).path.clone());
-        self.closing += 1;
-        cx.rpc.push(ShardEffect::Run(Job::Close { disk, path, logs }));
+    /// Starts the jobs that close and flush logs in the directory at index `at`.
+    pub fn close_logs(&mut self, cx: &mut ShardContext, at: usize, mut logs: Vec<Log>) {
+        let job_size = logs.len().div_ceil(CLOSE_JOBS_MAX).max(CLOSE_JOB_LOGS_MIN);
+        while !logs.is_empty() {
+            let (disk, path) = (Arc::clone(&cx.disk), self.log_dirs.get(at).path.clone());
+            let logs = logs.split_off(logs.len().saturating_sub(job_size));
+            self.closing += 1;
+            cx.rpc.push(ShardEffect::Run(Job::Close { disk, path, logs }));
+        }
     }
 
     /// Records the end of a job of [`Self::close_logs`].

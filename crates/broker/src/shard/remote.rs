@@ -225,21 +225,18 @@ impl RemoteLogManager {
             self.claim.on_brokers_changed(cx, now);
         }
         self.writer.wake(now.mono);
-        let ids: Vec<PartitionId> = match changes {
-            Some(changes)
-                if !is_replaced && changes.configs.is_empty() && changes.deleted_topics.is_empty() =>
-            {
-                let ids = changes.topics.iter().flat_map(|(topic_id, changed)| {
-                    changed
-                        .partitions
-                        .iter()
-                        .map(|index| PartitionId { topic_id: *topic_id, partition: *index })
-                });
-                ids.collect()
+        let ids: BTreeSet<PartitionId> = match changes {
+            Some(changes) if !is_replaced => {
+                let id = |topic_id| move |index: &i32| PartitionId { topic_id, partition: *index };
+                let changed =
+                    changes.topics.iter().flat_map(|(topic, it)| it.partitions.iter().map(id(*topic)));
+                let deleted =
+                    changes.deleted_topics.values().flat_map(|it| it.partitions.keys().map(id(it.id)));
+                changed.chain(deleted).chain(replicas.take_reconfigured()).collect()
             }
             _ => {
                 let tiered = replicas.partitions().filter(|it| may_have_objects(it)).map(|it| it.id());
-                tiered.chain(self.tasks.keys().copied()).collect::<BTreeSet<_>>().into_iter().collect()
+                tiered.chain(self.tasks.keys().copied()).collect()
             }
         };
         ids.into_iter().for_each(|id| self.reconcile(replicas, id));
@@ -247,6 +244,11 @@ impl RemoteLogManager {
         if changes.is_some_and(|it| it.acls || !it.configs.is_empty() || !it.deleted_topics.is_empty()) {
             self.backups.on_metadata_changed(now);
         }
+    }
+
+    /// Applies the configs that have reached replicas after their image.
+    pub fn apply_late_configs(&mut self, replicas: &mut ReplicaManager) {
+        replicas.take_reconfigured().into_iter().for_each(|id| self.reconcile(replicas, id));
     }
 
     /// Passes a partition's segments to its replica, and starts, ends or wakes its leader's task.

@@ -15,17 +15,17 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, PartitionId};
 use ottla_storage::compaction::{CleanError, CleaningStep};
 
-use crate::message::PartitionCheckpoint;
 use crate::shard::context::ShardContext;
 use crate::shard::log_manager::dirs::LogDirs;
 use crate::shard::log_manager::{LogEvent, LogManager, Logs};
-use checkpoints::{DeletedLogs, checkpoint_interval};
+use checkpoints::{CheckpointReports, checkpoint_interval};
 use fetcher::Fetcher;
 use future_replicas::ReplicaMoves;
 use leader::IsrChanges;
 use partition::{Partition, PartitionWaiters};
 use producer_limit::ProducerEntries;
 use repair::Repair;
+use sweeps::{Sweep, Task};
 use tiered::PausedFollower;
 
 mod checkpoints;
@@ -50,6 +50,7 @@ mod resignation;
 mod shutdown;
 pub(crate) mod snapshot;
 pub(crate) mod status;
+mod sweeps;
 pub(crate) mod tiered;
 pub(crate) mod verification;
 
@@ -99,11 +100,13 @@ pub(crate) struct ReplicaManager {
     /// The [`Partition::flush_deadline`] of every partition that has one.
     flush_deadlines: BTreeSet<(Monotonic, PartitionId)>,
     next_checkpoint: Monotonic,
-    deleted_logs: DeletedLogs,
+    checkpoints: CheckpointReports,
+    /// The tasks in progress that visit every replica.
+    sweeps: VecDeque<Sweep>,
+    /// Partitions whose configs may have changed, on a broker with remote storage.
+    reconfigured: Vec<PartitionId>,
     /// Names of the most recently deleted topics, oldest first.
     deleted_topic_names: VecDeque<Arc<str>>,
-    /// The checkpoint entries at the time of the shutdown.
-    last_report: Vec<PartitionCheckpoint>,
     /// Set once a stopping shard has handed its logs to the jobs that close them.
     has_closed_logs: bool,
     /// Cleared if a log could not be closed cleanly, so that the next start runs recovery.
@@ -130,9 +133,10 @@ impl ReplicaManager {
             unconfirmed: BTreeSet::new(),
             flush_deadlines: BTreeSet::new(),
             next_checkpoint: now.mono + checkpoint_interval(&cx.config),
-            deleted_logs: DeletedLogs::default(),
+            checkpoints: CheckpointReports::default(),
+            sweeps: VecDeque::new(),
+            reconfigured: Vec::new(),
             deleted_topic_names: VecDeque::new(),
-            last_report: Vec::new(),
             has_closed_logs: false,
             is_close_clean: true,
         }
@@ -206,16 +210,14 @@ impl ReplicaManager {
 
     /// Returns the time of the next call to [`Self::tick`].
     pub fn next_deadline(&self, cx: &ShardContext) -> Monotonic {
-        let opening = if self.may_open_unused_log() { Monotonic(0) } else { Monotonic::NEVER };
+        if self.may_open_unused_log() || !self.sweeps.is_empty() {
+            return Monotonic(0);
+        }
         // A stopping shard continues no move, so a due one would stay due.
         let moves = if cx.is_stopping { Monotonic::NEVER } else { self.moves.next_deadline() };
         let replication =
             self.isr_changes.deadline().min(self.next_fetch(cx)).min(moves).min(self.next_repair(cx));
-        opening
-            .min(replication)
-            .min(self.next_checkpoint)
-            .min(self.next_flush())
-            .min(self.logs.next_deadline())
+        replication.min(self.next_checkpoint).min(self.next_flush()).min(self.logs.next_deadline())
     }
 
     /// Advances a changed partition: its move, its high watermark, its flush and its ISR.
@@ -248,36 +250,40 @@ impl ReplicaManager {
     /// Runs the periodic tasks that are due. Returns `true` if the checkpoint interval has elapsed.
     pub(crate) fn tick(&mut self, cx: &mut ShardContext, now: Now) -> bool {
         self.open_unused_logs(cx, now);
-        self.maybe_report_recovered(cx);
+        self.maybe_report_recovered(cx, now);
+        self.logs.run_retention(cx, &mut self.partitions, now);
+        self.continue_sweep(cx, now);
         let is_checkpoint_due = self.next_checkpoint <= now.mono;
         if is_checkpoint_due {
             self.next_checkpoint = now.mono + checkpoint_interval(&cx.config);
             // A stopping shard has sent its last report and closed its logs.
             if !cx.is_stopping {
-                self.limit_producer_entries(cx);
-                self.fail_unopened(cx);
-                self.repeat_quarantine_reports(cx);
-                self.find_corrupt_logs(cx, now);
-                self.retry_flushes();
+                self.start_sweep(cx, Task::Producers, now);
                 self.logs.trim_journals(cx, &mut self.partitions);
-                self.report_checkpoints(cx);
+                self.start_sweep(cx, Task::Checkpoint, now);
             }
         }
         if self.logs.is_retention_due(cx, now) {
-            for partition in self.partitions.values_mut() {
-                partition.expire_verifications(now.wall);
-            }
-            self.logs.retain(&mut self.partitions, now);
+            self.start_sweep(cx, Task::Retention, now);
         }
-        self.logs.reclaim_space(cx, &mut self.partitions, is_checkpoint_due, now);
+        if self.logs.begin_reclaim(cx, is_checkpoint_due, now) {
+            self.start_sweep(cx, Task::Reclaim, now);
+        }
         self.flush_expired(now);
         let moves = &self.moves;
         self.logs.tick_cleaner(cx, &mut self.partitions, &|id| moves.is_moving(id), now);
         self.tick_moves(cx, now);
         self.tick_repairs(cx, now);
         self.logs.run_removals(cx, now.mono);
-        self.check_lag(cx, now);
+        if self.isr_changes.take_due_lag_check(now.mono) {
+            self.start_sweep(cx, Task::Lag, now);
+        }
         is_checkpoint_due
+    }
+
+    /// Takes the partitions whose configs may have changed. There are none without remote storage.
+    pub(crate) fn take_reconfigured(&mut self) -> Vec<PartitionId> {
+        std::mem::take(&mut self.reconfigured)
     }
 
     /// Makes the next tick look for a log to compact.

@@ -108,6 +108,8 @@ pub struct Options {
     pub journal_file_bytes: u64,
     /// Budgets shared with the shards, so a test can inspect and exhaust them.
     pub budgets: BrokerBudgets,
+    /// See [`ShardSetup::step_size`].
+    pub step_size: usize,
     /// The object store, if `broker_configs` enable tiered storage. Each start has an empty cache.
     pub store: Option<SimulatedStore>,
 }
@@ -126,6 +128,7 @@ impl Default for Options {
             offline_dir: None,
             store: None,
             files_max: 1000,
+            step_size: ShardSetup::STEP_SIZE,
             journal_file_bytes: 1 << 20,
             budgets: BrokerBudgets::default(),
         }
@@ -298,6 +301,7 @@ impl BrokerHost {
             secret_seed: std::array::from_fn(|index| [id as u8, self.boot_count][index % 2]),
             id: ShardId(id),
             shard_count: options.shard_count,
+            step_size: options.step_size,
             identity: Identity {
                 cluster_id: "cluster".into(),
                 node_id,
@@ -496,6 +500,8 @@ impl BrokerHost {
                         ShardEffect::ToNode(message) => {
                             if let NodeMessage::Checkpoints { shard, entries } = &message {
                                 self.checkpoints.insert(*shard, entries.clone());
+                            } else if let NodeMessage::CheckpointsChanged { shard, change } = &message {
+                                self.checkpoints.insert(*shard, change.apply(&self.checkpoints[shard]));
                             }
                             self.to_node.push(message);
                         }
@@ -705,7 +711,10 @@ impl BrokerHost {
         let _no_syncs = self.disk.forbid_syncs();
         let shard = &mut self.shards[usize::from(connection.shard().0)];
         let buffer = bytes::Bytes::copy_from_slice(frame);
-        let frame = crate::request::RequestFrame { bytes: &buffer, buffer: Some(&buffer) };
+        let frame = crate::request::RequestFrame {
+            bytes: &buffer,
+            buffer: (frame.len() > 16 << 10).then_some(&buffer),
+        };
         (request, shard.request_timed(state, request, frame, &mut sink, self.now, || self.request_time), sink)
     }
 

@@ -8,7 +8,7 @@ use ottla_client::{Connection, NewTopic};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use ottla_protocol::record::{BatchBuilder, BatchOptions};
+use ottla_protocol::record::{BatchBuilder, BatchOptions, batches};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::TopicId;
 use rustix::process::Signal;
@@ -206,4 +206,54 @@ async fn every_shard_knows_a_topic_once_its_creation_is_acknowledged() {
         }
         join_all(queued.into_iter().map(|it| it.response())).await;
     }
+}
+
+#[tokio::test]
+async fn large_batches_change_shards_uncopied_and_intact() {
+    let mut server = Server::new(4);
+    server.start().await;
+    let connection = server.connection().await;
+    let topic = Topic::create(&server, &connection, 8).await;
+    let value = |number: i32| vec![number as u8; 16_384 + number as usize];
+    let requests = Vec::from_iter((0..400).map(|number| {
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        batch.append(Timestamp(1), None, Some(&value(number)), &[]).unwrap();
+        let partition_data =
+            vec![PartitionProduceData { index: number % 8, records: Some(batch.build().into()) }];
+        let topic_data = vec![TopicProduceData { name: TOPIC.into(), topic_id: topic.id.0, partition_data }];
+        ProduceRequest { acks: 1, timeout_ms: 60_000, topic_data, ..Default::default() }
+    }));
+    // The first large request arrives through the shard's shared buffer.
+    connection.send(&requests[0]).await.unwrap();
+    for pipelined in requests[1..].chunks(5) {
+        let mut in_flight = Vec::new();
+        for request in pipelined {
+            in_flight.push(connection.enqueue(request, 12, TIMEOUT).await.unwrap());
+        }
+        for request in in_flight {
+            assert_eq!(request.response().await.unwrap().responses[0].partition_responses[0].error_code, 0);
+        }
+    }
+    for partition in 0..8 {
+        let partitions =
+            vec![FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() }];
+        let topics = vec![FetchTopic { topic: TOPIC.into(), topic_id: topic.id.0, partitions }];
+        let response = connection.send(&FetchRequest { topics, ..Default::default() }).await.unwrap();
+        let records = response.responses[0].partitions[0].records.clone().unwrap();
+        let stored = Vec::from_iter(batches(&records).flatten());
+        assert_eq!(stored.len(), 50);
+        for (batch, number) in stored.iter().zip((partition..).step_by(8)) {
+            assert!(
+                batch.verify_crc().is_ok() && batch.bytes().ends_with(&[value(number), vec![0]].concat())
+            );
+        }
+    }
+    let total = async |name: &str| -> f64 {
+        let metrics = server.http().get("/metrics").await.body;
+        let series = metrics.lines().filter(|line| line.starts_with(name));
+        series.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
+    };
+    let is_sampled = async || (total("ottla_shard_messages_total").await >= 400.0).then_some(());
+    eventually("the metrics have the requests", is_sampled).await;
+    assert!(total("ottla_shard_copied_bytes_total").await < 20_000.0);
 }

@@ -282,6 +282,7 @@ impl Threads {
             secret_seed: secret_seed()?,
             id: ShardId(id),
             shard_count: self.shard_count,
+            step_size: ShardSetup::STEP_SIZE,
             identity: self.identity.clone(),
             disk: Arc::clone(&self.disk),
             log_dirs: LogDirs::new(&start.log_dirs),

@@ -70,10 +70,11 @@ impl Log {
         high_watermark: Offset,
         now: Timestamp,
     ) -> Result<Retained, StorageError> {
-        self.apply_retention(high_watermark, Offset::ZERO, now)
+        self.apply_retention(high_watermark, Offset::ZERO, usize::MAX, now)
     }
 
     /// Like [`Self::delete_old_segments`], for a log whose records below `copied_end` are in remote storage.
+    /// It deletes at most `count_max` segments.
     ///
     /// If the log is tiered and copying is enabled, the local retention applies instead. It deletes only
     /// copied segments, keeps the log start offset, and rolls an expired active segment so that it is copied.
@@ -81,6 +82,7 @@ impl Log {
         &mut self,
         high_watermark: Offset,
         copied_end: Offset,
+        count_max: usize,
         now: Timestamp,
     ) -> Result<Retained, StorageError> {
         self.check_usable()?;
@@ -93,7 +95,7 @@ impl Log {
             deletes_by_age_and_size: self.config.cleanup_policy.delete || tiering.is_some(),
             now,
         };
-        let mut reasons = self.select_expired(&rules, tiering.map(|_| copied_end))?;
+        let mut reasons = self.select_expired(&rules, tiering.map(|_| copied_end), count_max)?;
         if tiering.is_some() {
             let is_active_expired = reasons.len() == self.segments.len();
             reasons
@@ -178,9 +180,10 @@ impl Log {
         &mut self,
         rules: &Rules,
         copied_end: Option<Offset>,
+        count_max: usize,
     ) -> Result<Vec<RetentionReason>, StorageError> {
         let (mut reasons, count) = (Vec::new(), self.segments.len());
-        for index in 0..count {
+        for index in 0..count.min(count_max) {
             let candidate = Candidate {
                 end_offset: self.segment_end(index),
                 is_active: index + 1 == count,

@@ -95,7 +95,7 @@ impl Tiered {
     /// Applies the local retention, and returns the base offsets of the deleted segments.
     fn retain(&mut self, copied_end: i64) -> Vec<i64> {
         let end = self.local.log().log_end_offset();
-        let retained = self.local.log().apply_retention(end, Offset(copied_end), NOW).unwrap();
+        let retained = self.local.log().apply_retention(end, Offset(copied_end), usize::MAX, NOW).unwrap();
         retained.unlink.run(&self.local.disk).unwrap();
         retained.dropped.iter().map(|(offset, _)| offset.0).collect()
     }

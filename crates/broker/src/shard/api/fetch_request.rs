@@ -44,7 +44,7 @@ pub(super) fn read(
     let key = |name: &str, id: Uuid| {
         if uses_topic_ids { TopicKey::Id(TopicId(id)) } else { TopicKey::Name(Arc::from(name)) }
     };
-    let mut targets = Vec::with_capacity(view.footprint.elements - view.topics().len());
+    let mut targets = Vec::new();
     for topic in view.topics() {
         let topic_key = key(&topic.topic, topic.topic_id);
         targets.extend(topic.partitions().map(|partition| target(topic_key.clone(), &partition)));

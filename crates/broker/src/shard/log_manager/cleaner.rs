@@ -23,7 +23,7 @@ use ottla_storage::compaction::{
 use ottla_storage::io::{Operation, StorageError};
 use ottla_storage::log::SwapError;
 
-use super::{LogEvent, LogManager, Logs, ManagedLog};
+use super::{Cursor, LogEvent, LogManager, Logs, ManagedLog};
 use crate::budget::cleaner_threads::CleanerPermit;
 use crate::shard::context::{ShardContext, millis};
 use crate::shard::job::{CleanTask, Job};
@@ -45,6 +45,8 @@ pub(crate) struct LogCleaner {
     next_scan: Monotonic,
     /// Time of the last scan, or of the start.
     last_scan: Monotonic,
+    /// The scan in progress: its position, and the dirty ratio and the id of the dirtiest log so far.
+    scan: Option<(Cursor, Option<(f64, PartitionId)>)>,
     rounds: BTreeMap<PartitionId, Round>,
     /// Cancelled rounds whose slice is still running. Its result must not touch a new log of the partition.
     cancelled: BTreeSet<PartitionId>,
@@ -82,7 +84,8 @@ impl LogCleaner {
             Round::Running { .. } => None,
             Round::Paused { until, .. } => Some(*until),
         });
-        paused.min().unwrap_or(Monotonic::NEVER).min(self.next_scan)
+        let scan = if self.scan.is_some() { Monotonic(0) } else { self.next_scan };
+        paused.min().unwrap_or(Monotonic::NEVER).min(scan)
     }
 
     /// Makes the next tick look for a dirty log.
@@ -143,16 +146,37 @@ impl LogManager {
                 self.continue_cleaning(cx, logs, id, step, now);
             }
         }
-        while self.cleaner.next_scan <= now.mono {
-            self.cleaner.last_scan = now.mono;
-            self.cleaner.next_scan = now.mono + backoff(&cx.config.log_manager);
-            if self.clean_dirtiest(cx, logs, is_moving, now)
-                && self.cleaner.rounds.len() < Self::cleaner_threads(cx)
+        while self.cleaner.scan.is_some() || self.cleaner.next_scan <= now.mono {
+            let (mut cursor, mut dirtiest) = self.cleaner.scan.take().unwrap_or_else(|| {
+                self.cleaner.last_scan = now.mono;
+                self.cleaner.next_scan = now.mono + backoff(&cx.config.log_manager);
+                self.forget_uncleanable(logs);
+                (logs.cursor(), None)
+            });
+            let is_enabled = cx.config.log_manager.cleaner_enable && !cx.is_stopping;
+            for id in
+                logs.advance(&mut cursor, cx.step_size).into_iter().filter(|id| is_enabled && !is_moving(*id))
             {
-                self.cleaner.next_scan = now.mono;
-            } else {
+                let Some(ratio) = self.cleanable(logs, id, now).map(|it| it.ratio()) else { continue };
+                // Break ties by the lower id, so that the same inputs have the same effects.
+                if dirtiest.is_none_or(|(highest, other)| (ratio, other) > (highest, id)) {
+                    dirtiest = Some((ratio, id));
+                }
+            }
+            if is_enabled && !cursor.is_at_end() {
+                self.cleaner.scan = Some((cursor, dirtiest));
                 break;
             }
+            let id = dirtiest.map(|(_, id)| id).filter(|id| is_enabled && !is_moving(*id));
+            let chosen = id.and_then(|id| Some((id, self.cleanable(logs, id, now)?)));
+            if dirtiest.is_some() && chosen.is_none() {
+                // The log has changed during the scan, and others may be dirty too.
+                self.cleaner.next_scan = self.cleaner.next_scan.min(now.mono + BACKOFF_MIN);
+            }
+            if !self.clean(cx, logs, chosen, now) || self.cleaner.rounds.len() >= Self::cleaner_threads(cx) {
+                break;
+            }
+            self.cleaner.next_scan = now.mono;
         }
     }
 
@@ -182,18 +206,15 @@ impl LogManager {
         }
     }
 
-    /// Begins a round on the dirtiest log. Returns `true` if a round has begun.
-    fn clean_dirtiest(
+    /// Begins a round on the log that a scan has chosen. Returns `true` if it has begun.
+    fn clean(
         &mut self,
         cx: &mut ShardContext,
         logs: &mut Logs<impl ManagedLog>,
-        is_moving: &impl Fn(PartitionId) -> bool,
+        chosen: Option<(PartitionId, CleanableStats)>,
         now: Now,
     ) -> bool {
-        let config = &cx.config.log_manager;
-        let is_enabled = config.cleaner_enable && !cx.is_stopping;
-        let Some((id, cleanable)) = is_enabled.then(|| self.find_dirtiest(logs, is_moving, now)).flatten()
-        else {
+        let Some((id, cleanable)) = chosen else {
             if cx.budgets.cleaner_threads.withdraw(cx.id) {
                 self.wake_cleaners(cx);
             }
@@ -208,54 +229,28 @@ impl LogManager {
         self.begin_cleaning(cx, logs, id, &cleanable, now)
     }
 
-    fn find_dirtiest(
+    /// Returns the part of a log that can be compacted, if the log needs a round and can have one.
+    fn cleanable(
         &mut self,
         logs: &mut Logs<impl ManagedLog>,
-        is_moving: &impl Fn(PartitionId) -> bool,
+        id: PartitionId,
         now: Now,
-    ) -> Option<(PartitionId, CleanableStats)> {
-        self.forget_uncleanable(logs);
-        let mut dirtiest: Option<(f64, PartitionId, CleanableStats)> = None;
-        let (mut failed, mut rolled) = (Vec::new(), Vec::new());
-        for (id, partition) in logs.iter_mut() {
-            let config = &partition.topic_config().log;
-            let (compaction, compacts) = (config.compaction, config.cleanup_policy.compact);
-            let is_busy = self.cleaner.is_cleaning(*id) || is_moving(*id);
-            let is_stalled = self.log_dirs.get(partition.log_dir()).is_stalled;
-            if !compacts || is_busy || is_stalled || self.cleaner.uncleanable.contains(id) {
-                continue;
-            }
-            let high_watermark = partition.high_watermark();
-            let Some(log) = partition.log_if_open() else { continue };
-            match log.roll_if_overdue(now.wall) {
-                Ok(true) => rolled.push((*id, log.log_end_offset())),
-                Ok(false) => {}
-                Err(error) => failed.push((*id, error)),
-            }
+    ) -> Option<CleanableStats> {
+        let partition = logs.get_mut(&id).filter(|it| it.topic_config().log.cleanup_policy.compact)?;
+        let is_stalled = self.log_dirs.get(partition.log_dir()).is_stalled;
+        if is_stalled || self.cleaner.is_cleaning(id) || self.cleaner.uncleanable.contains(&id) {
+            return None;
+        }
+        let ratio_min = partition.topic_config().log.compaction.min_cleanable_dirty_ratio;
+        let high_watermark = partition.high_watermark();
+        let log = partition.log_if_open()?;
+        let cleanable = log.roll_if_overdue(now.wall).and_then(|has_rolled| {
+            self.events.extend(has_rolled.then(|| LogEvent::Rolled { id, end: log.log_end_offset() }));
             // Unflushed records may be lost, so they must not supersede flushed ones.
-            match log.cleanable_stats(high_watermark.min(log.recovery_point()), now.wall) {
-                Ok(Some(cleanable)) if cleanable.needs_cleaning(compaction.min_cleanable_dirty_ratio) => {
-                    // Break ties by the lower id, so that the same inputs have the same effects.
-                    let rank = |(ratio, id): (f64, PartitionId)| (ratio, std::cmp::Reverse(id));
-                    let own = cleanable.ratio();
-                    if dirtiest
-                        .as_ref()
-                        .is_none_or(|(ratio, other, _)| rank((own, *id)) > rank((*ratio, *other)))
-                    {
-                        dirtiest = Some((own, *id, cleanable));
-                    }
-                }
-                Ok(_) => {}
-                Err(error) => failed.push((*id, error)),
-            }
-        }
-        for (id, end) in rolled {
-            self.events.push_back(LogEvent::Rolled { id, end });
-        }
-        for (id, error) in failed {
-            self.cleaning_failed(logs, id, error.into());
-        }
-        dirtiest.map(|(_, id, cleanable)| (id, cleanable))
+            log.cleanable_stats(high_watermark.min(log.recovery_point()), now.wall)
+        });
+        let cleanable = cleanable.map_err(|error| self.cleaning_failed(logs, id, error.into())).ok()?;
+        cleanable.filter(|cleanable| cleanable.needs_cleaning(ratio_min))
     }
 
     fn begin_cleaning(

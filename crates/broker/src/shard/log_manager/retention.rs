@@ -19,6 +19,8 @@ use crate::shard::rpc::ShardEffect;
 
 /// Interval of retention in a full log directory.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of logs that a step could check in the time that it takes to delete one segment.
+const LOGS_PER_DELETED_SEGMENT: usize = 8;
 
 /// Files to remove at a given time.
 pub(crate) struct Removal {
@@ -65,43 +67,74 @@ impl LogManager {
         jump_ms.is_none()
     }
 
-    /// Applies retention to every open log.
-    pub(crate) fn retain(&mut self, logs: &mut Logs<impl ManagedLog>, now: Now) {
-        let ids: Vec<PartitionId> = logs.keys().copied().collect();
-        for id in ids {
-            self.retain_log(logs, id, now);
+    /// Returns `true` unless the wall clock has jumped before or since the last regular check.
+    fn is_clock_steady(&self, now: Now) -> bool {
+        let mut clock = self.retention_clock;
+        !self.has_clock_jumped && clock.jump_ms(now).is_none()
+    }
+
+    /// Makes [`Self::run_retention`] check these logs.
+    pub(crate) fn schedule_retention(&mut self, ids: &[PartitionId]) {
+        self.due_retention.extend(ids.iter().map(|id| (*id, false)));
+    }
+
+    /// Applies retention to the next logs for which it is due, as far as one step allows.
+    pub(crate) fn run_retention(&mut self, cx: &ShardContext, logs: &mut Logs<impl ManagedLog>, now: Now) {
+        if self.due_retention.is_empty() || !self.is_clock_steady(now) {
+            return self.due_retention.clear();
+        }
+        let (mut deleted, count_max) = (0, cx.step_size.div_ceil(LOGS_PER_DELETED_SEGMENT));
+        for _ in 0..cx.step_size {
+            let Some((id, is_reclaimed)) = self.due_retention.pop_front_if(|_| deleted < count_max) else {
+                return;
+            };
+            let count = self.retain_log(logs, id, count_max, now);
+            deleted += count;
+            if count > 0 {
+                // It may have more to delete. Other logs must not wait for one that has many segments.
+                self.due_retention.push_back((id, is_reclaimed));
+            } else if is_reclaimed && self.release_segments(logs, id, now) {
+                self.due_retention.push_front((id, false));
+            }
         }
     }
 
-    /// Frees what can be freed in the log directories that are full, if that is due or `is_forced`.
-    pub(crate) fn reclaim_space(
-        &mut self,
-        cx: &mut ShardContext,
-        logs: &mut Logs<impl ManagedLog>,
-        is_forced: bool,
-        now: Now,
-    ) {
+    /// Finds the log directories that are full, if that is due or `is_forced`. Returns `true` if it did; the
+    /// caller then passes all logs to [`Self::reclaim_space`].
+    pub(crate) fn begin_reclaim(&mut self, cx: &ShardContext, is_forced: bool, now: Now) -> bool {
         if self.next_reclaim > now.mono && !is_forced {
-            return;
+            return false;
         }
-        let is_full: Vec<_> =
-            (0..self.log_dirs.iter().count()).map(|it| self.is_full(cx, it, now.mono)).collect();
-        let is_needed = is_full.contains(&true) && !cx.is_stopping;
+        let dir_count = self.log_dirs.iter().count();
+        let is_full = |dir_index| self.is_full(cx, dir_index, now.mono) && !cx.is_stopping;
+        self.is_reclaimed = (0..dir_count).map(is_full).collect();
+        let is_needed = self.is_reclaimed.contains(&true);
         self.next_reclaim = if is_needed { now.mono + RECLAIM_INTERVAL } else { Monotonic::NEVER };
-        let mut ids = Vec::new();
-        for (id, partition) in logs.iter_mut() {
-            match is_needed && is_full[partition.log_dir()] {
-                true => ids.push(*id),
+        self.expedite_removals(now);
+        true
+    }
+
+    /// Makes [`Self::run_retention`] free what can be freed in those of these logs whose directories are
+    /// full.
+    pub(crate) fn reclaim_space(&mut self, logs: &mut Logs<impl ManagedLog>, ids: &[PartitionId]) {
+        for id in ids {
+            let Some(partition) = logs.get_mut(id) else { continue };
+            match self.is_reclaimed[partition.log_dir()] {
+                true => self.due_retention.push_back((*id, true)),
                 false => *partition.has_lowered_retention() = false,
             }
         }
-        // The wall clock may have jumped since the last regular check.
-        let mut clock = self.retention_clock;
-        if clock.jump_ms(now).is_none() && !self.has_clock_jumped {
-            ids.into_iter().for_each(|id| self.reclaim_log(logs, id, now));
-        }
-        let full: Vec<_> =
-            self.log_dirs.iter().zip(is_full).filter(|(_, it)| *it).map(|(it, _)| &it.path).collect();
+    }
+
+    /// Makes the removals in the full directories due.
+    fn expedite_removals(&mut self, now: Now) {
+        let full: Vec<_> = self
+            .log_dirs
+            .iter()
+            .zip(&self.is_reclaimed)
+            .filter(|(_, it)| **it)
+            .map(|(it, _)| &it.path)
+            .collect();
         if !full.is_empty() {
             for removal in &mut self.removals.0 {
                 if removal.unlink.path().is_some_and(|path| full.iter().any(|dir| path.starts_with(dir))) {
@@ -112,11 +145,14 @@ impl LogManager {
         }
     }
 
-    fn reclaim_log(&mut self, logs: &mut Logs<impl ManagedLog>, id: PartitionId, now: Now) {
-        self.retain_log(logs, id, now);
-        let Some(partition) = logs.get_mut(&id).filter(|_| !self.cleaner.is_cleaning(id)) else { return };
+    /// Gives up the segments that retention keeps only while there is space. Returns `true` if it has more to
+    /// delete then.
+    fn release_segments(&mut self, logs: &mut Logs<impl ManagedLog>, id: PartitionId, now: Now) -> bool {
+        let Some(partition) = logs.get_mut(&id).filter(|_| !self.cleaner.is_cleaning(id)) else {
+            return false;
+        };
         let (high_watermark, is_lowered) = (partition.high_watermark(), *partition.has_lowered_retention());
-        let Some(log) = partition.log_if_open() else { return };
+        let Some(log) = partition.log_if_open() else { return false };
         let before = (log.log_start_offset(), log.segment_count());
         let is_pending = is_lowered && !log.enforce_retention_bytes(high_watermark);
         if let Err(error) = log.release_active_segment(now.wall) {
@@ -124,42 +160,54 @@ impl LogManager {
         }
         let is_changed = before != (log.log_start_offset(), log.segment_count());
         *partition.has_lowered_retention() = is_pending;
-        if is_changed {
-            self.retain_log(logs, id, now);
-        }
+        is_changed
     }
 
     /// Applies retention to a log whose job has ended, if the last check had to skip the log.
-    pub(crate) fn resume_retention(&mut self, logs: &mut Logs<impl ManagedLog>, id: PartitionId, now: Now) {
-        // The wall clock may have jumped since that check.
-        let mut clock = self.retention_clock;
-        if self.postponed_retention.remove(&id) && clock.jump_ms(now).is_none() {
-            self.retain_log(logs, id, now);
+    pub(crate) fn resume_retention(
+        &mut self,
+        cx: &ShardContext,
+        logs: &mut Logs<impl ManagedLog>,
+        id: PartitionId,
+        now: Now,
+    ) {
+        if self.postponed_retention.remove(&id) {
+            self.due_retention.push_front((id, false));
+            self.run_retention(cx, logs, now);
         }
     }
 
-    fn retain_log(&mut self, logs: &mut Logs<impl ManagedLog>, id: PartitionId, now: Now) {
+    /// Deletes at most `count_max` segments of a log, and returns their number.
+    fn retain_log(
+        &mut self,
+        logs: &mut Logs<impl ManagedLog>,
+        id: PartitionId,
+        count_max: usize,
+        now: Now,
+    ) -> usize {
         let is_stalled =
             logs.get(&id).is_some_and(|partition| self.log_dirs.get(partition.log_dir()).is_stalled);
         if self.cleaner.is_cleaning(id) || is_stalled {
-            return;
+            return 0;
         }
-        let Some(partition) = logs.get_mut(&id) else { return };
+        let Some(partition) = logs.get_mut(&id) else { return 0 };
         let (high_watermark, copied_end) = (partition.high_watermark(), partition.confirmed_copied_end());
         let copied_end = if has_bug(Bug::DeleteBeforeCopied) { high_watermark } else { copied_end };
-        let delay = partition.topic_config().log.file_delete_delay;
-
+        let is_full = self.is_reclaimed.get(partition.log_dir()) == Some(&true);
+        let delay = if is_full { Duration::ZERO } else { partition.topic_config().log.file_delete_delay };
         if partition.has_log_job() {
             self.postponed_retention.insert(id);
         }
-        let Some(log) = partition.log_if_open() else { return };
+        let Some(log) = partition.log_if_open() else { return 0 };
         log.expire_producers(now.wall);
         let checked = log.check_transaction_indexes();
-        let retained = checked.and_then(|()| log.apply_retention(high_watermark, copied_end, now.wall));
+        let retained =
+            checked.and_then(|()| log.apply_retention(high_watermark, copied_end, count_max, now.wall));
         // The flush makes the log start offset durable, which distinguishes retention from a removal by hand.
         if log.has_unsynced_segment() || retained.as_ref().is_ok_and(|it| !it.dropped.is_empty()) {
             self.events.push_back(LogEvent::Rolled { id, end: log.active_segment_base_offset() });
         }
+        let count = retained.as_ref().map_or(0, |retained| retained.dropped.len());
         match retained {
             Ok(retained) if retained.dropped.is_empty() => {}
             Ok(retained) => {
@@ -173,6 +221,7 @@ impl LogManager {
                 self.events.push_back(LogEvent::Failed { id, error });
             }
         }
+        count
     }
 
     pub(crate) fn remove_later(&mut self, unlink: Unlink, due_at: Monotonic) {

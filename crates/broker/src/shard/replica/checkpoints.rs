@@ -5,48 +5,100 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::config::BrokerConfig;
+use ottla_protocol::types::PartitionId;
 
 use super::ReplicaManager;
 use super::partition::{LogState, Partition};
-use crate::message::{NodeMessage, PartitionCheckpoint};
+use crate::message::{CheckpointChange, NodeMessage, PartitionCheckpoint};
 use crate::shard::context::{ShardContext, millis};
 use crate::shard::log_manager::dirs;
 use crate::shard::rpc::ShardEffect;
 
-/// The logs that were deleted since the last checkpoint report.
+/// Number of times that deletions or moves may outdate a report before it is collected in one step.
+const OUTDATED_REPORTS_MAX: usize = 3;
+
+/// The state of a shard's checkpoint reports.
 ///
 /// Checkpoint entries go by name, so those of a deleted log must not be applied to a later log of the same
-/// name. A report visits every partition, so a deletion waits for the periodic one unless the name is reused
+/// name. Their removal rewrites the files, so it waits for the periodic report unless the name is reused
 /// first. After a crash in between, the start drops the entries of every partition that has a `-delete`
 /// directory.
 #[derive(Default)]
-pub(super) struct DeletedLogs {
-    pub names: BTreeSet<(Arc<str>, i32)>,
+pub(super) struct CheckpointReports {
+    /// The logs that were deleted since the last report.
+    pub deleted: BTreeSet<(Arc<str>, i32)>,
     /// Whether a `-delete` directory may be gone before the next periodic report, or no such report will
     /// come.
     pub is_urgent: bool,
+    /// Set once the control plane has a complete report.
+    has_reported: bool,
+    /// The entries of the periodic report that is being collected; `None` if some may be outdated.
+    collected: Option<Vec<PartitionCheckpoint>>,
+    /// Number of consecutive periodic reports that were outdated.
+    outdated_count: usize,
+}
+
+impl CheckpointReports {
+    pub fn begin_report(&mut self) {
+        self.collected = Some(Vec::new());
+    }
+
+    pub fn on_deleted(&mut self, partition: &Partition) {
+        self.deleted.insert((Arc::clone(partition.topic()), partition.id().partition));
+        self.collected = None;
+    }
 }
 
 impl ReplicaManager {
-    /// Sends the checkpoint entries of every log to the control plane.
-    pub(super) fn report_checkpoints(&mut self, cx: &mut ShardContext) {
-        self.deleted_logs = DeletedLogs::default();
-        let entries = if self.has_closed_logs {
-            // The logs are closed. The last report is still valid, except for deleted logs.
-            let names = self
-                .partitions
-                .values()
-                .map(|partition| (Arc::clone(partition.topic()), partition.id().partition));
-            let names: BTreeSet<_> = names.collect();
-            self.last_report.retain(|entry| names.contains(&(Arc::clone(&entry.topic), entry.partition)));
-            self.last_report.clone()
-        } else {
-            let logs =
-                self.partitions.values().filter_map(|partition| checkpoint(self.logs.dirs(), partition));
-            logs.chain(self.copy_checkpoints()).collect()
-        };
-        let shard = cx.id;
-        cx.rpc.push(ShardEffect::ToNode(NodeMessage::Checkpoints { shard, entries }));
+    /// Adds the entry of a log to the periodic report.
+    pub(super) fn collect_checkpoint(&mut self, id: PartitionId) {
+        if let (Some(entries), Some(partition)) = (&mut self.checkpoints.collected, self.partitions.get(&id))
+        {
+            entries.extend(checkpoint(self.logs.dirs(), partition));
+        }
+    }
+
+    /// Sends the periodic report. Returns `false` if it must be collected again.
+    pub(super) fn finish_report(&mut self, cx: &mut ShardContext) -> bool {
+        match self.checkpoints.collected.take() {
+            Some(entries) => self.send_report(cx, entries),
+            None if self.checkpoints.outdated_count >= OUTDATED_REPORTS_MAX => self.report_checkpoints(cx),
+            None => self.checkpoints.outdated_count += 1,
+        }
+        self.checkpoints.outdated_count == 0
+    }
+
+    /// Sends the entries of every log in one step.
+    fn report_checkpoints(&mut self, cx: &mut ShardContext) {
+        let entries =
+            self.partitions.values().filter_map(|partition| checkpoint(self.logs.dirs(), partition));
+        self.send_report(cx, entries.collect());
+    }
+
+    fn send_report(&mut self, cx: &mut ShardContext, mut entries: Vec<PartitionCheckpoint>) {
+        entries.extend(self.copy_checkpoints());
+        self.checkpoints = CheckpointReports { has_reported: true, ..CheckpointReports::default() };
+        cx.rpc.push(ShardEffect::ToNode(NodeMessage::Checkpoints { shard: cx.id, entries }));
+    }
+
+    /// Removes the entries of the deleted logs, and replaces those of a log that has `moved` between
+    /// directories.
+    pub(super) fn report_changed_checkpoints(&mut self, cx: &mut ShardContext, moved: Option<PartitionId>) {
+        if !self.checkpoints.has_reported {
+            return self.report_checkpoints(cx);
+        }
+        let mut change =
+            CheckpointChange { names: std::mem::take(&mut self.checkpoints.deleted), entries: Vec::new() };
+        self.checkpoints.is_urgent = false;
+        // The last report of closed logs stays valid.
+        if let Some(partition) =
+            moved.and_then(|id| self.partitions.get(&id)).filter(|_| !self.has_closed_logs)
+        {
+            change.names.insert((Arc::clone(partition.topic()), partition.id().partition));
+            change.entries.extend(checkpoint(self.logs.dirs(), partition));
+            self.checkpoints.collected = None;
+        }
+        cx.rpc.push(ShardEffect::ToNode(NodeMessage::CheckpointsChanged { shard: cx.id, change }));
     }
 
     /// Returns the entries of future replicas. No client has read them, so their high watermark is their end
@@ -77,10 +129,7 @@ impl ReplicaManager {
                 entries.push(entry);
             }
         }
-        entries.extend(self.copy_checkpoints());
-        self.last_report.clone_from(&entries);
-        let shard = cx.id;
-        cx.rpc.push(ShardEffect::ToNode(NodeMessage::Checkpoints { shard, entries }));
+        self.send_report(cx, entries);
     }
 }
 

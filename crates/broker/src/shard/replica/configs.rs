@@ -1,14 +1,17 @@
-//! Applies changed dynamic configs to a shard. Only the partitions that a change affects are visited.
+//! Applies changed dynamic configs to a shard.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::{ConfigResourceType, TopicImage};
+use ottla_metadata::topic_name::INTERNAL_TOPICS;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 
 use super::ReplicaManager;
+use super::sweeps::Task;
 use crate::config::source::EffectiveTopicConfig;
 use crate::shard::context::ShardContext;
 
@@ -16,36 +19,37 @@ impl ReplicaManager {
     /// Applies the config changes of the current image.
     pub(super) fn apply_configs(&mut self, cx: &mut ShardContext, changes: &MetadataChanges, now: Now) {
         let image = Arc::clone(&cx.image);
-        let changed = |kind| changes.configs.iter().filter(move |resource| resource.kind == kind);
-        let has_new_defaults = changes.has_broker_configs() && self.reload_broker_config(cx, now);
+        if changes.has_broker_configs() {
+            self.reload_broker_config(cx, now);
+        }
+        let changed = changes.configs.iter().filter(|resource| resource.kind == ConfigResourceType::Topic);
+        for topic in changed.filter_map(|resource| image.topics.by_name(&resource.name)) {
+            self.configure(cx, partition_ids(topic), now);
+        }
         // The ELR feature decides which topics need flushes.
-        if has_new_defaults || changes.features {
-            for topic in image.topics.iter() {
-                self.configure_topic(cx, topic, now);
+        if changes.has_broker_configs() || changes.features {
+            // Coordinators read their replicas only in the step of the image.
+            for topic in INTERNAL_TOPICS.iter().filter_map(|name| image.topics.by_name(name)) {
+                self.configure(cx, partition_ids(topic), now);
+                self.release_lost_replicas(cx, partition_ids(topic), now);
             }
-        } else {
-            for topic in
-                changed(ConfigResourceType::Topic).filter_map(|resource| image.topics.by_name(&resource.name))
-            {
-                self.configure_topic(cx, topic, now);
-            }
+            self.start_sweep(cx, Task::Configs, now);
         }
     }
 
-    /// Resolves the broker's configs again. Returns `true` if the defaults that topics inherit have changed.
-    fn reload_broker_config(&mut self, cx: &mut ShardContext, now: Now) -> bool {
+    /// Resolves the broker's configs again.
+    fn reload_broker_config(&mut self, cx: &mut ShardContext, now: Now) {
         let config = match cx.source.broker(&cx.image) {
             Ok(config) => Arc::new(config),
             Err(error) => {
                 tracing::error!(%error, "inconsistent broker configs; keeping the previous values");
-                return false;
+                return;
             }
         };
         self.logs.dirs_mut().cordon(&config.node.cordoned_log_dirs);
         self.logs.cleaner().reconfigure(now.mono, &config.log_manager);
         let old = std::mem::replace(&mut cx.config, config);
         Self::reset_raised_throttles(cx, &old);
-        EffectiveTopicConfig::defaults(&old) != EffectiveTopicConfig::defaults(&cx.config)
     }
 
     /// Resets the quotas whose rate was raised: a low rate can leave a debt of an hour, which must not
@@ -79,14 +83,20 @@ impl ReplicaManager {
         }
     }
 
-    fn configure_topic(&mut self, cx: &mut ShardContext, topic: &TopicImage, now: Now) {
-        let mut topic_config = None;
-        for index in topic.partitions.keys() {
-            let id = PartitionId { topic_id: topic.id, partition: *index };
+    /// Applies the current configs to these partitions.
+    pub(super) fn configure(
+        &mut self,
+        cx: &mut ShardContext,
+        ids: impl Iterator<Item = PartitionId>,
+        now: Now,
+    ) {
+        let mut topic_configs = BTreeMap::new();
+        for id in ids {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
-            let topic_config = topic_config.get_or_insert_with(|| {
-                Arc::new(EffectiveTopicConfig::of_topic(&topic.name, &cx.image, &cx.config))
+            let topic_config = topic_configs.entry(id.topic_id).or_insert_with(|| {
+                Arc::new(EffectiveTopicConfig::of_topic(partition.topic(), &cx.image, &cx.config))
             });
+            self.reconfigured.extend(cx.remote_storage.as_ref().map(|_| id));
             if **partition.topic_config() == **topic_config {
                 continue;
             }
@@ -99,4 +109,8 @@ impl ReplicaManager {
             self.mark_changed(id);
         }
     }
+}
+
+fn partition_ids(topic: &TopicImage) -> impl Iterator<Item = PartitionId> {
+    topic.partitions.keys().map(|index| PartitionId { topic_id: topic.id, partition: *index })
 }

@@ -136,15 +136,9 @@ impl ReplicaManager {
         }
     }
 
-    /// Retries the required flushes that could not start, for example on a full disk.
-    pub(super) fn retry_flushes(&mut self) {
-        let waiting = self
-            .partitions
-            .values()
-            .filter(|partition| partition.needs_flush())
-            .map(|partition| partition.id());
-        let waiting: Vec<PartitionId> = waiting.collect();
-        for id in waiting {
+    /// Retries a required flush that could not start, for example on a full disk.
+    pub(super) fn retry_flush(&mut self, id: PartitionId) {
+        if self.partitions.get(&id).is_some_and(|partition| partition.needs_flush()) {
             self.mark_changed(id);
         }
     }

@@ -238,7 +238,7 @@ impl ReplicaManager {
     /// Resumes the moves that a restart has interrupted. If both logs exist, the newer one is the replica: a
     /// newer copy had begun to serve requests.
     pub(super) fn resume_moves(&mut self, cx: &mut ShardContext, now: Now) {
-        let ids: Vec<PartitionId> = self.partitions.keys().copied().collect();
+        let ids: Vec<PartitionId> = self.partitions.values().map(|partition| partition.id()).collect();
         for id in ids {
             let Some(partition) = self.partitions.get(&id) else { continue };
             let Some(found) = self.logs.dirs_mut().take_copy(partition.topic(), id.partition) else {
@@ -588,7 +588,7 @@ impl ReplicaManager {
         dir_move.phase = Phase::Retiring(original, until);
         self.logs.dirs_mut().adjust_replica_count(from, -1);
         self.mark_changed(id);
-        self.report_checkpoints(cx);
+        self.report_changed_checkpoints(cx, Some(id));
     }
 
     fn retire_original(&mut self, cx: &mut ShardContext, id: PartitionId, until: Offset, now: Now) {
@@ -662,7 +662,7 @@ impl ReplicaManager {
             Ok(()) => {
                 self.moves.moves.remove(&id);
                 tracing::info!(partition = self.name_of(id), to = %partition_dir.display(), "replica move completed");
-                self.report_checkpoints(cx);
+                self.report_changed_checkpoints(cx, Some(id));
             }
             Err(error) => {
                 self.pause_move(id, now.mono + LONG_PAUSE);

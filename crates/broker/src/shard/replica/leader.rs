@@ -18,6 +18,7 @@ use ottla_replication::partition::leader::RECONNECT_TIMEOUT;
 
 use super::ReplicaManager;
 use super::resignation::Resignations;
+use super::sweeps::Task;
 use crate::request::ConnectionId;
 use crate::shard::context::ShardContext;
 use crate::shard::rpc::InterShardMessage;
@@ -40,6 +41,9 @@ pub(super) struct IsrChanges {
     next_lag_check: Monotonic,
     /// Connections on which followers fetch.
     followers: BTreeSet<ConnectionId>,
+    /// The closed connections of followers on any shard: those for the next sweep, and for the current one.
+    closed: BTreeSet<ConnectionId>,
+    swept: BTreeSet<ConnectionId>,
     /// Number of changes that have failed.
     failed_count: u64,
 }
@@ -53,6 +57,8 @@ impl IsrChanges {
             not_before: Monotonic(0),
             next_lag_check: Monotonic::NEVER,
             followers: BTreeSet::new(),
+            closed: BTreeSet::new(),
+            swept: BTreeSet::new(),
             failed_count: 0,
         }
     }
@@ -72,6 +78,20 @@ impl IsrChanges {
         self.next_lag_check = self.next_lag_check.min(time);
     }
 
+    /// Returns `true` if a check for lagging followers is due. That check schedules the next one.
+    pub fn take_due_lag_check(&mut self, now: Monotonic) -> bool {
+        let is_due = self.next_lag_check <= now;
+        if is_due {
+            self.next_lag_check = Monotonic::NEVER;
+        }
+        is_due
+    }
+
+    /// Selects the closed connections for a new sweep.
+    pub fn begin_disconnections(&mut self) {
+        self.swept = std::mem::take(&mut self.closed);
+    }
+
     /// Records that a partition has an ISR change to send.
     pub fn want(&mut self, id: PartitionId) {
         self.pending.insert(id);
@@ -85,23 +105,15 @@ impl ReplicaManager {
         Duration::from_millis((lag_max / 2).max(1))
     }
 
-    /// Proposes to shrink the ISR of each partition with a lagging follower.
-    pub(super) fn check_lag(&mut self, cx: &ShardContext, now: Now) {
-        if self.isr_changes.next_lag_check > now.mono {
-            return;
+    /// Proposes to shrink the ISR of a partition with a lagging follower.
+    pub(super) fn check_lag(&mut self, cx: &ShardContext, id: PartitionId, now: Now) {
+        let Some(partition) = self.partitions.get_mut(&id) else { return };
+        if let Some(leader) = partition.replicas_mut().and_then(|replicas| replicas.leading_mut()) {
+            leader.maybe_shrink_isr(now.mono);
+            partition.advance_high_watermark(now.mono);
+            self.mark_changed(id);
+            self.isr_changes.check_lag_at(now.mono + Self::lag_check_interval(cx));
         }
-        let mut led = Vec::new();
-        for (id, partition) in &mut self.partitions {
-            let leading = partition.replicas_mut().and_then(|replicas| replicas.leading_mut());
-            if let Some(leader) = leading {
-                leader.maybe_shrink_isr(now.mono);
-                partition.advance_high_watermark(now.mono);
-                led.push(*id);
-            }
-        }
-        self.isr_changes.next_lag_check =
-            if led.is_empty() { Monotonic::NEVER } else { now.mono + Self::lag_check_interval(cx) };
-        led.into_iter().for_each(|id| self.mark_changed(id));
     }
 
     /// Returns the number of ISR changes that the controller has rejected, or that have timed out.
@@ -125,16 +137,26 @@ impl ReplicaManager {
             for shard in cx.other_shards() {
                 cx.rpc.send_to_shard(shard, InterShardMessage::FollowerClosed(connection));
             }
-            self.on_follower_disconnected(connection, now);
+            self.on_follower_disconnected(cx, connection, now);
         }
     }
 
     /// Handles the closing of a follower's connection on any shard.
-    pub(crate) fn on_follower_disconnected(&mut self, connection: ConnectionId, now: Now) {
-        let replicas = self.partitions.values_mut().filter_map(|partition| partition.replicas_mut());
-        let gone = replicas.map(|replicas| replicas.disconnected(connection, now.mono));
-        if gone.fold(false, |any, is_gone| any | is_gone) {
-            self.isr_changes.check_lag_at(now.mono + RECONNECT_TIMEOUT);
+    pub(crate) fn on_follower_disconnected(
+        &mut self,
+        cx: &mut ShardContext,
+        connection: ConnectionId,
+        now: Now,
+    ) {
+        self.isr_changes.closed.insert(connection);
+        self.start_sweep(cx, Task::Disconnections, now);
+    }
+
+    /// Tells a partition's leader of the closed connections of the current sweep.
+    pub(super) fn disconnect_followers(&mut self, id: PartitionId, now: Monotonic) {
+        let replicas = self.partitions.get_mut(&id).and_then(|partition| partition.replicas_mut());
+        if replicas.is_some_and(|replicas| replicas.disconnected(&self.isr_changes.swept, now)) {
+            self.isr_changes.check_lag_at(now + RECONNECT_TIMEOUT);
         }
     }
 

@@ -25,14 +25,10 @@ impl ReplicaManager {
         }
     }
 
-    /// Takes the log directories offline in which a disk failure prevented a log from opening.
-    pub(super) fn fail_unopened(&mut self, cx: &mut ShardContext) {
-        let failures = self
-            .partitions
-            .values_mut()
-            .filter_map(|partition| Some((partition.id(), partition.take_disk_failure()?)));
-        let failures: Vec<_> = failures.collect();
-        for (id, error) in failures {
+    /// Takes a partition's log directory offline if a disk failure prevented its log from opening.
+    pub(super) fn fail_if_unopened(&mut self, cx: &mut ShardContext, id: PartitionId) {
+        if let Some(error) = self.partitions.get_mut(&id).and_then(|partition| partition.take_disk_failure())
+        {
             self.fail_directory(cx, id, &error);
         }
     }

@@ -42,7 +42,7 @@ impl ReplicaManager {
             self.continue_move(cx, id, now);
             self.track_corruption(id, now.mono);
         }
-        self.maybe_report_recovered(cx);
+        self.maybe_report_recovered(cx, now);
         self.maybe_close_logs(cx);
     }
 
@@ -90,7 +90,7 @@ impl ReplicaManager {
             }
         };
         match result {
-            Ok(()) => self.logs.resume_retention(&mut self.partitions, id, now),
+            Ok(()) => self.logs.resume_retention(cx, &mut self.partitions, id, now),
             Err(error) => self.on_log_job_failed(cx, id, &error, now),
         }
     }

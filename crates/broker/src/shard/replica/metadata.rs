@@ -18,6 +18,7 @@ use ottla_storage::recovery::OnCorruption;
 
 use super::checkpoints::checkpoint_interval;
 use super::partition::{LogState, Partition, Replicas};
+use super::sweeps::Task;
 use super::tiered::report_missing_remote_storage;
 use super::{ReplicaEvent, ReplicaManager};
 use crate::config::source::EffectiveTopicConfig;
@@ -60,10 +61,6 @@ impl ReplicaManager {
             self.drop_topic(cx, topic, removal, now);
         }
         self.apply_configs(cx, changes, now);
-        if changes.has_broker_configs() {
-            self.release_lost_replicas(cx, self.partitions.keys().copied().collect::<Vec<_>>(), now);
-        }
-
         for (id, changed) in &changes.topics {
             if let Some(topic) = image.topics.by_id(*id) {
                 self.apply_partitions(cx, topic, changed.partitions.iter(), removal, now);
@@ -73,12 +70,11 @@ impl ReplicaManager {
             }
         }
         if !changes.brokers.is_empty() {
-            let replicas = self.partitions.values_mut().filter_map(|partition| partition.replicas_mut());
-            replicas.for_each(|replicas| replicas.brokers_changed(&image));
+            self.start_sweep(cx, Task::Brokers, now);
         }
         if changes.features {
             // The new metadata version may support directory assignments.
-            self.report_replicas(cx, image.topics.iter());
+            self.start_sweep(cx, Task::Reports, now);
         } else {
             self.report_changed(cx, changes);
         }
@@ -87,9 +83,8 @@ impl ReplicaManager {
                 self.continue_move(cx, PartitionId { topic_id: *topic_id, partition: *index }, now);
             }
         }
-
-        if self.deleted_logs.is_urgent {
-            self.report_checkpoints(cx);
+        if self.checkpoints.is_urgent {
+            self.report_changed_checkpoints(cx, None);
         }
     }
 
@@ -114,8 +109,8 @@ impl ReplicaManager {
                 continue;
             }
             if !self.partitions.contains_key(&id) {
-                if self.deleted_logs.names.contains(&(Arc::clone(&topic.name), *index)) {
-                    self.report_checkpoints(cx);
+                if self.checkpoints.deleted.contains(&(Arc::clone(&topic.name), *index)) {
+                    self.report_changed_checkpoints(cx, None);
                 }
                 let topic_config = topic_config.get_or_insert_with(|| {
                     Arc::new(EffectiveTopicConfig::of_topic(&topic.name, &cx.image, &cx.config))
@@ -272,7 +267,7 @@ impl ReplicaManager {
 
     /// Creates empty logs for the replicas of lost directories that an operator has given up, or whose
     /// partitions have another leader now.
-    fn release_lost_replicas(
+    pub(super) fn release_lost_replicas(
         &mut self,
         cx: &mut ShardContext,
         ids: impl IntoIterator<Item = PartitionId>,
@@ -367,8 +362,9 @@ impl ReplicaManager {
         let waiters = partition.take_waiters();
         let error = cx.missing_partition_error(id);
         self.events.push_back(ReplicaEvent::WaitersReleased { id, waiters, error });
-        self.deleted_logs.names.insert((Arc::clone(partition.topic()), id.partition));
-        self.deleted_logs.is_urgent |= cx.is_stopping
+        self.producer_entries.forget(id);
+        self.checkpoints.on_deleted(&partition);
+        self.checkpoints.is_urgent |= cx.is_stopping
             || partition.topic_config().log.file_delete_delay < 2 * checkpoint_interval(&cx.config);
         self.remove_partition_dir(cx, partition, removal, now);
     }

@@ -109,7 +109,9 @@ impl ReplicaManager {
                 }
                 self.append_mirrored(cx, id, &batches, now)?;
                 let headers = ottla_protocol::record::batches(&batches).flatten().map(|it| *it.header());
-                headers.filter(BatchHeader::has_producer_id).for_each(|_| self.count_idempotent_batch(cx));
+                headers
+                    .filter(BatchHeader::has_producer_id)
+                    .for_each(|_| self.count_idempotent_batch(cx, now));
             }
             MirrorAction::DeleteBefore(offset) => {
                 log.delete_records_before(offset.min(high_watermark));

@@ -5,11 +5,14 @@
 //! accepted, so before the process runs out of memory, the logs with the most producers expire some early.
 
 use std::collections::BTreeMap;
+use std::ops::RangeBounds;
 
 use ottla_protocol::budget::{Reservation, Tenant};
+use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 
 use super::ReplicaManager;
+use super::sweeps::Task;
 use crate::budget::BrokerBudgets;
 use crate::shard::context::ShardContext;
 
@@ -25,12 +28,36 @@ pub(super) struct ProducerEntries {
     /// The other producers, which were loaded or replicated.
     unowned: Reservation,
     batches_since_count: usize,
+    /// The producers of the logs that the current count has visited: all of them, and those without an owner.
+    counted: (usize, usize),
+    /// Set if the current count evicts the producers that have no batches.
+    is_evicting: bool,
 }
 
 impl ProducerEntries {
     pub(super) fn new(budgets: &BrokerBudgets) -> Self {
-        Self { owned: BTreeMap::new(), unowned: budgets.producer_entries.reserve(0), batches_since_count: 0 }
+        Self {
+            owned: BTreeMap::new(),
+            unowned: budgets.producer_entries.reserve(0),
+            batches_since_count: 0,
+            counted: (0, 0),
+            is_evicting: false,
+        }
     }
+
+    pub(super) fn begin_count(&mut self) {
+        (self.batches_since_count, self.counted) = (0, (0, 0));
+    }
+
+    /// Releases the producers of a deleted log.
+    pub(super) fn forget(&mut self, id: PartitionId) {
+        self.owned.extract_if(keys_of(id), |_, _| true).for_each(drop);
+    }
+}
+
+/// Returns the keys of a log in [`ProducerEntries::owned`].
+fn keys_of(id: PartitionId) -> impl RangeBounds<(PartitionId, Tenant)> {
+    (id, Tenant::Unknown)..(PartitionId { partition: id.partition.saturating_add(1), ..id }, Tenant::Unknown)
 }
 
 impl ReplicaManager {
@@ -42,23 +69,30 @@ impl ReplicaManager {
     }
 
     /// Records that a client's batch with a producer id is about to be appended.
-    pub(crate) fn count_idempotent_batch(&mut self, cx: &ShardContext) {
+    pub(crate) fn count_idempotent_batch(&mut self, cx: &mut ShardContext, now: Now) {
         self.producer_entries.batches_since_count += 1;
         if self.producer_entries.batches_since_count >= BATCHES_PER_COUNT {
-            self.limit_producer_entries(cx);
+            self.producer_entries.batches_since_count = 0;
+            self.start_sweep(cx, Task::Producers, now);
         }
     }
 
-    /// Counts the producers of this shard's logs, and evicts some if the broker has far too many.
-    /// O(partitions).
-    pub(super) fn limit_producer_entries(&mut self, cx: &ShardContext) {
-        let mut count = self.count_producers();
-        // A marker cannot be refused, and adds a producer even to a log that got none of its records.
-        if cx.budgets.producer_entries.used() > cx.budgets.process_memory.for_producers() {
-            let logs = self.partitions.values_mut().filter_map(|partition| partition.log_if_open());
-            logs.for_each(|log| log.evict_producers_without_batches());
-            count = self.count_producers();
+    /// Ends a count of the producers. Returns `false` if there are too many, and another count must evict
+    /// those without batches.
+    pub(super) fn finish_count(&mut self, cx: &ShardContext) -> bool {
+        let entries = &mut self.producer_entries;
+        entries.unowned.resize(entries.counted.1);
+        let is_over_limit = cx.budgets.producer_entries.used() > cx.budgets.process_memory.for_producers();
+        entries.is_evicting = is_over_limit && !entries.is_evicting;
+        if !entries.is_evicting {
+            self.limit_producer_entries(cx);
         }
+        !self.producer_entries.is_evicting
+    }
+
+    /// Evicts some producers if the broker has far too many. This last resort visits all logs in one step.
+    fn limit_producer_entries(&mut self, cx: &ShardContext) {
+        let count = self.producer_entries.counted.0;
         let limit = EVICTION_FACTOR * cx.budgets.process_memory.for_producers();
         if cx.budgets.producer_entries.used() <= limit || count <= limit / usize::from(cx.shard_count) {
             return;
@@ -75,28 +109,38 @@ impl ReplicaManager {
             }
             kept_max -= kept;
         }
-        let evicted = count - self.count_producers();
+        self.producer_entries.begin_count();
+        for id in self.partitions.advance(&mut self.partitions.cursor(), usize::MAX) {
+            self.count_producers(id);
+        }
+        let (remaining, unowned) = self.producer_entries.counted;
+        self.producer_entries.unowned.resize(unowned);
+        let evicted = count.saturating_sub(remaining);
         tracing::warn!(evicted, limit, "too many producer ids; the oldest expired early");
     }
 
-    /// Updates the reservations, and returns the number of producers. A log does not know the tenant of a
+    /// Counts the producers of a log, and updates their reservations. A log does not know the tenant of a
     /// producer that expires, so all its tenants are credited in proportion.
-    fn count_producers(&mut self) -> usize {
-        let Self { partitions, producer_entries: entries, .. } = self;
-        let mut charged = BTreeMap::<PartitionId, usize>::new();
-        entries.owned.iter().for_each(|((id, _), it)| *charged.entry(*id).or_default() += it.amount());
-        entries.owned.retain(|(id, _), owned| {
-            let log = partitions.get_mut(id).and_then(|partition| partition.log_if_open());
-            let count = log.map_or(0, |log| log.producer_count());
-            if count < charged[id] {
-                owned.resize(owned.amount() * count / charged[id]);
+    pub(super) fn count_producers(&mut self, id: PartitionId) {
+        let log = self.partitions.get_mut(&id).and_then(|partition| partition.log_if_open());
+        let count = log.map_or(0, |log| {
+            // A marker cannot be refused, and adds a producer even to a log that got none of its records.
+            if self.producer_entries.is_evicting {
+                log.evict_producers_without_batches();
             }
-            owned.amount() > 0
+            log.producer_count()
         });
-        let logs = partitions.values_mut().filter_map(|partition| partition.log_if_open());
-        let count: usize = logs.map(|log| log.producer_count()).sum();
-        entries.unowned.resize(count - entries.owned.values().map(Reservation::amount).sum::<usize>());
-        entries.batches_since_count = 0;
-        count
+        let ProducerEntries { owned, counted, .. } = &mut self.producer_entries;
+        let charged: usize = owned.range(keys_of(id)).map(|(_, it)| it.amount()).sum();
+        let mut still_charged = 0;
+        let is_unused = |_: &_, reservation: &mut Reservation| {
+            if count < charged {
+                reservation.resize(reservation.amount() * count / charged);
+            }
+            still_charged += reservation.amount();
+            reservation.amount() == 0
+        };
+        owned.extract_if(keys_of(id), is_unused).for_each(drop);
+        *counted = (counted.0 + count, counted.1 + count - still_charged);
     }
 }

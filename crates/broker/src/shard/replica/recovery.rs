@@ -3,8 +3,6 @@
 //!
 //! So the startup time grows with the amount of unflushed data, and not with the number of partitions.
 
-use std::sync::Arc;
-
 use ottla_metadata::topic_name::is_internal;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::Now;
@@ -12,6 +10,7 @@ use ottla_protocol::types::PartitionId;
 use ottla_storage::log::Log;
 
 use super::partition::{LogCheck, LogState};
+use super::sweeps::Task;
 use super::{OPEN_SLICE, ReplicaManager};
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
@@ -47,11 +46,10 @@ impl ReplicaManager {
     }
 
     /// Reports the recovered leaders to the control plane, once every log has been opened.
-    pub(super) fn maybe_report_recovered(&mut self, cx: &mut ShardContext) {
+    pub(super) fn maybe_report_recovered(&mut self, cx: &mut ShardContext, now: Now) {
         if self.is_recovering && self.unopened.is_empty() && self.opening.is_empty() {
             self.is_recovering = false;
-            let image = Arc::clone(&cx.image);
-            self.report_replicas(cx, image.topics.iter());
+            self.start_sweep(cx, Task::Reports, now);
         }
     }
 

@@ -56,16 +56,13 @@ pub(super) struct Repair {
 }
 
 impl ReplicaManager {
-    /// Starts the verifications that background work has requested, and the repairs that no job has started.
-    pub(super) fn find_corrupt_logs(&mut self, cx: &mut ShardContext, now: Now) {
-        let mut corrupt = Vec::new();
-        for partition in self.partitions.values_mut() {
-            partition.maybe_run_deferred_work(cx, now);
-            if partition.log_if_open().is_some_and(|log| !log.corrupt_ranges().is_empty()) {
-                corrupt.push(partition.id());
-            }
+    /// Starts the verification of a log that background work has requested, or its repair if no job has.
+    pub(super) fn find_corruption(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
+        let Some(partition) = self.partitions.get_mut(&id) else { return };
+        partition.maybe_run_deferred_work(cx, now);
+        if partition.log_if_open().is_some_and(|log| !log.corrupt_ranges().is_empty()) {
+            self.track_corruption(id, now.mono);
         }
-        corrupt.into_iter().for_each(|id| self.track_corruption(id, now.mono));
     }
 
     /// Starts or ends the repair of a log that a job has returned.

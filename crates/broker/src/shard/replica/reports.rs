@@ -85,13 +85,6 @@ impl ReplicaManager {
         }
     }
 
-    /// Repeats the reports of all quarantined logs, because the first may not have arrived.
-    pub(super) fn repeat_quarantine_reports(&mut self, cx: &mut ShardContext) {
-        let quarantined = self.partitions.values().filter(|partition| partition.is_quarantined());
-        let quarantined: Vec<_> = quarantined.map(|partition| partition.id()).collect();
-        self.report_quarantined_replicas(cx, &quarantined);
-    }
-
     /// Reports those of the partitions whose logs are quarantined, unless the controller knows of them.
     pub(super) fn report_quarantined_replicas(&mut self, cx: &mut ShardContext, ids: &[PartitionId]) {
         let mut replicas = Vec::new();

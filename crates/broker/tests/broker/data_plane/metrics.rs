@@ -32,7 +32,7 @@ fn errors(host: &BrokerHost, api: ApiKey) -> Vec<(ErrorCode, u64)> {
 }
 
 #[test]
-fn produce_costs_two_messages_per_other_shard_and_one_copy_of_its_batches() {
+fn produce_costs_two_messages_per_other_shard_and_one_copy_of_its_small_batches() {
     let mut host = BrokerHost::start(Options { topics: vec![WIDE], shard_count: 7, ..Options::default() });
     host.connect();
     let records = batch(host.now, &["a"]);
@@ -40,6 +40,8 @@ fn produce_costs_two_messages_per_other_shard_and_one_copy_of_its_batches() {
     host.send(9, &produce_all(1, &records)).response();
     let total = host.metrics().0;
     assert_eq!((total.shard_messages - before, total.shard_copied_bytes), (12, 6 * records.len() as u64));
+    host.send(9, &produce_all(1, &batch(host.now, &[&"a".repeat(16_000)]))).response();
+    assert_eq!(host.metrics().0.shard_copied_bytes, total.shard_copied_bytes);
 }
 
 #[test]

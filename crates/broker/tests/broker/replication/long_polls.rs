@@ -175,13 +175,15 @@ fn received(cluster: &mut Cluster, ticket: Ticket) -> Option<Vec<String>> {
 fn consumer_of_follower_gets_record_within_milliseconds() {
     with_long_polls(|cluster| {
         create(cluster, &[1, 2, 3], &[]);
-        let early = wait_on_follower(cluster, 0);
+        acknowledged(cluster, 1, &["first"]);
+        cluster.advance(seconds(21));
+        let early = wait_on_follower(cluster, 1);
         acknowledged(cluster, 1, &["a"]);
         cluster.advance(millis(2));
         assert_eq!(received(cluster, early).unwrap(), ["a"]);
         cluster.advance(seconds(1));
         acknowledged(cluster, 1, &["b"]);
-        let late = wait_on_follower(cluster, 1);
+        let late = wait_on_follower(cluster, 2);
         cluster.advance(millis(2));
         assert_eq!(received(cluster, late).unwrap(), ["b"]);
     });
@@ -191,6 +193,7 @@ fn consumer_of_follower_gets_record_within_milliseconds() {
 fn follower_backs_off_while_the_high_watermark_waits_for_another_follower() {
     let mut cluster = Cluster::new(3, 1, &[]);
     create(&mut cluster, &[1, 2, 3], &[]);
+    cluster.advance(seconds(1));
     cluster.pause(3);
     let ticket = wait_on_follower(&mut cluster, 0);
     cluster.delivered.clear();

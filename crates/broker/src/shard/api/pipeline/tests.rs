@@ -70,6 +70,7 @@ fn start_shard(id: ShardId, authorizer: Option<&str>) -> Shard {
         schemas: None,
         id,
         shard_count: 1,
+        step_size: ShardSetup::STEP_SIZE,
         identity: Identity {
             cluster_id: "cluster".into(),
             node_id: BrokerId(1),

@@ -110,7 +110,7 @@ fn append_to(
         now,
     };
     if header.has_producer_id() {
-        apis.replicas.count_idempotent_batch(apis.cx);
+        apis.replicas.count_idempotent_batch(apis.cx, now);
     }
     if !apis.replicas.has_free_space(apis.cx, log_dir, header.size_bytes, now.mono) {
         apis.replicas.resign(apis.cx, id);

@@ -1,5 +1,6 @@
 //! The replication state of a partition with several replicas.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -192,11 +193,11 @@ impl Replicas {
         Ok(())
     }
 
-    /// Handles a closed connection. Returns `true` if a follower's last fetch used it.
-    pub fn disconnected(&mut self, connection: ConnectionId, now: Monotonic) -> bool {
+    /// Handles connections that are `closed`. Returns `true` if a follower's last fetch used one.
+    pub fn disconnected(&mut self, closed: &BTreeSet<ConnectionId>, now: Monotonic) -> bool {
         let Some(leader) = &mut self.leader else { return false };
         let mut is_any = false;
-        for (id, _) in self.fetched_on.iter().filter(|(_, last)| *last == connection) {
+        for (id, _) in self.fetched_on.iter().filter(|(_, last)| closed.contains(last)) {
             leader.on_follower_disconnected(*id, now);
             is_any = true;
         }

@@ -1,0 +1,139 @@
+//! Tasks that visit every replica of a shard. Each step visits a few, and requests run between the steps
+//! (docs/decisions/0065).
+//!
+//! A sweep takes its first step when it starts, so on a shard with few replicas it is complete at once.
+
+use ottla_protocol::time::Now;
+use ottla_protocol::types::PartitionId;
+
+use super::ReplicaManager;
+use crate::shard::context::ShardContext;
+use crate::shard::log_manager::Cursor;
+
+/// The work of a sweep.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Task {
+    /// Retry what has failed, and report the checkpoints.
+    Checkpoint,
+    /// Count the producers.
+    Producers,
+    Retention,
+    /// Free space in full log directories.
+    Reclaim,
+    /// Find lagging followers.
+    Lag,
+    /// Tell the leaders that connections of followers have closed.
+    Disconnections,
+    /// Apply the registrations of brokers.
+    Brokers,
+    /// Apply the configs of the broker, and the features.
+    Configs,
+    /// Report directories and recovered leaders to the control plane.
+    Reports,
+}
+
+/// A task in progress. There is at most one for each task.
+pub(super) struct Sweep {
+    task: Task,
+    /// `None` before the first step.
+    cursor: Option<Cursor>,
+    /// Set if the task has become due again. The replicas that it has passed need another visit.
+    repeats: bool,
+}
+
+impl ReplicaManager {
+    /// Makes `task` visit every replica from now on.
+    pub(super) fn start_sweep(&mut self, cx: &mut ShardContext, task: Task, now: Now) {
+        match self.sweeps.iter_mut().find(|sweep| sweep.task == task) {
+            Some(sweep) => sweep.repeats = sweep.cursor.is_some(),
+            None => self.step(cx, Sweep { task, cursor: None, repeats: false }, now),
+        }
+    }
+
+    /// Takes one step of the sweep that has waited the longest.
+    pub(super) fn continue_sweep(&mut self, cx: &mut ShardContext, now: Now) {
+        if let Some(sweep) = self.sweeps.pop_front() {
+            self.step(cx, sweep, now);
+        }
+    }
+
+    fn step(&mut self, cx: &mut ShardContext, Sweep { task, cursor, repeats }: Sweep, now: Now) {
+        // The last checkpoints of a stopping shard are final.
+        if cx.is_stopping && task == Task::Checkpoint {
+            return;
+        }
+        let mut cursor = cursor.unwrap_or_else(|| {
+            self.begin(task);
+            self.partitions.cursor()
+        });
+        let ids = self.partitions.advance(&mut cursor, cx.step_size);
+        self.visit(cx, task, &ids, now);
+        if !cursor.is_at_end() {
+            return self.sweeps.push_back(Sweep { task, cursor: Some(cursor), repeats });
+        }
+        let again = Sweep { task, cursor: None, repeats: false };
+        if !self.finish(cx, task) {
+            self.step(cx, again, now);
+        } else if repeats {
+            self.sweeps.push_back(again);
+        }
+    }
+
+    fn begin(&mut self, task: Task) {
+        match task {
+            Task::Checkpoint => self.checkpoints.begin_report(),
+            Task::Producers => self.producer_entries.begin_count(),
+            Task::Disconnections => self.isr_changes.begin_disconnections(),
+            _ => {}
+        }
+    }
+
+    fn visit(&mut self, cx: &mut ShardContext, task: Task, ids: &[PartitionId], now: Now) {
+        match task {
+            Task::Checkpoint => {
+                for &id in ids {
+                    self.fail_if_unopened(cx, id);
+                    self.find_corruption(cx, id, now);
+                    self.retry_flush(id);
+                    self.collect_checkpoint(id);
+                }
+                // The first report may not have arrived.
+                self.report_quarantined_replicas(cx, ids);
+            }
+            Task::Producers => ids.iter().for_each(|id| self.count_producers(*id)),
+            Task::Retention => {
+                for id in ids {
+                    self.partitions.get_mut(id).into_iter().for_each(|it| it.expire_verifications(now.wall));
+                }
+                self.logs.schedule_retention(ids);
+                self.logs.run_retention(cx, &mut self.partitions, now);
+            }
+            Task::Reclaim => {
+                self.logs.reclaim_space(&mut self.partitions, ids);
+                self.logs.run_retention(cx, &mut self.partitions, now);
+            }
+            Task::Lag => ids.iter().for_each(|id| self.check_lag(cx, *id, now)),
+            Task::Disconnections => ids.iter().for_each(|id| self.disconnect_followers(*id, now.mono)),
+            Task::Brokers => {
+                for id in ids {
+                    let replicas = self.partitions.get_mut(id).and_then(|it| it.replicas_mut());
+                    replicas.into_iter().for_each(|replicas| replicas.brokers_changed(&cx.image));
+                }
+            }
+            Task::Configs => {
+                self.configure(cx, ids.iter().copied(), now);
+                self.release_lost_replicas(cx, ids.iter().copied(), now);
+            }
+            Task::Reports => self.report_partitions(cx, ids.iter().copied()),
+        }
+    }
+
+    /// Returns `false` if the sweep must be repeated.
+    fn finish(&mut self, cx: &mut ShardContext, task: Task) -> bool {
+        match task {
+            Task::Checkpoint => self.finish_report(cx),
+            Task::Producers => self.finish_count(cx),
+            _ => true,
+        }
+    }
+}
