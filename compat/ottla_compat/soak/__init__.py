@@ -1,0 +1,1 @@
+"""Suite `soak`: the resources of a cluster under a long mixed load."""
