@@ -11,6 +11,7 @@ mod connections;
 mod failover;
 mod figures;
 mod generator;
+pub mod instructions;
 mod machine;
 mod mirror;
 mod network;
@@ -36,6 +37,7 @@ use std::{env, fs};
 use anyhow::{Context, ensure};
 
 use broker::{Kind, LongestStep};
+pub use figures::Median;
 use report::Report;
 use run::{Publish, Run};
 

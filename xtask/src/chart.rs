@@ -5,6 +5,7 @@ use std::fs;
 
 use anyhow::{Context, bail};
 
+use crate::bench::Median;
 use crate::root;
 
 const RESULTS: &str = "bench/RESULTS.md";
@@ -81,20 +82,20 @@ pub fn rows(text: &str) -> impl Iterator<Item = Vec<&str>> {
     text.lines().filter_map(|line| Some(line.strip_prefix('|')?.split('|').map(str::trim).collect()))
 }
 
-fn draw_row(
-    svg: &mut String,
-    label: &str,
-    [ottla, kafka]: [f64; 2],
-    unit: &str,
-    y: u32,
-) -> anyhow::Result<()> {
-    let middle = y + 19;
+fn draw_row(svg: &mut String, label: &str, medians: [Median; 2], unit: &str, y: u32) -> anyhow::Result<()> {
+    let (middle, [ottla, kafka]) = (y + 19, medians.map(|median| median.value));
     writeln!(svg, r#"<text x="16" y="{middle}">{label}</text>"#)?;
-    for (class, value, y) in [("ottla", ottla, y + 1), ("kafka", kafka, y + 16)] {
+    for (class, Median { value, spread }, y) in [("ottla", medians[0], y + 1), ("kafka", medians[1], y + 16)]
+    {
+        let spread = if spread.is_finite() { format!(" ±{spread}%") } else { String::new() };
         let length = (value / ottla.max(kafka) * BAR_LENGTH_MAX).max(1.0);
         let (label_x, label_y) = (BARS_LEFT + length + 6.0, y + 11);
         writeln!(svg, r#"<rect x="{BARS_LEFT}" y="{y}" width="{length:.0}" height="13" class="{class}"/>"#)?;
-        writeln!(svg, r#"<text x="{label_x:.0}" y="{label_y}" class="note">{value} {unit}</text>"#)?;
+        writeln!(svg, r#"<text x="{label_x:.0}" y="{label_y}" class="note">{value} {unit}{spread}</text>"#)?;
+    }
+    let right = WIDTH - 16;
+    if medians[0].overlaps(medians[1]) {
+        return Ok(writeln!(svg, r#"<text x="{right}" y="{middle}" text-anchor="end">about equal</text>"#)?);
     }
     let factor = ottla.max(kafka) / ottla.min(kafka);
     // A small difference must not be shown as a factor of 1.0.
@@ -105,7 +106,6 @@ fn draw_row(
         false if ottla > kafka => ("worse", "more"),
         false => ("better", "less"),
     };
-    let right = WIDTH - 16;
     writeln!(
         svg,
         r#"<text x="{right}" y="{middle}" text-anchor="end" class="{class}">{factor:.decimals$}× {word}</text>"#

@@ -69,6 +69,16 @@ pub const SUITES: &[Suite] = &[
         ],
     ),
     long("crashes", "a million crashes of a log on a simulated disk", &["cargo xtask crashes"]),
+    long(
+        "instructions",
+        "no request of the release build needs 3 % more instructions than recorded (needs Valgrind)",
+        &["cargo xtask instructions"],
+    ),
+    long(
+        "soak",
+        "three nodes under mixed load, churn and restarts for 40 minutes; memory, descriptors and threads level off",
+        &["pytest compat/ottla_compat/soak -m full"],
+    ),
     long("fuzz", "every fuzz target", &["cargo xtask fuzz"]),
     long(
         "kerberos",

@@ -42,6 +42,8 @@ struct Arguments {
 enum Task {
     /// Measure Ottla and Apache Kafka side by side.
     Bench(bench::Options),
+    /// Fail if a request needs 3 % more instructions than bench/instructions.tsv records. Needs Valgrind.
+    Instructions(bench::instructions::Options),
     /// Clippy, the optimized simulator, and the Rust tests that need an S3 server.
     Check(suite::Selection),
     /// Generate the Rust code of every message from the schema files.
@@ -87,6 +89,7 @@ fn main() -> ExitCode {
 fn run(task: &Task) -> anyhow::Result<()> {
     match task {
         Task::Bench(options) => bench::run(options),
+        Task::Instructions(options) => bench::instructions::run(options),
         Task::Check(selection) => check::run(selection),
         Task::Codegen(options) => codegen::run(options),
         Task::Compat(options) => compat::run(options),

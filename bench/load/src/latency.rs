@@ -102,7 +102,7 @@ fn produce(stream: &mut TcpStream, topic: &str, batch: &[u8], acks: i16) -> io::
 }
 
 fn fetch(stream: &mut TcpStream, topic: &str, offset: i64) -> io::Result<Fetched> {
-    match wire::fetched(&call(stream, &wire::fetch(topic, 0, offset, BYTES_MAX as i32))?) {
+    match wire::replica_fetched(&call(stream, &wire::replica_fetch(topic, 0, offset, BYTES_MAX as i32))?) {
         Some(fetched) if fetched.error == 0 => Ok(fetched),
         other => Err(io::Error::other(format!("failed to fetch: error {:?}", other.map(|it| it.error)))),
     }

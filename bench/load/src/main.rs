@@ -57,7 +57,7 @@ ottla-load reassign --broker HOST:PORT --topic T --node ID
 ottla-load delete   --broker HOST:PORT --topic T
 ottla-load latency  --broker HOST:PORT --topic T --rate RECORDS/S --size BYTES --acks A --lead-in S --seconds S
                     measure the time from a record's due time until a consumer has it, and until it is acknowledged;
-                    with [--copy HOST:PORT] the consumer reads that broker's copy, which has the same offsets
+                    with [--copy HOST:PORT] the consumer reads a follower, or a mirror with the same offsets
 ottla-load copied   --broker HOST:PORT --copy HOST:PORT --topic T --partitions P
                     wait until the copy has as many records as the broker, and measure their rate
 ottla-load failover --broker HOST:PORT --pid BROKER --topic T --partitions P

@@ -8,6 +8,8 @@ pub const LATEST: i64 = -1;
 
 const PRODUCE: (i16, i16) = (0, 7);
 const FETCH: (i16, i16) = (1, 4);
+/// The first version that a follower serves.
+const REPLICA_FETCH: (i16, i16) = (1, 11);
 const LIST_OFFSETS: (i16, i16) = (2, 1);
 const METADATA: (i16, i16) = (3, 1);
 const API_VERSIONS: (i16, i16) = (18, 0);
@@ -152,6 +154,15 @@ pub fn long_poll(topic: &str, partition: i32, offset: i64, bytes_max: i32, wait_
     request.finish()
 }
 
+/// Like [`fetch`], in a version that any replica serves. Decode its response with [`replica_fetched`].
+pub fn replica_fetch(topic: &str, partition: i32, offset: i64, bytes_max: i32) -> Vec<u8> {
+    let mut request = Request::new(REPLICA_FETCH);
+    request.i32(-1).i32(500).i32(1).i32(bytes_max).bytes(&[0]).i32(0).i32(-1);
+    request.i32(1).string(topic).i32(1).i32(partition).i32(-1).i64(offset).i64(-1).i32(bytes_max);
+    request.i32(0).string("");
+    request.finish()
+}
+
 /// Summary of a Fetch response.
 pub struct Fetched {
     /// Kafka's error code.
@@ -166,15 +177,26 @@ pub struct Fetched {
 
 /// Decodes a Fetch response for one partition. It reads only the batch headers.
 pub fn fetched(response: &[u8]) -> Option<Fetched> {
+    decode_fetched(response, [0; 3])
+}
+
+/// Like [`fetched`], for a [`replica_fetch`].
+pub fn replica_fetched(response: &[u8]) -> Option<Fetched> {
+    decode_fetched(response, [6, 8, 4])
+}
+
+/// `added` has the sizes of the fields that the version adds before the topics, before the aborted
+/// transactions and before the records.
+fn decode_fetched(response: &[u8], added: [usize; 3]) -> Option<Fetched> {
     let mut reader = Reader(response);
-    reader.skip(8)?;
+    reader.skip(8 + added[0])?;
     reader.string()?;
     reader.skip(8)?;
     let error = reader.i16()?;
     let high_watermark = reader.i64()?;
-    reader.skip(8)?;
+    reader.skip(8 + added[1])?;
     let aborted = reader.i32()?.max(0) as usize;
-    reader.skip(aborted * 16)?;
+    reader.skip(aborted * 16 + added[2])?;
     let size = reader.i32()?.max(0) as usize;
     let mut rest = reader.0.get(..size)?;
     let (mut next_offset, mut records) = (None, 0);

@@ -9,7 +9,7 @@ use anyhow::Context;
 
 use super::broker::{self, Broker, Kind};
 use super::compare::{self, Contestant};
-use super::figures::Figures;
+use super::figures::{Figures, Median};
 use super::report::{Cell, Report};
 use super::{Bench, machine, workload};
 
@@ -87,14 +87,14 @@ fn run_case(
         Ok(figures.with("limit", workload::sync_limit(bench, producers, MESSAGE_SIZE)?.get("requests_per_s")))
     })?;
     for other in [ARTEMIS, SYNCED_KAFKA, DEFAULT_KAFKA] {
-        let cell = |figure, format: fn(f64, f64) -> Cell| {
-            format(medians.get("Ottla", figure), medians.get(other, figure))
+        let cell = |figure, format: fn(Median, Median) -> Cell| {
+            format(medians.median("Ottla", figure), medians.median(other, figure))
         };
         let cells = [
             cell("messages_per_s", Cell::rates),
             cell("p50_ms", Cell::costs),
             cell("p99_ms", Cell::costs),
-            medians.get("Ottla", "limit").into(),
+            medians.median("Ottla", "limit").into(),
         ];
         report.row(&format!("{case}: {other}"), &cells);
     }

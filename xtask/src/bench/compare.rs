@@ -7,15 +7,19 @@ use std::time::Instant;
 
 use super::Bench;
 use super::broker::{self, Kind};
-use super::figures::Figures;
+use super::figures::{Figures, Median};
 use super::report::Report;
 
-/// A JVM counts as warm once its compiler threads are busy for less than this share of a round.
+/// A JVM counts as warm once its rate has stopped rising, and its compiler threads are busy for less than
+/// this share of a round.
 const WARM_JIT_SHARE: f64 = 0.03;
-/// Budget of warm-up rounds: for each node at the start, and in addition for each case. It bounds the
-/// duration of a suite. Rounds that a case does not need remain for the next ones.
-const WARM_UP_ROUNDS_PER_NODE: u64 = 12;
-const WARM_UP_ROUNDS_PER_CASE: u64 = 3;
+/// The factor by which the latest rounds must exceed all earlier ones for the rate to count as rising.
+const RISE_MIN: f64 = 1.05;
+/// Number of such latest rounds, and the maximum number of rounds: in a JVM's first case, and in later ones.
+const FIRST_WARM_UP: (usize, u64) = (6, 50);
+const LATER_WARM_UP: (usize, u64) = (2, 8);
+/// The figures that are a rate. A load has at least one, unless its rate is fixed.
+const RATES: [&str; 4] = ["mb_per_s", "requests_per_s", "records_per_s", "messages_per_s"];
 
 /// One side of a comparison.
 pub struct Contestant<T> {
@@ -24,19 +28,13 @@ pub struct Contestant<T> {
     /// The brokers, or their client.
     pub subject: T,
     jvm_pids: Vec<u32>,
-    warm_up_rounds_left: Cell<u64>,
+    is_first_case: Cell<bool>,
 }
 
 impl<T> Contestant<T> {
     /// Creates a contestant. `jvm_pids` are its brokers and lasting clients that need a warm-up.
     pub fn new(name: &str, subject: T, jvm_pids: Vec<u32>) -> Self {
-        let warm_up_rounds_left = Cell::new(WARM_UP_ROUNDS_PER_NODE);
-        Self { name: name.to_owned(), subject, jvm_pids, warm_up_rounds_left }
-    }
-
-    /// Extends the warm-up for a cluster, whose compilers share the machine's cores.
-    pub fn with_node_count(self, count: u64) -> Self {
-        Self { warm_up_rounds_left: Cell::new(count * WARM_UP_ROUNDS_PER_NODE), ..self }
+        Self { name: name.to_owned(), subject, jvm_pids, is_first_case: Cell::new(true) }
     }
 
     /// Runs `load`, and adds the figure `jit_share`: the average share of its duration for which the compiler
@@ -59,20 +57,38 @@ pub enum Round {
     Measured,
 }
 
-/// The median figures of each contestant in one case.
-pub struct Medians(Vec<(String, Figures)>);
+/// The figures of each contestant's measured rounds in one case.
+pub struct Medians {
+    rounds: Vec<(String, Vec<Figures>)>,
+    /// `false` if the rate of a JVM was still rising at the end of its warm-up.
+    pub is_steady: bool,
+}
 
 impl Medians {
+    /// Returns a contestant's figure with its spread. It is NaN if it was not measured.
+    pub fn median(&self, contestant: &str, figure: &str) -> Median {
+        let rounds = self.rounds.iter().filter(|(name, _)| name == contestant).flat_map(|(_, all)| all);
+        Median::of(&rounds.map(|round| round.get(figure)).collect::<Vec<_>>())
+    }
+
     /// Returns a contestant's figure, or NaN if it was not measured.
     pub fn get(&self, contestant: &str, figure: &str) -> f64 {
-        self.0.iter().find(|(name, _)| name == contestant).map_or(f64::NAN, |(_, all)| all.get(figure))
+        self.median(contestant, figure).value
     }
 
     /// Formats a figure of Ottla and Kafka with `Cell::rates` or `Cell::costs`, or combines them otherwise.
-    pub fn pair<T>(&self, figure: &str, combine: impl FnOnce(f64, f64) -> T) -> T {
-        let [ottla, kafka] = [Kind::Ottla, Kind::Kafka].map(|kind| self.get(&kind.to_string(), figure));
+    pub fn pair<T>(&self, figure: &str, combine: impl FnOnce(Median, Median) -> T) -> T {
+        let [ottla, kafka] = [Kind::Ottla, Kind::Kafka].map(|kind| self.median(&kind.to_string(), figure));
         combine(ottla, kafka)
     }
+}
+
+/// Returns `true` unless there are more than `window` rates, and the last `window` are hardly above the
+/// others.
+fn is_rising(rates: &[f64], window: usize) -> bool {
+    let (earlier, latest) = rates.split_at(rates.len().saturating_sub(window));
+    let highest = |rates: &[f64]| rates.iter().copied().fold(0.0, f64::max);
+    earlier.is_empty() || highest(latest) > RISE_MIN * highest(earlier)
 }
 
 /// Measures one case. `round` runs it once, within [`Contestant::watch_jit`] if the contestant has JVMs.
@@ -85,17 +101,20 @@ pub fn measure<T>(
     contestants: &[Contestant<T>],
     mut round: impl FnMut(&Contestant<T>, Round) -> anyhow::Result<Figures>,
 ) -> anyhow::Result<Medians> {
+    let mut is_steady = true;
     for contestant in contestants.iter().filter(|contestant| !contestant.jvm_pids.is_empty()) {
-        let rounds_left = &contestant.warm_up_rounds_left;
-        rounds_left.update(|count| count + WARM_UP_ROUNDS_PER_CASE);
-        for _ in 0..bench.scaled(rounds_left.get()) {
-            rounds_left.update(|count| count.saturating_sub(1));
+        let (window, count_max) =
+            if contestant.is_first_case.replace(false) { FIRST_WARM_UP } else { LATER_WARM_UP };
+        let mut rates = Vec::new();
+        for _ in 0..bench.scaled(count_max) {
             let figures = round(contestant, Round::WarmUp)?;
             report.round(&format!("{case}, {}, warm-up", contestant.name), &figures);
-            if figures.get("jit_share") < WARM_JIT_SHARE {
+            rates.push(RATES.iter().map(|name| figures.get(name)).find(|rate| *rate > 0.0).unwrap_or(0.0));
+            if !is_rising(&rates, window) && figures.get("jit_share") < WARM_JIT_SHARE {
                 break;
             }
         }
+        is_steady &= !is_rising(&rates, window);
     }
     let mut rounds: Vec<_> = contestants.iter().map(|contestant| (contestant, Vec::new())).collect();
     for _ in 0..bench.options.repetitions {
@@ -105,7 +124,7 @@ pub fn measure<T>(
             all.push(figures);
         }
     }
-    Ok(Medians(rounds.iter().map(|(one, all)| (one.name.clone(), Figures::medians(all))).collect()))
+    Ok(Medians { rounds: rounds.into_iter().map(|(one, all)| (one.name.clone(), all)).collect(), is_steady })
 }
 
 /// Returns the CPU time of a HotSpot JVM's compiler threads, in seconds.
@@ -114,4 +133,16 @@ fn jit_cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     // A thread may end while the directory is read.
     let stats = threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("stat")).ok());
     stats.filter(|stat| stat.contains(" CompilerThre")).map(|stat| broker::cpu_seconds(&stat)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rate_rises_until_a_whole_window_brings_no_gain() {
+        let rates = [10.0, 13.0, 12.0, 20.0, 19.0, 20.5, 18.0];
+        let rising = [0, 1, 2, 3, 4, 5, 6, 7].map(|count| is_rising(&rates[..count], 2));
+        assert_eq!(rising, [true, true, true, true, true, true, false, false]);
+    }
 }

@@ -55,7 +55,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     let base = medians.get(&cases[0].name, "records_per_s");
     for (index, case) in cases.iter().enumerate() {
         let names = ["records_per_s", "requests_per_s", "cpu_us", "client_cpu_us"];
-        let mut cells = Vec::from(names.map(|name| medians.get(&case.name, name).into()));
+        let mut cells = Vec::from(names.map(|name| medians.median(&case.name, name).into()));
         if index > 0 {
             let ratio = medians.get(&case.name, "records_per_s") / base;
             cells.extend([ratio.into(), THROUGHPUT_GOAL.check(ratio)]);

@@ -9,7 +9,6 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::broker::{self, Broker, Kind};
 use super::compare::{self, Contestant, Medians};
-use super::figures::Figures;
 use super::network::proxy::{Link, Proxy};
 use super::report::{Cell, Goal, Report};
 use super::{Bench, machine};
@@ -64,12 +63,13 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
             let testbed = Testbed::start(bench, delay_ms)?;
             let size = if delay_ms == 0 { 600_000_000 } else { 150_000_000 };
             let (rates, lags) = (testbed.throughput(report, case, size)?, testbed.lag(report, case)?);
-            let pair = |medians: &Medians, name| [OTTLA, MIRROR_MAKER].map(|it| medians.get(it, name));
+            let pair = |medians: &Medians, name| [OTTLA, MIRROR_MAKER].map(|it| medians.median(it, name));
             let (rate, cpu) = (pair(&rates, "mb_per_s"), pair(&rates, "cpu_s_per_gb"));
             let (p50, p99) = (pair(&lags, "p50_ms"), pair(&lags, "p99_ms"));
             let mut cells = vec![Cell::rates(rate[0], rate[1])];
             cells.extend([cpu, p50, p99].map(|[own, other]| Cell::costs(own, other)));
-            cells.push(Goal::AtMost(delay_ms as f64 + 50.0).check(p99[0]));
+            cells.push(Goal::AtMost(delay_ms as f64 + 50.0).check(p99[0].value));
+            let [rate, cpu] = [rate, cpu].map(|pair| pair.map(|it| it.value));
             report.row(case, &cells);
             match delay_ms {
                 0 => goals.extend([
@@ -243,7 +243,7 @@ fn promotion_seconds(bench: &Bench<'_>) -> anyhow::Result<f64> {
         machine::quiesce(0);
         let started = Instant::now();
         target.command(bench, "promote source --yes")?;
-        rounds.push(Figures::default().with("seconds", started.elapsed().as_secs_f64()));
+        rounds.push(started.elapsed().as_secs_f64());
     }
-    Ok(Figures::medians(&rounds).get("seconds"))
+    Ok(super::figures::median(&rounds))
 }

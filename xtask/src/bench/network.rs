@@ -8,7 +8,7 @@ use anyhow::ensure;
 
 use super::Bench;
 use super::broker::{self, Broker, Kind, LONGEST_STEP_METRIC};
-use super::figures::Figures;
+use super::figures::Median;
 use super::report::{Goal, Report};
 use proxy::{Link, Proxy};
 
@@ -52,10 +52,10 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
             let mut nodes = bench.nodes(Kind::Ottla, 3, configs)?;
             let _proxies = connect_through_proxies(&mut nodes, link)?;
             broker::start_all(&mut nodes)?;
-            let (figures, timeouts) = measure(bench, report, case, &nodes)?;
-            let busy_percent = figures.get("mb_per_s") / LINK_MB_PER_S * 100.0;
-            let mut cells = vec![figures.get("mb_per_s").into(), busy_percent.into()];
-            cells.extend([(timeouts.len() as u64).into(), figures.get("longest_step_ms").into()]);
+            let (rate, longest_step_ms, timeouts) = measure(bench, report, case, &nodes)?;
+            let busy_percent = rate.value / LINK_MB_PER_S * 100.0;
+            let mut cells = vec![rate.into(), busy_percent.into()];
+            cells.extend([(timeouts.len() as u64).into(), longest_step_ms.into()]);
             cells.extend(configs.is_empty().then(|| Goal::AtLeast(BUSY_PERCENT_MIN).check(busy_percent)));
             report.row(case, &cells);
             ensure!(timeouts.is_empty(), "timeouts have fired:\n{}", timeouts.join("\n"));
@@ -81,13 +81,14 @@ fn connect_through_proxies(nodes: &mut [Broker], link: Link) -> anyhow::Result<V
     Ok(proxies)
 }
 
-/// Runs the rounds of a case. Returns their medians, and the log lines of the timeouts that fired meanwhile.
+/// Runs the rounds of a case. Returns their MB/s, the longest step in milliseconds, and the log lines of the
+/// timeouts that fired meanwhile.
 fn measure(
     bench: &Bench<'_>,
     report: &Report,
     case: &str,
     nodes: &[Broker],
-) -> anyhow::Result<(Figures, Vec<String>)> {
+) -> anyhow::Result<(Median, f64, Vec<String>)> {
     let target = format!("{} --topic replicated --partitions 1", broker::target(nodes));
     bench.load(&format!("create {target} --config min.insync.replicas=2"))?;
     // Connections fail, and a controller is elected, while the nodes start.
@@ -98,14 +99,14 @@ fn measure(
         let load = "--acks -1 --connections 16 --depth 4 --records 50 --size 10000";
         let figures = bench.load(&format!("produce {target} {load} --seconds {seconds}"))?;
         report.round(case, &figures);
-        rounds.push(figures);
+        rounds.push(figures.get("mb_per_s"));
     }
     let mut longest_step: f64 = 0.0;
     for node in nodes {
         longest_step = node.metric(LONGEST_STEP_METRIC)?.into_iter().fold(longest_step, f64::max);
     }
     let fired = nodes.iter().zip(earlier).flat_map(|(node, count)| timeouts(node).split_off(count));
-    Ok((Figures::medians(&rounds).with("longest_step_ms", longest_step * 1000.0), fired.collect()))
+    Ok((Median::of(&rounds), longest_step * 1000.0, fired.collect()))
 }
 
 /// Returns the lines of a node's log that have one of the [`TIMEOUT_EVENTS`].

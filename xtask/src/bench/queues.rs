@@ -10,7 +10,7 @@ use anyhow::ensure;
 use super::artemis::Java;
 use super::broker::Kind;
 use super::compare::{self, Contestant};
-use super::figures::Figures;
+use super::figures::{Figures, Median};
 use super::report::{Cell, Report};
 use super::{Bench, machine};
 
@@ -31,7 +31,7 @@ const ROUND_SECONDS: f64 = 4.0;
 const SCAN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The name of a figure, and the cell for its values with Ottla and with Artemis.
-type Figure = (&'static str, fn(f64, f64) -> Cell);
+type Figure = (&'static str, fn(Median, Median) -> Cell);
 
 /// Compares the lateness of delayed records and the rate of ordered workers, and measures pending records.
 pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
@@ -58,8 +58,9 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
                 machine::quiesce(0);
                 contestant.watch_jit(|| Figures::parse(&contestant.subject.borrow_mut().call(&command)?))
             })?;
-            let cells =
-                figures.iter().map(|(name, cell)| cell(medians.get(OTTLA, name), medians.get(ARTEMIS, name)));
+            let cells = figures
+                .iter()
+                .map(|(name, cell)| cell(medians.median(OTTLA, name), medians.median(ARTEMIS, name)));
             report.row(case, &cells.collect::<Vec<_>>());
             Ok(())
         });

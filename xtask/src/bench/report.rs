@@ -12,7 +12,7 @@ use std::fs::{self, OpenOptions};
 use std::io::Write as _;
 use std::path::PathBuf;
 
-use super::figures::Figures;
+use super::figures::{Figures, Median};
 
 /// The mark of a figure in which Ottla is worse than the other broker.
 pub const LOSS_MARK: &str = "▼";
@@ -22,17 +22,17 @@ pub struct Cell(String);
 
 impl Cell {
     /// Formats `OTTLA / OTHER` for figures of which more is better, and marks a loss.
-    pub fn rates(ottla: f64, other: f64) -> Self {
-        Self::pair(ottla, other, ottla < other)
+    pub fn rates(ottla: Median, other: Median) -> Self {
+        Self::pair(ottla, other, ottla.value < other.value)
     }
 
     /// Formats `OTTLA / OTHER` for figures of which less is better, and marks a loss.
-    pub fn costs(ottla: f64, other: f64) -> Self {
-        Self::pair(ottla, other, ottla > other)
+    pub fn costs(ottla: Median, other: Median) -> Self {
+        Self::pair(ottla, other, ottla.value > other.value)
     }
 
-    fn pair(ottla: f64, other: f64, is_loss: bool) -> Self {
-        let text = format!("{} / {}", short(ottla), short(other));
+    fn pair(ottla: Median, other: Median, is_loss: bool) -> Self {
+        let text = format!("{ottla} / {other}");
         Self(if is_loss { format!("**{text}** {LOSS_MARK}") } else { text })
     }
 }
@@ -40,6 +40,12 @@ impl Cell {
 impl From<f64> for Cell {
     fn from(value: f64) -> Self {
         Self(short(value))
+    }
+}
+
+impl From<Median> for Cell {
+    fn from(median: Median) -> Self {
+        Self(median.to_string())
     }
 }
 
@@ -176,9 +182,10 @@ mod tests {
 
     #[test]
     fn lower_rate_and_higher_cost_are_marked_as_losses() {
-        let cells = [Cell::rates(1.0, 2.0), Cell::rates(2.0, 1.0), Cell::costs(2.0, 1.0)];
+        let [one, two, none] = [1.0, 2.0, f64::NAN].map(Median::from);
+        let cells = [Cell::rates(one, two), Cell::rates(two, one), Cell::costs(two, one)];
         assert_eq!(cells.map(|cell| cell.0), ["**1.00 / 2.00** ▼", "2.00 / 1.00", "**2.00 / 1.00** ▼"]);
-        let cells = [Cell::costs(1.0, 2.0), Cell::costs(1.0, f64::NAN)];
+        let cells = [Cell::costs(one, two), Cell::costs(one, none)];
         assert_eq!(cells.map(|cell| cell.0), ["1.00 / 2.00", "1.00 / –"]);
     }
 

@@ -14,8 +14,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 
+use super::figures::Median;
 use super::machine::{self, stdout_of};
-use super::report::{LOSS_MARK, Report, short};
+use super::report::{LOSS_MARK, Report};
 use super::{Options, SUITES, Suite};
 use crate::chart;
 
@@ -26,7 +27,8 @@ const SUMMARY: &[[&str; 5]] = &[
     ["Produce 64 KB batches, acks=all *", "MB/s", "acks-all", "64 KB batches", "MB/s"],
     ["Single records, acks=all *", "requests/s", "acks-all", "one record, 64 connections", "requests/s"],
     ["200 partitions, acks=all *", "MB/s", "acks-all", "200 partitions, 50 in a request", "MB/s"],
-    ["Java producer, acks=all *", "MB/s", "plaintext", "Java producer, acks=all", "MB/s"],
+    ["Java producer, acks=all *", "MB/s", "acks-all", "Java producer", "MB/s"],
+    ["16 KB batches, both sync", "MB/s", "acks-all", "16 KB batches, Kafka syncs", "MB/s"],
     ["Produce 16 KB batches, acks=1", "MB/s", "plaintext", "16 KB batches, acks=1", "MB/s"],
     ["The same with TLS", "MB/s", "tls", "16 KB batches, acks=1", "MB/s"],
     ["Fetch 64 KB batches", "MB/s", "plaintext", "fetch of 64 KB batches", "MB/s"],
@@ -166,10 +168,13 @@ impl Run {
         for [label, unit, suite, row, column] in SUMMARY {
             match pair(&section_by_name(*suite).unwrap_or_default(), row, column) {
                 Some([ottla, kafka]) => {
-                    let is_loss = if chart::is_rate(unit) { ottla < kafka } else { ottla > kafka };
+                    let is_loss = if chart::is_rate(unit) {
+                        ottla.value < kafka.value
+                    } else {
+                        ottla.value > kafka.value
+                    };
                     let mark = if is_loss { LOSS_MARK } else { "" };
-                    summary +=
-                        &format!("| {label} | {} | {} | {unit} | {mark} |\n", short(ottla), short(kafka));
+                    summary += &format!("| {label} | {ottla} | {kafka} | {unit} | {mark} |\n");
                 }
                 None => ensure!(
                     !self.path(suite, "complete").exists(),
@@ -188,7 +193,8 @@ impl Run {
              * The brokers and the load share the machine's cores and its disk, whose speed can vary from\n  \
              minute to minute. Compare figures only within a row.\n\n\
              **A cell `A / B` is Ottla / Apache Kafka.** {LOSS_MARK} marks a figure in which Ottla is worse; rows\n\
-             with such a figure after the summary: {loss_count}. A dash means not measured.\n\n\
+             with such a figure after the summary: {loss_count}. A dash means not measured.\n\
+             A figure is the median of its rounds, and `±` is half of their range.\n\n\
              ## Summary\n\n\
              | case | Ottla | Apache Kafka | unit | |\n|---|---|---|---|---|\n{summary}\n\
              {SUMMARY_FOOTNOTE}\n{sections}"
@@ -230,7 +236,7 @@ fn origin(options: &Options) -> String {
 }
 
 /// Returns the figures of a cell `OTTLA / KAFKA` in any table of a section.
-fn pair(section: &str, row: &str, column: &str) -> Option<[f64; 2]> {
+fn pair(section: &str, row: &str, column: &str) -> Option<[Median; 2]> {
     section.split("\n\n").find_map(|table| {
         let mut rows = chart::rows(table);
         let index = rows.next()?.iter().position(|name| *name == column)?;
@@ -249,7 +255,8 @@ mod tests {
     #[test]
     fn pair_is_found_by_row_and_column() {
         let section = "## A\n\n| case | x |\n|---|---|\n| one | 1 / 2 |\n\ntext\n\n| case | w | x |\n\
-                       | two | **7 / 8** ▼ | 3.5 / – |\n";
+                       | two | **7 ±1% / 8 ±20%** ▼ | 3.5 / – |\n";
+        let pair = |section, row, column| pair(section, row, column).map(|it| it.map(|it| it.value));
         assert_eq!(pair(section, "one", "x"), Some([1.0, 2.0]));
         assert_eq!(pair(section, "two", "w"), Some([7.0, 8.0]));
         assert_eq!(pair(section, "two", "x"), None);
@@ -278,7 +285,7 @@ mod tests {
             let mut report = run.begin(suite).unwrap();
             for [.., row, column] in SUMMARY.iter().filter(|[_, _, name, ..]| *name == suite.name) {
                 report.table(&["case", column]);
-                report.row(row, &[Cell::rates(1.0, 2.0)]);
+                report.row(row, &[Cell::rates(1.0.into(), 2.0.into())]);
             }
             run.complete(suite).unwrap();
         }

@@ -14,7 +14,7 @@ use super::broker::{self, Broker, Kind};
 use super::figures::Figures;
 use super::report::{Cell, Report, short};
 
-const SHARD_COUNTS: [u32; 3] = [1, 4, 8];
+pub(super) const SHARD_COUNTS: [u32; 3] = [1, 4, 8];
 /// The modeled machines, which have one shard for each core but one.
 const MODEL_CORE_COUNTS: [u32; 2] = [16, 64];
 /// Number of connections and of partitions. It is a multiple of every shard count, so each shard gets the
@@ -122,40 +122,60 @@ impl Model {
     }
 }
 
-/// Returns the figures of each of [`CASES`] on a node with `shard_count` shards.
-fn measure(bench: &Bench<'_>, report: &Report, shard_count: u32) -> anyhow::Result<Vec<Figures>> {
-    // The monitor's samples would count as the work of requests.
-    let configs = [&format!("ottla.shard.count={shard_count}"), "ottla.monitor.interval.ms=60000"];
-    let mut broker = bench.broker(Kind::Ottla, &configs)?;
-    bench.load(&format!("create --broker {} --topic shards --partitions {WIDTH}", broker.address))?;
-    let request_count = WIDTH * WIDTH * bench.scaled(CYCLE_COUNT);
-    let probe = |broker: &Broker, case: &Case, count: u64| {
-        let (target, Case { operation, partition_count, .. }) =
-            (broker::target(slice::from_ref(broker)), case);
-        bench.load(&format!(
+/// A node with a topic for the cases.
+pub(super) struct Node<'a> {
+    bench: &'a Bench<'a>,
+    broker: Broker,
+    request_count: u64,
+}
+
+impl<'a> Node<'a> {
+    pub fn start(bench: &'a Bench<'a>, shard_count: u32) -> anyhow::Result<Self> {
+        // The monitor's samples would count as the work of requests.
+        let configs = [&format!("ottla.shard.count={shard_count}"), "ottla.monitor.interval.ms=60000"];
+        let broker = bench.broker(Kind::Ottla, &configs)?;
+        bench.load(&format!("create --broker {} --topic shards --partitions {WIDTH}", broker.address))?;
+        Ok(Self { bench, broker, request_count: WIDTH * WIDTH * bench.scaled(CYCLE_COUNT) })
+    }
+
+    fn probe(&self, Case { operation, partition_count, .. }: &Case, count: u64) -> anyhow::Result<Figures> {
+        let target = broker::target(slice::from_ref(&self.broker));
+        self.bench.load(&format!(
             "probe {target} --topic shards --connections {WIDTH} --partitions {WIDTH} --requests {count} \
              --each {partition_count} --operation {operation}"
         ))
-    };
-    let mut all = Vec::new();
+    }
+
+    /// Restarts the node under Callgrind, and returns the name and the instructions of each case.
+    pub fn count_instructions(&mut self) -> anyhow::Result<Vec<(&'static str, f64)>> {
+        self.broker.stop()?;
+        let output = format!("--callgrind-out-file={}", self.broker.dir.join("callgrind").display());
+        self.broker.wrapper = vec!["valgrind".to_owned(), "--tool=callgrind".to_owned(), output];
+        self.broker.start()?;
+        // Open the logs, and let the allocator's caches fill.
+        self.probe(&CASES[0], WIDTH * WIDTH)?;
+        let count = |case: &Case| {
+            take_instructions(&self.broker)?;
+            self.probe(case, self.request_count)?;
+            Ok((case.name, take_instructions(&self.broker)? / self.request_count as f64))
+        };
+        CASES.iter().map(count).collect()
+    }
+}
+
+/// Returns the figures of each of [`CASES`] on a node with `shard_count` shards.
+fn measure(bench: &Bench<'_>, report: &Report, shard_count: u32) -> anyhow::Result<Vec<Figures>> {
+    let (mut node, mut all) = (Node::start(bench, shard_count)?, Vec::new());
     for case in &CASES {
-        let before = counters(&broker)?;
-        let (figures, after) = (probe(&broker, case, request_count)?, counters(&broker)?);
+        let before = counters(&node.broker)?;
+        let (figures, after) = (node.probe(case, node.request_count)?, counters(&node.broker)?);
         let [messages, copied_bytes] =
-            [0, 1].map(|index| (after[index] - before[index]) / request_count as f64);
+            [0, 1].map(|index| (after[index] - before[index]) / node.request_count as f64);
         all.push(figures.with("messages", messages).with("copied_bytes", copied_bytes));
     }
-    broker.stop()?;
-    let output = format!("--callgrind-out-file={}", broker.dir.join("callgrind").display());
-    broker.wrapper = vec!["valgrind".to_owned(), "--tool=callgrind".to_owned(), output];
-    broker.start()?;
-    // Open the logs, and let the allocator's caches fill.
-    probe(&broker, &CASES[0], WIDTH * WIDTH)?;
-    for (case, figures) in CASES.iter().zip(&mut all) {
-        take_instructions(&broker)?;
-        probe(&broker, case, request_count)?;
-        *figures = figures.clone().with("instructions", take_instructions(&broker)? / request_count as f64);
-        report.round(&format!("{}, {shard_count} shards", case.name), figures);
+    for ((name, instructions), figures) in node.count_instructions()?.into_iter().zip(&mut all) {
+        *figures = figures.clone().with("instructions", instructions);
+        report.round(&format!("{name}, {shard_count} shards"), figures);
     }
     Ok(all)
 }

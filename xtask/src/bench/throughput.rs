@@ -4,6 +4,7 @@
 use super::Bench;
 use super::broker::{self, Kind};
 use super::compare::Medians;
+use super::figures::Median;
 use super::report::{Cell, Goal, Report, short};
 use super::workload::{Acks, Case, Load, Setup, Shape, Testbed};
 
@@ -15,13 +16,22 @@ const ONE_RECORD: Shape = Shape { connections: 64, depth: 1, records: 1, ..BATCH
 const MANY_PARTITIONS: Shape =
     Shape { partitions: 200, connections: 4, each: 50, records: 10, ..BATCHES_16_KB };
 
-/// The loads of `acks-all`, and the goals for Ottla's throughput as a multiple of Kafka's.
-const ACKS_ALL: [(&str, Shape, f64); 4] = [
-    ("16 KB batches", BATCHES_16_KB, 1.0),
-    ("64 KB batches", BATCHES_64_KB, 1.0),
-    ("one record, 64 connections", ONE_RECORD, 1.5),
-    ("200 partitions, 50 in a request", MANY_PARTITIONS, 1.2),
+const ACKS_ALL: &[Case] = &[
+    Case::new("16 KB batches", Load::Produce(BATCHES_16_KB, Acks::All)),
+    Case::new("64 KB batches", Load::Produce(BATCHES_64_KB, Acks::All)),
+    Case::new("one record, 64 connections", Load::Produce(ONE_RECORD, Acks::All)),
+    Case::new("200 partitions, 50 in a request", Load::Produce(MANY_PARTITIONS, Acks::All)),
+    Case::new("Java producer", Load::JavaProducer(Acks::All)),
+    synced("16 KB batches, Kafka syncs", Load::Produce(BATCHES_16_KB, Acks::All)),
+    synced("64 KB batches, Kafka syncs", Load::Produce(BATCHES_64_KB, Acks::All)),
+    synced("one record, 64 connections, Kafka syncs", Load::Produce(ONE_RECORD, Acks::All)),
+    synced("200 partitions, 50 in a request, Kafka syncs", Load::Produce(MANY_PARTITIONS, Acks::All)),
+    synced("Java producer, Kafka syncs", Load::JavaProducer(Acks::All)),
 ];
+
+const fn synced(name: &'static str, load: Load) -> Case {
+    Case { kafka_config: Some("flush.messages=1"), ..Case::new(name, load) }
+}
 
 const PLAINTEXT: &[Case] = &[
     Case::new("16 KB batches, acks=1", Load::Produce(BATCHES_16_KB, Acks::One)),
@@ -35,7 +45,7 @@ const PLAINTEXT: &[Case] = &[
     Case::new("1 MB batches, acks=all", Load::Produce(BATCHES_1_MB, Acks::All)),
     Case::new("one record, 64 connections, acks=1", Load::Produce(ONE_RECORD, Acks::One)),
     Case::new("fetch of 64 KB batches", Load::Fetch(BATCHES_64_KB)),
-    Case::new("Java producer, acks=all", Load::JavaProducer),
+    Case::new("Java producer, acks=1", Load::JavaProducer(Acks::One)),
     Case::new("end to end, acks=1", Load::EndToEnd(Acks::One)),
     Case::new("end to end, acks=all", Load::EndToEnd(Acks::All)),
 ];
@@ -44,6 +54,7 @@ const TLS: &[Case] = &[
     Case::new("16 KB batches, acks=1", Load::Produce(BATCHES_16_KB, Acks::One)),
     Case::new("16 KB batches, acks=all", Load::Produce(BATCHES_16_KB, Acks::All)),
     Case::new("fetch of 64 KB batches", Load::Fetch(BATCHES_64_KB)),
+    Case::new("Java producer, acks=all", Load::JavaProducer(Acks::All)),
 ];
 
 /// Two partitions and two connections for each node.
@@ -53,59 +64,22 @@ const CLUSTER: &[Case] = &[
     replicated("16 KB batches, acks=all", Load::Produce(CLUSTER_16_KB, Acks::All)),
     Case::new("16 KB batches, acks=all, min.insync.replicas=1", Load::Produce(CLUSTER_16_KB, Acks::All)),
     replicated("16 KB batches, acks=1", Load::Produce(CLUSTER_16_KB, Acks::One)),
-    replicated("Java producer, acks=all", Load::JavaProducer),
+    replicated("Java producer, acks=all", Load::JavaProducer(Acks::All)),
     replicated("end to end, acks=all", Load::EndToEnd(Acks::All)),
+    replicated("end to end, from a follower", Load::FollowerRead),
 ];
 
 const fn replicated(name: &'static str, load: Load) -> Case {
     Case { config: Some("min.insync.replicas=2"), ..Case::new(name, load) }
 }
 
-/// Measures one node at the default of every current client, with goals and the limit of the disk.
+/// Measures one node at the default of every current client.
 pub fn acks_all(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     report.text(
-        "Ottla syncs before it acknowledges, and Kafka does not. The goals are a multiple of Kafka's throughput,\n\
-         and a p99 no worse than Kafka's. The *limit* is the rate at which the disk alone can write and sync the\n\
-         requests in flight; *one sync* is its time for all of them at once.",
+        "Ottla syncs before it acknowledges. Kafka does so only in the rows that say so, with `flush.messages=1`.\n\
+         The *limit* is the rate at which the disk alone can write and sync the requests in flight.",
     );
-    let testbed = Testbed::start(bench, Setup::OneNode)?;
-    report.table(&[
-        "load",
-        "requests/s",
-        "MB/s",
-        "Ottla ÷ Kafka",
-        "goal",
-        "p99, ms",
-        "CPU s/GB",
-        "in flight",
-        "one sync, ms",
-        "limit, requests/s",
-        "limit ÷ Kafka",
-    ]);
-    let mut jit_share = 0.0_f64;
-    for (name, shape, goal) in ACKS_ALL {
-        bench.case(report, name, |report| {
-            let medians = testbed.measure(report, &Case::new(name, Load::Produce(shape, Acks::All)))?;
-            let (ratio, limit) = (ratio(&medians), medians.pair("limit_requests_per_s", |ottla, _| ottla));
-            let kilobytes = (shape.in_flight() * shape.request_size()) as f64 / 1000.0;
-            let cells = [
-                medians.pair("requests_per_s", Cell::rates),
-                medians.pair("mb_per_s", Cell::rates),
-                ratio.into(),
-                Goal::AtLeast(goal).check(ratio),
-                medians.pair("p99_ms", Cell::costs),
-                medians.pair("cpu_s_per_gb", Cell::costs),
-                format!("{} requests, {kilobytes:.0} KB", shape.in_flight()).as_str().into(),
-                medians.pair("sync_ms", |ottla, _| ottla).into(),
-                limit.into(),
-                medians.pair("requests_per_s", |_, kafka| limit / kafka).into(),
-            ];
-            report.row(name, &cells);
-            jit_share = jit_share.max(medians.pair("jit_share", |_, kafka| kafka));
-            Ok(())
-        });
-    }
-    finish(report, &testbed, jit_share)
+    run(bench, report, Setup::OneNode, ACKS_ALL)
 }
 
 /// Measures one node with further loads.
@@ -133,59 +107,65 @@ pub fn cluster(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     run(bench, report, Setup::ThreeNodes, CLUSTER)
 }
 
-/// Measures `cases`, of which those with [`Load::EndToEnd`] must be last.
+/// Returns the columns of a case's table.
+fn columns(case: &Case) -> &'static [&'static str] {
+    match case.load {
+        Load::EndToEnd(_) => &["2,000 records/s of 1 KiB", "p50, ms", "p99, ms", "p99.9, ms"],
+        Load::FollowerRead => &["a quiet partition", "p50, ms", "goal"],
+        _ => &["load", "MB/s", "requests/s", "Ottla ÷ Kafka", "p99, ms", "CPU s/GB", "limit, MB/s"],
+    }
+}
+
+fn cells(case: &Case, medians: &Medians) -> Vec<Cell> {
+    match case.load {
+        Load::EndToEnd(_) => {
+            ["p50_ms", "p99_ms", "p999_ms"].map(|name| medians.pair(name, Cell::costs)).into()
+        }
+        Load::FollowerRead => vec![
+            medians.pair("p50_ms", Cell::costs),
+            medians.pair("p50_ms", |ottla, _| Goal::AtMost(5.0).check(ottla.value)),
+        ],
+        _ => vec![
+            medians.pair("mb_per_s", Cell::rates),
+            medians.pair("requests_per_s", Cell::rates),
+            medians.pair("mb_per_s", |ottla, kafka| match ottla.overlaps(kafka) {
+                true => "within the spread".into(),
+                false => (ottla.value / kafka.value).into(),
+            }),
+            medians.pair("p99_ms", Cell::costs),
+            medians.pair("cpu_s_per_gb", Cell::costs),
+            medians.pair("limit_mb_per_s", |ottla, _| ottla).into(),
+        ],
+    }
+}
+
+/// Measures `cases`, and then the memory.
 fn run(bench: &Bench<'_>, report: &mut Report, setup: Setup, cases: &[Case]) -> anyhow::Result<()> {
     let testbed = Testbed::start(bench, setup)?;
-    let is_end_to_end = |case: &Case| matches!(case.load, Load::EndToEnd(_));
-    let mut jit_share = 0.0_f64;
-    for group in cases.chunk_by(|one, next| is_end_to_end(one) == is_end_to_end(next)) {
-        report.table(if is_end_to_end(&group[0]) {
-            &["2,000 records/s of 1 KiB", "p50, ms", "p99, ms", "p99.9, ms"]
-        } else {
-            &["load", "MB/s", "requests/s", "Ottla ÷ Kafka", "p99, ms", "CPU s/GB", "limit, MB/s"]
-        });
+    let (mut jit_share, mut rising) = (0.0_f64, Vec::new());
+    for group in cases.chunk_by(|one, next| columns(one) == columns(next)) {
+        report.table(columns(&group[0]));
         for case in group {
             bench.case(report, case.name, |report| {
                 let medians = testbed.measure(report, case)?;
-                if is_end_to_end(case) {
-                    let cells = ["p50_ms", "p99_ms", "p999_ms"].map(|name| medians.pair(name, Cell::costs));
-                    report.row(case.name, &cells);
-                } else {
-                    report.row(case.name, &throughput_cells(&medians));
-                }
-                jit_share = jit_share.max(medians.pair("jit_share", |_, kafka| kafka));
+                report.row(case.name, &cells(case, &medians));
+                jit_share = jit_share.max(medians.pair("jit_share", |_, kafka| kafka.value));
+                rising.extend((!medians.is_steady).then(|| format!("\"{}\"", case.name)));
                 Ok(())
             });
         }
     }
-    finish(report, &testbed, jit_share)
-}
-
-fn throughput_cells(medians: &Medians) -> [Cell; 6] {
-    [
-        medians.pair("mb_per_s", Cell::rates),
-        medians.pair("requests_per_s", Cell::rates),
-        ratio(medians).into(),
-        medians.pair("p99_ms", Cell::costs),
-        medians.pair("cpu_s_per_gb", Cell::costs),
-        medians.pair("limit_mb_per_s", |ottla, _| ottla).into(),
-    ]
-}
-
-/// Returns Ottla's throughput as a multiple of Kafka's.
-fn ratio(medians: &Medians) -> f64 {
-    medians.pair("mb_per_s", |ottla, kafka| ottla / kafka)
-}
-
-/// Reports the memory after all cases, and the largest median of Kafka's `jit_share`.
-fn finish(report: &mut Report, testbed: &Testbed<'_>, jit_share: f64) -> anyhow::Result<()> {
-    let rss_mb = |kind| testbed.nodes(kind).map_or(Ok(f64::NAN), broker::rss_mb_max);
+    let rss_mb = |kind| testbed.nodes(kind).map_or(Ok(f64::NAN), broker::rss_mb_max).map(Median::from);
     report.table(&["after all loads", "MB"]);
     report.row("resident memory of a node", &[Cell::costs(rss_mb(Kind::Ottla)?, rss_mb(Kind::Kafka)?)]);
     if testbed.nodes(Kind::Kafka).is_some() {
+        let steady = match rising.is_empty() {
+            true => "was steady after every warm-up".to_owned(),
+            false => format!("was still rising after the warm-up of {}", rising.join(" and ")),
+        };
         let percent = short(jit_share * 100.0);
         report.text(&format!(
-            "In its least warm case, Kafka's JIT compiler used {percent} % of a core per node."
+            "Kafka's rate {steady}.\nIn its least warm case, its JIT compiler used {percent} % of a core per node."
         ));
     }
     Ok(())

@@ -27,6 +27,9 @@ const FETCHED_SIZE: u64 = 400_000_000;
 const FETCH_SIZE_MAX: u64 = 1 << 20;
 const JAVA_RECORD_COUNT: u64 = 250_000;
 const JAVA_RECORD_SIZE: u64 = 1024;
+/// Records per second of a quiet partition, and the duration of its round. A follower's long poll ends first.
+const QUIET_RATE: f64 = 1.6;
+const QUIET_SECONDS: f64 = 4.0;
 const DELETION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The requests of a produce load.
@@ -75,10 +78,12 @@ pub enum Load {
     Produce(Shape, Acks),
     /// Each connection reads the batches that it has produced, 1 MiB at a time, from the page cache.
     Fetch(Shape),
-    /// Kafka's ProducerPerformance with the client's defaults, on six partitions.
-    JavaProducer,
+    /// Kafka's ProducerPerformance with the client's other defaults, on six partitions.
+    JavaProducer(Acks),
     /// One producer at a fixed rate, and one consumer.
     EndToEnd(Acks),
+    /// The same for a quiet partition, with `acks=all` and a consumer that reads from a follower.
+    FollowerRead,
 }
 
 /// One row of a suite.
@@ -91,12 +96,14 @@ pub struct Case {
     pub config: Option<&'static str>,
     /// A topic config that only Ottla has, and that turns off its syncs.
     pub ottla_config: Option<&'static str>,
+    /// A topic config for Kafka alone.
+    pub kafka_config: Option<&'static str>,
 }
 
 impl Case {
     /// Creates a case with the default topic configs.
     pub const fn new(name: &'static str, load: Load) -> Self {
-        Self { name, load, config: None, ottla_config: None }
+        Self { name, load, config: None, ottla_config: None, kafka_config: None }
     }
 }
 
@@ -133,7 +140,7 @@ impl<'a> Testbed<'a> {
             }
             broker::start_all(&mut nodes)?;
             let jvm_pids = nodes.iter().filter(|_| kind == Kind::Kafka).map(Broker::pid).collect();
-            contestants.push(Contestant::new(&kind.to_string(), nodes, jvm_pids).with_node_count(node_count));
+            contestants.push(Contestant::new(&kind.to_string(), nodes, jvm_pids));
         }
         Ok(Self { bench, setup, contestants, topic_count: Cell::new(0) })
     }
@@ -143,18 +150,14 @@ impl<'a> Testbed<'a> {
         self.contestants.iter().map(|contestant| &contestant.subject[..]).find(|nodes| nodes[0].kind == kind)
     }
 
-    /// Measures a case. Ottla's figures include the limit, if there is one: `limit_mb_per_s`,
-    /// `limit_requests_per_s` and `sync_ms`.
+    /// Measures a case. Ottla's figures include the limit, if there is one: `limit_mb_per_s`.
     pub fn measure(&self, report: &Report, case: &Case) -> anyhow::Result<Medians> {
         compare::measure(self.bench, report, case.name, &self.contestants, |contestant, round| {
             let figures = self.round(case, contestant, round)?;
             contestant.subject.iter().for_each(Broker::record_longest_step);
             let is_ottla = contestant.subject[0].kind == Kind::Ottla;
             let limit = if is_ottla { self.limit(case)? } else { Figures::default() };
-            Ok(figures
-                .with("limit_mb_per_s", limit.get("mb_per_s"))
-                .with("limit_requests_per_s", limit.get("requests_per_s"))
-                .with("sync_ms", limit.get("sync_ms")))
+            Ok(figures.with("limit_mb_per_s", limit.get("mb_per_s")))
         })
     }
 
@@ -171,8 +174,8 @@ impl<'a> Testbed<'a> {
                 (shape.partitions, ROUND_SIZE_MAX.min(ROUND_REQUESTS_MAX * shape.request_size()))
             }
             Load::Fetch(shape) => (shape.partitions, 0),
-            Load::JavaProducer => (6, JAVA_RECORD_COUNT * JAVA_RECORD_SIZE * nodes.len() as u64),
-            Load::EndToEnd(_) => (1, 0),
+            Load::JavaProducer(_) => (6, JAVA_RECORD_COUNT * JAVA_RECORD_SIZE * nodes.len() as u64),
+            Load::EndToEnd(_) | Load::FollowerRead => (1, 0),
         };
         let on_topic = format!("--topic {topic} --partitions {partitions}");
         let plain = format!("{} {on_topic}", broker::target(nodes));
@@ -186,7 +189,8 @@ impl<'a> Testbed<'a> {
             }
             _ => plain.clone(),
         };
-        let config = case.ottla_config.filter(|_| nodes[0].kind == Kind::Ottla).or(case.config);
+        let config =
+            if nodes[0].kind == Kind::Ottla { case.ottla_config } else { case.kafka_config }.or(case.config);
         bench.load(&format!(
             "create {plain} {}",
             config.map(|it| format!("--config {it}")).unwrap_or_default()
@@ -207,13 +211,40 @@ impl<'a> Testbed<'a> {
             Load::Fetch(Shape { connections, .. }) => {
                 timed(format!("fetch {target} --connections {connections} --max-bytes {FETCH_SIZE_MAX}"))
             }
-            Load::JavaProducer => java_producer(nodes, &topic, bench.scaled(JAVA_RECORD_COUNT)),
+            Load::JavaProducer(acks) => self.java_producer(nodes, &topic, acks),
+            Load::FollowerRead => bench.load(&format!(
+                "latency {target} --copy {} --rate {QUIET_RATE} --size 1024 --acks -1 --lead-in 0 --seconds {}",
+                nodes[1].address,
+                bench.scaled_seconds(QUIET_SECONDS).max(1.0)
+            )),
             Load::EndToEnd(acks) => {
                 timed(format!("latency {target} --rate 2000 --size 1024 --acks {}", acks as i8))
             }
         });
         let deleted = bench.load(&format!("delete {plain}")).and_then(|_| wait_for_deletion(nodes, &topic));
         figures.and_then(|figures| deleted.map(|()| figures))
+    }
+
+    /// Runs ProducerPerformance. Its bytes are those of the values.
+    fn java_producer(&self, nodes: &[Broker], topic: &str, acks: Acks) -> anyhow::Result<Figures> {
+        let cpu_seconds = || nodes.iter().map(Broker::cpu_seconds).sum::<anyhow::Result<f64>>();
+        let (before, count) = (cpu_seconds()?, self.bench.scaled(JAVA_RECORD_COUNT));
+        let mut command = broker::kafka_tool("org.apache.kafka.tools.ProducerPerformance");
+        let load =
+            format!("--topic {topic} --num-records {count} --record-size {JAVA_RECORD_SIZE} --throughput -1");
+        command.args(load.split(' ')).arg("--bootstrap-server");
+        command.arg(format!("127.0.0.1:{}", nodes[0].port + if self.setup == Setup::Tls { 2 } else { 0 }));
+        command.args(["--command-property", &format!("acks={}", acks as i8)]);
+        if self.setup == Setup::Tls {
+            command.args(["security.protocol=SSL", "ssl.truststore.type=PEM"]);
+            command.arg(format!("ssl.truststore.location={}", self.bench.dir.join("ca.crt").display()));
+        }
+        let output = command.output()?;
+        let (printed, errors) = (String::from_utf8(output.stdout)?, String::from_utf8_lossy(&output.stderr));
+        let figures = producer_summary(&printed, count)
+            .with_context(|| format!("the producer failed: {printed}{errors}"))?;
+        Ok(figures
+            .with("cpu_s_per_gb", (cpu_seconds()? - before) / ((count * JAVA_RECORD_SIZE) as f64 / 1e9)))
     }
 
     /// Measures the machine without a broker. Returns no figures if the case has no simple limit.
@@ -266,24 +297,6 @@ fn produce(target: &str, shape: Shape, acks: Acks, total_size: u64) -> String {
          --size {size} --acks {} --requests {requests}",
         acks as i8
     )
-}
-
-/// Runs ProducerPerformance. Its bytes are those of the values.
-fn java_producer(nodes: &[Broker], topic: &str, count: u64) -> anyhow::Result<Figures> {
-    let cpu_seconds = || nodes.iter().map(Broker::cpu_seconds).sum::<anyhow::Result<f64>>();
-    let before = cpu_seconds()?;
-    let arguments = format!(
-        "--bootstrap-server {} --topic {topic} --num-records {count} --record-size {JAVA_RECORD_SIZE} \
-         --throughput -1",
-        nodes[0].address
-    );
-    let output = broker::kafka_tool("org.apache.kafka.tools.ProducerPerformance")
-        .args(arguments.split(' '))
-        .output()?;
-    let (printed, errors) = (String::from_utf8(output.stdout)?, String::from_utf8_lossy(&output.stderr));
-    let figures = producer_summary(&printed, count)
-        .with_context(|| format!("the producer failed: {printed}{errors}"))?;
-    Ok(figures.with("cpu_s_per_gb", (cpu_seconds()? - before) / ((count * JAVA_RECORD_SIZE) as f64 / 1e9)))
 }
 
 /// Parses the last line of ProducerPerformance. Returns `None` unless all `count` records were acknowledged.

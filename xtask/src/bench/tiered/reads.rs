@@ -73,8 +73,8 @@ fn report_throughput(report: &mut Report, readers: &[Contestant<Reader>], median
     let limit = plain.map(|reader| medians.get(&reader.name, "mb_per_s")).fold(0.0, f64::max);
     report.table(&["reader", "MB/s", "share of the store's, %", "broker CPU s/GB", "goal"]);
     for Contestant { name, subject, .. } in readers {
-        let [rate, cpu] = ["mb_per_s", "cpu_s_per_gb"].map(|figure| medians.get(name, figure));
-        let share = rate / limit * 100.0;
+        let [rate, cpu] = ["mb_per_s", "cpu_s_per_gb"].map(|figure| medians.median(name, figure));
+        let share = rate.value / limit * 100.0;
         let mut cells = vec![rate.into(), share.into(), cpu.into()];
         cells.extend(matches!(subject, Reader::Consumer(_)).then(|| SHARE_PERCENT.check(share)));
         report.row(name, &cells);
@@ -128,7 +128,7 @@ fn measure_other_client(bench: &Bench<'_>, report: &mut Report, history: &Histor
         })?;
         history.node.record_longest_step();
         for Contestant { name, .. } in &sides {
-            let figures = ["produce_p99_ms", "p99_ms", "cold_mb_per_s"].map(|it| medians.get(name, it));
+            let figures = ["produce_p99_ms", "p99_ms", "cold_mb_per_s"].map(|it| medians.median(name, it));
             report.row(&format!("{case}, {name}"), &figures.map(Into::into));
         }
     }
