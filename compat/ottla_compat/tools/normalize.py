@@ -56,7 +56,9 @@ def comparable(outcome, view, replacements):
     for stream in ("stdout", "stderr"):
         output = outcome[stream]
         for old, new in replacements:
-            output = output.replace(old, new)
+            # A port is not replaced inside a longer number, such as a timestamp.
+            before = r"(?<!\d)" if old[0].isdigit() else ""
+            output = re.sub(rf"{before}{re.escape(old)}(?!\d)", new, output)
         if stream == "stdout":
             output = "\n".join(VIEWS[view](output.splitlines()))
         for pattern, new in MASKS:
