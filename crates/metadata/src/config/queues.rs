@@ -13,6 +13,8 @@ pub const DELAY_SOURCE: &str = "ottla.delay.source";
 pub const DELAY_DEFAULT_MS: &str = "ottla.delay.default.ms";
 /// The topic config for the longest delay.
 pub const DELAY_MAX_MS: &str = "ottla.delay.max.ms";
+/// The topic config with the minimum time for which a delay topic keeps a released record.
+pub const DELAY_RETENTION_MS: &str = "ottla.delay.retention.ms";
 /// The topic config that enables conditional append.
 pub const CONDITIONAL_APPEND: &str = "ottla.conditional.append.enable";
 /// The group config for per-key order.
@@ -82,7 +84,10 @@ pub(crate) fn check_topic(name: &str, configs: &Configs, existing: &ConfigMap) -
                  retention.ms in the same request."
             ));
         }
-        return match [DELAY_DEFAULT_MS, DELAY_MAX_MS].into_iter().find(|key| value(key).is_some()) {
+        return match [DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_RETENTION_MS]
+            .into_iter()
+            .find(|key| value(key).is_some())
+        {
             Some(key) => Err(format!("{key} applies only to a delay topic, which has {DELAY_TARGET}.")),
             None => Ok(()),
         };

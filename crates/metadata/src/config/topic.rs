@@ -112,6 +112,7 @@ topic_config! {
     conditional_append_enable: bool = key("ottla.conditional.append.enable", Boolean, Text("false"), Any, OnResource, "reject records whose header ottla-expected-offset or ottla-key-unchanged-since does not hold", Implemented);
     delay_default_ms: i64 = key("ottla.delay.default.ms", Long, Text("0"), AtLeast(0.0), OnResource, "delay of the records of a delay topic that have no header ottla-deliver-at or ottla-delay-ms", Implemented);
     delay_max_ms: i64 = key("ottla.delay.max.ms", Long, Text("604800000"), AtLeast(1000.0), OnResource, "maximum time from the append of a record to a delay topic until it is due", Implemented);
+    delay_retention_ms: i64 = key("ottla.delay.retention.ms", Long, Text("300000"), AtLeast(0.0), OnResource, "minimum time for which a delay topic keeps a released record, so that a producer's retry is recognized; at least the producers' delivery.timeout.ms", Implemented);
     delay_source: Vec<String> = key("ottla.delay.source", List, Text(""), ListOf(AllowEmpty, &[]), OnResource, "delay topics whose records this topic accepts", Implemented);
     /// It is empty unless this is a delay topic.
     delay_target: String = key("ottla.delay.target", String, Text(""), Any, OnResource, "makes this a delay topic, whose records are moved to the named topic when they are due", Implemented);

@@ -59,6 +59,20 @@ async fn delay_topic_waits_for_its_target_and_releases_once_across_a_crash() {
     assert_eq!(cluster.nodes[0].http().get("/queues").await.status, 200);
 }
 
+/// Seed 982 of three nodes: a replica began after the released records, and appended their retry again.
+#[tokio::test]
+async fn released_records_stay_for_the_retries_of_their_producer() {
+    let cluster = start().await;
+    cluster.run("queue delay jobs");
+    cluster.shell.run("produce jobs.later", "due\n").unwrap();
+    cluster.shell.prints("consume jobs --from beginning --read-committed", "", "due").await;
+    let kept = || cluster.run("consume jobs.later --from beginning");
+    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    assert_eq!(kept(), "due\n");
+    cluster.run("topic alter jobs.later --set ottla.delay.retention.ms=100");
+    eventually("the released record is deleted", async || kept().is_empty().then_some(())).await;
+}
+
 #[tokio::test]
 async fn release_leaves_no_marker_for_the_workers_even_under_a_quota() {
     let cluster = start().await;

@@ -59,6 +59,8 @@ struct Assignment {
     leader_epoch: LeaderEpoch,
     target: Arc<str>,
     default_ms: i64,
+    /// `ottla.delay.retention.ms`
+    retention: Duration,
 }
 
 /// A partition of a delay topic that this broker leads.
@@ -131,6 +133,7 @@ fn assign(led: &mut BTreeMap<PartitionId, Led>, image: &MetadataImage, config: &
                 leader_epoch: state.leader_epoch,
                 target: Arc::clone(target_name),
                 default_ms: topic_config.delay_default_ms,
+                retention: Duration::from_millis(topic_config.delay_retention_ms.unsigned_abs()),
             };
             let settings = target.as_ref().ok().map(|target| Settings {
                 partition: *index,

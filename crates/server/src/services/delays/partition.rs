@@ -394,7 +394,7 @@ impl Task {
         Ok(transaction.commit().await?)
     }
 
-    /// Deletes the records before the committed checkpoint.
+    /// Deletes the records before a committed checkpoint, once `ottla.delay.retention.ms` has passed.
     async fn delete(&self, attempt: &Attempt) -> anyhow::Result<Infallible> {
         let mut starts = attempt.committed_start.subscribe();
         loop {
@@ -403,6 +403,9 @@ impl Task {
                 starts.changed().await?;
                 continue;
             }
+            // A replica that begins at the new log start knows no producer of the deleted records. As a
+            // leader, it would append a producer's retry again.
+            sleep(self.assignment.retention).await;
             let request = [(self.assignment.name.clone(), Some(start))];
             for (partition, result) in self.clients.deletions.admin().delete_records(&request).await {
                 if let Err(error) = result {

@@ -27,11 +27,12 @@ pub async fn run(context: ClientContext) {
     create_topic(&mut client, SOURCE, 1, &configs).await;
     create_topic(&mut client, TARGET, TARGET_PARTITIONS, &[(DELAY_SOURCE, SOURCE)]).await;
     let (sent, is_drained) = (Sent::default(), Rc::new(Cell::new(false)));
-    sim.spawn("reminder producer", produce(context.clone(), Rc::clone(&sent)));
+    let is_sending = Rc::new(Cell::new(false));
+    sim.spawn("reminder producer", produce(context.clone(), Rc::clone(&sent), Rc::clone(&is_sending)));
     for instance in 0..2 {
         sim.spawn(
             format!("scheduler {instance}"),
-            scheduler::run(context.clone(), instance, Rc::clone(&is_drained)),
+            scheduler::run(context.clone(), instance, Rc::clone(&is_drained), Rc::clone(&is_sending)),
         );
     }
     while Rc::strong_count(&sent) > 1 {
@@ -72,7 +73,7 @@ pub async fn run(context: ClientContext) {
 }
 
 /// Sends idempotent batches, and transactions of which some are aborted.
-async fn produce(context: ClientContext, sent: Sent) {
+async fn produce(context: ClientContext, sent: Sent, is_sending: Rc<Cell<bool>>) {
     let (sim, partition) = (context.sim.clone(), (SOURCE.to_owned(), 0));
     let (mut writer, mut transactional) = (Writer::start(&context, "reminders".to_owned()).await, None);
     while sim.is_working() {
@@ -80,7 +81,10 @@ async fn produce(context: ClientContext, sent: Sent) {
             (wall_ms(&sim), (0..=sim.index(6)).map(|_| writer.new_value()).collect());
         let (dues, records): (Vec<_>, Vec<_>) = values.iter().map(|value| delayed(&sim, *value, now)).unzip();
         let outcome = if sim.chance(700) {
-            if let Err(error) = writer.send(&partition, now, &records).await {
+            is_sending.set(true);
+            let result = writer.send(&partition, now, &records).await;
+            is_sending.set(false);
+            if let Err(error) = result {
                 return context
                     .history()
                     .fail("producers get no fatal error", format!("{SOURCE}: {}", error.name()));

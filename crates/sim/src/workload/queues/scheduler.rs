@@ -41,14 +41,21 @@ struct Host {
     id: String,
     /// The time by which its clock is slow, in milliseconds.
     clock_lag_ms: i64,
+    /// `true` while the producer may retry a batch.
+    is_sending: Rc<Cell<bool>>,
 }
 
 /// Runs one instance. The first continues until `is_drained` is set and no record is pending.
-pub async fn run(context: ClientContext, instance: usize, is_drained: Rc<Cell<bool>>) {
+pub async fn run(
+    context: ClientContext,
+    instance: usize,
+    is_drained: Rc<Cell<bool>>,
+    is_sending: Rc<Cell<bool>>,
+) {
     let (sim, client) =
         (context.sim.clone(), Client::with_user(&context, format!("scheduler-{instance}"), ADMIN_USER));
     let (partition, id) = ((SOURCE.to_owned(), 0), format!("{DELAY_ID_PREFIX}{SOURCE}"));
-    let mut host = Host { context, client, partition, id, clock_lag_ms: 0 };
+    let mut host = Host { context, client, partition, id, clock_lag_ms: 0, is_sending };
     sim.sleep(sim.range(0, 1 + instance as u64 * 20 * SECOND)).await;
     while sim.is_working() || instance == 0 {
         host.clock_lag_ms = [0, 0, 300, 4_000][sim.index(4)];
@@ -181,7 +188,9 @@ impl Host {
         producer.commit_partition(&mut self.client, &self.id, &self.partition, offset).await.ok()?;
         producer.end(&mut self.client, true).await.ok()?;
         self.context.history().count("delayed records copied forward", forwarded_count);
-        if sim.chance(200) {
+        // The server waits for `ottla.delay.retention.ms`, which outlasts a producer's retries. Here they
+        // have no timeout, so the shortest wait that does is until they have ended.
+        if sim.chance(200) && !self.is_sending.get() {
             self.context.history().delete_records(&self.partition, checkpoint.start.0);
             let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: checkpoint.start.0 }];
             let topics = vec![DeleteRecordsTopic { name: SOURCE.to_owned(), partitions }];
