@@ -25,6 +25,9 @@ pub const INITIAL_EPOCH: i32 = 0;
 pub const FINAL_EPOCH: i32 = -1;
 /// A session that has not been used for this long may be evicted (`FetchSessionCache`'s 2 minutes).
 const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
+/// A session that has not been used for this long is evicted even if there is room. Its connection has timed
+/// out by default, after which a client creates a new session.
+const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 /// Number of sessions that a consumer's request examines for eviction. While the cache is full, every fetch
 /// of every consumer without a session searches it.
 const EVICTION_SAMPLE_SIZE: usize = 16;
@@ -133,12 +136,13 @@ impl FetchSessions {
         Self { slots_max, bytes_max, slots, bytes, sessions: BTreeMap::new(), random: Random::new(seed | 1) }
     }
 
-    /// Evicts idle sessions if a budget is more than half used. Another shard may need their share, and it
-    /// can evict only its own sessions. Above a limit, the largest user also loses sessions that it uses.
+    /// Evicts abandoned sessions, and idle ones if a budget is more than half used. Another shard may need
+    /// their share, and it can evict only its own sessions. Above a limit, the largest user also loses
+    /// sessions that it uses.
     pub fn evict_idle(&mut self, now: Monotonic) {
-        if self.slots.used() > self.slots_max / 2 || self.bytes.used() > self.bytes_max / 2 {
-            self.sessions.retain(|_, session| now.since(session.last_used) <= EVICTABLE_AFTER);
-        }
+        let is_scarce = self.slots.used() > self.slots_max / 2 || self.bytes.used() > self.bytes_max / 2;
+        let idle_max = if is_scarce { EVICTABLE_AFTER } else { ABANDONED_AFTER };
+        self.sessions.retain(|_, session| now.since(session.last_used) <= idle_max);
         for (budget, limit) in [(&self.slots, self.slots_max), (&self.bytes, self.bytes_max)] {
             if let Some(tenant) = budget.yielding(limit) {
                 self.sessions
@@ -570,6 +574,17 @@ mod tests {
         assert_eq!(open(&mut second, vec![target(0, 5)]), NO_SESSION);
         first.evict_idle(AT + 2 * EVICTABLE_AFTER);
         assert_ne!(open(&mut second, vec![target(0, 5)]), NO_SESSION);
+    }
+
+    #[test]
+    fn abandoned_session_is_evicted_although_there_is_room() {
+        let mut sessions = FetchSessions::new(1_000, 1 << 20, &BrokerBudgets::default(), 1);
+        open(&mut sessions, vec![target(0, 5)]);
+        let counts = [ABANDONED_AFTER, ABANDONED_AFTER + EVICTABLE_AFTER].map(|idle| {
+            sessions.evict_idle(AT + idle);
+            sessions.count()
+        });
+        assert_eq!(counts, [1, 0]);
     }
 
     #[test]
