@@ -17,6 +17,9 @@ const TOPIC_HASH_MAGIC: u8 = 0;
 
 /// Maximum number of topic changes that are tracked individually. Beyond it every topic counts as changed.
 const CHANGES_MAX: usize = 5_000;
+/// Minimum number of images for which a change is tracked. A group that has not checked for longer only
+/// computes its hash again.
+const TRACKED_VERSIONS: u64 = 256;
 
 /// The metadata image, with change tracking and cached hashes for its topics.
 #[derive(Debug, Default)]
@@ -55,6 +58,10 @@ impl TopicsView {
             self.tracked_since = self.version;
             self.changed_at.clear();
             self.hashes.clear();
+        } else if self.version - self.tracked_since >= 2 * TRACKED_VERSIONS {
+            // Otherwise each coordinator partition would keep the names of topics that were deleted long ago.
+            self.tracked_since = self.version - TRACKED_VERSIONS;
+            self.changed_at.retain(|_, changed| *changed > self.tracked_since);
         }
         for name in changed {
             self.hashes.remove(&*name);
@@ -149,4 +156,23 @@ fn put_text(bytes: &mut Vec<u8>, text: &str) {
     let units = text.encode_utf16();
     bytes.extend(units.clone().flat_map(u16::to_le_bytes));
     put_int(bytes, units.count());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_changes_are_forgotten_and_still_reported() {
+        let mut view = TopicsView::default();
+        let advance = |view: &mut TopicsView, topic: &str| {
+            view.update(Arc::default(), Some(&MetadataChanges::default()));
+            view.changed_at.insert(topic.into(), view.version);
+        };
+        (1..=2_000).for_each(|version| advance(&mut view, &version.to_string()));
+        assert!(view.changed_at.len() as u64 <= 2 * TRACKED_VERSIONS);
+        let has_changed = |topic: u64, since| view.has_changed([&*topic.to_string()].into_iter(), since);
+        assert!((1..=2_000).all(|topic| has_changed(topic, topic - 1)));
+        assert!(!has_changed(1, 2_000 - TRACKED_VERSIONS));
+    }
 }
