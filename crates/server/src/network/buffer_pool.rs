@@ -1,12 +1,15 @@
 //! A per-shard pool of reusable read buffers.
 
 use std::cell::RefCell;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 
 /// Maximum size of the cached buffers of one shard, and of all shards together, in bytes.
 const SHARD_BYTES_MAX: usize = 8 << 20;
 const BROKER_BYTES_MAX: usize = 24 << 20;
+/// Time after which a pool is emptied, so that it does not keep the buffers of the largest burst for good.
+const LIFETIME: Duration = Duration::from_secs(30);
 
 /// The pooled buffers of one shard. Each buffer is initialized over its whole length.
 pub(crate) struct BufferPool {
@@ -14,11 +17,17 @@ pub(crate) struct BufferPool {
     free: RefCell<FreeList>,
 }
 
-#[derive(Default)]
 struct FreeList {
     /// Other shards may still hold batches in some of them.
     buffers: Vec<Bytes>,
     bytes: usize,
+    created_at: Instant,
+}
+
+impl Default for FreeList {
+    fn default() -> Self {
+        Self { buffers: Vec::new(), bytes: 0, created_at: Instant::now() }
+    }
 }
 
 impl BufferPool {
@@ -47,6 +56,9 @@ impl BufferPool {
     /// Returns a buffer to the pool, or drops it if the pool is full. It is reused once it is not shared.
     pub(crate) fn release(&self, buffer: impl Into<Bytes>) {
         let (mut free, buffer) = (self.free.borrow_mut(), buffer.into());
+        if free.created_at.elapsed() >= LIFETIME {
+            *free = FreeList::default();
+        }
         if !buffer.is_empty() && free.bytes + buffer.len() <= self.bytes_max {
             free.bytes += buffer.len();
             free.buffers.push(buffer);
@@ -57,6 +69,17 @@ impl BufferPool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn buffers_of_an_old_burst_are_dropped() {
+        let pool = BufferPool::new(1);
+        [pool.acquire(8192), pool.acquire(8192)].into_iter().for_each(|buffer| pool.release(buffer));
+        let mut free = pool.free.borrow_mut();
+        free.created_at = free.created_at.checked_sub(LIFETIME).unwrap();
+        drop(free);
+        pool.release(pool.acquire(4096));
+        assert_eq!(pool.free.borrow().bytes, 4096);
+    }
 
     #[test]
     fn buffer_is_reused_only_after_its_last_part_is_dropped() {
