@@ -37,6 +37,8 @@ CONFIGS = {
     "transactional.id.expiration.ms": "60000",
     "transaction.remove.expired.transaction.cleanup.interval.ms": "10000",
     "producer.id.expiration.ms": "60000",
+    # The cleaner's buffers grow with the coordinators' logs, up to their limit, until tombstones expire.
+    "log.cleaner.delete.retention.ms": "60000",
     "log.segment.bytes": "1048576",
     "log.retention.ms": "60000",
     "log.retention.check.interval.ms": "5000",
