@@ -46,7 +46,9 @@ def consume(group, protocol, seconds, topic=TOPIC):
         consumer.subscribe([topic])
         end = time.monotonic() + seconds
         while time.monotonic() < end and not stopping.is_set():
-            counts["consumed"] += sum(not it.error() for it in consumer.consume(500, 0.5))
+            records = consumer.consume(500, 0.5)
+            # Other threads add to the count meanwhile, so it is read only after the wait.
+            counts["consumed"] += sum(not it.error() for it in records)
     counts["memberships"] += 1
 
 
