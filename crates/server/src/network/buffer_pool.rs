@@ -8,7 +8,8 @@ use bytes::{Bytes, BytesMut};
 /// Maximum size of the cached buffers of one shard, and of all shards together, in bytes.
 const SHARD_BYTES_MAX: usize = 8 << 20;
 const BROKER_BYTES_MAX: usize = 24 << 20;
-/// Time after which a pool is emptied, so that it does not keep the buffers of the largest burst for good.
+/// Time after which a pool is emptied at its next use, so that steady traffic does not keep the buffers of
+/// the largest burst. An idle pool keeps them.
 const LIFETIME: Duration = Duration::from_secs(30);
 
 /// The pooled buffers of one shard. Each buffer is initialized over its whole length.
