@@ -40,7 +40,7 @@ use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_protocol::messages::write_txn_markers_request::WriteTxnMarkersRequest;
 use ottla_protocol::random::{Random, SecretRandom};
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{Offset, PartitionId, TopicId};
+use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use ottla_storage::io::Disk;
 use ottla_storage::remote::RemoteStorage;
 use remote::RemoteLogManager;
@@ -348,6 +348,23 @@ impl Shard {
     /// other error, the fetcher should describe the log and try again.
     pub fn mirror(&mut self, request: MirrorRequest, now: Now) -> Result<MirrorPosition, ErrorCode> {
         let result = self.replicas.mirror(&mut self.cx, request, now);
+        self.dispatch_events(now);
+        result
+    }
+
+    /// Deletes the records before `offset`, and returns the log start offset. Unlike a DeleteRecords request,
+    /// which has only the topic's name, it cannot hit another topic of that name or a later leader's records.
+    /// It does not wait for the followers. Call [`Self::end_round`] afterwards.
+    ///
+    /// Errors: `UNKNOWN_TOPIC_ID`, `FENCED_LEADER_EPOCH`, or those of DeleteRecords.
+    pub fn delete_records(
+        &mut self,
+        id: PartitionId,
+        leader_epoch: LeaderEpoch,
+        offset: Offset,
+        now: Now,
+    ) -> Result<Offset, ErrorCode> {
+        let result = api::delete_records::delete_in_epoch(&mut self.apis(), id, leader_epoch, offset, now);
         self.dispatch_events(now);
         result
     }

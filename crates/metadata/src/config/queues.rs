@@ -104,7 +104,8 @@ pub(crate) fn check_topic(name: &str, configs: &Configs, existing: &ConfigMap) -
         (value("remote.storage.enable").is_some_and(is_true), "use remote storage"),
         (
             is_limited("retention.ms") || is_limited("retention.bytes"),
-            "limit retention.ms or retention.bytes: its records are deleted once they are released",
+            "limit retention.ms or retention.bytes: its records stay until they are released, and \
+             then for ottla.delay.retention.ms",
         ),
     ];
     if let Some((_, conflict)) = conflicts.into_iter().find(|(applies, _)| *applies) {

@@ -74,6 +74,26 @@ async fn released_records_stay_for_the_retries_of_their_producer() {
 }
 
 #[tokio::test]
+async fn frozen_leader_does_not_delete_the_records_of_a_recreated_delay_topic() {
+    let nodes = [(); 3].map(|()| node().set("transaction.state.log.num.partitions", "1"));
+    let cluster = Cluster::start(nodes).await;
+    cluster.create("jobs", "-c ottla.delay.source=jobs.later").await;
+    let options = "-c ottla.delay.target=jobs -c ottla.delay.retention.ms=3000 --replica-assignment";
+    cluster.create("jobs.later", &format!("{options} 3:1:2")).await;
+    cluster.shell.run("produce jobs.later", "due\n").unwrap();
+    cluster.shell.prints("consume jobs --from beginning --read-committed", "", "due").await;
+
+    cluster.nodes[2].signal(Signal::STOP);
+    cluster.run("topic delete jobs.later --yes");
+    cluster.run(&format!("topic create jobs.later {options} 1"));
+    cluster.shell.run("produce jobs.later -H ottla-delay-ms=3600000", "pending\n").unwrap();
+    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+    cluster.nodes[2].signal(Signal::CONT);
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    assert_eq!(cluster.run("consume jobs.later --from beginning"), "pending\n");
+}
+
+#[tokio::test]
 async fn release_leaves_no_marker_for_the_workers_even_under_a_quota() {
     let cluster = start().await;
     cluster.run("queue delay jobs");

@@ -190,20 +190,20 @@ fn size(bytes: i32) -> usize {
     usize::try_from(bytes).unwrap_or(0)
 }
 
+fn shard_of(sources: &Sources, name: &TopicPartition) -> usize {
+    owner_of(&name.topic, name.partition, u16::try_from(sources.shard_count).unwrap_or(u16::MAX)).0.into()
+}
+
 /// Passes the range of each partition to its task, or `None` unless a shard confirms the leadership.
 async fn read_ranges(sources: &Sources, led: &BTreeMap<PartitionId, Led>) {
-    let shard_count = u16::try_from(sources.shard_count).unwrap_or(u16::MAX);
-    let mut by_shard = BTreeMap::<u16, Vec<PartitionId>>::new();
+    let mut by_shard = BTreeMap::<usize, Vec<PartitionId>>::new();
     for (id, partition) in led {
-        by_shard
-            .entry(owner_of(&partition.assignment.name.topic, id.partition, shard_count).0)
-            .or_default()
-            .push(*id);
+        by_shard.entry(shard_of(sources, &partition.assignment.name)).or_default().push(*id);
     }
-    let read = async |(shard, ids): (u16, Vec<PartitionId>)| {
+    let read = async |(shard, ids): (usize, Vec<PartitionId>)| {
         for page in ids.chunks(PAGE_PARTITIONS_MAX) {
             let own = page.to_vec();
-            let reading = sources.on_shard(shard.into(), move |shard, now| {
+            let reading = sources.on_shard(shard, move |shard, now| {
                 let range = |id| {
                     shard
                         .readable_range(id, None, now)
@@ -224,7 +224,6 @@ async fn read_ranges(sources: &Sources, led: &BTreeMap<PartitionId, Led>) {
 struct Connection {
     route: ottla_monitor::Route,
     reads: Client,
-    deletions: Client,
     /// Each topic writes through its own connections, so that a slow target delays no other topic, and
     /// has its own turns to read.
     topics: BTreeMap<Arc<str>, (Client, Rc<Semaphore>)>,
@@ -264,7 +263,6 @@ async fn start_tasks(
                 reads: connection.reads.clone(),
                 writes: writes.clone(),
                 read_turns: Rc::clone(read_turns),
-                deletions: connection.deletions.clone(),
             };
             let task = partition::run(
                 Arc::clone(monitor),
@@ -288,8 +286,7 @@ async fn connect(sources: &Sources) -> anyhow::Result<Connection> {
         options.retry_backoff = Duration::from_millis(2);
         options.retry_backoff_max = Duration::from_millis(250);
     });
-    let reads = reads.await?;
-    Ok(Connection { route, deletions: reads.with_own_connections(), reads, topics: BTreeMap::new() })
+    Ok(Connection { route, reads: reads.await?, topics: BTreeMap::new() })
 }
 
 fn report(partition: &Led) -> DelayReport {

@@ -14,7 +14,7 @@ use ottla_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
 use ottla_protocol::time::Now;
-use ottla_protocol::types::{Offset, PartitionId};
+use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
 use super::Apis;
 use super::delayed::DelayedOperation;
@@ -133,6 +133,21 @@ fn complete_partition(
 /// Sends the response. Partitions that are still pending have `REQUEST_TIMED_OUT`.
 pub(crate) fn expire(cx: &mut ShardContext, delayed: &DelayedDeleteRecords) {
     cx.respond_with(&delayed.origin, &delayed.response);
+}
+
+/// Raises the log start offset of a partition that this broker leads in `leader_epoch`, and returns it.
+pub(crate) fn delete_in_epoch(
+    apis: &mut Apis<'_>,
+    id: PartitionId,
+    leader_epoch: LeaderEpoch,
+    offset: Offset,
+    now: Now,
+) -> Result<Offset, ErrorCode> {
+    let topic = apis.cx.image.topics.by_id(id.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?.name.clone();
+    if apis.replicas.partition(id).is_none_or(|partition| partition.leader_epoch() != leader_epoch) {
+        return Err(ErrorCode::FENCED_LEADER_EPOCH);
+    }
+    delete(apis, &topic, id, offset.0, now)
 }
 
 /// Raises the log start offset of one partition, and returns it.

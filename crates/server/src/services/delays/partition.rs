@@ -33,7 +33,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicPartition};
 use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Assignment;
+use super::{Assignment, shard_of};
 
 /// Timeout of each request, with its retries.
 pub(super) const API_TIMEOUT: Duration = Duration::from_secs(20);
@@ -96,7 +96,6 @@ impl Shared {
 pub(super) struct Clients {
     pub reads: Client,
     pub writes: Client,
-    pub deletions: Client,
     /// Limits the topic's reads in flight, so that its many partitions cannot hold up another topic's.
     pub read_turns: Rc<Semaphore>,
 }
@@ -108,6 +107,8 @@ struct Task {
     assignment: Assignment,
     shared: Rc<Shared>,
     group: GroupMetadata,
+    /// The start of the last committed checkpoint. It outlasts a failure, because the log stays the same.
+    committed_start: watch::Sender<Offset>,
 }
 
 /// The state of one attempt, from a checkpoint until a failure.
@@ -117,8 +118,6 @@ struct Attempt {
     /// Notified after a read, and after a release.
     has_read: Notify,
     has_released: Notify,
-    /// The start of the last committed checkpoint.
-    committed_start: watch::Sender<Offset>,
     /// The size of the release that is being committed.
     release_size: Cell<usize>,
     /// The memory of large records, beyond the partition's share of the cache.
@@ -134,20 +133,23 @@ pub(super) async fn run(
     shared: Rc<Shared>,
 ) {
     let group = GroupMetadata::of_group(format!("{DELAY_ID_PREFIX}{}", assignment.name.topic));
-    let (task, mut backoff) = (Task { monitor, clients, id, assignment, shared, group }, BACKOFF);
-    loop {
-        let Err(error) = task.attempt().await;
-        backoff = if task.shared.progress.borrow().failure.is_some() {
-            BACKOFF_MAX.min(backoff * 2)
-        } else {
-            BACKOFF
-        };
-        task.shared.fail(&task.assignment.name, &error);
-        sleep(backoff).await;
-    }
+    let committed_start = watch::Sender::new(Offset(0));
+    let task = Task { monitor, clients, id, assignment, shared, group, committed_start };
+    tokio::join!(task.repeat_attempts(), task.delete());
 }
 
 impl Task {
+    async fn repeat_attempts(&self) {
+        let mut backoff = BACKOFF;
+        loop {
+            let Err(error) = self.attempt().await;
+            let has_failed = self.shared.progress.borrow().failure.is_some();
+            backoff = if has_failed { BACKOFF_MAX.min(backoff * 2) } else { BACKOFF };
+            self.shared.fail(&self.assignment.name, &error);
+            sleep(backoff).await;
+        }
+    }
+
     async fn attempt(&self) -> anyhow::Result<Infallible> {
         let name = &self.assignment.name;
         // This opens the log. An empty one needs no transactional id.
@@ -173,8 +175,8 @@ impl Task {
         let epoch_end = self.end_of_epoch(checkpoint.leader_epoch).await?;
         let scheduler = Scheduler::new(checkpoint, range.start, epoch_end, settings);
         let budget = self.monitor.sources.budgets.queue_bytes.of(&Tenant::Topic(Arc::clone(&name.topic)));
+        self.committed_start.send_replace(scheduler.first_needed());
         let attempt = Attempt {
-            committed_start: watch::Sender::new(scheduler.first_needed()),
             scheduler: Arc::new(Mutex::new(scheduler)),
             has_read: Notify::new(),
             has_released: Notify::new(),
@@ -184,7 +186,6 @@ impl Task {
         tokio::select! {
             result = self.read(&attempt) => result,
             result = self.release(&attempt, &mut producer, &settings) => result,
-            result = self.delete(&attempt) => result,
         }
     }
 
@@ -363,7 +364,7 @@ impl Task {
             self.commit(producer, release).await?;
             attempt.release_size.set(0);
             self.charge(attempt, &self.shared.settings.get().unwrap_or(*started_with)).await?;
-            attempt.committed_start.send_replace(start);
+            self.committed_start.send_replace(start);
             let mut progress = self.shared.progress.borrow_mut();
             (progress.failure, progress.is_committing) = (None, false);
             progress.released_count += count as u64;
@@ -395,22 +396,24 @@ impl Task {
     }
 
     /// Deletes the records before a committed checkpoint, once `ottla.delay.retention.ms` has passed.
-    async fn delete(&self, attempt: &Attempt) -> anyhow::Result<Infallible> {
-        let mut starts = attempt.committed_start.subscribe();
+    async fn delete(&self) {
+        let (sources, mut starts) = (&self.monitor.sources, self.committed_start.subscribe());
+        let (id, Assignment { name, leader_epoch, retention, .. }) = (self.id, self.assignment.clone());
         loop {
             let start = *starts.borrow_and_update();
-            if self.shared.range.borrow().is_some_and(|range| range.start >= start) {
-                starts.changed().await?;
+            if start <= self.shared.range.borrow().map_or(Offset(0), |range| range.start) {
+                let _ = starts.changed().await;
                 continue;
             }
             // A replica that begins at the new log start knows no producer of the deleted records. As a
             // leader, it would append a producer's retry again.
-            sleep(self.assignment.retention).await;
-            let request = [(self.assignment.name.clone(), Some(start))];
-            for (partition, result) in self.clients.deletions.admin().delete_records(&request).await {
-                if let Err(error) = result {
-                    tracing::debug!(%partition, %error, "failed to delete released records; retrying");
-                }
+            sleep(retention).await;
+            // The topic or its leader may have changed meanwhile, which a request could not detect.
+            let deletion = sources.on_shard(shard_of(sources, &name), move |shard, now| {
+                shard.delete_records(id, leader_epoch, start, now)
+            });
+            if let Some(Err(error)) = deletion.await {
+                tracing::debug!(partition = %name, %error, "failed to delete released records; retrying");
             }
             sleep(DELETION_INTERVAL).await;
         }
