@@ -1,5 +1,5 @@
 //! The suite `shards`: what a request costs with 1, 4 and 8 shards, and a model of larger machines.
-//! docs/guide/scaling.md explains the model.
+//! docs/design/scaling.md explains the model.
 //!
 //! The figures are counts, so they do not depend on the number of cores. Callgrind counts the instructions,
 //! because most virtual machines have no hardware counters.
@@ -76,7 +76,7 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
 
 fn report_models(report: &mut Report, models: &[Model]) {
     report.text(
-        "**The next table is a model, not a measurement;** [the guide](../docs/guide/scaling.md) explains it and\n\
+        "**The next table is a model, not a measurement;** [a note](../docs/design/scaling.md) explains it and\n\
          its limits. Instructions are a + b·min(k, S)·(1 − 1/S), for k partitions in a request and S shards. The\n\
          speedup is the rate of requests relative to one shard, with a shard for each core but one.",
     );
