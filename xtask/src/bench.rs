@@ -39,6 +39,7 @@ use anyhow::{Context, ensure};
 use broker::{Kind, LongestStep};
 pub use figures::Median;
 use report::Report;
+pub use run::published_pair;
 use run::{Publish, Run};
 
 /// A group of cases, and its section of the results.

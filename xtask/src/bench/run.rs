@@ -20,8 +20,8 @@ use super::report::{LOSS_MARK, Report};
 use super::{Options, SUITES, Suite};
 use crate::chart;
 
-/// The rows of the summary, and so of the chart: the label, the unit, and the suite, row and column of the
-/// figures. The list does not depend on the results.
+/// The rows of the summary: the label, the unit, and the suite, row and column of the figures. The list does
+/// not depend on the results.
 const SUMMARY: &[[&str; 5]] = &[
     ["Produce 16 KB batches, acks=all *", "MB/s", "acks-all", "16 KB batches", "MB/s"],
     ["Produce 64 KB batches, acks=all *", "MB/s", "acks-all", "64 KB batches", "MB/s"],
@@ -235,10 +235,20 @@ fn origin(options: &Options) -> String {
     format!("Measured on {date}, at commit `{commit}`{changes}.{experiment}")
 }
 
+/// Returns the figures of Ottla and Kafka in a page, or `None` if it lacks one of them.
+pub fn published_pair(page: &str, [title, row, column]: [&str; 3]) -> Option<[Median; 2]> {
+    pair(section_of_page(page, title), row, column)
+}
+
+/// Returns the cells of each table row in a Markdown text, including headers and their rules.
+fn rows(text: &str) -> impl Iterator<Item = Vec<&str>> {
+    text.lines().filter_map(|line| Some(line.strip_prefix('|')?.split('|').map(str::trim).collect()))
+}
+
 /// Returns the figures of a cell `OTTLA / KAFKA` in any table of a section.
 fn pair(section: &str, row: &str, column: &str) -> Option<[Median; 2]> {
     section.split("\n\n").find_map(|table| {
-        let mut rows = chart::rows(table);
+        let mut rows = rows(table);
         let index = rows.next()?.iter().position(|name| *name == column)?;
         let cells = rows.find(|cells| cells.first() == Some(&row))?;
         let (ottla, kafka) = cells.get(index)?.trim_end_matches(LOSS_MARK).split_once(" / ")?;
