@@ -1,4 +1,4 @@
-//! `cargo xtask check`: the checks of the Rust code that need another build, or a download.
+//! `cargo xtask check`: the checks that need another build, or a download.
 
 use crate::suite::{self, Selection, Suite};
 
@@ -23,6 +23,8 @@ const SUITES: &[Suite] = &[
             "cargo clippy --workspace --all-targets --features ottla-replication/planted-bugs,ottla-sim/planted-bugs -- -D warnings",
         ],
     ),
+    Suite::new("site", 10, "the website, and the links of all documents", &["cargo xtask site"]),
+    Suite::new("workflows", 10, "actionlint and ShellCheck", &["cargo xtask workflows"]),
     Suite::new(
         "sim",
         30,

@@ -5,6 +5,7 @@ mod chart;
 mod check;
 mod codegen;
 mod compat;
+mod conda;
 mod configs;
 mod crashes;
 mod dependencies;
@@ -18,10 +19,12 @@ mod optimized;
 mod oracle;
 mod python;
 mod sim;
+mod site;
 mod source;
 mod suite;
 mod test;
 mod tidy;
+mod workflows;
 
 use std::env;
 use std::path::PathBuf;
@@ -44,7 +47,7 @@ enum Task {
     Bench(bench::Options),
     /// Fail if a request needs 3 % more instructions than bench/instructions.tsv records. Needs Valgrind.
     Instructions(bench::instructions::Options),
-    /// Clippy, the optimized simulator, and the Rust tests that need an S3 server.
+    /// Clippy, the optimized simulator, the Rust tests that need an S3 server, the website and the workflows.
     Check(suite::Selection),
     /// Generate the Rust code of every message from the schema files.
     Codegen(codegen::Options),
@@ -70,10 +73,14 @@ enum Task {
     Oracle(oracle::Options),
     /// Run seeds of the simulated cluster.
     Sim(sim::Options),
+    /// Build the guide and the reference as a website in target/site, and check all links.
+    Site(site::Options),
     /// Test tier 1: format, tidy, and the Rust tests. It needs only Rust and a C compiler.
     Test(suite::Selection),
     /// Check crate dependencies, the config table, the module rules, comments and vocabulary.
     Tidy,
+    /// Lint GitHub's workflows, and the scripts in .ci/.
+    Workflows,
 }
 
 fn main() -> ExitCode {
@@ -103,8 +110,10 @@ fn run(task: &Task) -> anyhow::Result<()> {
         Task::Lines(options) => lines::run(options),
         Task::Oracle(options) => oracle::run(options),
         Task::Sim(options) => sim::run(options),
+        Task::Site(options) => site::run(options),
         Task::Test(selection) => test::run(selection),
         Task::Tidy => tidy::run(),
+        Task::Workflows => workflows::run(),
     }
 }
 
