@@ -1,0 +1,62 @@
+"""The steps of `.ci/release` that need neither GitHub nor a container engine."""
+
+import os
+import pathlib
+import shutil
+import subprocess
+import tomllib
+
+import pytest
+
+from ottla_compat.helm import programs
+from ottla_compat.lib import paths
+
+pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
+
+ROOT = pathlib.Path(paths.ROOT)
+VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+
+
+def release(*arguments, root=ROOT, **variables):
+    command = [root / ".ci/release", *arguments]
+    environment = os.environ | {name: str(value) for name, value in variables.items()}
+    return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=600)
+
+
+@pytest.mark.compat
+@pytest.mark.parametrize(
+    ("tag", "chart", "app", "date", "error"),
+    [
+        ("v1.2.3", "1.2.3", "1.2.3", "2027-01-31", ""),
+        ("v1.2.4", "1.2.3", "1.2.3", "2027-01-31", "Cargo.toml has the version 1.2.3"),
+        ("v1.2.3+a", "1.2.3", "1.2.3", "2027-01-31", "is not a tag like"),
+        ("v1.2.3", "1.2.2", "1.2.3", "2027-01-31", "set version"),
+        ("v1.2.3", "1.2.3", "1.2.2", "2027-01-31", "set appVersion"),
+        ("v1.2.3", "1.2.3", "1.2.3", "unreleased", "CHANGELOG.md needs"),
+    ],
+)
+def test_tag_is_accepted_only_if_all_versions_match(tmp_path, tag, chart, app, date, error):
+    shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
+    manifest = (ROOT / "Cargo.toml").read_text().replace(f'version = "{VERSION}"', 'version = "1.2.3"')
+    (tmp_path / "Cargo.toml").write_text(manifest)
+    (tmp_path / "CHANGELOG.md").write_text(f"# Changelog\n\n## 1.2.3 ({date})\n")
+    (tmp_path / "deploy/helm/ottla").mkdir(parents=True)
+    (tmp_path / "deploy/helm/ottla/Chart.yaml").write_text(f'version: {chart}\nappVersion: "{app}"\n')
+    done = release("verify", tag, root=tmp_path)
+    assert (done.returncode, error in done.stderr) == (1 if error else 0, True), done.stderr
+
+
+def test_packaged_chart_uses_the_published_image(tmp_path):
+    search_path = f"{programs.directory()}:{os.environ['PATH']}"
+    done = release("chart", PATH=search_path, OTTLA_RELEASE_DIR=tmp_path, GITHUB_REPOSITORY="Owner/Name")
+    assert done.returncode == 0, done.stdout + done.stderr
+    values = programs.run("helm", "show", "values", tmp_path / f"ottla-{VERSION}.tgz").stdout
+    assert "repository: ghcr.io/owner/name\n" in values
+    assert "No image is published" not in values
+
+
+def test_archive_step_tries_the_binary(tmp_path):
+    done = release("archive", "--binary", paths.ottla_binary(), OTTLA_RELEASE_DIR=tmp_path)
+    assert done.returncode == 0, done.stdout + done.stderr
+    name = f"ottla-{VERSION}-{os.uname().machine}-linux.tar.gz"
+    assert sorted(os.listdir(tmp_path)) == [name, f"{name}.sha256"]
