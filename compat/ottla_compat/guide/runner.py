@@ -35,7 +35,7 @@ class Runner:
             elif isinstance(step, page.Directive):
                 self._follow(where, step)
             elif "not run" not in step.options:
-                self._run_on_hosts(where, step)
+                self.run_block(where, step)
 
     def stop_all(self):
         for name in list(self.terminals):
@@ -56,15 +56,16 @@ class Runner:
             code = terminal.interrupt()
             assert code == 0, f"`{terminal.command}` exited with {code}:\n{terminal.output()}"
 
-    def _run_on_hosts(self, where, block):
+    def run_block(self, where, block):
+        """Runs a block on the current hosts. `where` names it in the results."""
         started = time.monotonic()
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            problems = list(pool.map(lambda host: self._run_block(self.shells[host], block), self.hosts))
+            problems = list(pool.map(lambda host: self._run_in_shell(self.shells[host], block), self.hosts))
         for host, problem in zip(self.hosts, problems):
             assert not problem, f"{where} on {host}: {problem}"
         self.checks.expect(f"{where} {block.commands[-1].splitlines()[0]}", time.monotonic() - started)
 
-    def _run_block(self, shell, block):
+    def _run_in_shell(self, shell, block):
         """Returns a description of the block's failure, or `None`."""
         if "background" in block.options:
             return self._start(shell, block)

@@ -5,14 +5,19 @@ The search path has `ottla`, Kafka's scripts, kcat, and a Python with confluent-
 
 import os
 import pathlib
+import re
 import shlex
+import shutil
+import types
 
 import pytest
 
+from ottla_compat.guide.page import Block
 from ottla_compat.guide.runner import Runner
 from ottla_compat.guide.shell import Shell
 from ottla_compat.lib import clients, javatools, paths
 
+SECURE_CLIENTS = "docs/guide/security/clients.md"
 KAFKA_SCRIPTS = {
     "kafka-console-consumer.sh": "org.apache.kafka.tools.consumer.ConsoleConsumer",
     "kafka-console-producer.sh": "org.apache.kafka.tools.ConsoleProducer",
@@ -48,10 +53,47 @@ def shell(work_dir):
     "page",
     [
         "README.md",
+        "docs/guide/getting-started.md",
         *(f"docs/guide/{name}.md" for name in ("queues", "backups", "schemas", "http-producer", "mirrors")),
     ],
 )
 def test_page(checks, shell, page):
-    runner = Runner(checks, {"localhost": shell})
+    def cargo_run():
+        """Starts the binary as `cargo run --release` does after its build: without arguments."""
+        block = Block(0, ["target/release/ottla"], {"background": "broker"})
+        runner.run_block(f"{page} (cargo run)", block)
+
+    runner = Runner(checks, {"localhost": shell}, types.SimpleNamespace(cargo_run=cargo_run))
     runner.run(page)
     runner.stop_all()
+
+
+@pytest.fixture
+def secure_clients(checks, shell):
+    """Runs the page on secure clients, and leaves its broker running."""
+    # The page requires librdkafka 2.6.1. Debian 12 has an older one, and confluent-kafka a newer one.
+    [library] = pathlib.Path(clients.python()).parents[1].glob("lib/*/*/confluent_kafka.libs/librdkafka*")
+    shell.check(f'kcat() {{ LD_PRELOAD={shlex.quote(str(library))} command kcat "$@"; }}')
+    runner = Runner(checks, {"localhost": shell})
+    runner.run(SECURE_CLIENTS)
+    yield
+    runner.stop_all()
+
+
+@pytest.mark.compat
+@pytest.mark.ottla_only
+def test_kcat_and_python_log_in_to_the_secure_broker(secure_clients, shell):
+    assert ", 0 records behind" in shell.run("ottla group describe billing")[1]
+
+
+@pytest.mark.full
+@pytest.mark.ottla_only
+def test_go_program_logs_in_to_the_secure_broker(secure_clients, shell, work_dir):
+    # The shell has no network, so the program is built outside of it.
+    source = re.search(r"```go\n(.*?)```", pathlib.Path(paths.ROOT, SECURE_CLIENTS).read_text(), re.DOTALL)
+    pathlib.Path(work_dir, "main.go").write_text(source[1])
+    for name in ("go.mod", "go.sum"):
+        shutil.copy(os.path.join(clients.SOURCES, "go", name), work_dir)
+    clients.run(paths.need("go"), "build", "-o", "orders", "main.go", cwd=work_dir)
+    code, output = shell.run("./orders")
+    assert (code, output.strip()) == (0, "5 plums")
