@@ -143,7 +143,7 @@ const SUITES: &[Suite] = &[
     Suite::new(
         "guide",
         15,
-        "the commands of the README and of the guides to queues and schemas",
+        "the commands of the README and of the guide's pages for one machine",
         &["pytest compat/ottla_compat/guide -m compat"],
     ),
     Suite::new(

@@ -7,6 +7,7 @@ mod vocabulary;
 
 use anyhow::ensure;
 
+use crate::source::SourceFile;
 use crate::{configs, dependencies, source};
 
 /// Runs every check and prints all violations. Errors: there is a violation, or a file is unreadable.
@@ -22,6 +23,7 @@ pub fn run() -> anyhow::Result<()> {
         ("comment width", comments::check_width(&files)),
         ("vocabulary", vocabulary::check(&files)),
         ("comment style", rates.check()),
+        ("guide", check_guide(&files)),
     ];
     checks.iter().flat_map(|(_, violations)| violations).for_each(|violation| println!("{violation}"));
     println!("{rates}");
@@ -33,4 +35,15 @@ pub fn run() -> anyhow::Result<()> {
     }
     ensure!(checks.iter().all(|(_, violations)| violations.is_empty()), "tidy failed: fix the lines above");
     Ok(())
+}
+
+/// Returns one message for each decision number or test command in the guide, whose readers are users.
+fn check_guide(files: &[SourceFile]) -> Vec<String> {
+    let mut violations = Vec::new();
+    for SourceFile { path, text } in files.iter().filter(|file| file.path.starts_with("docs/guide/")) {
+        let found = ["decisions/0", "ecision 0", "xtask full", "xtask compat"].into_iter();
+        let found = found.filter(|phrase| text.contains(phrase));
+        violations.extend(found.map(|phrase| format!("{path}: \"{phrase}\" is for contributors: remove it")));
+    }
+    violations
 }
