@@ -1,7 +1,14 @@
 //! Numbers and times as text. A value that is unknown or not finite becomes a dash.
+//!
+//! All output has sizes in binary units (KiB, MiB), in which Kafka's defaults are round numbers. The parsers
+//! accept the sizes, rates and durations that the formatters print.
+
+mod units;
 
 use jiff::Timestamp;
 use ottla_protocol::types::BrokerId;
+
+pub use self::units::{config_in_units, parse_byte_rate, parse_bytes, parse_config, parse_duration};
 
 /// The text for an unknown value.
 pub const UNKNOWN: &str = "–";
