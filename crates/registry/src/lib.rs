@@ -11,6 +11,7 @@
 
 pub mod api;
 mod client;
+pub mod filter;
 pub mod framing;
 mod readable;
 pub mod record;

@@ -1,0 +1,244 @@
+//! Filters on the fields of records, for the console and `ottla consume`.
+//!
+//! ```text
+//! value.customer.country = DE and (value.total > 100 or not headers.retry)
+//! ```
+//!
+//! Any user of the console can send a filter. Its size is therefore bounded, and each condition reads a key
+//! or a value once, without building a tree.
+
+mod lookup;
+mod parse;
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::str::FromStr;
+
+use self::parse::Parser;
+
+/// The parts of a record that a [`FieldPath`] can select.
+#[derive(Clone, Copy)]
+pub struct Fields<'a> {
+    /// The partition's index.
+    pub partition: i32,
+    /// The offset.
+    pub offset: i64,
+    /// Unix time in milliseconds.
+    pub timestamp: i64,
+    /// The key as JSON if it has been decoded, and otherwise its bytes.
+    pub key: Option<&'a [u8]>,
+    /// The value, in the same form.
+    pub value: Option<&'a [u8]>,
+    /// Returns the value of the last header with a name.
+    pub header: &'a dyn Fn(&str) -> Option<&'a [u8]>,
+}
+
+/// A condition on the fields of a record. It is parsed from at most 1,000 bytes with 16 comparisons.
+#[derive(Clone, Debug)]
+pub struct FieldFilter(Condition);
+
+/// The name of a field, such as `value.items[0].sku` or `headers.trace-id`.
+#[derive(Clone, Debug)]
+pub struct FieldPath {
+    text: String,
+    source: Source,
+}
+
+#[derive(Clone, Debug)]
+enum Source {
+    Partition,
+    Offset,
+    Timestamp,
+    /// The key, and the names or indexes that lead into its JSON.
+    Key(Vec<String>),
+    Value(Vec<String>),
+    Header(String),
+}
+
+#[derive(Clone, Debug)]
+enum Condition {
+    Any(Vec<Self>),
+    All(Vec<Self>),
+    Not(Box<Self>),
+    /// The field exists, and is not null.
+    Exists(FieldPath),
+    /// The field contains the text, which is in lower case.
+    Contains(FieldPath, String),
+    /// The order of the field and the literal is one of those listed.
+    Compares(FieldPath, &'static [Ordering], Literal),
+}
+
+#[derive(Clone, Debug)]
+enum Literal {
+    Number(Number),
+    Text(String),
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Number {
+    /// The exact value of an integer, because ids often exceed the precision of `float`.
+    integer: Option<i128>,
+    float: f64,
+}
+
+impl FieldFilter {
+    /// Returns `true` if `record` meets the condition.
+    #[must_use]
+    pub fn matches(&self, record: &Fields<'_>) -> bool {
+        self.0.holds(record)
+    }
+}
+
+impl FromStr for FieldFilter {
+    /// The mistake, and its position.
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Parser::new(text)?.filter().map(Self)
+    }
+}
+
+impl FieldPath {
+    /// Parses a comma-separated list of at most 1,000 bytes, which may be empty.
+    ///
+    /// Errors: the mistake, and its position.
+    pub fn parse_list(text: &str) -> Result<Vec<Self>, String> {
+        Parser::new(text)?.paths()
+    }
+
+    /// Returns the path as it was written.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// Returns the field, or `None` if it is missing or null. A JSON string loses its quotes and escapes, and
+    /// other JSON is returned as it is.
+    #[must_use]
+    pub fn get<'a>(&self, record: &Fields<'a>) -> Option<Cow<'a, [u8]>> {
+        let digits = |number: i64| Some(number.to_string().into_bytes().into());
+        match &self.source {
+            Source::Partition => digits(record.partition.into()),
+            Source::Offset => digits(record.offset),
+            Source::Timestamp => digits(record.timestamp),
+            Source::Key(steps) => lookup::find(record.key?, steps),
+            Source::Value(steps) => lookup::find(record.value?, steps),
+            Source::Header(name) => (record.header)(name).map(Cow::Borrowed),
+        }
+    }
+}
+
+impl Condition {
+    fn holds(&self, record: &Fields<'_>) -> bool {
+        match self {
+            Self::Any(conditions) => conditions.iter().any(|it| it.holds(record)),
+            Self::All(conditions) => conditions.iter().all(|it| it.holds(record)),
+            Self::Not(condition) => !condition.holds(record),
+            Self::Exists(path) => path.get(record).is_some(),
+            Self::Contains(path, text) => path
+                .get(record)
+                .is_some_and(|field| String::from_utf8_lossy(&field.to_ascii_lowercase()).contains(text)),
+            Self::Compares(path, accepted, literal) => {
+                let order = path.get(record).and_then(|field| literal.order_of(&field));
+                order.is_some_and(|order| accepted.contains(&order))
+            }
+        }
+    }
+}
+
+impl Literal {
+    /// Returns the order of `field` relative to the literal, or `None` if only the literal is a number.
+    fn order_of(&self, field: &[u8]) -> Option<Ordering> {
+        match self {
+            Self::Text(text) => Some(field.cmp(text.as_bytes())),
+            // Strings count too: headers are text, and Protobuf's JSON quotes 64-bit integers.
+            Self::Number(literal) => {
+                let field = Number::parse(str::from_utf8(field).ok()?)?;
+                let exact = field.integer.zip(literal.integer).map(|(field, literal)| field.cmp(&literal));
+                exact.or_else(|| field.float.partial_cmp(&literal.float))
+            }
+        }
+    }
+}
+
+impl Number {
+    fn parse(text: &str) -> Option<Self> {
+        let float = text.parse().ok().filter(|float: &f64| float.is_finite())?;
+        Some(Self { integer: text.parse().ok(), float })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ORDER: &str = r#"{"id": 9007199254740993, "total": 12.50, "long": "70", "paid": true, "note": null,
+        "customer": {"name": "Zo\u00eb O'Neil"}, "items": [{"sku": "a"}, {"sku": "b"}],
+        "a b": 1, "day": "2026-02-01"}"#;
+
+    fn matches(filter: &str, value: &str) -> bool {
+        let header = |name: &str| (name == "trace.id").then_some(&b"7"[..]);
+        let (key, value) = (Some(&b"k-1"[..]), Some(value.as_bytes()));
+        let record = Fields { partition: 2, offset: 17, timestamp: 1_000, key, value, header: &header };
+        filter.parse::<FieldFilter>().unwrap().matches(&record)
+    }
+
+    #[test]
+    fn conditions_select_fields_and_compare_numbers_and_text() {
+        for (filter, expected) in [
+            ("value.id=9007199254740993", true),
+            ("value.id == 9007199254740992", false),
+            ("value.total = 12.5 and value.total > 9 and value.total <= 12.5", true),
+            ("value.total > '9'", false),
+            ("value.long < 100 AND value.paid = true", true),
+            (r#"value.customer.name = "Zo\u00eb O'Neil""#, true),
+            ("value.customer.name contains NEIL", true),
+            ("value.customer.name > 1 or value.customer.name <= 1", false),
+            ("value.items[1].sku = b and value.items.0.sku = a and not value.items[2]", true),
+            ("value['a b'] = 1 and value.day >= 2026-01-31", true),
+            ("value.note = null and value.absent = null and value.id != null", true),
+            ("value.note or value.absent or value.id.deeper", false),
+            ("value.absent != 1", true),
+            ("key = k-1 and headers.trace.id >= 7 and not headers.other", true),
+            ("partition = 2 and offset < 18 and timestamp = 1000", true),
+            ("key or key.a and key.b", true),
+            ("(key or key.a) and key.b", false),
+        ] {
+            assert_eq!(matches(filter, ORDER), expected, "{filter}");
+        }
+    }
+
+    #[test]
+    fn only_valid_json_has_fields_at_any_depth() {
+        assert!(!matches("value.a", r#"{"a":1} x"#));
+        assert!(matches("value = text", "text") && matches("value = text", r#""text""#));
+        let deep = format!(r#"{{"deep":{}{},"a":1}}"#, "[".repeat(100_000), "]".repeat(100_000));
+        assert!(matches("value.a = 1 and value.deep[0]", &deep));
+    }
+
+    #[test]
+    fn invalid_and_oversized_filters_are_explained() {
+        for (filter, expected) in [
+            ("", "expected a field"),
+            ("total > 1", "`value.total`"),
+            ("value.", "expected the name of a field at the end"),
+            ("value.a =", "expected a number or text"),
+            ("value.a =~ b", "at `~ b`"),
+            ("value.a = 1&&key", "at `&&key`"),
+            ("value.a = two words", "at `words`"),
+            ("value.a = 'é", "closing quote"),
+            ("value.a < null", "`null`"),
+            ("(key", "expected `)`"),
+            ("offset.a", "has no fields"),
+            ("headers", "headers.NAME"),
+            (&"(".repeat(900), "levels"),
+            (&"not ".repeat(200), "levels"),
+            (&["key"; 17].join(" or "), "comparisons"),
+            (&format!("value{}", ".a".repeat(17)), "levels"),
+            (&"x".repeat(1_001), "1000 bytes"),
+        ] {
+            let error = filter.parse::<FieldFilter>().unwrap_err();
+            assert!(error.contains(expected), "{filter}: {error}");
+        }
+    }
+}

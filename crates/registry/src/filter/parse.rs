@@ -1,0 +1,226 @@
+//! The syntax of filters.
+//!
+//! ```text
+//! any        = all {"or" all}
+//! all        = term {"and" term}
+//! term       = "not" term | "(" any ")" | path [operator literal]
+//! path       = name {"." name | "[" (quoted | digits) "]"}
+//! literal    = quoted | word
+//! ```
+
+use std::cmp::Ordering::{self, Equal, Greater, Less};
+
+use super::{Condition, FieldPath, Literal, Number, Source};
+
+/// Maximum size of a filter or a list of paths, in bytes.
+const SIZE_MAX: usize = 1_000;
+/// Maximum number of comparisons. Each may read a whole record.
+const COMPARISON_COUNT_MAX: usize = 16;
+/// Maximum nesting of conditions, and maximum number of steps of a path.
+const DEPTH_MAX: usize = 16;
+/// The operators other than `!=`, each before its prefixes.
+const OPERATORS: [(&str, &[Ordering]); 6] = [
+    ("<=", &[Less, Equal]),
+    (">=", &[Greater, Equal]),
+    ("==", &[Equal]),
+    ("=", &[Equal]),
+    ("<", &[Less]),
+    (">", &[Greater]),
+];
+
+/// A recursive descent parser.
+pub(super) struct Parser<'a> {
+    rest: &'a str,
+    comparison_count: usize,
+}
+
+impl<'a> Parser<'a> {
+    pub fn new(text: &'a str) -> Result<Self, String> {
+        if text.len() > SIZE_MAX {
+            return Err(format!("it has more than {SIZE_MAX} bytes"));
+        }
+        Ok(Self { rest: text.trim(), comparison_count: 0 })
+    }
+
+    pub fn filter(mut self) -> Result<Condition, String> {
+        let condition = self.any(0)?;
+        if !self.rest.is_empty() {
+            return Err(self.expected("`and`, `or`, or one of = != < <= > >= contains")
+                + "; text with spaces or symbols needs quotes");
+        }
+        Ok(condition)
+    }
+
+    pub fn paths(mut self) -> Result<Vec<FieldPath>, String> {
+        let mut paths = Vec::new();
+        while !self.rest.is_empty() {
+            paths.push(self.path()?);
+            if !self.symbol(",") && !self.rest.is_empty() {
+                return Err(self.expected("a comma"));
+            }
+        }
+        Ok(paths)
+    }
+
+    fn any(&mut self, depth: usize) -> Result<Condition, String> {
+        let mut conditions = vec![self.all(depth)?];
+        while self.keyword("or") {
+            conditions.push(self.all(depth)?);
+        }
+        Ok(Condition::Any(conditions))
+    }
+
+    fn all(&mut self, depth: usize) -> Result<Condition, String> {
+        let mut conditions = vec![self.term(depth)?];
+        while self.keyword("and") {
+            conditions.push(self.term(depth)?);
+        }
+        Ok(Condition::All(conditions))
+    }
+
+    fn term(&mut self, depth: usize) -> Result<Condition, String> {
+        if depth > DEPTH_MAX {
+            return Err(format!("it has more than {DEPTH_MAX} levels of `not` and parentheses"));
+        }
+        if self.keyword("not") {
+            return Ok(Condition::Not(self.term(depth + 1)?.into()));
+        }
+        if self.symbol("(") {
+            let condition = self.any(depth + 1)?;
+            return if self.symbol(")") { Ok(condition) } else { Err(self.expected("`)`")) };
+        }
+        self.comparison_count += 1;
+        if self.comparison_count > COMPARISON_COUNT_MAX {
+            return Err(format!("it has more than {COMPARISON_COUNT_MAX} comparisons"));
+        }
+        let path = self.path()?;
+        if self.keyword("contains") {
+            let text = self.quoted()?.map_or_else(|| self.word().map(str::to_owned), Ok)?;
+            return Ok(Condition::Contains(path, text.to_ascii_lowercase()));
+        }
+        if self.symbol("!=") {
+            return Ok(Condition::Not(self.comparison(path, &[Equal])?.into()));
+        }
+        match OPERATORS.into_iter().find(|(symbol, _)| self.symbol(symbol)) {
+            Some((_, accepted)) => self.comparison(path, accepted),
+            None => Ok(Condition::Exists(path)),
+        }
+    }
+
+    fn comparison(&mut self, path: FieldPath, accepted: &'static [Ordering]) -> Result<Condition, String> {
+        let literal = match self.quoted()? {
+            Some(text) => Literal::Text(text),
+            None => match self.word()? {
+                "null" if accepted == [Equal] => return Ok(Condition::Not(Condition::Exists(path).into())),
+                "null" => return Err("`null` can only follow = or !=".to_owned()),
+                word => Number::parse(word).map_or_else(|| Literal::Text(word.to_owned()), Literal::Number),
+            },
+        };
+        Ok(Condition::Compares(path, accepted, literal))
+    }
+
+    fn path(&mut self) -> Result<FieldPath, String> {
+        self.rest = self.rest.trim_start();
+        let start = self.rest;
+        let root = self.take(is_in_name).ok_or_else(|| self.expected("a field such as `value.id`"))?;
+        let mut steps = Vec::new();
+        while let Some(step) = self.step()? {
+            steps.push(step);
+        }
+        let text = &start[..start.len() - self.rest.len()];
+        if steps.len() > DEPTH_MAX {
+            return Err(format!("`{text}` has more than {DEPTH_MAX} levels"));
+        }
+        let source = match (root, steps.is_empty()) {
+            ("key", _) => Source::Key(steps),
+            ("value", _) => Source::Value(steps),
+            ("headers", false) => Source::Header(steps.join(".")),
+            ("headers", true) => return Err("a header is written as `headers.NAME`".to_owned()),
+            ("partition", true) => Source::Partition,
+            ("offset", true) => Source::Offset,
+            ("timestamp", true) => Source::Timestamp,
+            ("partition" | "offset" | "timestamp", false) => return Err(format!("`{root}` has no fields")),
+            _ => {
+                return Err(format!(
+                    "a field starts with value, key, headers, partition, offset or timestamp, as in \
+                     `value.{text}`"
+                ));
+            }
+        };
+        Ok(FieldPath { text: text.to_owned(), source })
+    }
+
+    fn step(&mut self) -> Result<Option<String>, String> {
+        if let Some(rest) = self.rest.strip_prefix('.') {
+            self.rest = rest;
+            let name = self.take(is_in_name).ok_or_else(|| self.expected("the name of a field"))?;
+            return Ok(Some(name.to_owned()));
+        }
+        let Some(rest) = self.rest.strip_prefix('[') else { return Ok(None) };
+        self.rest = rest;
+        let step = self.quoted()?.or_else(|| self.take(|it| it.is_ascii_digit()).map(str::to_owned));
+        let step = step.ok_or_else(|| self.expected("an index or a quoted name"))?;
+        if self.symbol("]") { Ok(Some(step)) } else { Err(self.expected("`]`")) }
+    }
+
+    /// Takes a JSON string, or text in single quotes, which has no escapes.
+    fn quoted(&mut self) -> Result<Option<String>, String> {
+        self.rest = self.rest.trim_start();
+        let (text, rest) = if let Some(inner) = self.rest.strip_prefix('\'') {
+            let (text, rest) = inner.split_once('\'').ok_or_else(|| self.expected("a closing quote"))?;
+            (text.to_owned(), rest)
+        } else if self.rest.starts_with('"') {
+            let mut strings = serde_json::Deserializer::from_str(self.rest).into_iter::<String>();
+            let text = strings.next().and_then(Result::ok);
+            let text = text.ok_or_else(|| self.expected("a closing quote, and only JSON's escapes"))?;
+            (text, &self.rest[strings.byte_offset()..])
+        } else {
+            return Ok(None);
+        };
+        self.rest = rest;
+        Ok(Some(text))
+    }
+
+    fn word(&mut self) -> Result<&'a str, String> {
+        self.take(is_in_word).ok_or_else(|| self.expected("a number or text"))
+    }
+
+    fn keyword(&mut self, keyword: &str) -> bool {
+        self.rest = self.rest.trim_start();
+        let start = self.rest;
+        let is_found = self.take(is_in_name).is_some_and(|name| name.eq_ignore_ascii_case(keyword));
+        if !is_found {
+            self.rest = start;
+        }
+        is_found
+    }
+
+    fn symbol(&mut self, symbol: &str) -> bool {
+        self.rest = self.rest.trim_start();
+        self.rest.strip_prefix(symbol).map(|rest| self.rest = rest).is_some()
+    }
+
+    /// Takes one or more characters that `accepts`.
+    fn take(&mut self, accepts: fn(char) -> bool) -> Option<&'a str> {
+        let (taken, rest) = self.rest.split_at(self.rest.find(|it| !accepts(it)).unwrap_or(self.rest.len()));
+        self.rest = rest;
+        (!taken.is_empty()).then_some(taken)
+    }
+
+    fn expected(&self, what: &str) -> String {
+        match self.rest {
+            "" => format!("expected {what} at the end"),
+            rest => format!("expected {what} at `{}`", &rest[..rest.floor_char_boundary(30)]),
+        }
+    }
+}
+
+/// Returns `true` if `character` needs no quotes. The symbols of other languages' operators do, so that those
+/// are rejected instead of being compared as text.
+fn is_in_word(character: char) -> bool {
+    !character.is_whitespace() && !"()=!<>~&|,'\"".contains(character)
+}
+
+fn is_in_name(character: char) -> bool {
+    is_in_word(character) && !".[]".contains(character)
+}
