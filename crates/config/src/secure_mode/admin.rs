@@ -1,4 +1,4 @@
-//! The admin user of a new cluster in secure mode, and its `client.properties`.
+//! The admin user of a new cluster in secure mode, and the client configurations with its login.
 
 use std::path::Path;
 
@@ -15,6 +15,7 @@ use super::{CA_FILE, CLIENT_LISTENER, INTERNAL_LISTENER, JOIN_FILE, NODE_FILE, S
 /// The user name of the admin.
 pub(super) const NAME: &str = "admin";
 const CLIENT_FILE: &str = "client.properties";
+const LIBRDKAFKA_FILE: &str = "librdkafka.conf";
 const MECHANISM: ScramMechanism = ScramMechanism::Sha512;
 
 /// The admin user of a cluster that is about to be formed.
@@ -26,9 +27,9 @@ pub struct NewAdmin {
 }
 
 impl SecureMode {
-    /// Writes `client.properties` if this node forms the cluster, which it does if its directory is still
-    /// unformatted after `--join`. The file is durable before the credential is, so no crash locks the
-    /// operator out.
+    /// Writes `client.properties` and `librdkafka.conf` if this node forms the cluster, which it does if its
+    /// directory is still unformatted after `--join`. The files are durable before the credential is, so no
+    /// crash locks the operator out.
     pub fn create_admin(&self, advertised: &[Listener]) -> anyhow::Result<Option<NewAdmin>> {
         if self.dir.join(META_PROPERTIES).exists() {
             return Ok(None);
@@ -44,14 +45,14 @@ impl SecureMode {
         let password = stored_password(&path).filter(|_| !self.is_new).map_or_else(random_text, Ok)?;
         let text = client_properties(&client, &password, &files::read(&self.dir.join(CA_FILE))?);
         files::write(&path, &text, files::OWNER_ONLY)?;
+        let dir = std::path::absolute(&self.dir)?;
+        let text = librdkafka_config(&client, &password, &dir.join(CA_FILE));
+        files::write(&dir.join(LIBRDKAFKA_FILE), &text, files::OWNER_ONLY)?;
         // The password has 128 random bits, so more iterations would add nothing.
         let (salt, iterations) = (random_text()?.into_bytes(), ScramMechanism::ITERATIONS_MIN);
         let salted = MECHANISM.salted_password(&password, &salt, iterations);
         let credential = MECHANISM.credential(NAME, &salt, &salted, iterations);
-        Ok(Some(NewAdmin {
-            credential,
-            instructions: instructions(&std::path::absolute(&self.dir)?, &internal),
-        }))
+        Ok(Some(NewAdmin { credential, instructions: instructions(&dir, &internal) }))
     }
 }
 
@@ -83,12 +84,30 @@ ssl.truststore.certificates={certificate}
     )
 }
 
+/// Returns the same login with librdkafka's keys. The CA certificate is named by its path, because kcat reads
+/// no value of several lines.
+fn librdkafka_config(bootstrap: &Address, password: &str, ca_file: &Path) -> String {
+    let (mechanism, ca_file) = (MECHANISM.name(), ca_file.display());
+    format!(
+        "# The admin of this cluster, for `kcat -F` and other clients that use librdkafka. Keep it secret.
+# The login needs librdkafka 2.6.1 or later (`kcat -V`); older ones get \"invalid credentials\".
+bootstrap.servers={bootstrap}
+security.protocol=SASL_SSL
+sasl.mechanism={mechanism}
+sasl.username={NAME}
+sasl.password={password}
+ssl.ca.location={ca_file}
+"
+    )
+}
+
 fn instructions(dir: &Path, internal: &Address) -> String {
     let (client_file, dir) = (dir.join(CLIENT_FILE), dir.display());
     let client_file = client_file.display();
     format!(
         "Created a secure cluster. Clients need TLS, a password and ACLs. The files in {dir}:
   {CLIENT_FILE:17}  the login of the super user `{NAME}` (secret)
+  {LIBRDKAFKA_FILE:17}  the same login for kcat and librdkafka (secret)
   {CA_FILE:17}  the CA certificate, which every client must trust
   {NODE_FILE:17}  this node's key and certificate (secret)
   {JOIN_FILE:17}  the CA key, with which further nodes join (secret)

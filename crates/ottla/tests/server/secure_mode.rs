@@ -39,7 +39,7 @@ async fn secure_node_denies_by_default_and_stays_secure_without_flag() {
     fs::create_dir(node.path("data")).unwrap();
     node.start().await;
     assert_eq!(fs::metadata(node.path("data")).unwrap().permissions().mode() & 0o777, 0o700);
-    for secret in ["client.properties", "ottla-node.pem", "ottla-join.pem"] {
+    for secret in ["client.properties", "librdkafka.conf", "ottla-node.pem", "ottla-join.pem"] {
         assert_eq!(fs::metadata(node.path("data").join(secret)).unwrap().permissions().mode() & 0o777, 0o600);
         assert!(node.output().contains(secret));
     }
@@ -110,8 +110,8 @@ async fn commands_manage_users_acls_and_quotas() {
     admin.run("acl remove * --deny -o write --topic app-audit --host ::1", "").unwrap();
     admin.prints("acl list --json", "", "[]").await;
 
-    admin.run("quota set --user bob --default-client --produce 1MB --fetch 2MB", "").unwrap();
-    admin.prints("quota list", "", "1.0 MB/s").await;
+    admin.run("quota set --user bob --default-client --produce 1MiB --fetch 2MB/s", "").unwrap();
+    admin.prints("quota list", "", "1 MiB/s").await;
     admin.run("quota delete --user bob --default-client produce", "").unwrap();
     let left = r#"[{"entity":{"client-id":null,"user":"bob"},"quotas":{"consumer_byte_rate":2000000.0}}]"#;
     admin.prints("quota list --json", "", left).await;
