@@ -199,6 +199,11 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/console -m full"],
     ),
     long(
+        "remedies",
+        "staged incidents, whose findings go away after the commands that they print (needs root)",
+        &["pytest compat/ottla_compat/remedies -m full"],
+    ),
+    long(
         "guide",
         "the guide's procedures for setup, operations and recovery, under load (needs root)",
         &["pytest compat/ottla_compat/guide -m full"],

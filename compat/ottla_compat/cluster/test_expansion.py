@@ -34,7 +34,7 @@ class Node(broker.Broker):
 
     def __init__(self, directory, port, seed, settings):
         super().__init__("ottla", directory, port)
-        self.seed, self.settings = seed, {**broker.MANY_SHARDS, **settings}
+        self.seed, self.settings = seed, {**broker.MANY_SHARDS, **broker.ANY_DISK, **settings}
 
     def _ottla_command(self):
         command = [paths.ottla_binary(), "serve", "--data-dir", self.data, "--listen", self.address]

@@ -77,6 +77,14 @@ class Tab:
         """Returns the rows of tables that contain `text`."""
         return self.page.locator("tbody tr").filter(has_text=text)
 
+    def heading(self, label):
+        """Returns the heading of a table's column."""
+        return self.page.locator("th").filter(has=self.page.get_by_role("link", name=label, exact=True))
+
+    def section(self, label):
+        """Returns an entry of the navigation."""
+        return self.page.get_by_role("navigation", name="Sections").get_by_role("link", name=label)
+
     def expect_text(self, text):
         expect(self.page.locator("main")).to_contain_text(text, use_inner_text=True)
 

@@ -18,7 +18,7 @@ CONFIGS = {
     "offsets.topic.num.partitions": "3",
     "transaction.state.log.num.partitions": "3",
 }
-OFFSET_COMMIT, ADD_PARTITIONS_TO_TXN, FIND_COORDINATOR = 8, 24, 10
+OFFSET_COMMIT, FIND_COORDINATOR, JOIN_GROUP, SYNC_GROUP, ADD_PARTITIONS_TO_TXN = 8, 10, 11, 14, 24
 # A request to the node must not go through a proxy that the environment names.
 _OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -121,6 +121,26 @@ class Node(broker.Broker):
             for group in groups:
                 until(lambda: is_committed(group), f"{group} has an offset")
 
+    def join_idle_member(self, group, topic):
+        """Adds a member that owns partition 0 of `topic`, and never commits."""
+
+        def sized(data):
+            return struct.pack(">i", len(data)) + data
+
+        def embedded(item):
+            return sized(struct.pack(">h", 0) + wire.array([item]) + struct.pack(">i", -1))
+
+        join = wire.string(group) + struct.pack(">ii", 900_000, 900_000) + wire.string("")
+        join += wire.string("consumer") + wire.array([wire.string("range") + embedded(wire.string(topic))])
+        with self.connect() as connection:
+            reader = connection.call(JOIN_GROUP, 2, join)
+            _, error, generation = reader.i32(), reader.i16(), reader.take(4)
+            assert error == wire.NONE
+            _, _, member = reader.string(), reader.string(), wire.string(reader.string())
+            assignment = member + embedded(wire.string(topic) + wire.array([struct.pack(">i", 0)]))
+            sync = wire.string(group) + generation + member + wire.array([assignment])
+            assert connection.call(SYNC_GROUP, 0, sync).i16() == wire.NONE
+
     def delete_records(self, topic, before, partition=0):
         partitions = wire.array([struct.pack(">iq", partition, before)])
         body = wire.array([wire.string(topic) + partitions]) + struct.pack(">i", 30000)
@@ -167,7 +187,7 @@ class SecureNode(Node):
             "--listen",
             self.address,
         ]
-        configs = {**broker.MANY_SHARDS, **CONFIGS}
+        configs = {**broker.MANY_SHARDS, **broker.ANY_DISK, **CONFIGS}
         return command + [f"--set={key}={value}" for key, value in configs.items()], dict(os.environ)
 
     def command(self, *arguments):

@@ -27,6 +27,7 @@ def node(members):
 def test_one_node_shows_the_cluster_and_what_is_missing_from_it(tab, node, members):
     node.create_topic("replicated", 3, replicas=3)
     node.create_topic("single", 3)
+    until(lambda: len(cluster.partitions(node.address, "single")) == 3, "the node knows the topic")
     leaders = {leader: index for index, (leader, _, _) in cluster.partitions(node.address, "single").items()}
     now = now_ms()
     for node_id, index in leaders.items():
@@ -54,8 +55,12 @@ def test_one_node_shows_the_cluster_and_what_is_missing_from_it(tab, node, membe
         ("topics", "/topics", "3 under-replicated"),
         ("topic-partitions", "/topics/replicated/partitions", "without 2"),
         ("diagnosis", "/diagnosis", "Critical"),
+        ("brokers", "/brokers", "Fenced"),
         ("overview", "/", "Fenced"),
     ):
         tab.open(node, path)
         tab.expect_text(text)
         tab.check_layout(f"{name}-degraded")
+    expect(page.locator(".finding header")).to_contain_text("Critical")
+    expect(page.locator("tbody td:first-child").first).to_have_text("Broker 2")
+    expect(tab.section("Topics").locator(".badge.critical")).to_be_visible()

@@ -54,6 +54,28 @@ def test_diagnosis_shows_a_finding_with_evidence_and_remedy(tab, node):
     tab.expect_text("Before the log start")
 
 
+def test_stalled_group_has_a_badge_that_leads_to_its_record(tab, node):
+    node.create_topic("orders")
+    node.produce("orders", [(None, "fine"), (None, "poison")])
+    node.commit(["billing"], "orders", 1)
+    node.commit(["audit"], "orders", 0)
+    node.join_idle_member("billing", "orders")
+    page = tab.open(node, "/groups?sort=-state")
+    row = tab.row("billing")
+    expect(row.get_by_role("link", name="Stalled")).to_be_visible()
+    expect(row.locator(".badge.neutral")).to_have_text("Stable")
+    expect(page.locator("tbody td:first-child")).to_have_text(["billing", "audit"])
+    expect(tab.section("Groups")).to_contain_text("1 problem")
+    tab.check_layout("groups-stalled")
+    row.get_by_role("link", name="Stalled").click()
+    expect(page.locator(".finding h2")).to_contain_text(["is stalled"])
+    expect(page.locator(".finding")).to_have_count(1)
+    expect(tab.button("Copy the command").first).to_be_visible()
+    tab.check_layout("diagnosis-stalled")
+    page.get_by_role("link", name="View record").click()
+    tab.expect_text("poison")
+
+
 def test_script_tags_in_ids_are_shown_as_text(tab, node):
     name = f"../{HOSTILE}&x=#"
     node.create_topic("t")

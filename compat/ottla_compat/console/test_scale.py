@@ -13,24 +13,32 @@ pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 GROUP_COUNT = 10_000
 # One topic has 10,000 partitions, and 2,000 topics have 20 each.
 WIDE_PARTITION_COUNT, TOPIC_COUNT, PARTITION_COUNT = 10_000, 2_000, 20
-SECONDS_MAX = 1.0
+SECONDS_MAX = 0.3
 PAGE_SIZE_MAX = 300_000
 PATHS = (
     "/",
     "/topics",
     "/topics?page=40",
     "/topics?filter=topic-19",
+    "/topics?sort=-size_bytes",
+    "/topics?sort=-health",
+    "/topics?sort=retention&page=40",
     "/topics/wide",
     "/topics/wide/rows",
     "/topics/wide/rows?partition=9000-9999",
     "/topics/wide/partitions?page=200",
+    "/topics/wide/partitions?sort=-size_bytes",
     "/topics/wide/groups",
+    "/topics/wide/groups?sort=lag",
     "/groups",
     "/groups?page=200",
     "/groups?filter=group-99",
+    "/groups?sort=-state",
+    "/groups?sort=-group&page=200",
     "/groups/view?id=group-9999",
     "/diagnosis",
     "/events",
+    "/brokers",
     "/brokers/1",
 )
 
@@ -53,6 +61,8 @@ def test_lists_stay_fast_and_small(work_dir, checks):
 
         assert cluster.wait(is_sampled, 600) is not None, "the monitor did not report everything"
         assert node.api("/topics")["total"] == TOPIC_COUNT + 1
+        assert node.api("/topics?sort=-size_bytes")["items"][0]["topic"] == "wide"
+        assert node.api("/groups?sort=-group")["items"][0]["group"] == "group-9999"
         for path in PATHS:
             seconds = []
             for _ in range(5):

@@ -22,6 +22,7 @@ def test_schema_is_registered_evolved_compared_and_deleted(tab, node):
     tab.submit(subject="orders-value", schema=order())
     expect(tab.row("orders-value")).to_contain_text("Avro")
     tab.check_layout("schemas")
+    tab.open(node, "/topics/orders")
     page.get_by_role("link", name="orders-value").click()
     expect(page.get_by_role("link", name="orders", exact=True)).to_have_attribute("href", "/topics/orders")
 

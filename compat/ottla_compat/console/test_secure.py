@@ -1,5 +1,7 @@
 """A node that runs with `--secure`: logging in and out, users, ACLs and quotas."""
 
+import json
+
 import pytest
 from playwright.sync_api import expect
 
@@ -76,6 +78,27 @@ def test_user_has_the_rights_that_an_admin_grants(tab, node):
     tab.open(node, "/topics/orders")
     expect(page.get_by_role("alert")).to_contain_text("TOPIC_AUTHORIZATION_FAILED")
     expect(page.locator(".record")).to_have_count(0)
+
+
+def test_badges_and_retention_need_the_viewers_own_rights(tab, node):
+    node.run("topic", "create", "orders", "--config", "retention.ms=259200000")
+    password = json.loads(node.run("user", "create", "alice", "--generate-password", "--json"))["password"]
+    node.run("acl", "add", "alice", "--topic", "orders", "--operation", "describe")
+    node.run("topic", "create", "salaries")
+    node.run("topic", "create", "raises", "--config", "ottla.delay.target=salaries")
+    node.run("topic", "delete", "salaries", "--yes")
+    page = tab.open(node, "/topics")
+    tab.log_in("admin", node.admin_password)
+    expect(tab.row("raises")).to_contain_text("Delay blocked")
+    expect(tab.section("Topics")).to_contain_text("1 problem")
+    expect(tab.row("orders")).to_contain_text("3 d")
+    tab.button("Log out").click()
+    tab.log_in("alice", password)
+    expect(page.locator("h1")).to_have_text("Overview")
+    tab.open(node, "/topics")
+    expect(tab.row("orders")).to_contain_text("Healthy")
+    expect(tab.row("orders")).not_to_contain_text("3 d")
+    expect(page.locator("#sections .badge")).to_have_count(0)
 
 
 def test_quota_acl_and_user_are_removed_after_a_confirmation(tab, node):

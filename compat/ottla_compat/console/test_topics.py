@@ -11,8 +11,8 @@ def test_topic_is_created_altered_and_deleted(tab, node):
     page = tab.open(node, "/topics")
     tab.expect_text("No topics yet")
     tab.button("Create topic").click()
-    tab.submit(name="orders", partitions="2", configs="retention.ms=soon")
-    expect(page.get_by_role("alert")).to_contain_text("retention.ms")
+    tab.submit(name="orders", partitions="2", configs="segment.ms=soon")
+    expect(page.get_by_role("alert")).to_contain_text("segment.ms")
     tab.check_layout("topic-create")
     tab.submit(configs="retention.ms=3600000")
     expect(page.locator("h1")).to_have_text("orders")
@@ -40,6 +40,29 @@ def test_topic_is_created_altered_and_deleted(tab, node):
     expect(tab.button("Delete topic")).to_be_disabled()
     tab.submit(confirm="orders")
     tab.expect_text("No topics yet")
+
+
+def test_retention_and_compaction_are_set_with_units_and_listed(tab, node):
+    tab.expected_statuses = {400}
+    node.create_topic("brief", configs={"retention.ms": "43200000"})
+    page = tab.open(node, "/topics#create")
+    tab.submit(name="events", configs="retention.ms=1d", **{"configs[retention.ms]": "30d"})
+    expect(page.get_by_role("alert")).to_contain_text("set twice")
+    tab.submit(configs="", **{"configs[retention.bytes]": "10G"})
+    expect(page.get_by_role("alert")).to_contain_text("10GiB")
+    tab.submit(**{"configs[retention.bytes]": "10GiB"})
+    expect(page.locator("h1")).to_have_text("events")
+    retention = node.api("/topics?filter=events")["items"][0]["retention"]
+    assert retention == {"compacts": False, "deletes": True, "ms": 30 * 86_400_000, "bytes": 10 << 30}
+
+    tab.open(node, "/topics#create")
+    page.get_by_label("Cleanup").select_option("compact")
+    expect(page.get_by_label("Retention time")).to_be_hidden()
+    tab.submit(name="accounts")
+    expect(page.locator("h1")).to_have_text("accounts")
+    tab.open(node, "/topics?sort=retention")
+    expect(page.locator("tbody td:nth-child(8)")).to_have_text(["12 h", "30 dor 10 GiB", "Unlimited"])
+    expect(page.locator("tbody td:nth-child(9)")).to_have_text(["Delete", "Delete", "Compact"])
 
 
 def test_list_is_filtered_and_paged(tab, node):

@@ -32,6 +32,9 @@ COMMON = {
 # More shards than a small machine gets by default, so that requests cross shards.
 MANY_SHARDS = {"ottla.shard.count": os.environ.get("OTTLA_SHARDS", "3")}
 
+# The health of a test's cluster must not depend on the developer's disk.
+ANY_DISK = {"ottla.disk.warning.percent": "100"}
+
 # These JVMs are short-lived. Without the optimizing compiler and G1, they start with 40 % less CPU.
 KAFKA_JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Djava.awt.headless=true"]
 
@@ -112,7 +115,8 @@ class Broker:
         command += ["--release-version", self.release] if self.release else []
         # Use a static quorum, like the Apache Kafka broker.
         command += ["--set", f"controller.quorum.voters=1@127.0.0.1:{self.port + 1}"]
-        for name, value in {**(MANY_SHARDS if self.has_many_shards else {}), **self.configs}.items():
+        shards = MANY_SHARDS if self.has_many_shards else {}
+        for name, value in {**shards, **ANY_DISK, **self.configs}.items():
             command += ["--set", f"{name}={value}"]
         return command + os.environ.get("OTTLA_SERVE_ARGS", "").split(), dict(os.environ)
 

@@ -64,6 +64,7 @@ class Node(broker.Broker):
             "log.dirs": self.data,
             **({"inter.broker.listener.name": "PLAINTEXT"} if self.is_broker else {}),
             **(broker.MANY_SHARDS if self.kind == "ottla" else {}),
+            **(broker.ANY_DISK if self.kind == "ottla" and not self.binary else {}),
             **self.configs,
         }
         path = os.path.join(self.directory, "server.properties")

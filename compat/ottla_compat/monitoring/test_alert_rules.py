@@ -37,6 +37,20 @@ FAULTS = {
     "OttlaShardStalls": {"ottla_shard_longest_step_seconds": "0.01x56 2x1 0.01x1 2x60"},
     "OttlaNodeRestarting": {"process_start_time_seconds": "1x50 2x9 2+60x60", "ottla_build_info": "1x120"},
     "OttlaConsumerGroupLagGrowing": {f"kafka_consumergroup_lag_sum{GROUP}": "5x60 5+9x60"},
+    "OttlaLeadersUnbalanced": {
+        f'{REPLICAS}leadercount{{instance="a"}}': "39x60 40x60",
+        f'{REPLICAS}leadercount{{instance="b"}}': "20x120",
+    },
+    "OttlaConsumerGroupStalled": {
+        f"kafka_consumergroup_current_offset{GROUP}": "0+1x60 60x60",
+        f"kafka_consumergroup_lag{GROUP}": "5x120",
+        'kafka_consumergroup_members{consumergroup="g"}': "1x120",
+    },
+    "OttlaConsumerGroupNeverCommitted": {
+        f"kafka_consumergroup_current_offset{GROUP}": "-1x120",
+        f"kafka_topic_partition_oldest_offset{PARTITION}": "0x120",
+        f"kafka_topic_partition_current_offset{PARTITION}": "0x60 5x60",
+    },
     "OttlaConsumerGroupNearRetention": {
         f"kafka_consumergroup_lag{GROUP}": "200x60 950x60",
         f"kafka_topic_partition_oldest_offset{PARTITION}": "500+1x120",

@@ -16,7 +16,7 @@ mod throttle;
 mod tls;
 
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -204,7 +204,7 @@ impl Connection {
     ) -> Result<Self, ConnectFailure> {
         let opening = Stream::open(reader, writer, host, &options);
         let opened = tokio::time::timeout(options.request_timeout, opening).await;
-        let (stream, versions) = opened.unwrap_or(Err(ConnectFailure::TimedOut(options.request_timeout)))?;
+        let (stream, versions) = opened.unwrap_or(Err(ConnectFailure::Silent(options.request_timeout)))?;
         let shared = Arc::new(Shared {
             closed: OnceLock::new(),
             next_correlation_id: AtomicI32::new(stream.correlation_id),
@@ -356,8 +356,9 @@ async fn establish<T, F: Future<Output = Result<T, ConnectFailure>>>(
     options: &ConnectionOptions,
     negotiate: impl Fn(BoxReader, BoxWriter) -> F,
 ) -> Result<T, ConnectError> {
-    let negotiate = &negotiate;
+    let (negotiate, is_accepted) = (&negotiate, &AtomicBool::new(false));
     let start = |reader: BoxReader, writer: BoxWriter| async move {
+        is_accepted.store(true, Ordering::Relaxed);
         let (reader, writer) = match &options.tls {
             Some(settings) => tls::handshake(settings, &address.host, reader, writer).await?,
             None => (reader, writer),
@@ -378,6 +379,9 @@ async fn establish<T, F: Future<Output = Result<T, ConnectFailure>>>(
     };
     tokio::time::timeout(options.connect_timeout, connecting)
         .await
-        .unwrap_or(Err(ConnectFailure::TimedOut(options.connect_timeout)))
+        .unwrap_or_else(|_| match is_accepted.load(Ordering::Relaxed) {
+            true => Err(ConnectFailure::Silent(options.connect_timeout)),
+            false => Err(ConnectFailure::TimedOut(options.connect_timeout)),
+        })
         .map_err(|failure| ConnectError { address: address.clone(), failure })
 }

@@ -29,9 +29,13 @@ pub enum ConnectFailure {
     /// The TLS handshake failed: a certificate was rejected, or the port does not use TLS.
     #[error("TLS handshake failed: {0}")]
     Tls(String),
-    /// The connect timeout expired.
+    /// The connect timeout expired before the peer had accepted a connection.
     #[error("timed out after {0:?}")]
     TimedOut(Duration),
+    /// The peer accepted the connection, but the handshakes did not complete within this timeout. The kernel
+    /// accepts connections for a frozen process.
+    #[error("it accepts connections but does not respond (timed out after {0:?})")]
+    Silent(Duration),
     /// The peer accepted the connection, but version negotiation failed. Often the peer is not a Kafka
     /// broker, or the port expects TLS.
     #[error("version negotiation failed: {0}")]

@@ -33,6 +33,14 @@
     entries: (text) => split(text, "\n").map(pair).map(([name, value]) => ({ name, value })),
   };
 
+  // Adds the pairs of a field `a` to those of the fields `a[b]` before it.
+  const merge = (earlier, value) => {
+    if (typeof earlier !== "object") return value;
+    const twice = Object.keys(value).find((key) => Object.hasOwn(earlier, key));
+    if (twice) throw new Error(`"${twice}" is set twice.`);
+    return { ...earlier, ...value };
+  };
+
   const readForm = (form) => {
     const body = {};
     for (const control of form.querySelectorAll(":is(input, select, textarea)[name]:enabled")) {
@@ -42,7 +50,7 @@
       const value = control.type === "checkbox" ? control.checked : parse(control.value);
       const [, outer, inner] = control.name.match(/^(.+?)\[(.+)\]$/) ?? [];
       if (outer) (body[outer] ??= {})[inner] = value;
-      else body[control.name] = value;
+      else body[control.name] = control.name in body ? merge(body[control.name], value) : value;
     }
     return body;
   };
@@ -134,7 +142,8 @@
   const showConditionalParts = (form) => {
     for (const part of form.querySelectorAll("[data-when]")) {
       const [name, values] = part.dataset.when.split("=");
-      part.hidden = !values.split(",").includes(form.elements.namedItem(name).value);
+      const chosen = form.elements.namedItem(name).value.split(",");
+      part.hidden = !values.split(",").some((value) => chosen.includes(value));
       for (const control of part.querySelectorAll("[name]")) control.disabled = part.hidden;
     }
   };

@@ -1,6 +1,6 @@
 
-// Live regions and filters. A refresh loads the page again and changes only the nodes that differ, so that
-// focus, scroll positions and open `details` survive it.
+// Live regions, filters and sorting. A refresh loads the page again and changes only the nodes that differ,
+// so that focus, scroll positions and open `details` survive it.
 {
   const INTERVAL_MS = 5000;
   const TIMEOUT_MS = 20000;
@@ -27,15 +27,19 @@
   };
 
   const CONTROLS = "a, button, summary";
+  const ATTRIBUTES = ["href", "data-api", "data-body", "data-fill"];
+  // The URL of a column's heading changes with each click.
   const identity = (element) =>
-    ["href", "data-api", "data-body", "data-fill"].map((name) => element.getAttribute(name)).join();
+    element.dataset.sort
+      ? `${element.dataset.sort} ${element.textContent}`
+      : ATTRIBUTES.map((name) => element.getAttribute(name)).join();
 
   const update = (page, isForced) => {
     const selection = getSelection();
     const focused = document.activeElement;
     const target = focused?.matches(CONTROLS) ? identity(focused) : null;
     ottla.localize(page);
-    for (const region of document.querySelectorAll("[data-live], #subtitle")) {
+    for (const region of document.querySelectorAll("[data-live], #subtitle, #sections")) {
       const fresh = page.getElementById(region.id);
       const isSelected = !selection.isCollapsed && selection.containsNode(region, true);
       if (!fresh || (!isForced && (isSelected || isPointerDown))) continue;
@@ -93,6 +97,17 @@
   for (const type of ["pointerdown", "pointerup", "pointercancel", "contextmenu"]) {
     document.addEventListener(type, () => (isPointerDown = type === "pointerdown"));
   }
+
+  // Sorting keeps the focus and the scroll position. Outside of a live region, the link loads its page.
+  ottla.on("click", "[data-live] a[data-sort]", (link, event) => {
+    if (event.ctrlKey || event.metaKey || event.shiftKey) return;
+    event.preventDefault();
+    const url = new URL(location.href);
+    url.searchParams.delete("page");
+    url.searchParams.set(link.dataset.sort, new URL(link.href).searchParams.get(link.dataset.sort));
+    history.replaceState(null, "", url);
+    ottla.refresh();
+  });
 
   const applyFilter = (form) => {
     const url = new URL(location.href);

@@ -1,6 +1,8 @@
 //! The diagnosis, as a page and as JSON.
 
+mod badges;
 pub(crate) mod page;
+mod recent;
 
 use axum::routing::get;
 use axum::{Json, Router};
@@ -8,6 +10,9 @@ use ottla_monitor::diagnosis::{Diagnosis, Health, diagnose};
 use ottla_monitor::report::Finding;
 use serde::Serialize;
 
+pub(crate) use self::badges::Findings;
+pub use self::recent::RecentFindings;
+pub(crate) use self::recent::refresh;
 use crate::view::{ListParams, Paged};
 use crate::{HttpError, Session};
 
@@ -27,7 +32,11 @@ struct Model {
 }
 
 async fn load(session: &Session, params: &ListParams) -> Result<Model, HttpError> {
-    let Diagnosis { health, mut findings } = diagnose(&session.cluster).await?;
+    params.reject_sort()?;
+    let diagnosis = diagnose(&session.cluster).await?;
+    session.findings.store(&diagnosis);
+    let (Diagnosis { health, mut findings }, subject) = (diagnosis, params.get("subject"));
+    findings.retain(|finding| subject.is_empty() || badges::subject_key(&finding.subject) == subject);
     findings.retain(|finding| params.matches(&finding.summary) || params.matches(&finding.kind));
     let total = findings.len();
     Ok(Model { health, findings: params.select(findings, total) })

@@ -25,6 +25,7 @@ pub mod view;
 use axum::Router;
 
 pub use blocking::BLOCKING_THREADS_MAX;
+pub use diagnosis::RecentFindings;
 pub use error::HttpError;
 pub use session::Session;
 
@@ -45,4 +46,5 @@ pub fn routes() -> Router {
         .merge(access::routes())
         .fallback(view::not_found)
         .layer(axum::middleware::from_fn(view::error_pages))
+        .layer(axum::middleware::from_fn(diagnosis::refresh))
 }

@@ -5,9 +5,8 @@ use axum::{Json, Router};
 use maud::{Markup, html};
 use ottla_monitor::mirrors::{self, Mirror, Mirrors, Status, Topic};
 
-use crate::view::Column::{Number, Text};
 use crate::view::format::{self, count, duration, optional};
-use crate::view::{self, Icon, ListParams, Page, Section, Tone};
+use crate::view::{self, Icon, ListParams, Page, Section, Table, Tone};
 use crate::{HttpError, Session};
 
 /// Number of topics that the page shows of each mirror, and of the problems of a topic or a mirror.
@@ -23,7 +22,7 @@ async fn page(session: Session, params: ListParams) -> Result<Markup, HttpError>
     let Mirrors { mirrors, unavailable } = mirrors::load(&session.cluster).await?;
     let content = html! {
         (view::unavailable(&unavailable))
-        @for mirror in &mirrors { (section(mirror, &params)) }
+        @for mirror in &mirrors { (section(mirror, &params)?) }
         @if mirrors.is_empty() {
             (view::card("", view::empty_state(Icon::Copy, "No mirrors", html! {
                 "A mirror copies the topics of another Kafka cluster, with their offsets."
@@ -37,9 +36,10 @@ async fn page(session: Session, params: ListParams) -> Result<Markup, HttpError>
     }))
 }
 
-fn section(mirror: &Mirror, params: &ListParams) -> Markup {
+fn section(mirror: &Mirror, params: &ListParams) -> Result<Markup, HttpError> {
     let mut topics: Vec<_> = mirror.topics.iter().filter(|topic| params.matches(&topic.name)).collect();
-    topics.sort_by_key(|topic| (topic.status, std::cmp::Reverse(topic.lag_seconds.map(|it| it as u64))));
+    topics.sort_by_key(|topic| std::cmp::Reverse(topic.lag_seconds.map(|it| it as u64)));
+    let topics = columns().sort(params, topics)?;
     let lag = mirror.topics.iter().try_fold(0u64, |sum, topic| Some(sum.saturating_add(topic.lag?)));
     let seconds = mirror.topics.iter().try_fold(0.0, |max, topic| Some(topic.lag_seconds?.max(max)));
     let synced_at = mirror.sync.as_ref().and_then(|sync| sync.synced_at);
@@ -49,7 +49,7 @@ fn section(mirror: &Mirror, params: &ListParams) -> Markup {
     let throttle = mirror
         .bytes_per_second
         .map(|rate| format!(", at most {} per broker", format::byte_rate(rate as f64)));
-    html! {
+    Ok(html! {
         @for problem in of_brokers.chain(of_sync).take(PROBLEMS_SHOWN) {
             (view::notice(Tone::Warning, view::prose(&view::sentence(&problem))))
         }
@@ -60,11 +60,20 @@ fn section(mirror: &Mirror, params: &ListParams) -> Markup {
             (view::tile("Behind", optional(seconds.map(f64::round), duration), "A lost source would lose this much"))
             (view::tile("Group offsets", optional(age, duration), "Since the last synchronization"))
         }))
-        @if !topics.is_empty() { (view::card("", topic_table(&mirror.name, &topics))) }
-    }
+        @if !topics.is_empty() { (view::card("", topic_table(params, &mirror.name, &topics))) }
+    })
 }
 
-fn topic_table(mirror: &str, topics: &[&Topic]) -> Markup {
+fn columns<'a>() -> Table<'a, &'a Topic> {
+    Table::<&'a Topic>::new("-status")
+        .text("Topic", "topic", |it| &it.name)
+        .ranked("State", "status", |it| Status::Mirroring as u8 - it.status as u8)
+        .number("Partitions", "partitions", |it| it.partition_count)
+        .number("Lag", "lag", |it| it.lag)
+        .number("Behind", "lag_seconds", |it| it.lag_seconds)
+}
+
+fn topic_table(params: &ListParams, mirror: &str, topics: &[&Topic]) -> Markup {
     let rows = html! {
         @for topic in topics.iter().take(TOPICS_SHOWN) {
             tr {
@@ -82,10 +91,11 @@ fn topic_table(mirror: &str, topics: &[&Topic]) -> Markup {
             }
         }
         @if topics.len() > TOPICS_SHOWN {
-            tr { td colspan="5" { (count(topics.len() - TOPICS_SHOWN)) " more topics are no further behind." } }
+            @let rest = format::plural(topics.len() - TOPICS_SHOWN, "more topic");
+            tr { td.muted colspan="5" { "And " (rest) ". Sort or filter the list to see others." } }
         }
     };
-    view::table(&[Text("Topic"), Text("State"), Number("Partitions"), Number("Lag"), Number("Behind")], rows)
+    columns().render(params, rows)
 }
 
 const fn tone(status: Status) -> Tone {

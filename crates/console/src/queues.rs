@@ -24,6 +24,8 @@ const PREVIEW_SIZE: usize = 200;
 /// Maximum number of dead letters that one request sends back, and its timeout.
 const REDRIVE_COUNT_MAX: u64 = 5_000;
 const REDRIVE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum number of queues that are sorted by anything but their id. Each takes several requests.
+const SORTED_COUNT_MAX: usize = 1_000;
 
 /// The query parameter that names a share group.
 #[derive(Deserialize)]
@@ -99,9 +101,22 @@ async fn list(cluster: &Cluster, params: &ListParams) -> Result<Listing, HttpErr
     let mut ids = within(COORDINATOR_TIMEOUT, queues::ids(cluster)).await?;
     ids.retain(|id| params.matches(id));
     let total = ids.len();
-    let mut page =
-        within(COORDINATOR_TIMEOUT, queues::load(cluster, &params.select(ids, total).items)).await?;
+    let is_by_id = matches!(params.sort_column(), "" | "group");
+    if is_by_id {
+        if params.get("sort") == "-group" {
+            ids.reverse();
+        }
+        ids = params.select(ids, total).items;
+    } else if total > SORTED_COUNT_MAX {
+        let message = format!("at most {SORTED_COUNT_MAX} queues can be sorted by this column; use a filter");
+        return Err(HttpError::bad_request(message));
+    }
+    let mut page = within(COORDINATOR_TIMEOUT, queues::load(cluster, &ids)).await?;
+    if !is_by_id {
+        page.queues = page::queue_columns().select(params, page.queues)?.items;
+    }
     page.delay_topics.retain(|it| params.matches(&it.topic));
+    page.delay_topics = page::delay_columns().sort(params, page.delay_topics)?;
     page.delay_topics.truncate(params.limit);
     Ok(Listing { page, total })
 }

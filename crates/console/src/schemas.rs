@@ -14,6 +14,7 @@ use ottla_registry::{Entry, Registry, RegistryError, encode_segment, subject};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+pub(crate) use self::page::url_of;
 use crate::view::{Confirmation, ListParams, Paged};
 use crate::{HttpError, Session};
 
@@ -85,8 +86,8 @@ async fn list(session: &Session, params: &ListParams) -> Result<Paged<Entry>, Ht
     crate::blocking::run(move || {
         let mut entries = runtime.block_on(registry.subjects(""))?;
         entries.retain(|entry| params.matches(&entry.subject));
-        let total = entries.len();
-        Ok(params.select(entries.into_iter().map(|entry| Entry { schema: String::new(), ..entry }), total))
+        let brief = entries.into_iter().map(|entry| Entry { schema: String::new(), ..entry });
+        page::columns().select(&params, brief.collect())
     })
     .await?
 }

@@ -8,7 +8,7 @@ use axum::http::request::Parts;
 use ottla_monitor::Cluster;
 use ottla_registry::Registry;
 
-use crate::HttpError;
+use crate::{HttpError, RecentFindings};
 
 /// The user of an HTTP request, and the connections that act for that user. Handlers take it as an extractor.
 #[derive(Clone)]
@@ -19,15 +19,11 @@ pub struct Session {
     pub user: Option<Arc<str>>,
     /// `true` if requests that change anything are rejected before they reach a handler.
     pub is_read_only: bool,
+    /// The latest diagnosis with these rights. All requests that share `cluster` should share it.
+    pub findings: RecentFindings,
 }
 
 impl Session {
-    /// Returns the session of a console without a login.
-    #[must_use]
-    pub fn anonymous(cluster: Cluster) -> Self {
-        Self { cluster, user: None, is_read_only: false }
-    }
-
     /// Returns the cluster's schema registry, with the user's rights.
     pub(crate) fn registry(&self) -> Registry {
         Registry::of_cluster(&self.cluster)

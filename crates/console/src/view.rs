@@ -2,7 +2,7 @@
 //!
 //! A handler loads its model and returns `Page::new(&session, Section::Topics, "Topics").render(body)`. The
 //! body is a sequence of [`card`]s, [`tiles`] and `div.columns`. A list is a [`filter_box`], followed by a
-//! [`live`] region with a card that holds a [`table`] and a [`pager`]. Text from the cluster goes through
+//! [`live`] region with a card that holds a [`Table`] and a [`pager`]. Text from the cluster goes through
 //! [`name`] or [`link`], which keep it from breaking the layout.
 //!
 //! # Classes
@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `columns`, `stack`, `row`, `toolbar` | a responsive grid; a column; a wrapping row; a row above a list |
 //! | `padded` | the content of a card, unless it is a table |
-//! | `num`, `wrap`, `end` | a cell with a number; with long text; with buttons |
+//! | `num`, `wrap`, `badges`, `end` | a cell with a number; with long text; with badges; with buttons |
 //! | `muted`, `small`, `mono`, `sr-only` | text styles |
 //! | `button`, with `primary`, `danger` or `small` | a button or a link that looks like one |
 //! | `write` | an element that is hidden in read-only mode, like every `data-api` element |
@@ -34,6 +34,7 @@
 //! | `data-copy="TEXT"` | copies to the clipboard |
 //! | `data-instant="MILLIS"` | shows a `datetime-local` field in local time, and submits it in UTC |
 //! | `data-outdates="ID"` on a form | hides that element as soon as a field changes |
+//! | `data-sort="PARAMETER"` on a link | applies that parameter of its URL to the live regions |
 //! | `data-filter` on a GET form | applies its fields to the URL and the live regions on each input |
 //!
 //! A checkbox is sent as a boolean, and a field `a[b]` as `{"a": {"b": ..}}`. `{field}` in a form's URL,
@@ -51,12 +52,13 @@ mod forms;
 mod icons;
 mod layout;
 mod list;
+mod table;
 
 pub use assets::routes;
 pub use chart::{Chart, Unit};
 pub use components::{
-    Column, Tone, badge, card, card_with, command, empty_state, facts, link, live, meter, name, notice,
-    prose, table, tabs, tile, tiles, unavailable,
+    Tone, badge, card, card_with, command, empty_state, facts, link, live, meter, name, notice, prose, stale,
+    tabs, tile, tiles, unavailable,
 };
 pub use errors::error_pages;
 pub(crate) use errors::not_found;
@@ -65,3 +67,4 @@ pub use icons::Icon;
 pub(crate) use layout::sentence;
 pub use layout::{LoginForm, Page, Section, login_page};
 pub use list::{ListParams, Paged, encode, filter_box, filter_box_with, group_url, pager, topic_url};
+pub use table::{Magnitude, Table};

@@ -4,14 +4,17 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use ottla_client::{Admin, Client, QuorumDescription};
+use ottla_client::{Address, Admin, Client, Connection, ConnectionOptions, QuorumDescription, connect_tcp};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::ottla_query_request::OttlaQueryRequest;
 use ottla_protocol::types::BrokerId;
 use serde::Serialize;
+use tokio::time::Instant;
 
-use crate::report::{AnyQuery, BalancerQuery, BalancerReport, InternalTopics, InternalTopicsQuery, Query};
+use crate::report::{
+    AnyQuery, BalancerQuery, BalancerReport, InternalTopics, InternalTopicsQuery, Query, StalenessQuery,
+};
 
 /// Maximum time to wait for one node, so that a frozen node delays a page only briefly.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -20,6 +23,10 @@ const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for a query that the node answers from the source of a mirror.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Maximum time to wait for the other brokers once one has reported that its metadata is current.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(200);
+/// Maximum time to wait for a TCP connection in [`accepts_connections`].
+const ACCEPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum time to wait for the quorum's leader.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -29,6 +36,8 @@ pub struct Cluster {
     client: Client,
     /// Separate connections for DescribeQuorum. Without a quorum it blocks all later requests on them.
     quorum_client: Client,
+    /// Separate connections for the schema registry, which may be external and slow, for the same reason.
+    registry_client: Client,
 }
 
 /// The results of a query to all brokers.
@@ -50,12 +59,15 @@ pub struct Unavailable {
     /// `true` if the broker runs Apache Kafka, which does not support the query.
     #[serde(skip)]
     pub is_apache_kafka: bool,
+    /// `true` if the query has neither failed nor completed in time.
+    #[serde(skip)]
+    pub has_timed_out: bool,
 }
 
 impl Unavailable {
     /// Creates the entry of a broker that has failed to respond.
     pub fn new(node: i32, reason: String) -> Self {
-        Self { node, reason, is_apache_kafka: false }
+        Self { node, reason, is_apache_kafka: false, has_timed_out: false }
     }
 }
 
@@ -95,7 +107,11 @@ impl Cluster {
     /// Wraps a connected client.
     #[must_use]
     pub fn new(client: Client) -> Self {
-        Self { quorum_client: client.with_own_connections(), client }
+        Self {
+            quorum_client: client.with_own_connections(),
+            registry_client: client.with_own_connections(),
+            client,
+        }
     }
 
     /// Returns the client, for Kafka's APIs.
@@ -118,30 +134,31 @@ impl Cluster {
 
     /// Sends a query to one broker's monitor.
     pub async fn query<Q: Query>(&self, node: BrokerId, query: &Q) -> Result<Q::Result, QueryError> {
-        let query: AnyQuery = query.clone().into();
-        let timeout = match query {
-            AnyQuery::Registry(_) => REGISTRY_TIMEOUT,
-            AnyQuery::MirrorSource(_) => SOURCE_TIMEOUT,
-            _ => QUERY_TIMEOUT,
+        let (client, timeout) = match query.clone().into() {
+            AnyQuery::Registry(_) => (&self.registry_client, REGISTRY_TIMEOUT),
+            AnyQuery::MirrorSource(_) => (&self.client, SOURCE_TIMEOUT),
+            _ => (&self.client, QUERY_TIMEOUT),
         };
-        let request = OttlaQueryRequest { query: serde_json::to_vec(&query)?.into() };
-        let exchange = async {
-            let connection = self.client.connection(node).await?;
-            connection.versions().range(ApiKey::OttlaQuery).ok_or(QueryError::Unsupported)?;
-            let sending = async {
-                connection
-                    .enqueue(&request, 0, timeout.max(connection.options().request_timeout))
-                    .await?
-                    .response()
-                    .await
-            };
-            let response = sending.await.map_err(ottla_client::Error::from)?;
-            match ErrorCode(response.error_code) {
-                ErrorCode::NONE => Ok(serde_json::from_slice(&response.result)?),
-                code => Err(QueryError::Rejected(code)),
-            }
-        };
+        let exchange = async { query_on(&*client.connection(node).await?, query, timeout).await };
         tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(QueryError::TimedOut))
+    }
+
+    /// Returns the reason why the brokers' metadata may be out of date, as a lowercase clause. Leaders, ISRs
+    /// and the states of brokers are then unknown. The result is `None` for Apache Kafka, which does not
+    /// report it.
+    pub async fn staleness(&self) -> Option<String> {
+        let (query, metadata) = (StalenessQuery {}, self.client.cluster());
+        let mut results: FuturesUnordered<_> =
+            metadata.brokers.keys().map(|id| self.query(*id, &query)).collect();
+        let mut deadline = Instant::now() + self.client.options().api_timeout.min(QUERY_TIMEOUT);
+        while let Some(result) = tokio::time::timeout_at(deadline, results.next()).await.ok()? {
+            match result {
+                Ok(Some(reason)) => return Some(reason),
+                Ok(None) => deadline = deadline.min(Instant::now() + STRAGGLER_TIMEOUT),
+                Err(_) => {}
+            }
+        }
+        None
     }
 
     /// Sends a query whose result is the same on every node to one broker after another, until one responds.
@@ -171,6 +188,7 @@ impl Cluster {
                     rejection = rejection.or(error.code());
                     let is_apache_kafka = matches!(error, QueryError::Unsupported);
                     all.unavailable.push(Unavailable {
+                        has_timed_out: matches!(error, QueryError::TimedOut),
                         node: node.0,
                         reason: error.to_string(),
                         is_apache_kafka,
@@ -217,4 +235,30 @@ impl Cluster {
         };
         Ok(cluster.brokers.keys().copied().collect())
     }
+}
+
+/// Sends a query to the node at the other end of `connection`, which may be a fenced broker or a controller.
+/// It waits for `timeout` or for the connection's request timeout, whichever is longer.
+pub async fn query_on<Q: Query>(
+    connection: &Connection,
+    query: &Q,
+    timeout: Duration,
+) -> Result<Q::Result, QueryError> {
+    connection.versions().range(ApiKey::OttlaQuery).ok_or(QueryError::Unsupported)?;
+    let query: AnyQuery = query.clone().into();
+    let request = OttlaQueryRequest { query: serde_json::to_vec(&query)?.into() };
+    let timeout = timeout.max(connection.options().request_timeout);
+    let sending = async { connection.enqueue(&request, 0, timeout).await?.response().await };
+    let response = sending.await.map_err(ottla_client::Error::from)?;
+    match ErrorCode(response.error_code) {
+        ErrorCode::NONE => Ok(serde_json::from_slice(&response.result)?),
+        code => Err(QueryError::Rejected(code)),
+    }
+}
+
+/// Returns `true` if `address` accepts a TCP connection. After a timeout, that distinguishes a frozen node
+/// from a wrong address.
+pub async fn accepts_connections(address: &Address) -> bool {
+    let options = ConnectionOptions::default();
+    tokio::time::timeout(ACCEPT_TIMEOUT, connect_tcp(address, &options)).await.is_ok_and(|it| it.is_ok())
 }

@@ -4,14 +4,17 @@ mod skew;
 
 use std::collections::BTreeMap;
 
+use futures_util::future::join_all;
+use ottla_client::Address;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
 use crate::format::plural;
-use crate::health::{self, FETCH_TIMEOUT, Quorum};
+use crate::health::quorum::NO_CONTROLLER;
+use crate::health::{self, FETCH_TIMEOUT, Quorum, QuorumStatus};
 use crate::report::{Finding, FindingsQuery, NodeQuery, Severity, Subject, TieredTopicsQuery, TieringReport};
-use crate::{Cluster, QueryError, Unavailable};
+use crate::{Cluster, QueryError, Unavailable, accepts_connections};
 
 /// The findings about a cluster.
 #[derive(Clone, Debug, Serialize)]
@@ -30,8 +33,11 @@ pub struct Health {
     pub summary: String,
     /// The highest severity of a finding.
     pub severity: Option<Severity>,
-    /// `false` if a node's findings are missing, or if the user may not describe the cluster.
+    /// `false` if a node's findings are missing, the metadata is stale, or the user may not describe the
+    /// cluster.
     pub is_complete: bool,
+    /// `true` if there is no active controller, so that leaders, ISRs and the states of brokers are unknown.
+    pub is_stale: bool,
 }
 
 impl Health {
@@ -46,7 +52,10 @@ impl Health {
 ///
 /// Errors: [`QueryError::Unsupported`] if all brokers run Apache Kafka; the brokers are unknown.
 pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
-    let (all, node, skewed, quorum) = tokio::join!(
+    // A frozen broker may be fenced, and leave the metadata, before its query times out.
+    let metadata = cluster.client().cluster();
+    let (staleness, all, node, skewed, quorum) = tokio::join!(
+        cluster.staleness(),
         cluster.query_all(&FindingsQuery {}),
         cluster.query_any(&NodeQuery {}),
         skew::findings(cluster),
@@ -60,10 +69,19 @@ pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
         node.is_err_and(|error| error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     let mut findings = deduplicate(all.results);
     findings.extend(skewed);
-    findings.extend(all.unavailable.iter().map(missing_node));
+    let address = |it: &Unavailable| Some(&metadata.brokers.get(&BrokerId(it.node))?.address);
+    findings.extend(join_all(all.unavailable.iter().map(|it| missing_node(it, address(it)))).await);
+    // An election ends before the request for the quorum times out.
+    if let Some(reason) = staleness.filter(|_| quorum.is_none())
+        && findings.iter().all(|it| it.kind != NO_CONTROLLER)
+    {
+        let quorum = Quorum { voters: Vec::new(), status: QuorumStatus::NoLeader(reason) };
+        findings.extend(health::quorum::no_controller(&quorum));
+    }
     findings
         .extend(quorum.and_then(|it| health::quorum::missing_voters(&Quorum::described(&it, FETCH_TIMEOUT))));
     health::sort(&mut findings);
+    health::omit_stale(&mut findings);
     Ok(Diagnosis { health: health(&findings, all.unavailable.len(), is_restricted), findings })
 }
 
@@ -96,8 +114,13 @@ fn deduplicate(results: Vec<(BrokerId, Vec<Finding>)>) -> Vec<Finding> {
     kept.into_values().flat_map(|(_, findings)| findings).collect()
 }
 
-fn missing_node(missing: &Unavailable) -> Finding {
-    let Unavailable { node, reason, is_apache_kafka } = missing;
+async fn missing_node(missing: &Unavailable, address: Option<&Address>) -> Finding {
+    let Unavailable { node, reason, is_apache_kafka, has_timed_out } = missing;
+    if let Some(address) = address.filter(|_| *has_timed_out)
+        && accepts_connections(address).await
+    {
+        return health::brokers::silent(BrokerId(*node), reason);
+    }
     if !is_apache_kafka {
         return health::brokers::unreachable(BrokerId(*node), reason);
     }
@@ -128,7 +151,8 @@ fn health(findings: &[Finding], missing_count: usize, is_restricted: bool) -> He
         ),
     };
     let severity = findings.iter().map(|finding| finding.severity).max();
-    Health { summary, severity, is_complete: missing_count == 0 && !is_restricted }
+    let is_stale = findings.iter().any(|finding| finding.kind == NO_CONTROLLER);
+    Health { summary, severity, is_complete: missing_count == 0 && !is_restricted && !is_stale, is_stale }
 }
 
 #[cfg(test)]
@@ -144,6 +168,7 @@ mod tests {
             summary,
             evidence: vec![],
             remedy: String::new(),
+            record: None,
         }
     }
 

@@ -23,7 +23,7 @@ use ottla_coordinator::partitioner::partition_for;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::types::BrokerId;
 
-pub(crate) use self::findings::quote;
+pub(crate) use self::findings::{group_word, quote};
 use self::group::Group;
 use self::leaders::Leaders;
 use crate::Monitor;

@@ -24,7 +24,7 @@ use std::cmp::Reverse;
 pub use self::implicit_topics::CONFIG_KEYS;
 pub use self::quorum::{FETCH_TIMEOUT, Quorum, QuorumStatus, ReplicaState, TARGET_VOTER_COUNT, VOTER_REMEDY};
 pub use self::safe_to_stop::{Downtime, stop_reasons};
-pub use self::snapshot::{Broker, BrokerState, Config, Disk, Partition, Snapshot, Topic};
+pub use self::snapshot::{Broker, BrokerState, Config, Disk, Partition, Snapshot, Topic, TopicSize};
 use crate::report::Finding;
 
 /// The key of the minimum number of in-sync replicas, on topics and brokers.
@@ -40,9 +40,19 @@ pub fn findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
     findings.extend(implicit_topics::findings(cluster));
     findings.extend(quorum::findings(&cluster.quorum, cluster.is_single_node()));
     findings.extend(brokers::findings(cluster));
+    findings.extend(replication::unbalanced_leaders(cluster));
     findings.extend(cluster.brokers.iter().flat_map(|(id, broker)| disks::of_broker(*id, &broker.disks)));
     sort(&mut findings);
+    omit_stale(&mut findings);
     findings
+}
+
+/// Removes the findings about the choice of leaders if there is no active controller. The leaders are then
+/// unknown, and no election can take place.
+pub(crate) fn omit_stale(findings: &mut Vec<Finding>) {
+    if findings.iter().any(|it| it.kind == quorum::NO_CONTROLLER) {
+        findings.retain(|it| !["not_preferred", "unbalanced_leaders"].contains(&it.kind.as_str()));
+    }
 }
 
 /// Returns the findings that need no right on the cluster, because any client of the visible topics can

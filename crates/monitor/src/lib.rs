@@ -46,7 +46,7 @@ mod traffic;
 pub mod usage;
 mod viewer;
 
-pub use self::cluster::{Cluster, FanOut, QueryError, Unavailable};
+pub use self::cluster::{Cluster, FanOut, QueryError, Unavailable, accepts_connections, query_on};
 pub use self::host::{Host, ShardReader, ShardRequest};
 pub use self::monitor::Monitor;
 pub use self::route::Route;

@@ -13,6 +13,7 @@ use ottla_protocol::types::BrokerId;
 
 use crate::format::{duration, plural};
 use crate::log_line::{Line, truncated};
+use crate::partitions::replicas::Replicas;
 use crate::recent_lines;
 use crate::report::{Finding, Severity, Subject};
 use crate::viewer::Viewer;
@@ -26,8 +27,15 @@ const LOAD_FAILURE_AGE_MAX: f64 = 70.0;
 /// Maximum number of sentences of evidence.
 const EVIDENCE_MAX: usize = 10;
 
-pub(crate) fn findings(node: BrokerId, viewer: &Viewer<'_>) -> Vec<Finding> {
-    let lines = recent_lines::lines();
+pub(crate) fn findings(node: BrokerId, viewer: &Viewer<'_>, replicas: &Replicas) -> Vec<Finding> {
+    let mut lines = recent_lines::lines();
+    // No consumer can meet a missing object whose records were deleted since.
+    let is_deleted = |read: &FailedRead| {
+        let replica =
+            viewer.image.topics.by_name(&read.topic).and_then(|it| replicas.get(it, read.partition));
+        replica.zip(read.offset).is_some_and(|(replica, offset)| offset < replica.log.log_start_offset)
+    };
+    lines.retain(|line| !matches!(&line.event, Some(LogEvent::CorruptRemoteLog(read)) if is_deleted(read)));
     let rules = [
         corrupt_log,
         repaired_log,
@@ -59,6 +67,7 @@ fn corrupt_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opti
             "Stop the broker, and run `ottla doctor` on its data directory. If other replicas are in sync, \
                  replacing its disk loses nothing."
                 .to_owned(),
+        record: None,
     })
 }
 
@@ -78,6 +87,7 @@ fn repaired_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opt
         evidence: partitions.into_values().take(EVIDENCE_MAX).collect(),
         remedy: "No record is lost. Check the broker's disk and memory, because the fault may return."
             .to_owned(),
+        record: None,
     })
 }
 
@@ -98,9 +108,11 @@ fn corrupt_remote_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) 
         remedy: "Check that all brokers have the same `ottla.remote.storage.url`, and that a directory is \
                  shared and mounted; if not, merge the objects into one store. Otherwise restore the object \
                  from the bucket's versions, and check that no lifecycle rule expires objects and that \
-                 `__remote_log_metadata` has unlimited retention. If the records are lost, move the \
-                 consumers past them with `ottla group reset` or `ottla topic delete-records`."
+                 `__remote_log_metadata` has unlimited retention. If the records are lost, give them \
+                 up, with all earlier ones: `ottla topic delete-records TOPIC:N --before-offset OFFSET`, where \
+                 OFFSET starts the next intact segment."
             .to_owned(),
+        record: None,
     })
 }
 
@@ -131,6 +143,7 @@ fn unreadable_record(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -
             "Find out what has written the record, and stop it. Then skip the records that cannot be decoded: \
              `ottla broker alter --all --set ottla.coordinator.skip.unreadable={all}`."
         ),
+        record: None,
     })
 }
 
@@ -160,6 +173,7 @@ fn lost_records(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opt
         remedy: "If the files still exist, `ottla log dump` prints their records. Check the offsets of the \
                  partitions' consumers, and correct them with `ottla group reset`."
             .to_owned(),
+        record: None,
     })
 }
 
@@ -187,8 +201,9 @@ fn stray_replica(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Op
         evidence: strays.iter().take(EVIDENCE_MAX).map(describe).collect(),
         remedy:
             "`ottla log dump` prints their records. If they are not needed, stop the broker and run `ottla \
-                 doctor --remove-strays` on its data directory."
+                 doctor --remove-strays DIR` with its data directories."
                 .to_owned(),
+        record: None,
     })
 }
 
@@ -212,6 +227,7 @@ fn duplicate_node_id(_: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> O
             "Stop the second process: it takes the id over as soon as the first one restarts. To add it as a \
                  node, empty its data directory, and give it another `node.id` or start it with `--join`."
                 .to_owned(),
+        record: None,
     })
 }
 
@@ -272,6 +288,7 @@ fn cluster_id_mismatch(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>])
                  directory, and start it with `--join`. If the clusters should be separate, correct their \
                  `--join` lists."
             .to_owned(),
+        record: None,
     })
 }
 

@@ -12,11 +12,20 @@ mod table;
 mod writer;
 
 use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_metadata::authorizer::AclOperation;
+use ottla_protocol::error::ErrorCode;
+use tokio::sync::oneshot;
 
 pub use self::reference::metrics_reference;
 pub(crate) use self::table::Metric;
 pub(crate) use self::writer::{SCRAPE_SIZE_MAX, Writer, shorten_label};
 use crate::Monitor;
+use crate::viewer::Viewer;
+
+/// Maximum time for which a query waits for the shards' counters. Other queries wait meanwhile.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reads the counters of this node. Returns the function that renders its series, in chunks of text. That
 /// function may take long, so it must run on a blocking thread.
@@ -33,6 +42,19 @@ pub async fn scrape_node(monitor: Arc<Monitor>) -> impl FnOnce() -> Vec<String> 
         monitor.write_sampled_metrics(&mut out);
         out.with_omitted_count().finish()
     }
+}
+
+/// Responds to a query for this node's series, on a blocking thread. They name every topic and group, so it
+/// needs the rights of a node.
+///
+/// Errors: `CLUSTER_AUTHORIZATION_FAILED`; `REQUEST_TIMED_OUT` if the counters cannot be read.
+pub(crate) fn query_scrape(monitor: &Arc<Monitor>, viewer: &Viewer<'_>) -> Result<Vec<String>, ErrorCode> {
+    viewer.check_cluster(AclOperation::ClusterAction)?;
+    // `Handle::block_on` would panic if the runtime shuts down meanwhile.
+    let ((sender, result), reading) = (oneshot::channel(), scrape_node(Arc::clone(monitor)));
+    tokio::spawn(async move { drop(sender.send(tokio::time::timeout(READ_TIMEOUT, reading).await)) });
+    let render = result.blocking_recv().ok().and_then(Result::ok).ok_or(ErrorCode::REQUEST_TIMED_OUT)?;
+    Ok(render())
 }
 
 /// Like [`scrape_node`], for the series of kafka_exporter, which it collects from all brokers.

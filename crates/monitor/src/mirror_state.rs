@@ -272,8 +272,8 @@ fn topic_finding(name: &str, state: &str, partitions: &[MirrorPartition]) -> Opt
         format!("The mirror topic {topic} is behind its source."),
         [evidence].into_iter().chain(lag).collect(),
         format!(
-            "This is normal during the first copy. If the lag grows, raise `ottla mirror start {name} --throttle`, or \
-             the source's quota for the mirror's user."
+            "This is normal during the first copy. If the lag grows, raise the limit with `ottla mirror start {name} \
+             --throttle BYTES`, or the source's quota for the mirror's user."
         ),
     )
 }

@@ -100,6 +100,9 @@ impl Monitor {
             let (shard, request) = (query.shard, query.request);
             let responding = tokio::task::spawn_blocking(move || {
                 let result = match serde_json::from_slice(&query.body) {
+                    Ok(inner) if !monitor.is_served(&inner, shard.0.into()) => {
+                        Err(ErrorCode::INVALID_REQUEST)
+                    }
                     Ok(inner @ (AnyQuery::Registry(_) | AnyQuery::MirrorSource(_))) => {
                         return ControlFlow::Continue((inner, query));
                     }
@@ -123,6 +126,16 @@ impl Monitor {
                     while forwarded.try_join_next().is_some() {}
                 }
             }
+        }
+    }
+
+    /// Returns `true` unless `query` has arrived on a controller listener, which may be less protected than
+    /// those of the clients. It serves only the state of a node that has no other listener.
+    fn is_served(&self, query: &AnyQuery, shard_index: usize) -> bool {
+        use AnyQuery::{ControlPlane, Events, Node, Scrape};
+        match self.sources.config.node.roles.broker {
+            true => shard_index < self.sources.shard_count,
+            false => matches!(query, Node(_) | ControlPlane(_) | Events(_) | Scrape(_)),
         }
     }
 
@@ -163,6 +176,14 @@ impl Monitor {
             AnyQuery::Metrics(_) => {
                 to_json(&metrics::cluster::own_lines(self, viewer)?, 2 * metrics::SCRAPE_SIZE_MAX)
             }
+
+            AnyQuery::Scrape(_) => {
+                to_json(&metrics::query_scrape(self, viewer)?, 2 * metrics::SCRAPE_SIZE_MAX)
+            }
+            AnyQuery::ControlPlane(query) => {
+                json(query, &probes::control_plane_report(&self.sources, viewer)?)
+            }
+            AnyQuery::Staleness(query) => json(query, &probes::staleness(&self.sources)),
 
             AnyQuery::Events(query) => json(query, &events::recent(viewer, query)?),
 
@@ -206,7 +227,7 @@ impl Monitor {
                     balancer::findings(self, viewer),
                     crate::registry::findings(self, viewer),
                     fences::findings(&self.sources, viewer),
-                    logged_errors::findings(self.sources.config.node.id, viewer),
+                    logged_errors::findings(self.sources.config.node.id, viewer, &partitions.latest()),
                 ];
                 json(query, &findings.concat())
             }

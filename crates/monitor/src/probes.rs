@@ -17,6 +17,7 @@ use crate::report::{Health, Reason, SafeToStopQuery};
 
 pub use self::in_sync::catch_up;
 pub use self::quorum::{QuorumState, describe_quorum};
+pub(crate) use self::quorum::{control_plane_report, staleness};
 use crate::Monitor;
 use crate::partitions::replication::Replication;
 use crate::sources::Sources;
@@ -47,7 +48,8 @@ pub fn readiness(sources: &Sources) -> Health {
         NodeState::Running if sources.has_started.load(Ordering::Relaxed) => None,
         NodeState::Running => Some(("starting", "the node does not accept clients yet")),
     };
-    reason.map(|(kind, message)| Reason::new(kind, message)).into_iter().collect()
+    let warnings = staleness(sources).map(|it| Reason::new("stale_metadata", it)).into_iter().collect();
+    Health { warnings, ..reason.map(|(kind, message)| Reason::new(kind, message)).into_iter().collect() }
 }
 
 /// Returns the number of a state in Kafka's `BrokerState`, in which a fenced broker stays `RUNNING`.

@@ -157,8 +157,12 @@ fn blocked_dead_letters(report: &InFlightReport, image: &MetadataImage) -> Optio
                 report.topic
             ),
         ],
-        "Correct the dead-letter topic, or name another with `ottla group alter GROUP --set \
-         errors.deadletterqueue.topic.name=TOPIC`. No record is lost meanwhile, and the workers are not the cause.",
+        format!(
+            "Correct the dead-letter topic, or name another with `ottla group alter {} --set \
+             errors.deadletterqueue.topic.name=TOPIC`. No record is lost meanwhile, and the workers are not the \
+             cause.",
+            crate::groups::group_word(&report.group)
+        ),
     ))
 }
 

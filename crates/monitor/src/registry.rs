@@ -1,5 +1,6 @@
 //! The metrics and the findings of the schema registry, which reports to the monitor of its node.
 
+use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::topic_name::SCHEMAS;
 
@@ -17,6 +18,15 @@ pub(crate) fn write_metrics(monitor: &Monitor, out: &mut Writer) {
     for ((listener, class), count) in &report.responses {
         out.add(Metric::ApiResponses, &[listener, &format_args!("{class}xx")], count);
     }
+}
+
+/// Returns `true` if the topic has the wrong policy or partitions. The registry checks that only at a write,
+/// so its report outlasts a correction.
+fn is_topic_invalid(monitor: &Monitor, viewer: &Viewer<'_>) -> bool {
+    let policy =
+        EffectiveTopicConfig::of_topic(SCHEMAS, &viewer.image, &monitor.sources.config).topic.cleanup_policy;
+    let topic = viewer.image.topics.by_name(SCHEMAS);
+    topic.is_some_and(|topic| policy.delete || !policy.compact || topic.partitions.len() != 1)
 }
 
 pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
@@ -51,7 +61,7 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
              their old ids, in the mode IMPORT.",
         );
     }
-    if let Some(problem) = report.topic_problem {
+    if let Some(problem) = report.topic_problem.filter(|_| is_topic_invalid(monitor, viewer)) {
         add(
             "registry_topic_invalid",
             Severity::Warning,

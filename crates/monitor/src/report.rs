@@ -69,6 +69,9 @@ queries! {
     Node(NodeQuery) -> NodeReport;
     History(HistoryQuery) -> Vec<Sample>;
     Metrics(MetricsQuery) -> std::collections::BTreeMap<String, String>;
+    Scrape(ScrapeQuery) -> Vec<String>;
+    ControlPlane(ControlPlaneQuery) -> ControlPlaneReport;
+    Staleness(StalenessQuery) -> Option<String>;
     Events(EventsQuery) -> Vec<Event>;
     Cluster(ClusterQuery) -> ClusterReport;
     Balancer(BalancerQuery) -> Option<BalancerReport>;

@@ -28,6 +28,9 @@ mod serve;
 mod spellings;
 mod standard_form;
 mod storage;
+mod support_bundle;
+#[cfg(test)]
+mod tests;
 mod topic;
 mod txn;
 mod user;
@@ -47,7 +50,9 @@ pub use self::connection::{ClusterOptions, ConnectionSettings};
 pub use self::consume::{ConsumeOptions, Field};
 pub use self::diagnose::DiagnoseOptions;
 pub use self::doctor::DoctorOptions;
-pub use self::group::{GroupArgs, GroupCommand, Instant, ResetOptions, ResetTarget, Span, TopicPartitions};
+pub use self::group::{
+    GroupArgs, GroupCommand, GroupOrder, Instant, ResetOptions, ResetTarget, Span, TopicPartitions,
+};
 pub use self::health::HealthOptions;
 pub use self::log::{DumpOptions, LogArgs, LogCommand};
 pub use self::manual::{CompletionOptions, ManOptions};
@@ -67,12 +72,14 @@ pub use self::standard_form::standard_form;
 pub use self::storage::{
     FormatOptions, RecoverQuorumOptions, StorageArgs, StorageCommand, StorageInfoOptions,
 };
+pub use self::support_bundle::SupportBundleOptions;
 pub use self::topic::{
     DeleteRecordsOptions, PartitionFilter, RecordBound, TopicAlterOptions, TopicArgs, TopicCommand,
+    TopicOrder,
 };
 pub use self::txn::{TxnArgs, TxnCommand};
 pub use self::user::{PasswordOptions, UserArgs, UserCommand};
-pub use self::values::{ByteCount, Escaped, KeyValue, ReplicaAssignment, Seconds, Start};
+pub use self::values::{ByteRate, Escaped, KeyValue, ReplicaAssignment, Seconds, Start};
 
 /// Apache Kafka's server side in one small binary.
 ///
@@ -127,6 +134,9 @@ pub enum Command {
     Diagnose(DiagnoseOptions),
     /// Check whether a node is live, ready or safe to stop, and set the exit code.
     Health(HealthOptions),
+    /// Write the configs, findings, metrics and recent logs of all nodes to an archive, without secrets or
+    /// records.
+    SupportBundle(SupportBundleOptions),
     /// Create, list and delete users, and change their passwords.
     User(UserArgs),
     /// Add, list and remove ACLs, and explain what they allow.
@@ -156,6 +166,9 @@ pub enum Command {
     /// Write the man pages of all commands.
     #[command(hide = true)]
     Man(ManOptions),
+    /// Print the reference of all commands as Markdown.
+    #[command(hide = true)]
+    Reference,
 }
 
 /// Options that select the output format.
@@ -166,21 +179,21 @@ pub struct OutputOptions {
     pub json: bool,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use clap::CommandFactory;
+/// Options of the commands that list topics and groups.
+#[derive(Debug, Args)]
+pub struct ListOptions {
+    /// Only names that contain a match of this regular expression, as with grep
+    #[arg(value_name = "REGEX")]
+    pub filter: Option<regex::Regex>,
+    /// Print only the names, one per line
+    #[arg(long, short = 'q', conflicts_with = "json")]
+    pub names_only: bool,
+}
 
-    #[test]
-    fn command_definition_is_consistent() {
-        Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn missing_command_defaults_to_serve() {
-        let Command::Serve(options) = Cli::parse_from(["ottla"]).into_command() else {
-            panic!("expected the serve command")
-        };
-        assert!(options.data_dir.is_none() && options.set.is_empty());
+impl ListOptions {
+    /// Returns `true` if the filter selects `name`.
+    #[must_use]
+    pub fn is_selected(&self, name: &str) -> bool {
+        self.filter.as_ref().is_none_or(|filter| filter.is_match(name))
     }
 }

@@ -28,10 +28,12 @@ pub mod produce;
 pub mod profile;
 pub mod queue;
 pub mod quota;
+mod reference;
 pub mod remote;
 pub mod restore;
 pub mod schema;
 pub mod storage;
+pub mod support_bundle;
 pub mod terminal;
 mod tiering;
 pub mod time;
@@ -71,6 +73,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Broker(args) => block_on(broker::run(args)),
         Command::Diagnose(options) => block_on(diagnose::run(options)),
         Command::Health(options) => health::run(&options),
+        Command::SupportBundle(options) => block_on(support_bundle::run(options)),
         Command::User(args) => block_on(user::run(args)),
         Command::Acl(args) => block_on(acl::run(args)),
         Command::Quota(args) => block_on(quota::run(args)),
@@ -85,6 +88,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Restore(options) => restore::run(&options),
         Command::Completion(options) => manual::print_completion(&options),
         Command::Man(options) => manual::write_man_pages(&options),
+        Command::Reference => reference::print(),
     }
 }
 

@@ -311,7 +311,7 @@ api_table! {
     DeleteShareGroupOffsets = 92, delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest, BROKER, PLAIN, Some(0);
     StreamsGroupTopologyDescriptionUpdate = 93, streams_group_topology_description_update_request::StreamsGroupTopologyDescriptionUpdateRequest, BROKER, PLAIN, None;
     UnregisterController = 94, unregister_controller_request::UnregisterControllerRequest, BOTH, FORWARDABLE, None;
-    OttlaQuery = 20000, ottla_query_request::OttlaQueryRequest, BROKER, PLAIN, None;
+    OttlaQuery = 20000, ottla_query_request::OttlaQueryRequest, BOTH, PLAIN, None;
     OttlaImpersonate = 20001, ottla_impersonate_request::OttlaImpersonateRequest, BROKER, CLUSTER_ACTION, None;
 }
 

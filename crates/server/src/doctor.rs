@@ -3,6 +3,7 @@
 
 mod config_check;
 mod obstacles;
+mod occupants;
 pub(crate) mod permissions;
 
 use std::path::{Path, PathBuf};
@@ -48,7 +49,23 @@ pub fn diagnose_directories(
     let loaded = Configuration::load(&options).and_then(|it| Ok((it.resolve()?, it)));
     let dirs = loaded.as_ref().map_or_else(|_| paths.to_vec(), |(config, _)| directories(config));
     let mut diagnosis = examine(&PosixDisk::shared(), &dirs, depth, Clock::start().now(), progress);
+    let is_in_use = diagnosis.directories.iter().any(|dir| dir.is_in_use);
+    let occupied = occupants::take_locks(&mut diagnosis);
+    if is_in_use && diagnosis.has_problems() {
+        // A running broker changes its files while they are read. Only a real problem is there twice.
+        let again = examine(&PosixDisk::shared(), &dirs, depth, Clock::start().now(), progress).findings;
+        let is_repeated = |it: &Finding| {
+            again.iter().any(|other| {
+                other.path == it.path && other.position == it.position && other.severity == it.severity
+            })
+        };
+        diagnosis.findings.retain(|it| it.severity == Severity::Note || is_repeated(it));
+    }
+    diagnosis.findings.extend(occupied);
     let checked = loaded.and_then(|(config, configuration)| {
+        if !is_in_use {
+            diagnosis.findings.extend(occupants::check_ports(&configuration, &config));
+        }
         let static_config = infer_identity(&configuration, &config, !paths.is_empty(), &mut diagnosis);
         check_startup(&configuration, static_config, &mut diagnosis)
     });

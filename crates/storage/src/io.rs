@@ -83,7 +83,8 @@ pub struct FileOrigin {
 /// Capacity and free space of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// Size of the file system.
+    /// The used and the usable space together. Blocks that are reserved for root do not count, so that the
+    /// used part is the one that `df` shows.
     pub total: u64,
     /// Free space available to this user.
     pub usable: u64,

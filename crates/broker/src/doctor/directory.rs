@@ -110,9 +110,15 @@ impl DirectoryCheck<'_> {
         for (name, path) in &replicas.dirs {
             progress(path);
             let journaled = journaled.remove(name.as_str()).map(Arc::new);
-            let found =
-                self.check_replica(&**dir.disk(), name, journaled, &report, &checkpoints, findings)?;
-            report.replicas.extend(found);
+            match self.check_replica(&**dir.disk(), name, journaled, &report, &checkpoints, findings) {
+                Err(error) if report.is_in_use && error.is_not_found() => {
+                    findings.push(Finding::note(
+                        path,
+                        "not checked, because the broker deleted a file meanwhile",
+                    ));
+                }
+                found => report.replicas.extend(found?),
+            }
         }
         self.check_missing_replicas(&report, &checkpoints, findings);
         Ok(report)

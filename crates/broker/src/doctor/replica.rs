@@ -58,7 +58,7 @@ impl ReplicaCheck<'_> {
             }
         }
         self.add_findings(&found, findings);
-        findings.extend(found.stale.iter().map(|file| {
+        findings.extend(found.stale.iter().filter(|_| !self.is_in_use).map(|file| {
             if (is_tiered || self.image.is_none()) && has_epochs_below(&**self.disk, file, first_segment) {
                 mismatch(file).with_remedy(REPLACE_REPLICA)
             } else {
@@ -123,9 +123,10 @@ impl ReplicaCheck<'_> {
 
     fn add_findings(&self, found: &LogInspection, findings: &mut Vec<Finding>) {
         match &found.open_result {
+            // A running broker may be in the middle of a write, and writes its derived files late.
+            Ok(_) if self.is_in_use => {}
             Ok(report) => {
-                // A running broker may be in the middle of a write.
-                findings.extend(torn_tail(self.path, report).filter(|_| !self.is_in_use));
+                findings.extend(torn_tail(self.path, report));
                 findings.extend(rebuilt(self.path, report));
             }
             Err(OpenError::Corrupt(_)) => {}

@@ -253,7 +253,7 @@ route_table! {
     DeleteShareGroupOffsets:       Group      -      Coordinators Request  Never   [Delete Group, Read Topic];
     StreamsGroupTopologyDescriptionUpdate: Group      -      Coordinators Request  Never   [Read Group];
     UnregisterController:          Node       Node   None         Request  Never   [Alter Cluster];
-    OttlaQuery:                    Shard      -      None         Request  Never   [];
+    OttlaQuery:                    Shard      Shard  None         Request  Never   [];
     OttlaImpersonate:              Shard      -      None         Exempt   Never   [ClusterAction Cluster], InterBroker::Always;
 }
 

@@ -179,7 +179,7 @@ async fn api_versions_is_retried_with_lower_version() {
 #[tokio::test(start_paused = true)]
 async fn connect_times_out_on_silent_peer() {
     let error = connect(TestBroker::new(|_| Some(Reply::Silence))).await.unwrap_err();
-    assert!(matches!(error.failure, ConnectFailure::TimedOut(_)), "{error}");
+    assert!(matches!(error.failure, ConnectFailure::Silent(_)), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

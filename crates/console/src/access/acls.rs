@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::grant::{self, Grant, label, parse};
 use crate::view::{
-    Action, Column, Confirmation, Icon, ListParams, Page, Paged, Section, Tone, badge, card, command,
-    empty_state, encode, filter_box_with, format, link, live, name, open_button, pager, table,
+    Action, Confirmation, Icon, ListParams, Page, Paged, Section, Table, Tone, badge, card, command,
+    empty_state, encode, filter_box_with, format, link, live, name, open_button, pager,
 };
 use crate::{HttpError, Session};
 
@@ -67,7 +67,7 @@ pub(super) async fn page(
         (filter_box_with(&params, "Filter by principal, resource or host", principal))
         (live("acls", card("", html! {
             @if list.total > 0 {
-                (rows(&list.items))
+                (rows(&params, &list.items))
                 (pager(&params, list.total))
             } @else if params.filter.is_empty() && options.principal.is_empty() {
                 (empty_state(Icon::Shield, "No ACLs yet", html! {
@@ -124,17 +124,22 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
         acls.retain(|acl| {
             [&acl.principal, &acl.resource_name, &acl.host].iter().any(|it| params.matches(it))
         });
-        let total = acls.len();
-        let Paged { items, total, page, limit } = params.select(acls, total);
-        Paged { items: items.iter().map(Entry::from).collect(), total, page, limit }
+        columns().select(&params, acls.iter().map(Entry::from).collect())
     });
-    Ok(Acls { list: selecting.await?, has_authorizer: true })
+    Ok(Acls { list: selecting.await??, has_authorizer: true })
 }
 
-fn rows(acls: &[Entry]) -> Markup {
-    use Column::{Actions, Text};
-    let columns =
-        [Text("Principal"), Text("Permission"), Text("Operation"), Text("Resource"), Text("Host"), Actions];
+fn columns() -> Table<'static, Entry> {
+    Table::<Entry>::new("")
+        .text("Principal", "principal", |it| &it.principal)
+        .text("Permission", "permission", |it| &it.permission)
+        .text("Operation", "operation", |it| &it.operation)
+        .text("Resource", "resource_name", |it| &it.resource_name)
+        .text("Host", "host", |it| &it.host)
+        .actions()
+}
+
+fn rows(params: &ListParams, acls: &[Entry]) -> Markup {
     let rows = html! {
         @for acl in acls {
             @let Entry { principal, permission, operation, resource_type, resource_name, host, .. } = acl;
@@ -163,5 +168,5 @@ fn rows(acls: &[Entry]) -> Markup {
             }
         }
     };
-    table(&columns, rows)
+    columns().render(params, rows)
 }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::view::{
-    Action, Column, Confirmation, FormDialog, Icon, ListParams, Page, Paged, Section, card, empty_state,
-    field, filter_box, format, live, name, open_button, pager, table,
+    Action, Confirmation, FormDialog, Icon, ListParams, Page, Paged, Section, Table, card, empty_state,
+    field, filter_box, format, live, name, open_button, pager,
 };
 use crate::{HttpError, Session};
 
@@ -46,6 +46,7 @@ enum Scope {
 }
 
 pub(super) async fn json(session: Session, params: ListParams) -> Result<Json<Paged<Quotas>>, HttpError> {
+    params.reject_sort()?;
     let all = matching(&session, &params).await?;
     let total = all.len();
     Ok(Json(params.select(all, total)))
@@ -62,7 +63,7 @@ pub(super) async fn page(session: Session, params: ListParams) -> Result<Markup,
         (filter_box(&params, "Filter by user, client id or address"))
         (live("quotas", card("", html! {
             @if quotas.total > 0 {
-                (rows(&quotas.items))
+                (rows(&params, &quotas.items))
                 (pager(&params, quotas.total))
             } @else if params.filter.is_empty() {
                 (empty_state(Icon::Gauge, "No quotas yet", html! {
@@ -136,8 +137,7 @@ async fn load(session: &Session, params: &ListParams) -> Result<Paged<Quota>, Ht
             rows.push(Quota { scope, user, client_id, ip, key, value });
         }
     }
-    let total = rows.len();
-    Ok(params.select(rows, total))
+    columns().select(params, rows)
 }
 
 impl Quota {
@@ -165,8 +165,17 @@ impl Quota {
     }
 }
 
-fn rows(quotas: &[Quota]) -> Markup {
-    use Column::{Actions, Number, Text};
+fn columns() -> Table<'static, Quota> {
+    Table::<Quota>::new("")
+        .text("Applies to", "entity", |it| {
+            it.components().into_iter().find_map(|it| it.2).unwrap_or_default()
+        })
+        .text("Quota", "key", |it| &it.key)
+        .number("Limit", "value", |it| it.value)
+        .actions()
+}
+
+fn rows(params: &ListParams, quotas: &[Quota]) -> Markup {
     let rows = html! {
         @for quota in quotas {
             @let components = quota.components();
@@ -198,7 +207,7 @@ fn rows(quotas: &[Quota]) -> Markup {
             }
         }
     };
-    table(&[Text("Applies to"), Text("Quota"), Number("Limit"), Actions], rows)
+    columns().render(params, rows)
 }
 
 fn dialog() -> Markup {

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::view::{
-    Action, Column, Confirmation, FormDialog, Icon, ListParams, Page, Paged, Section, Tone, badge, card,
-    empty_state, encode, field, filter_box, live, name, open_button, pager, table,
+    Action, Confirmation, FormDialog, Icon, ListParams, Page, Paged, Section, Table, Tone, badge, card,
+    empty_state, encode, field, filter_box, live, name, open_button, pager,
 };
 use crate::{HttpError, Session};
 
@@ -39,6 +39,7 @@ pub(super) struct Selection {
 }
 
 pub(super) async fn json(session: Session, params: ListParams) -> Result<Json<Paged<Credential>>, HttpError> {
+    params.reject_sort()?;
     let mut credentials = session.cluster.admin().describe_scram_credentials().await?;
     credentials.retain(|it| params.matches(&it.user));
     Ok(Json(params.select(credentials.iter().map(Credential::from), credentials.len())))
@@ -62,7 +63,7 @@ pub(super) async fn page(session: Session, params: ListParams) -> Result<Markup,
         (filter_box(&params, "Filter by name"))
         (live("users", card("", html! {
             @if users.total > 0 {
-                (rows(&users.items))
+                (rows(&params, &users.items))
                 (pager(&params, users.total))
             } @else if params.filter.is_empty() {
                 (empty_state(Icon::Person, "No users yet", html! {
@@ -126,9 +127,8 @@ pub(super) async fn delete(
 
 async fn load(session: &Session, params: &ListParams) -> Result<Paged<User>, HttpError> {
     let credentials = session.cluster.admin().describe_scram_credentials().await?;
-    let users: Vec<_> =
-        credentials.chunk_by(|a, b| a.user == b.user).filter(|it| params.matches(&it[0].user)).collect();
-    Ok(params.select(users.iter().map(|it| to_user(it[0].user.clone(), it)), users.len()))
+    let users = credentials.chunk_by(|a, b| a.user == b.user).filter(|it| params.matches(&it[0].user));
+    columns().select(params, users.map(|it| to_user(it[0].user.clone(), it)).collect())
 }
 
 async fn credentials_of(admin: &Admin, user: &str) -> Result<Vec<ScramCredential>, HttpError> {
@@ -159,7 +159,15 @@ fn to_user(name: String, credentials: &[ScramCredential]) -> User {
     User { name, mechanisms: credentials.iter().map(|it| it.mechanism.name()).collect() }
 }
 
-fn rows(users: &[User]) -> Markup {
+fn columns() -> Table<'static, User> {
+    Table::<User>::new("user")
+        .text("Name", "user", |it| &it.name)
+        .ranked("Mechanisms", "mechanisms", |it| it.mechanisms.len())
+        .unsorted("Related")
+        .actions()
+}
+
+fn rows(params: &ListParams, users: &[User]) -> Markup {
     const CONSEQUENCE: &str = "The user can no longer log in. Its open connections stay logged in, and its \
                                ACLs and quotas remain, so a new user with this name would have them.";
     let rows = html! {
@@ -186,5 +194,5 @@ fn rows(users: &[User]) -> Markup {
             }
         }
     };
-    table(&[Column::Text("Name"), Column::Text("Mechanisms"), Column::Text("Related"), Column::Actions], rows)
+    columns().render(params, rows)
 }

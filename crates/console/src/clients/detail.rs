@@ -14,8 +14,8 @@ use serde::Serialize;
 use super::{badges, merge};
 use crate::access::quotas::format_quota;
 use crate::view::{
-    Column, Icon, Page, Section, Tone, card, card_with, empty_state, encode, format, link, live, name,
-    notice, table, tile, tiles, unavailable,
+    Icon, ListParams, Page, Section, Table, Tone, card, card_with, empty_state, encode, format, link, live,
+    name, notice, tile, tiles, unavailable,
 };
 use crate::{HttpError, Session};
 
@@ -54,7 +54,11 @@ pub(super) async fn json(
     Ok(Json(clients))
 }
 
-pub(super) async fn page(session: Session, Query(query): Query<ClientQuery>) -> Result<Markup, HttpError> {
+pub(super) async fn page(
+    session: Session,
+    Query(query): Query<ClientQuery>,
+    params: ListParams,
+) -> Result<Markup, HttpError> {
     let clients = load(&session, &query).await?;
     let content = html! {
         (unavailable(&clients.unavailable))
@@ -69,7 +73,7 @@ pub(super) async fn page(session: Session, Query(query): Query<ClientQuery>) -> 
                 "The page updates when it connects."
             })))
         }
-        @for client in &clients.items { (render(client)) }
+        @for client in &clients.items { (render(&params, client)) }
     };
     Ok(Page::detail(&session, Section::Clients, &query.id).render(live("client", content)))
 }
@@ -98,7 +102,7 @@ async fn load(session: &Session, query: &ClientQuery) -> Result<Clients, HttpErr
     Ok(Clients { items: clients.into_values().collect(), is_truncated, unavailable: all.unavailable })
 }
 
-fn render(Client { summary, connections, telemetry }: &Client) -> Markup {
+fn render(params: &ListParams, Client { summary, connections, telemetry }: &Client) -> Markup {
     html! {
         div.row {
             (link(&format!("/acls?principal={}", encode(&summary.principal)), &summary.principal))
@@ -125,9 +129,9 @@ fn render(Client { summary, connections, telemetry }: &Client) -> Markup {
                 @if connections.len() < summary.connection_count {
                     (connections.len()) " of " (format::count(summary.connection_count))
                 }
-            }, connection_table(connections)))
+            }, connection_table(params, connections)))
         }
-        @for report in telemetry { (telemetry_card(report)) }
+        @for report in telemetry { (telemetry_card(params, report)) }
         @if telemetry.is_empty() && !summary.is_internal {
             p.muted.small {
                 "This client has pushed no metrics of its own. "
@@ -137,20 +141,18 @@ fn render(Client { summary, connections, telemetry }: &Client) -> Markup {
     }
 }
 
-fn connection_table(connections: &[Connection]) -> Markup {
-    use Column::{Number, Text};
-    let columns = [
-        Text("Address"),
-        Text("Broker"),
-        Text("Listener"),
-        Text("Connected"),
-        Number("Requests"),
-        Number("Sent"),
-        Number("Received"),
-        Number("Throttled"),
-    ];
-    let rows = html! {
-        @for Connection { broker, report } in connections {
+fn connection_table(params: &ListParams, connections: &[Connection]) -> Markup {
+    let columns = Table::<Connection>::new("broker")
+        .text("Address", "address", |it| &it.report.address)
+        .index("Broker", "broker", |it| it.broker)
+        .text("Listener", "listener", |it| &it.report.listener)
+        .ranked("Connected", "connected_at", |it| it.report.connected_at)
+        .number("Requests", "request_count", |it| it.report.request_count)
+        .number("Sent", "bytes_in", |it| it.report.bytes_in)
+        .number("Received", "bytes_out", |it| it.report.bytes_out)
+        .number("Throttled", "throttle_time_ms", |it| it.report.throttle_time_ms);
+    columns.show(params, connections, |Connection { broker, report }| {
+        html! {
             tr {
                 td { (report.address) }
                 td { (broker) }
@@ -167,16 +169,19 @@ fn connection_table(connections: &[Connection]) -> Markup {
                 }
             }
         }
-    };
-    table(&columns, rows)
+    })
 }
 
-fn telemetry_card(report: &TelemetryReport) -> Markup {
+fn telemetry_card(params: &ListParams, report: &TelemetryReport) -> Markup {
     let aside = html! {
         span { "Instance " code { (report.instance_id) } ", pushed " (format::ago(report.received_at)) }
     };
-    let rows = html! {
-        @for series in &report.series {
+    let columns = Table::<TelemetrySeries>::new("name")
+        .parameter("sort_metrics")
+        .text("Metric", "name", |it| &it.name)
+        .number("Value", "value", |it| it.value);
+    let table = columns.show(params, &report.series, |series| {
+        html! {
             @let labels: Vec<_> = series.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
             tr {
                 td.wrap {
@@ -187,9 +192,9 @@ fn telemetry_card(report: &TelemetryReport) -> Markup {
                 td.num { (format_value(series)) }
             }
         }
-    };
+    });
     let content = html! {
-        (table(&[Column::Text("Metric"), Column::Number("Value")], rows))
+        (table)
         @if report.is_truncated {
             p.padded.muted.small {
                 "The client has pushed more than the broker keeps. Subscribe to fewer metrics."

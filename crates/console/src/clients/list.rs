@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{badges, merge, subscriptions, url_of};
 use crate::view::{
-    Column, Icon, ListParams, Page, Paged, Section, card, empty_state, filter_box_with, format, link, live,
-    name, pager, table, unavailable,
+    Icon, ListParams, Page, Paged, Section, Table, card, empty_state, filter_box_with, format, link, live,
+    name, pager, unavailable,
 };
 use crate::{HttpError, Session};
 
@@ -64,7 +64,7 @@ pub(super) async fn page(
             (unavailable(&missing))
             (card("", html! {
                 @if list.total > 0 {
-                    (rows(&list.items))
+                    (rows(&params, &list.items))
                     (pager(&params, list.total))
                 } @else if params.filter.is_empty() {
                     (empty_state(Icon::Plug, "No clients are connected", html! {
@@ -75,13 +75,17 @@ pub(super) async fn page(
                 }
             }))
             // A user may see the clients without the right to see configs.
-            @if let Ok(subscriptions) = &subscriptions { (subscriptions::render(subscriptions)) }
+            @if let Ok(subscriptions) = &subscriptions { (subscriptions::render(&params, subscriptions)) }
         }))
     }))
 }
 
 async fn load(session: &Session, params: &ListParams, options: &Options) -> Result<Clients, HttpError> {
-    let limit = params.end().saturating_add(1).max(COUNTED_CLIENTS);
+    // A monitor selects its first clients by id. Any other order needs all of them, at most 20,000 a node.
+    let limit = match params.get("sort") {
+        "" | "client_id" => params.end().saturating_add(1).max(COUNTED_CLIENTS),
+        _ => usize::MAX,
+    };
     let query = ClientsQuery { filter: params.filter.clone(), includes_internal: options.internal, limit };
     let all = session.cluster.query_all(&query).await?;
     let (mut clients, mut total) = (BTreeMap::new(), 0);
@@ -93,19 +97,24 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
         }
     }
     let total = clients.len().max(total);
-    Ok(Clients { list: params.select(clients.into_values(), total), unavailable: all.unavailable })
+    let clients = columns().sort(params, clients.into_values().collect())?;
+    Ok(Clients { list: params.select(clients, total), unavailable: all.unavailable })
 }
 
-fn rows(clients: &[ClientReport]) -> Markup {
-    use Column::{Number, Text};
-    let columns = [
-        Text("Client id and library"),
-        Text("Principal and host"),
-        Number("Connections"),
-        Number("Requests"),
-        Number("Sent"),
-        Number("Received"),
-    ];
+fn columns() -> Table<'static, ClientReport> {
+    Table::<ClientReport>::new("client_id")
+        // An empty id must stay first, as in the monitors' order.
+        .text("Client id and library", "client_id", |it| {
+            if it.client_id.is_empty() { "\0" } else { &it.client_id }
+        })
+        .text("Principal and host", "principal", |it| &it.principal)
+        .number("Connections", "connection_count", |it| it.connection_count)
+        .number("Requests", "request_rate", |it| it.request_rate)
+        .number("Sent", "bytes_in_rate", |it| it.bytes_in_rate)
+        .number("Received", "bytes_out_rate", |it| it.bytes_out_rate)
+}
+
+fn rows(params: &ListParams, clients: &[ClientReport]) -> Markup {
     let rows = html! {
         @for client in clients {
             tr {
@@ -121,5 +130,5 @@ fn rows(clients: &[ClientReport]) -> Markup {
             }
         }
     };
-    table(&columns, rows)
+    columns().render(params, rows)
 }

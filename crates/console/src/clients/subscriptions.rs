@@ -13,7 +13,7 @@ use ottla_protocol::messages::list_config_resources_request::ListConfigResources
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::view::{Action, Column, Confirmation, card, card_with, encode, format, name, table};
+use crate::view::{Action, Confirmation, ListParams, Table, card, card_with, encode, format, name};
 use crate::{HttpError, Session};
 
 /// The name of the console's subscription.
@@ -111,7 +111,7 @@ pub(super) async fn load(session: &Session) -> Result<Subscriptions, HttpError> 
     tokio::time::timeout(TIMEOUT, loading).await.unwrap_or_else(|_| Err(QueryError::TimedOut.into()))
 }
 
-pub(super) fn render(Subscriptions { items, total }: &Subscriptions) -> Markup {
+pub(super) fn render(params: &ListParams, Subscriptions { items, total }: &Subscriptions) -> Markup {
     const TITLE: &str = "Client metrics";
     const RESTART_NOTE: &str = "Clients that were already running may need a restart.";
     let collect = Action::new("Collect client metrics", "POST", "/api/v1/clients/subscriptions")
@@ -125,8 +125,15 @@ pub(super) fn render(Subscriptions { items, total }: &Subscriptions) -> Markup {
         };
         return card_with(TITLE, collect.class("small"), content);
     }
-    let rows = html! {
-        @for Subscription { name: id, metrics, interval_ms, patterns } in items {
+    let columns = Table::<Subscription>::new("name")
+        .parameter("sort_subscriptions")
+        .text("Subscription", "name", |it| &it.name)
+        .ranked("Metrics", "metrics", |it| it.metrics.len())
+        .text("Clients", "match", |it| it.patterns.first().map_or("", String::as_str))
+        .number("Interval", "interval_ms", |it| it.interval_ms)
+        .actions();
+    let table = columns.show(params, items, |Subscription { name: id, metrics, interval_ms, patterns }| {
+        html! {
             @let url = format!("/api/v1/clients/subscriptions?name={}", encode(id));
             tr {
                 td { (name(id)) }
@@ -147,11 +154,9 @@ pub(super) fn render(Subscriptions { items, total }: &Subscriptions) -> Markup {
                 }
             }
         }
-    };
-    use Column::{Actions, Number, Text};
-    let columns = [Text("Subscription"), Text("Metrics"), Text("Clients"), Number("Interval"), Actions];
+    });
     let content = html! {
-        (table(&columns, rows))
+        (table)
         @if *total > items.len() {
             p.padded.muted.small { (format::count(total - items.len())) " more are not shown." }
         }

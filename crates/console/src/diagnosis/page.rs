@@ -9,10 +9,17 @@ use crate::{HttpError, Session};
 
 pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup, HttpError> {
     let Model { health, findings } = load(&session, &params).await?;
+    let subject = params.get("subject");
+    let selection = html! {
+        @if !subject.is_empty() {
+            (view::badge(Tone::Info, view::name(&subject.replacen(':', " ", 1))))
+            a.small href="/diagnosis" { "Show all findings" }
+        }
+    };
     let body = html! {
         (banner(&health, ""))
         @for item in &findings.items { (finding(item, true)) }
-        @if findings.total == 0 && !params.filter.is_empty() {
+        @if findings.total == 0 && !(params.filter.is_empty() && subject.is_empty()) {
             (view::card("", view::empty_state(Icon::Search, "No finding matches the filter", "")))
         } @else if findings.total == 0 {
             (view::card("", view::empty_state(Icon::Pulse, "No findings", prose(
@@ -25,7 +32,10 @@ pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup,
     };
     Ok(Page::new(&session, Section::Diagnosis, "Diagnosis")
         .subtitle(html! { "Problems, with their evidence and a remedy." })
-        .render(html! { (view::filter_box(&params, "Filter findings")) (view::live("findings", body)) }))
+        .render(html! {
+            (view::filter_box_with(&params, "Filter findings", selection))
+            (view::live("findings", body))
+        }))
 }
 
 /// Returns the state of the cluster in one sentence, followed by `details`.
@@ -40,29 +50,63 @@ pub(crate) fn banner(health: &Health, details: impl Render) -> Markup {
 
 /// Returns the card of a finding. `has_link` adds a link to the page of its subject.
 pub(crate) fn finding(finding: &Finding, has_link: bool) -> Markup {
-    let severity = match finding.severity {
-        Severity::Notice => "Notice",
-        Severity::Warning => "Warning",
-        Severity::Critical => "Critical",
-    };
     html! {
         article.card.finding {
             header {
-                (view::badge(tone(finding.severity), severity))
+                (severity_badge(finding.severity))
                 h2 { (prose(&finding.summary)) }
+                @if let Some(record) = &finding.record {
+                    a.button.small href=(record.console_path()) { "View record" }
+                }
                 @if let Some((label, url)) = subject_page(&finding.subject).filter(|_| has_link) {
                     a.button.small href=(url) { (label) }
                 }
             }
             dl {
                 div { dt { "Evidence" } @for line in &finding.evidence { dd { (prose(line)) } } }
-                div { dt { "Remedy" } dd { (prose(&finding.remedy)) } }
+                div { dt { "Remedy" } dd { (remedy(&finding.remedy)) } }
             }
         }
     }
 }
 
-fn tone(severity: Severity) -> Tone {
+/// Returns a finding in one line, with a link to its details.
+pub(crate) fn finding_line(finding: &Finding) -> Markup {
+    let url = format!("/diagnosis?subject={}", view::encode(&super::badges::subject_key(&finding.subject)));
+    html! {
+        li { (severity_badge(finding.severity)) a.resource href=(url) { (prose(&finding.summary)) } }
+    }
+}
+
+/// Returns a remedy in which each command has a button that copies it.
+fn remedy(text: &str) -> Markup {
+    html! {
+        @for (index, part) in text.split('`').enumerate() {
+            @if index % 2 == 0 {
+                (part)
+            } @else if part.starts_with("ottla ") {
+                span.copyable {
+                    code { (part) }
+                    button.icon-button type="button" data-copy=(part) title="Copy the command"
+                        aria-label="Copy the command" { (Icon::Copy) }
+                }
+            } @else {
+                code { (part) }
+            }
+        }
+    }
+}
+
+fn severity_badge(severity: Severity) -> Markup {
+    let label = match severity {
+        Severity::Notice => "Notice",
+        Severity::Warning => "Warning",
+        Severity::Critical => "Critical",
+    };
+    view::badge(tone(severity), label)
+}
+
+pub(super) fn tone(severity: Severity) -> Tone {
     match severity {
         Severity::Notice => Tone::Info,
         Severity::Warning => Tone::Warning,

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::{COORDINATOR_TIMEOUT, check_exists};
 use crate::error::within;
-use crate::view::{ListParams, Paged};
+use crate::view::{ListParams, Paged, Table};
 use crate::{HttpError, blocking};
 
 /// Maximum number of members that a partition names, and the maximum size in bytes of their ids there.
@@ -80,7 +80,6 @@ pub(super) async fn load(cluster: &Cluster, id: &str, params: &ListParams) -> Re
         let names = [&rebalance.member_id, &rebalance.client_id, &rebalance.host];
         params.matches(&rebalance.cause) || names.into_iter().flatten().any(|name| params.matches(name))
     });
-    let rebalance_count = report.rebalances.len();
     let params = params.clone();
     blocking::run(move || {
         // The leader of a classic group can assign a partition any number of times.
@@ -88,10 +87,10 @@ pub(super) async fn load(cluster: &Cluster, id: &str, params: &ListParams) -> Re
             member.assignment.sort_unstable();
             member.assignment.dedup();
         }
-        Group {
-            members: members(&described, &report.partitions, &params),
-            partitions: partitions(&described, report.partitions, &params),
-            rebalances: params.select(report.rebalances, rebalance_count),
+        Ok(Group {
+            members: members(&described, &report.partitions, &params)?,
+            partitions: partitions(&described, report.partitions, &params)?,
+            rebalances: rebalance_columns().select(&params, report.rebalances)?,
             summary: GroupSummary {
                 id: described.id,
                 kind: described.group_type,
@@ -105,23 +104,54 @@ pub(super) async fn load(cluster: &Cluster, id: &str, params: &ListParams) -> Re
             findings,
             history: report.history,
             unavailable: unavailable.into_iter().collect(),
-        }
+        })
     })
-    .await
+    .await?
+}
+
+pub(super) fn partition_columns() -> Table<'static, Partition> {
+    Table::<Partition>::new("topic")
+        .text("Topic", "topic", |it| &it.progress.topic)
+        .number("Partition", "partition", |it| it.progress.partition)
+        .number("Lag", "lag", |it| it.progress.lag)
+        .number("Time lag", "behind_seconds", |it| it.progress.lag_seconds)
+        .number("Offset", "committed_offset", |it| it.progress.offset)
+        .number("End offset", "end_offset", |it| it.progress.end_offset)
+        .text("Member", "member_ids", |it| it.member_ids.first().map_or("", String::as_str))
+}
+
+/// Returns the columns of the members, each with its lag. Only those of the page become a [`Member`].
+pub(super) fn member_columns<'a>() -> Table<'a, (&'a GroupMember, Option<u64>)> {
+    Table::<(&'a GroupMember, Option<u64>)>::new("client_id")
+        .parameter("sort_members")
+        .text("Client", "client_id", |it| &it.0.client_id)
+        .text("Host", "host", |it| &it.0.host)
+        .ranked("Assignment", "assignment_count", |it| it.0.assignment.len())
+        .number("Lag", "lag", |it| it.1)
+        .text("Member", "member_id", |it| &it.0.id)
+}
+
+pub(super) fn rebalance_columns() -> Table<'static, Rebalance> {
+    Table::<Rebalance>::new("-at")
+        .parameter("sort_rebalances")
+        .ranked("Time", "at", |it| it.at)
+        .number("Epoch", "epoch", |it| it.epoch)
+        .text("Cause", "cause", |it| &it.cause)
+        .text("Client", "client_id", |it| it.client_id.as_deref().unwrap_or_default())
+        .text("Host", "host", |it| it.host.as_deref().unwrap_or_default())
+        .text("Member", "member_id", |it| it.member_id.as_deref().unwrap_or_default())
 }
 
 fn partitions(
     group: &GroupDescription,
     mut lags: Vec<PartitionLag>,
     params: &ListParams,
-) -> Paged<Partition> {
+) -> Result<Paged<Partition>, HttpError> {
     lags.retain(|lag| params.matches(&format!("{}-{}", lag.topic, lag.partition)));
-    let total = lags.len();
     let rows =
         lags.into_iter().map(|progress| Partition { progress, member_ids: Vec::new(), member_count: 0 });
-    let mut page = params.select(rows, total);
-    let mut owners: BTreeMap<_, _> = page
-        .items
+    let mut rows: Vec<_> = rows.collect();
+    let mut owners: BTreeMap<_, _> = rows
         .iter_mut()
         .map(|row| {
             (
@@ -142,16 +172,24 @@ fn partitions(
             }
         }
     }
-    page
+    partition_columns().select(params, rows)
 }
 
-fn members(group: &GroupDescription, lags: &[PartitionLag], params: &ListParams) -> Paged<Member> {
+fn members(
+    group: &GroupDescription,
+    lags: &[PartitionLag],
+    params: &ListParams,
+) -> Result<Paged<Member>, HttpError> {
     let lags: BTreeMap<_, _> = lags.iter().map(|it| ((it.topic.as_str(), it.partition), it.lag)).collect();
     let is_match = |it: &&GroupMember| [&it.id, &it.client_id, &it.host].iter().any(|it| params.matches(it));
-    let mut members: Vec<_> = group.members.iter().filter(is_match).collect();
-    members.sort_by_key(|member| (&member.client_id, &member.id));
-    let describe = |member: &&GroupMember| {
+    let lag = |member: &GroupMember| {
         let known = member.assignment.iter().filter_map(|it| *lags.get(&(&*it.topic, it.partition))?);
+        known.reduce(u64::saturating_add)
+    };
+    let mut members: Vec<_> = group.members.iter().filter(is_match).map(|it| (it, lag(it))).collect();
+    members.sort_by(|a, b| a.0.id.cmp(&b.0.id));
+    let Paged { items, total, page, limit } = member_columns().select(params, members)?;
+    let describe = |(member, lag): (&GroupMember, Option<u64>)| {
         let mut topics = BTreeMap::<_, Vec<_>>::new();
         for assigned in &member.assignment {
             topics.entry(Arc::clone(&assigned.topic)).or_default().push(assigned.partition);
@@ -160,8 +198,8 @@ fn members(group: &GroupDescription, lags: &[PartitionLag], params: &ListParams)
             member: json::Member::new(member, ASSIGNMENTS_MAX / params.limit.max(1)),
             assignment_count: member.assignment.len(),
             topics,
-            lag: known.reduce(u64::saturating_add),
+            lag,
         }
     };
-    params.select(members.iter().map(describe), members.len())
+    Ok(Paged { items: items.into_iter().map(describe).collect(), total, page, limit })
 }

@@ -5,9 +5,8 @@ use maud::{Markup, html};
 use ottla_monitor::report::Rebalance;
 use serde::Deserialize;
 
-use super::detail::{Group, Member, Partition, load};
+use super::detail::{Group, Member, Partition, load, member_columns, partition_columns, rebalance_columns};
 use super::list::{RATE_MIN, is_keeping_up, state, trend};
-use crate::view::Column::{Number, Text};
 use crate::view::format::{self, count, duration, optional};
 use crate::view::{self, Action, Chart, Icon, ListParams, Page, Section, Tone, Unit};
 use crate::{HttpError, Session, diagnosis};
@@ -38,7 +37,7 @@ pub(super) async fn show(
 ) -> Result<Markup, HttpError> {
     let group = load(&session.cluster, &id, &params).await?;
     let subtitle = html! {
-        (state(&group.summary.state))
+        (state(&group.summary, &diagnosis::Findings::new(&group.findings)))
         span {
             (group.summary.kind) " group"
             @if !["", "consumer", "share", "streams"].contains(&group.protocol_type.as_str()) {
@@ -58,9 +57,13 @@ pub(super) async fn show(
         (delete)
     };
     let (label, total, table) = match tab {
-        Tab::Partitions => ("Partitions", group.partitions.total, partitions(&group.partitions.items)),
-        Tab::Members => ("Members", group.members.total, members(&group.members.items)),
-        Tab::Rebalances => ("Rebalances", group.rebalances.total, rebalances(&group.rebalances.items)),
+        Tab::Partitions => {
+            ("Partitions", group.partitions.total, partitions(&params, &group.partitions.items))
+        }
+        Tab::Members => ("Members", group.members.total, members(&params, &group.members.items)),
+        Tab::Rebalances => {
+            ("Rebalances", group.rebalances.total, rebalances(&params, &group.rebalances.items))
+        }
     };
     let url = |label: &str| format!("{}&tab={}#lists", view::group_url(&id), label.to_lowercase());
     let tabs = ["Partitions", "Members", "Rebalances"].map(|label| (label, url(label)));
@@ -115,16 +118,7 @@ fn empty(tab: Tab, params: &ListParams) -> Markup {
     view::empty_state(icon, title, help)
 }
 
-fn partitions(partitions: &[Partition]) -> Markup {
-    let columns = [
-        Text("Topic"),
-        Number("Partition"),
-        Number("Lag"),
-        Number("Time lag"),
-        Number("Offset"),
-        Number("End offset"),
-        Text("Member"),
-    ];
+fn partitions(params: &ListParams, partitions: &[Partition]) -> Markup {
     let lag_max = partitions.iter().filter_map(|row| row.progress.lag).max().unwrap_or(0);
     let rows = html! {
         @for Partition { progress, member_ids, member_count } in partitions {
@@ -153,10 +147,10 @@ fn partitions(partitions: &[Partition]) -> Markup {
             }
         }
     };
-    view::table(&columns, rows)
+    partition_columns().render(params, rows)
 }
 
-fn members(members: &[Member]) -> Markup {
+fn members(params: &ListParams, members: &[Member]) -> Markup {
     let rows = html! {
         @for Member { member, lag, topics: assignment, .. } in members {
             tr {
@@ -184,10 +178,10 @@ fn members(members: &[Member]) -> Markup {
             }
         }
     };
-    view::table(&[Text("Client"), Text("Host"), Text("Assignment"), Number("Lag"), Text("Member")], rows)
+    member_columns().render(params, rows)
 }
 
-fn rebalances(rebalances: &[Rebalance]) -> Markup {
+fn rebalances(params: &ListParams, rebalances: &[Rebalance]) -> Markup {
     let name = |text: &Option<String>| text.as_deref().map_or(html! { (format::UNKNOWN) }, view::name);
     let rows = html! {
         @for rebalance in rebalances {
@@ -201,9 +195,7 @@ fn rebalances(rebalances: &[Rebalance]) -> Markup {
             }
         }
     };
-    let columns =
-        [Text("Time"), Number("Epoch"), Text("Cause"), Text("Client"), Text("Host"), Text("Member")];
-    view::table(&columns, rows)
+    rebalance_columns().render(params, rows)
 }
 
 /// Formats sorted indexes: `0–3, 7`.

@@ -1,39 +1,25 @@
 //! The list of groups, merged from all coordinators.
 
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
-
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
+use ottla_monitor::Unavailable;
 use ottla_monitor::json::public;
 use ottla_monitor::report::{GroupSummary, GroupsQuery};
-use ottla_monitor::{Cluster, Unavailable};
 use serde::{Deserialize, Serialize};
 
-use crate::view::Column::{Number, Text};
-use crate::view::{self, Icon, ListParams, Page, Paged, Section, Tone, format};
-use crate::{HttpError, Session};
+use crate::diagnosis::Findings;
+use crate::view::{self, Icon, ListParams, Page, Paged, Section, Table, Tone, format};
+use crate::{HttpError, Session, blocking};
 
 /// Smallest change of a lag that counts as a trend, in records per second.
 pub(super) const RATE_MIN: f64 = 0.05;
 /// Time lag below which a group keeps up: two intervals of the Java consumer's automatic commits.
 const CURRENT_SECONDS_MAX: f64 = 10.0;
 
-/// The order of the list.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Sort {
-    #[default]
-    Lag,
-    Id,
-}
-
 /// The query parameters, besides those of every list.
 #[derive(Deserialize)]
 pub(super) struct Options {
-    #[serde(default)]
-    sort: Sort,
     topic: Option<String>,
 }
 
@@ -45,39 +31,40 @@ pub(crate) struct Groups {
     pub unavailable: Vec<Unavailable>,
 }
 
-/// Loads a page of the groups, largest lag first. With a `topic`, it has only that topic's groups and lag.
+/// Loads a page of the groups, by default largest lag first. With a `topic`, it has only that topic's groups
+/// and lag.
 pub(crate) async fn load(
-    cluster: &Cluster,
+    session: &Session,
     params: &ListParams,
     topic: Option<&str>,
 ) -> Result<Groups, HttpError> {
-    load_sorted(cluster, params, topic, Sort::Lag).await
-}
-
-async fn load_sorted(
-    cluster: &Cluster,
-    params: &ListParams,
-    topic: Option<&str>,
-    sort: Sort,
-) -> Result<Groups, HttpError> {
+    // A monitor can select its first groups in two orders. Any other needs all groups.
+    let needs_all = !matches!(params.get("sort"), "" | "-lag" | "group");
     let query = GroupsQuery {
         filter: params.filter.clone(),
         topic: topic.map(str::to_owned),
-        is_sorted_by_lag: sort == Sort::Lag,
-        limit: params.end(),
+        is_sorted_by_lag: params.get("sort") != "group",
+        limit: if needs_all { usize::MAX } else { params.end() },
     };
-    let all = cluster.query_all(&query).await?;
-    let total: usize = all.results.iter().map(|(_, listing)| listing.total).sum();
-    let mut groups: Vec<_> = all.results.into_iter().flat_map(|(_, listing)| listing.items).collect();
-    // Until their next samples, both the old and the new coordinator report a group that has moved.
-    let (received_count, mut ids) = (groups.len(), BTreeSet::new());
-    groups.retain(|group| ids.insert(group.id.clone()));
-    let total = total.saturating_sub(received_count - groups.len());
-    groups.sort_by(|a, b| a.id.cmp(&b.id));
-    if sort == Sort::Lag {
-        groups.sort_by_key(|group| Reverse(group.lag));
+    let mut all = session.cluster.query_all(&query).await?;
+    for (node, listing) in all.results.iter().filter(|(_, it)| needs_all && it.items.len() < it.total) {
+        let reason =
+            format!("only {} of its groups are sorted; use a filter", format::count(listing.items.len()));
+        all.unavailable.push(Unavailable::new(node.0, reason));
     }
-    Ok(Groups { groups: params.select(groups, total), unavailable: all.unavailable })
+    let (findings, params) = (session.findings.latest(), params.clone());
+    let merge = move || -> Result<Groups, HttpError> {
+        let total: usize = all.results.iter().map(|(_, listing)| listing.total).sum();
+        let mut groups: Vec<_> = all.results.into_iter().flat_map(|(_, listing)| listing.items).collect();
+        let received_count = groups.len();
+        groups.sort_by(|a, b| a.id.cmp(&b.id));
+        // Until their next samples, both the old and the new coordinator report a group that has moved.
+        groups.dedup_by(|a, b| a.id == b.id);
+        let total = total.saturating_sub(received_count - groups.len());
+        let groups = params.select(columns(&findings).sort(&params, groups)?, total);
+        Ok(Groups { groups, unavailable: all.unavailable })
+    };
+    if needs_all { blocking::run(merge).await? } else { merge() }
 }
 
 pub(super) async fn json(
@@ -85,7 +72,7 @@ pub(super) async fn json(
     params: ListParams,
     Query(options): Query<Options>,
 ) -> Result<Json<Groups>, HttpError> {
-    load_sorted(&session.cluster, &params, options.topic.as_deref(), options.sort).await.map(Json)
+    load(&session, &params, options.topic.as_deref()).await.map(Json)
 }
 
 pub(super) async fn show(
@@ -94,19 +81,10 @@ pub(super) async fn show(
     Query(options): Query<Options>,
 ) -> Result<Markup, HttpError> {
     let topic = options.topic.as_deref();
-    let Groups { groups, unavailable } = match options.sort {
-        Sort::Lag => load(&session.cluster, &params, topic).await?,
-        sort => load_sorted(&session.cluster, &params, topic, sort).await?,
-    };
-    let order = html! {
-        select name="sort" aria-label="Order" {
-            option value="lag" { "Largest lag first" }
-            option value="id" selected[options.sort == Sort::Id] { "By name" }
-        }
-    };
+    let Groups { groups, unavailable } = load(&session, &params, topic).await?;
     let list = html! {
         @if groups.total > 0 {
-            (table(&groups.items))
+            (table(&params, &groups.items, &session.findings.latest()))
             (view::pager(&params, groups.total))
         } @else if params.filter.is_empty() {
             (view::empty_state(Icon::People, "No groups yet", html! {
@@ -122,31 +100,41 @@ pub(super) async fn show(
         @if let Some(topic) = topic { " of topic " (view::link(&view::topic_url(topic), topic)) }
     };
     Ok(Page::new(&session, Section::Groups, "Groups").subtitle(subtitle).render(html! {
-        (view::filter_box_with(&params, "Filter groups", order))
+        (view::filter_box(&params, "Filter groups"))
         (view::live("groups", html! { (view::unavailable(&unavailable)) (view::card("", list)) }))
     }))
 }
 
-/// Returns a table of groups with their lag, for the content of a card.
-pub(crate) fn table(groups: &[GroupSummary]) -> Markup {
-    let columns = [
-        Text("Group"),
-        Number("Lag"),
-        Number("Time lag"),
-        Text("Trend"),
-        Text("State"),
-        Text("Type"),
-        Number("Members"),
-        Text("Topics"),
-    ];
+fn columns(findings: &Findings) -> Table<'_, GroupSummary> {
+    Table::<GroupSummary>::new("-lag")
+        .text("Group", "group", |it| &it.id)
+        .ranked("State", "state", |it| {
+            let state = match it.state.as_str() {
+                "Stable" => 0,
+                "Empty" | "Dead" => 1,
+                "NotReady" => 3,
+                _ => 2,
+            };
+            4 * findings.of_group(&it.id).rank() + state
+        })
+        .number("Lag", "lag", |it| it.lag)
+        .number("Time lag", "behind_seconds", |it| it.lag_seconds)
+        .ranked("Trend", "lag_rate", |it| it.lag_rate)
+        .text("Type", "type", |it| &it.kind)
+        .number("Members", "member_count", |it| it.member_count)
+        .text("Topics", "topics", |it| it.topics.first().map_or("", String::as_str))
+}
+
+/// Returns a table of sorted groups with their lag, for the content of a card.
+pub(crate) fn table(params: &ListParams, groups: &[GroupSummary], findings: &Findings) -> Markup {
     let rows = html! {
         @for group in groups {
             tr {
                 td { (view::link(&view::group_url(&group.id), &group.id)) }
+                td.badges { (state(group, findings)) }
                 td.num { (format::optional(group.lag, format::count)) }
                 td.num { (format::optional(group.lag_seconds, format::duration)) }
                 td { (trend(group)) }
-                td { (state(&group.state)) }
                 td.muted { (group.kind) }
                 td.num { (format::count(group.member_count)) }
                 td {
@@ -160,7 +148,7 @@ pub(crate) fn table(groups: &[GroupSummary]) -> Markup {
             }
         }
     };
-    view::table(&columns, rows)
+    columns(findings).render(params, rows)
 }
 
 /// Returns `true` if a group reads recent records. Its lag then moves with each commit, which is no trend.
@@ -184,13 +172,15 @@ pub(super) fn trend(group: &GroupSummary) -> Markup {
     }
 }
 
-/// Returns the badge of a group's state.
-pub(super) fn state(state: &str) -> Markup {
-    let tone = match state {
-        "Stable" => Tone::Good,
-        "Empty" | "Dead" => Tone::Neutral,
+/// Returns the badges of a group's findings and of its state. `Stable` means only that no rebalance is in
+/// progress, so it is green only if the group also reads recent records.
+pub(super) fn state(group: &GroupSummary, findings: &Findings) -> Markup {
+    let badges = findings.of_group(&group.id);
+    let tone = match group.state.as_str() {
+        "Stable" if !badges.has_problem() && (group.lag == Some(0) || is_keeping_up(group)) => Tone::Good,
+        "Stable" | "Empty" | "Dead" => Tone::Neutral,
         "NotReady" => Tone::Warning,
         _ => Tone::Info,
     };
-    view::badge(tone, state)
+    html! { (badges) (view::badge(tone, &group.state)) }
 }

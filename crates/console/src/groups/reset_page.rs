@@ -7,9 +7,8 @@ use serde_json::json;
 
 use super::reset::{Change, Options, Plan, preview};
 use crate::Session;
-use crate::view::Column::{Number, Text};
 use crate::view::format::{self, count, optional};
-use crate::view::{self, Action, Page, Section, Tone, field};
+use crate::view::{self, Action, ListParams, Page, Section, Table, Tone, field};
 
 const TARGETS: [(&str, &str); 5] = [
     ("earliest", "The earliest offset"),
@@ -19,7 +18,7 @@ const TARGETS: [(&str, &str); 5] = [
     ("shift", "A relative offset"),
 ];
 
-pub(super) async fn show(session: Session, Query(options): Query<Options>) -> Markup {
+pub(super) async fn show(session: Session, Query(options): Query<Options>, params: ListParams) -> Markup {
     let plan =
         async { if options.to.is_empty() { None } else { Some(preview(&session.cluster, &options).await) } };
     let query = GroupQuery { id: options.id.clone() };
@@ -36,7 +35,7 @@ pub(super) async fn show(session: Session, Query(options): Query<Options>) -> Ma
         }
         (view::card("", form(&options, &summary.topics)))
         @match &plan {
-            Some(Ok(plan)) => (confirmation(&options.id, plan)),
+            Some(Ok(plan)) => (confirmation(&params, &options.id, plan)),
             Some(Err(error)) => (view::notice(Tone::Critical, view::prose(&view::sentence(&error.message)))),
             None => p.muted { "Nothing changes until you confirm the preview." },
         }
@@ -82,7 +81,7 @@ fn form(options: &Options, topics: &[String]) -> Markup {
     }
 }
 
-fn confirmation(id: &str, plan: &Plan) -> Markup {
+fn confirmation(params: &ListParams, id: &str, plan: &Plan) -> Markup {
     let moves = || plan.offsets.iter().filter_map(|it| Some(it.new_offset.saturating_sub(it.old_offset?)));
     let skipped = moves().filter(|distance| *distance > 0).fold(0, i64::saturating_add);
     let repeated = moves().filter(|distance| *distance < 0).fold(0, i64::saturating_sub);
@@ -103,17 +102,17 @@ fn confirmation(id: &str, plan: &Plan) -> Markup {
             .confirm(&consequence, id)
             .done("The offsets were reset.")
             .then(&view::group_url(id));
-    let columns = [
-        Text("Topic"),
-        Number("Partition"),
-        Number("Old offset"),
-        Number("New offset"),
-        Number("Change"),
-        Number("New lag"),
-    ];
-    let rows = html! {
-        @for change in &plan.offsets {
-            @let distance = change.old_offset.map(|old| change.new_offset.saturating_sub(old));
+    let distance = |it: &Change| it.old_offset.map(|old| it.new_offset.saturating_sub(old));
+    let lag = |it: &Change| it.end_offset.map(|end| end.saturating_sub(it.new_offset));
+    let columns = Table::<Change>::new("topic")
+        .text("Topic", "topic", |it| &it.topic)
+        .number("Partition", "partition", |it| it.partition)
+        .number("Old offset", "old_offset", |it| it.old_offset)
+        .number("New offset", "new_offset", |it| it.new_offset)
+        .number("Change", "change", distance)
+        .number("New lag", "lag", lag);
+    let table = columns.show(params, &plan.offsets, |change| {
+        html! {
             tr {
                 td { (view::name(&change.topic)) }
                 td.num { (change.partition) }
@@ -122,11 +121,11 @@ fn confirmation(id: &str, plan: &Plan) -> Markup {
                     @if change.is_clamped { (view::badge(Tone::Warning, "Limited to the log")) " " }
                     strong { (count(change.new_offset)) }
                 }
-                td.num { @if distance > Some(0) { "+" } (optional(distance, count)) }
-                td.num { (optional(change.end_offset, |end| count(end.saturating_sub(change.new_offset)))) }
+                td.num { @if distance(change) > Some(0) { "+" } (optional(distance(change), count)) }
+                td.num { (optional(lag(change), count)) }
             }
         }
-    };
-    let card = view::card_with("Preview", html! { (consequence) (apply) }, view::table(&columns, rows));
+    });
+    let card = view::card_with("Preview", html! { (consequence) (apply) }, table);
     html! { div #preview { (card) } }
 }

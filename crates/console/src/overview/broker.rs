@@ -16,10 +16,10 @@ use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
 use super::traffic;
+use crate::diagnosis::Findings;
 use crate::error::within;
-use crate::view::Column::{Number, Text};
 use crate::view::format::{self, bytes, count, optional};
-use crate::view::{self, Chart, Page, Section, Tone, Unit};
+use crate::view::{self, Chart, ListParams, Page, Section, Table, Tone, Unit};
 use crate::{HttpError, Session};
 
 const CONFIG_TIMEOUT: Duration = Duration::from_secs(3);
@@ -75,20 +75,26 @@ pub(super) async fn json(session: Session, Path(id): Path<i32>) -> Result<Json<B
     load(&session.cluster, id).await.map(Json)
 }
 
-pub(super) async fn show(session: Session, Path(id): Path<i32>) -> Result<Markup, HttpError> {
+pub(super) async fn show(
+    session: Session,
+    Path(id): Path<i32>,
+    params: ListParams,
+) -> Result<Markup, HttpError> {
     let broker = load(&session.cluster, id).await?;
     let (report, node) = (&broker.report, broker.node.as_ref());
     let subtitle = html! {
-        (state(report, node.is_some()))
+        (state(report, node.is_some(), &session.findings.latest()))
         span {
             (report.listeners.join(" · "))
             @if let Some(rack) = &report.rack { " · rack " (view::name(rack)) }
         }
     };
     let busy = broker.history.iter().map(|sample| (sample.at, sample.busy_ratio));
-    let disks = html! {
-        @for disk in &broker.disks { tr { td.wrap.mono { (disk.path) } (disk_cells(disk)) } }
-    };
+    let disks: Vec<_> = broker.disks.iter().map(|disk| (id, disk)).collect();
+    let columns = Table::<(i32, &DiskReport)>::new("-used").text("Directory", "path", |it| &it.1.path);
+    let disks = disk_columns(columns).show(&params, &disks, |(_, disk)| {
+        html! { tr { td.wrap.mono { (disk.path) } (disk_cells(disk)) } }
+    });
     let body = html! {
         (view::unavailable(&broker.unavailable))
         @if report.is_fenced {
@@ -111,24 +117,25 @@ pub(super) async fn show(session: Session, Path(id): Path<i32>) -> Result<Markup
         @if node.is_some() {
             (traffic::charts(&broker.history))
             (Chart::new("Load", Unit::Ratio).series("Time in which the shards work", busy))
-            @let columns = [Text("Directory"), Text("Used"), Number("Logs"), Number("Free")];
-            (view::card("Disks", view::table(&columns, disks)))
-            (view::card("Configs that are set", config_table(broker.configs.as_deref())))
+            (view::card("Disks", disks))
+            (view::card("Configs that are set", config_table(&params, broker.configs.as_deref())))
         }
     };
     let title = format!("Broker {id}");
-    Ok(Page::detail(&session, Section::Overview, &title)
-        .subtitle(subtitle)
-        .render(view::live("broker", body)))
+    Ok(Page::detail(&session, Section::Brokers, &title).subtitle(subtitle).render(view::live("broker", body)))
 }
 
-fn config_table(configs: Option<&[Config]>) -> Markup {
+fn config_table(params: &ListParams, configs: Option<&[Config]>) -> Markup {
     let Some(configs) = configs else {
         let text = "The configs could not be read. They need the right `DESCRIBE_CONFIGS` on the cluster.";
         return html! { p.padded.muted { (view::prose(text)) } };
     };
-    let rows = html! {
-        @for config in configs {
+    let columns = Table::<Config>::new("name")
+        .text("Key", "name", |it| &it.name)
+        .mixed("Value", "value", |it| it.value.as_deref().unwrap_or_default())
+        .text("Source", "source", |it| it.source);
+    columns.show(params, configs, |config| {
+        html! {
             tr {
                 td.mono { (view::name(&config.name)) }
                 td.wrap {
@@ -147,27 +154,42 @@ fn config_table(configs: Option<&[Config]>) -> Markup {
                 }
             }
         }
-    };
-    view::table(&[Text("Key"), Text("Value"), Text("Source")], rows)
+    })
 }
 
-/// Returns the badge of a broker's state.
-pub(super) fn state(broker: &BrokerReport, is_reporting: bool) -> Markup {
-    match broker {
+/// Returns the badges of a broker's state and of its findings.
+pub(super) fn state(broker: &BrokerReport, is_reporting: bool, findings: &Findings) -> Markup {
+    let badges = findings.of_broker(broker.id);
+    let state = match broker {
         BrokerReport { is_fenced: true, .. } => view::badge(Tone::Critical, "Fenced"),
         BrokerReport { is_shutting_down: true, .. } => view::badge(Tone::Warning, "Shutting down"),
-        _ if is_reporting => view::badge(Tone::Good, "Online"),
-        _ => view::badge(Tone::Warning, "Not reporting"),
-    }
+        _ if !is_reporting => view::badge(Tone::Warning, "Not reporting"),
+        _ if findings.is_stale() => view::badge(Tone::Neutral, "Unknown"),
+        _ => view::badge(if badges.has_problem() { Tone::Neutral } else { Tone::Good }, "Online"),
+    };
+    html! { (state) " " (badges) }
 }
 
 pub(super) fn uptime(node: &NodeReport) -> String {
     format::duration((format::now().saturating_sub(node.started_at).max(0) / 1000) as f64)
 }
 
+pub(super) fn used_ratio(disk: &DiskReport) -> f64 {
+    1.0 - disk.free_bytes as f64 / disk.total_bytes as f64
+}
+
+/// Adds the columns of [`disk_cells`] to a table of disks, each with its broker's id.
+pub(super) fn disk_columns<'a>(first: Table<'a, (i32, &'a DiskReport)>) -> Table<'a, (i32, &'a DiskReport)> {
+    first
+        .parameter("sort_disks")
+        .ranked("Used", "used", |(_, it)| if it.is_offline { f64::INFINITY } else { used_ratio(it) })
+        .number("Logs", "size_bytes", |(_, it)| Some(it.log_bytes).filter(|_| !it.is_offline))
+        .number("Free", "usable_bytes", |(_, it)| Some(it.free_bytes).filter(|_| !it.is_offline))
+}
+
 /// Returns the cells of a disk's used share, the size of its logs, and its free space.
 pub(super) fn disk_cells(disk: &DiskReport) -> Markup {
-    let used = 1.0 - disk.free_bytes as f64 / disk.total_bytes as f64;
+    let used = used_ratio(disk);
     let tone = match used {
         0.95.. => Tone::Critical,
         0.85.. => Tone::Warning,

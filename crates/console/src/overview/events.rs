@@ -77,6 +77,7 @@ pub(super) fn merge(results: Vec<(BrokerId, Vec<Event>)>) -> Vec<ClusterEvent> {
 }
 
 async fn load(session: &Session, params: &ListParams, level: Level) -> Result<Events, HttpError> {
+    params.reject_sort()?;
     let query = EventsQuery { filter: params.filter.clone(), limit: EVENT_COUNT_MAX };
     let mut all = session.cluster.query_all(&query).await?;
     for (_, events) in &mut all.results {

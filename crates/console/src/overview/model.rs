@@ -1,5 +1,6 @@
 //! The model of the overview. Only the cluster's totals are required; any other part may be missing.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ottla_monitor::diagnosis::{Health, diagnose};
@@ -8,16 +9,16 @@ use ottla_monitor::report::{
     BalancerReport, ClusterQuery, ClusterReport, DiskReport, DisksQuery, EventsQuery, Finding, GroupSummary,
     HistoryQuery, NodeQuery, NodeReport, Sample,
 };
-use ottla_monitor::{Cluster, FanOut, QueryError, Unavailable};
+use ottla_monitor::{FanOut, QueryError, Unavailable};
 use ottla_protocol::error::ErrorCode;
 use serde::Serialize;
 
 use super::events::{self, ClusterEvent};
 use super::traffic;
 use crate::view::ListParams;
-use crate::{HttpError, groups};
+use crate::{HttpError, Session, groups};
 
-const FINDING_COUNT: usize = 3;
+const FINDING_COUNT: usize = 5;
 const GROUP_COUNT: usize = 5;
 const EVENT_COUNT: usize = 8;
 
@@ -33,7 +34,7 @@ pub(super) struct Overview {
     /// `true` if the user may not describe the cluster, which leaves the nodes and all below them empty.
     pub is_restricted: bool,
     pub group_count: usize,
-    /// The groups with the largest lag.
+    /// The first groups, by default those with the largest lag.
     #[serde(serialize_with = "public")]
     pub groups: Vec<GroupSummary>,
     pub nodes: BTreeMap<i32, NodeReport>,
@@ -48,13 +49,13 @@ pub(super) struct Overview {
     pub unavailable: Vec<Unavailable>,
 }
 
-pub(super) async fn load(cluster: &Cluster) -> Result<Overview, HttpError> {
-    let first_groups = ListParams::first(GROUP_COUNT);
+pub(super) async fn load(session: &Session, params: &ListParams) -> Result<Overview, HttpError> {
+    let (cluster, first_groups) = (&session.cluster, params.first(GROUP_COUNT));
     let latest_events = EventsQuery { filter: String::new(), limit: EVENT_COUNT };
     let (report, diagnosis, groups, nodes, disks, history, events, quorum, balancer) = tokio::join!(
         cluster.query_any(&ClusterQuery {}),
         diagnose(cluster),
-        groups::load(cluster, &first_groups, None),
+        groups::load(session, &first_groups, None),
         cluster.query_all(&NodeQuery {}),
         cluster.query_all(&DisksQuery {}),
         cluster.query_all(&HistoryQuery { after: 0 }),
@@ -63,6 +64,10 @@ pub(super) async fn load(cluster: &Cluster) -> Result<Overview, HttpError> {
         cluster.balancer(),
     );
     let (report, mut diagnosis, groups) = (report?, diagnosis?, groups?);
+    session.findings.store(&diagnosis);
+    // A broker that is down explains the other findings of its severity, so it precedes them.
+    let is_cause = |it: &Finding| ["no_controller", "fenced_broker", "unreachable_node"].contains(&&*it.kind);
+    diagnosis.findings.sort_by_key(|it| Reverse((it.severity, is_cause(it))));
     diagnosis.findings.truncate(FINDING_COUNT);
     let is_restricted = nodes.as_ref().is_err_and(is_forbidden);
     let mut unavailable = groups.unavailable;
@@ -104,12 +109,12 @@ fn client_address(listeners: &[String], own: &str) -> String {
     addresses.find(|address| *address != own).unwrap_or(own).to_owned()
 }
 
-fn is_forbidden(error: &QueryError) -> bool {
+pub(super) fn is_forbidden(error: &QueryError) -> bool {
     error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
 }
 
 /// Returns the results of a query, which are empty if the user may not see them.
-fn results<T>(
+pub(super) fn results<T>(
     all: Result<FanOut<T>, QueryError>,
     unavailable: &mut Vec<Unavailable>,
 ) -> Result<Vec<(ottla_protocol::types::BrokerId, T)>, QueryError> {

@@ -2,24 +2,47 @@
 
 use maud::{Markup, html};
 use ottla_monitor::health::ReplicaState;
-use ottla_monitor::json::Quorum;
-use ottla_monitor::report::{BalancerReport, Sample};
+use ottla_monitor::json::{Quorum, QuorumReplica};
+use ottla_monitor::report::{BalancerReport, MoveReport, Sample};
 
 use super::model::{Overview, load};
-use super::{broker, events, traffic};
-use crate::view::Column::{Number, Text};
+use super::{brokers, events, traffic};
 use crate::view::format::{self, byte_rate, count, optional};
-use crate::view::{self, Icon, Page, Section, Tone};
+use crate::view::{self, Icon, ListParams, Page, Section, Table, Tone};
 use crate::{HttpError, Session, diagnosis, groups};
 
-pub(super) async fn show(session: Session) -> Result<Markup, HttpError> {
-    let overview = load(&session.cluster).await?;
+pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup, HttpError> {
+    let overview = load(&session, &params).await?;
+    let (findings, Overview { cluster, nodes, disks, unavailable, .. }) =
+        (session.findings.latest(), &overview);
+    let rows = brokers::rows(&cluster.brokers, nodes, disks, overview.quorum.as_ref(), unavailable);
+    let broker_table = brokers::columns(&findings, overview.is_restricted).parameter("sort_brokers").show(
+        &params,
+        &rows,
+        |it| brokers::row(it, &findings, overview.is_restricted),
+    );
+    let broker_card = html! { @if !rows.is_empty() { (view::card("Brokers", broker_table)) } };
+    let group_card = html! {
+        @if !overview.groups.is_empty() {
+            @let all = html! { a href="/groups" { "All groups" } };
+            (view::card_with("Groups", all, groups::table(&params, &overview.groups, &findings)))
+        }
+    };
+    // A table with a problem precedes the charts, and that with the worse problem is first.
+    let mut cards = [
+        (rows.iter().map(|it| it.rank(&findings)).max().unwrap_or(0), broker_card),
+        (overview.groups.iter().map(|it| findings.of_group(&it.id).rank()).max().unwrap_or(0), group_card),
+    ]
+    .map(|(rank, card)| (Some(rank).filter(|rank| *rank >= 2), card));
+    cards.sort_by_key(|(rank, _)| std::cmp::Reverse(*rank));
     let is_empty = overview.cluster.topic_count == 0;
     let body = html! {
         (health(&overview))
+        (problems(&overview))
         (view::unavailable(&overview.unavailable))
         @if is_empty && !overview.is_restricted { (first_steps(&overview.bootstrap_servers, &session)) }
         (tiles(&overview))
+        @for (_, card) in cards.iter().filter(|it| it.0.is_some()) { (card) }
         @if overview.is_restricted {
             (view::notice(Tone::Neutral, view::prose(
                 "Traffic, disks, the quorum and events need the right `DESCRIBE` on the cluster. The numbers \
@@ -28,16 +51,12 @@ pub(super) async fn show(session: Session) -> Result<Markup, HttpError> {
         } @else {
             (traffic::charts(&overview.history))
         }
-        @if !overview.cluster.brokers.is_empty() { (view::card("Brokers", brokers(&overview))) }
-        @if let Some(report) = &overview.balancer { (balancer(report)) }
-        @if !overview.groups.is_empty() {
-            @let all = html! { a href="/groups" { "All groups" } };
-            (view::card_with("Groups by lag", all, groups::table(&overview.groups)))
-        }
+        @for (_, card) in cards.iter().filter(|it| it.0.is_none()) { (card) }
+        @if let Some(report) = &overview.balancer { (balancer(&params, report)) }
         @if !overview.is_restricted {
             div.columns {
-                (quorum(overview.quorum.as_ref()))
-                (view::card("Disks", disks(&overview)))
+                (quorum(&params, overview.quorum.as_ref()))
+                (view::card("Disks", brokers::disk_table(&params, &rows)))
             }
             (view::card_with(
                 "Recent events",
@@ -60,11 +79,11 @@ pub(super) async fn show(session: Session) -> Result<Markup, HttpError> {
 
 fn health(overview: &Overview) -> Markup {
     let Overview { health, cluster, findings, .. } = overview;
-    let is_in_sync = cluster.under_replicated_count == 0 && cluster.offline_count == 0;
+    let is_in_sync =
+        overview.unavailable.is_empty() && cluster.under_replicated_count == 0 && cluster.offline_count == 0;
     let details = html! {
         @if health.has_problems() {
             " " a href="/diagnosis" { "See the diagnosis" }
-            ul { @for finding in findings { li { (view::prose(&finding.summary)) } } }
         } @else {
             @if is_in_sync && cluster.partition_count > 0 { " Every partition is online and in sync." }
             @if let Some(finding) = findings.first() {
@@ -73,6 +92,20 @@ fn health(overview: &Overview) -> Markup {
         }
     };
     diagnosis::page::banner(health, details)
+}
+
+/// Returns the worst problem with its remedy, and the next ones in brief.
+fn problems(overview: &Overview) -> Markup {
+    let mut problems = overview.findings.iter().filter(|finding| finding.is_problem()).peekable();
+    let Some(worst) = problems.next() else { return html! {} };
+    html! {
+        (diagnosis::page::finding(worst, true))
+        @if problems.peek().is_some() {
+            ul.card.problems aria-label="Further problems" {
+                @for finding in problems { (diagnosis::page::finding_line(finding)) }
+            }
+        }
+    }
 }
 
 fn first_steps(bootstrap: &str, session: &Session) -> Markup {
@@ -109,9 +142,13 @@ fn tiles(overview: &Overview) -> Markup {
         (cluster.under_replicated_count, "under-replicated", Tone::Warning),
         (cluster.reassigning_count, "being reassigned", Tone::Info),
     ];
+    let is_partial = !overview.unavailable.is_empty();
     let note = |problems: &[(usize, &str, Tone)], otherwise: &str| match problems.iter().find(|it| it.0 > 0) {
         Some((number, text, tone)) => {
             html! { span class={ "toned " (tone.class()) } { (count(*number)) " " (text) } }
+        }
+        None if is_partial || overview.health.is_stale => {
+            html! { span class={ "toned " (Tone::Warning.class()) } { "Unknown state" } }
         }
         None => html! { (otherwise) },
     };
@@ -119,7 +156,9 @@ fn tiles(overview: &Overview) -> Markup {
         (fenced_count, "fenced", Tone::Critical),
         (overview.unavailable.len(), "not reporting", Tone::Warning),
     ];
-    let latest = |value: fn(&Sample) -> String| optional(overview.history.last(), value);
+    let latest = |value: fn(&Sample) -> f64, show: fn(f64) -> String| {
+        optional(overview.history.last(), |it| format::sum(value(it), is_partial, show))
+    };
     let stored = overview.disks.values().flatten().map(|disk| disk.log_bytes).fold(0, u64::saturating_add);
     let lag = overview.groups.first().and_then(|group| group.lag);
     view::tiles(html! {
@@ -127,84 +166,52 @@ fn tiles(overview: &Overview) -> Markup {
             (view::tile("Brokers", count(cluster.brokers.len()), note(&broker_problems, "All online")))
         }
         (view::tile("Topics", count(cluster.topic_count), html! {
-            @if !overview.is_restricted { (format::bytes(stored)) " on disk" }
+            @if !overview.is_restricted { (format::sum(stored, is_partial, format::bytes)) " on disk" }
         }))
         (view::tile("Partitions", count(cluster.partition_count), note(&partition_problems, "All in sync")))
-        (view::tile("Groups", count(overview.group_count), html! {
+        (view::tile("Groups", format::sum(overview.group_count, is_partial, count), html! {
             @if let Some(lag) = lag { "Largest lag " (format::compact(lag as f64)) }
         }))
         @if !overview.is_restricted {
-            (view::tile("In", latest(|it| byte_rate(it.bytes_in_rate)), html! {
-                (latest(|it| format::compact(it.records_in_rate))) " records/s"
+            (view::tile("In", latest(|it| it.bytes_in_rate, byte_rate), html! {
+                (latest(|it| it.records_in_rate, format::compact)) " records/s"
             }))
-            (view::tile("Out", latest(|it| byte_rate(it.bytes_out_rate)), "To consumers"))
+            (view::tile("Out", latest(|it| it.bytes_out_rate, byte_rate), "To consumers"))
         }
     })
 }
 
-fn brokers(overview: &Overview) -> Markup {
-    let mut columns =
-        vec![Text("Broker"), Text("State"), Text("Address"), Number("Leaders"), Number("Replicas")];
-    if !overview.is_restricted {
-        columns.extend(["In", "Out", "Busy", "Memory", "Uptime"].map(Number));
-    }
-    let controller = overview.quorum.as_ref().and_then(|quorum| quorum.leader);
-    let rows = html! {
-        @for report in &overview.cluster.brokers {
-            @let node = overview.nodes.get(&report.id);
-            @let latest = node.and_then(|node| node.latest.as_ref());
-            @let is_reporting = overview.unavailable.iter().all(|missing| missing.node != report.id);
-            tr {
-                td { (view::link(&format!("/brokers/{}", report.id), &format!("Broker {}", report.id))) }
-                td {
-                    (broker::state(report, is_reporting))
-                    @if controller == Some(report.id) { " " (view::badge(Tone::Info, "Controller")) }
-                }
-                td.muted {
-                    @if let Some(listener) = report.listeners.first() {
-                        (view::name(listener.split_once("://").map_or(listener.as_str(), |parts| parts.1)))
-                    } @else { (format::UNKNOWN) }
-                    @if let Some(rack) = &report.rack { " · " (view::name(rack)) }
-                }
-                td.num { (count(report.leader_count)) }
-                td.num { (count(report.replica_count)) }
-                @if !overview.is_restricted {
-                    td.num { (optional(latest, |it| byte_rate(it.bytes_in_rate))) }
-                    td.num { (optional(latest, |it| byte_rate(it.bytes_out_rate))) }
-                    td.num { (optional(latest, |it| format::percent(it.busy_ratio))) }
-                    td.num { (optional(node, |it| format::bytes(it.resident_bytes))) }
-                    td.num { (optional(node, broker::uptime)) }
-                }
-            }
-        }
-    };
-    view::table(&columns, rows)
-}
-
-fn balancer(report: &BalancerReport) -> Markup {
+fn balancer(params: &ListParams, report: &BalancerReport) -> Markup {
     let brokers = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
-    let rows = html! {
-        @for it in &report.moves {
+    let copied = |it: &MoveReport| it.copied_bytes as f64 / it.size_bytes.max(1) as f64;
+    let columns = Table::<MoveReport>::new("")
+        .parameter("sort_moves")
+        .text("Partition", "topic", |it| &it.topic)
+        .index("From broker", "from", |it| it.from.first().copied())
+        .index("To broker", "to", |it| it.to.first().copied())
+        .ranked("Copied", "copied", copied)
+        .number("Size", "size_bytes", |it| it.size_bytes);
+    let table = columns.show(params, &report.moves, |it| {
+        html! {
             tr {
                 td { (view::link(&view::topic_url(&it.topic), &format!("{}-{}", it.topic, it.partition))) }
                 td { (brokers(&it.from)) }
                 td { (brokers(&it.to)) }
-                td { (view::meter(it.copied_bytes as f64 / it.size_bytes.max(1) as f64, Tone::Info)) }
+                td { (view::meter(copied(it), Tone::Info)) }
                 td.num { (format::bytes(it.size_bytes)) }
             }
         }
-    };
-    let columns = [Text("Partition"), Text("From broker"), Text("To broker"), Text("Copied"), Number("Size")];
+    });
     let mut summary = report.summary() + ".";
     summary[..1].make_ascii_uppercase();
     let content = html! {
         p.padded { (summary) }
-        @if !report.moves.is_empty() { (view::table(&columns, rows)) }
+        @if !report.moves.is_empty() { (table) }
     };
     view::card("Balancer", content)
 }
 
-fn quorum(quorum: Option<&Quorum>) -> Markup {
+pub(super) fn quorum(params: &ListParams, quorum: Option<&Quorum>) -> Markup {
     let Some(quorum) = quorum else {
         let help = "Topics and leaders cannot change without one. Check that a majority of the voters runs.";
         return view::card(
@@ -212,14 +219,21 @@ fn quorum(quorum: Option<&Quorum>) -> Markup {
             view::empty_state(Icon::Warning, "No active controller responded", help),
         );
     };
-    let rows = html! {
-        @for voter in &quorum.voters {
-            @let is_leader = quorum.leader == Some(voter.id);
-            @let since_fetch = voter.since_fetch_ms.filter(|_| !is_leader).map(|ms| ms as f64 / 1000.0);
+    let is_leader = |voter: &QuorumReplica| quorum.leader == Some(voter.id);
+    let since_fetch =
+        |it: &QuorumReplica| it.since_fetch_ms.filter(|_| !is_leader(it)).map(|ms| ms as f64 / 1e3);
+    let columns = Table::<QuorumReplica>::new("id")
+        .parameter("sort_voters")
+        .index("Voter", "id", |it| it.id)
+        .ranked("Role", "role", |it| if it.state == ReplicaState::Away { 2 } else { u8::from(is_leader(it)) })
+        .number("Lag", "lag", |it| it.lag)
+        .number("Last fetch", "since_fetch", since_fetch);
+    let table = columns.show(params, &quorum.voters, |voter| {
+        html! {
             tr {
                 td { "Node " (voter.id) }
                 td {
-                    @if is_leader {
+                    @if is_leader(voter) {
                         (view::badge(Tone::Info, "Leader"))
                     } @else if voter.state != ReplicaState::Away {
                         (view::badge(Tone::Neutral, "Follower"))
@@ -228,25 +242,13 @@ fn quorum(quorum: Option<&Quorum>) -> Markup {
                     }
                 }
                 td.num { (optional(voter.lag, count)) }
-                td.num { (optional(since_fetch, |seconds| format::duration(seconds) + " ago")) }
+                td.num { (optional(since_fetch(voter), |seconds| format::duration(seconds) + " ago")) }
             }
         }
-    };
+    });
     let note = html! {
         "Epoch " (quorum.epoch)
         @if !quorum.observers.is_empty() { " · " (format::plural(quorum.observers.len(), "observer")) }
     };
-    let columns = [Text("Voter"), Text("Role"), Number("Lag"), Number("Last fetch")];
-    view::card_with("Quorum", note, view::table(&columns, rows))
-}
-
-fn disks(overview: &Overview) -> Markup {
-    let rows = html! {
-        @for (id, disks) in &overview.disks {
-            @for disk in disks {
-                tr { td title=(disk.path) { "Broker " (id) } (broker::disk_cells(disk)) }
-            }
-        }
-    };
-    view::table(&[Text("Broker"), Text("Used"), Number("Logs"), Number("Free")], rows)
+    view::card_with("Quorum", note, table)
 }

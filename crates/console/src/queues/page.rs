@@ -5,16 +5,17 @@ use maud::{Markup, html};
 use ottla_monitor::queues::{DelayTopic, Queue};
 
 use super::{Detail, GroupId, Letter, Listing, REDRIVE_COUNT_MAX};
-use crate::view::Column::{Number, Text};
+use crate::diagnosis::Findings;
 use crate::view::format::{self, count, duration, optional};
-use crate::view::{self, Action, FormDialog, Icon, ListParams, Page, Section, Tone};
+use crate::view::{self, Action, FormDialog, Icon, ListParams, Page, Section, Table, Tone};
 use crate::{HttpError, Session};
 
 pub(super) async fn list(session: Session, params: ListParams) -> Result<Markup, HttpError> {
     let Listing { page, total } = super::list(&session.cluster, &params).await?;
+    let findings = session.findings.latest();
     let queues = html! {
         @if total > 0 {
-            (queue_table(&page.queues)) (view::pager(&params, total))
+            (queue_table(&params, &page.queues, &findings)) (view::pager(&params, total))
         } @else if params.filter.is_empty() {
             (view::empty_state(Icon::Tray, "No queues", html! {
                 "A share group reads a topic as a queue." (view::command("ottla consume jobs --share-group workers"))
@@ -26,7 +27,9 @@ pub(super) async fn list(session: Session, params: ListParams) -> Result<Markup,
     let content = html! {
         (view::unavailable(&page.unavailable))
         (view::card("", queues))
-        @if !page.delay_topics.is_empty() { (view::card("Delay topics", delay_table(&page.delay_topics))) }
+        @if !page.delay_topics.is_empty() {
+            (view::card("Delay topics", delay_table(&params, &page.delay_topics, &findings)))
+        }
     };
     Ok(Page::new(&session, Section::Queues, "Queues").render(html! {
         (view::filter_box(&params, "Filter queues"))
@@ -37,6 +40,7 @@ pub(super) async fn list(session: Session, params: ListParams) -> Result<Markup,
 pub(super) async fn detail(
     session: Session,
     Query(GroupId { id }): Query<GroupId>,
+    params: ListParams,
 ) -> Result<Markup, HttpError> {
     let Detail { queue, dead_letters, unavailable } = super::load(&session.cluster, id.clone()).await?;
     let query = format!("?id={}", view::encode(&id));
@@ -64,7 +68,9 @@ pub(super) async fn detail(
             ),
         ),
         (Some(_), true) => view::card("Dead letters", view::empty_state(Icon::Check, "No dead letters", "")),
-        (Some(_), false) => view::card_with("Oldest dead letters", redrive, letter_table(&dead_letters)),
+        (Some(_), false) => {
+            view::card_with("Oldest dead letters", redrive, letter_table(&params, &dead_letters))
+        }
     };
     let mut facts: Vec<_> =
         queue.configs.iter().map(|(key, value)| (key.as_str(), view::name(value))).collect();
@@ -99,14 +105,39 @@ pub(super) async fn detail(
     Ok(page.render(html! { (view::live("queue", content)) (dialog) }))
 }
 
-fn queue_table(queues: &[Queue]) -> Markup {
-    let numbers = ["Workers", "Ready", "In flight", "Backing off", "Delayed", "Dead", "Oldest"].map(Number);
+pub(super) fn queue_columns() -> Table<'static, Queue> {
+    Table::<Queue>::new("group")
+        .text("Group", "group", |it| &it.group)
+        .text("Topics", "topics", |it| it.topics.first().map_or("", String::as_str))
+        .number("Workers", "workers", |it| it.workers)
+        .number("Ready", "ready", |it| it.ready)
+        .number("In flight", "in_flight", |it| it.in_flight)
+        .number("Backing off", "backing_off", |it| it.backing_off)
+        .number("Delayed", "delayed", |it| it.delayed)
+        .number("Dead", "dead", |it| it.dead)
+        .number("Oldest", "oldest_seconds", |it| it.oldest_seconds)
+}
+
+pub(super) fn delay_columns() -> Table<'static, DelayTopic> {
+    Table::<DelayTopic>::new("topic")
+        .parameter("sort_delay_topics")
+        .text("Delay topic", "topic", |it| &it.topic)
+        .text("Target", "target", |it| &it.target)
+        .number("Pending", "pending", |it| it.pending)
+        .index("Next due", "next_due_at", |it| it.next_due_at)
+}
+
+fn queue_table(params: &ListParams, queues: &[Queue], findings: &Findings) -> Markup {
     let rows = html! {
         @for queue in queues {
             tr {
                 td {
                     (view::link(&format!("/queues/view?id={}", view::encode(&queue.group)), &queue.group))
-                    @if !queue.problems.is_empty() { " " (view::badge(Tone::Warning, "Needs attention")) }
+                    @let badges = findings.of_group(&queue.group);
+                    " " (badges)
+                    @if !queue.problems.is_empty() && !badges.has_problem() {
+                        (view::badge(Tone::Warning, "Needs attention"))
+                    }
                 }
                 td {
                     @for topic in queue.topics.iter().take(3) { div { (view::link(&view::topic_url(topic), topic)) } }
@@ -119,14 +150,14 @@ fn queue_table(queues: &[Queue]) -> Markup {
             }
         }
     };
-    view::table(&[Text("Group"), Text("Topics")].into_iter().chain(numbers).collect::<Vec<_>>(), rows)
+    queue_columns().render(params, rows)
 }
 
-fn delay_table(topics: &[DelayTopic]) -> Markup {
+fn delay_table(params: &ListParams, topics: &[DelayTopic], findings: &Findings) -> Markup {
     let rows = html! {
         @for it in topics {
             tr {
-                td { (view::link(&view::topic_url(&it.topic), &it.topic)) }
+                td { (view::link(&view::topic_url(&it.topic), &it.topic)) " " (findings.of_topic(&it.topic)) }
                 td { (view::link(&view::topic_url(&it.target), &it.target)) }
                 td.num { (optional(it.pending, count)) }
                 td.wrap {
@@ -139,16 +170,24 @@ fn delay_table(topics: &[DelayTopic]) -> Markup {
             }
         }
     };
-    view::table(&[Text("Delay topic"), Text("Target"), Number("Pending"), Text("Next due")], rows)
+    delay_columns().render(params, rows)
 }
 
-fn letter_table(letters: &[Letter]) -> Markup {
+fn letter_table(params: &ListParams, letters: &[Letter]) -> Markup {
     let text = |it: &Letter, field: &Option<String>| match field {
         Some(text) => html! { span.mono { (view::name(text)) } },
         None => html! { span.muted { @if it.is_deleted { "deleted" } @else { "null" } } },
     };
-    let rows = html! {
-        @for it in letters {
+    let columns = Table::<Letter>::new("")
+        .ranked("Time", "died_at", |it| it.died_at)
+        .text("Partition", "topic", |it| &it.topic)
+        .number("Offset", "offset", |it| it.offset)
+        .number("Deliveries", "delivery_count", |it| it.delivery_count)
+        .text("Reason", "reason", |it| &it.reason)
+        .mixed("Key", "key", |it| it.key.as_deref().unwrap_or_default())
+        .mixed("Value", "value", |it| it.value.as_deref().unwrap_or_default());
+    columns.show(params, letters, |it| {
+        html! {
             tr {
                 td.muted { (format::time(it.died_at)) }
                 td { (view::link(&view::topic_url(&it.topic), &format!("{}-{}", it.topic, it.partition))) }
@@ -159,15 +198,5 @@ fn letter_table(letters: &[Letter]) -> Markup {
                 td.wrap { (text(it, &it.value)) }
             }
         }
-    };
-    let columns = [
-        Text("Time"),
-        Text("Partition"),
-        Number("Offset"),
-        Number("Deliveries"),
-        Text("Reason"),
-        Text("Key"),
-        Text("Value"),
-    ];
-    view::table(&columns, rows)
+    })
 }

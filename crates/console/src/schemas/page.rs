@@ -9,8 +9,7 @@ use ottla_registry::{Entry, subject};
 use similar::{Algorithm, ChangeTag};
 
 use super::{Detail, Selection};
-use crate::view::Column::{Number, Text};
-use crate::view::{self, Action, FormDialog, Icon, ListParams, Page, Section, field, format};
+use crate::view::{self, Action, FormDialog, Icon, ListParams, Page, Section, Table, field, format};
 use crate::{HttpError, Session};
 
 const LEVELS: [&str; 7] =
@@ -20,6 +19,15 @@ const VERSION_COUNT_MAX: usize = 15;
 const LINE_COUNT_MAX: usize = 5_000;
 /// Time after which a comparison settles for a longer list of differences.
 const DIFF_TIMEOUT: Duration = Duration::from_millis(300);
+
+pub(super) fn columns() -> Table<'static, Entry> {
+    Table::<Entry>::new("subject")
+        .text("Subject", "subject", |it| &it.subject)
+        .text("Format", "format", |it| it.schema_type.name())
+        .text("For the topic", "topic", |it| subject::topic_of(&it.subject).unwrap_or_default())
+        .number("Latest version", "version", |it| it.version)
+        .number("Id", "id", |it| it.id)
+}
 
 pub(super) async fn list(session: Session, params: ListParams) -> Result<Markup, HttpError> {
     let page = super::list(&session, &params).await?;
@@ -36,7 +44,7 @@ pub(super) async fn list(session: Session, params: ListParams) -> Result<Markup,
     };
     let content = html! {
         @if page.total > 0 {
-            (view::table(&[Text("Subject"), Text("Format"), Text("For the topic"), Number("Latest version"), Number("Id")], rows))
+            (columns().render(&params, rows))
             (view::pager(&params, page.total))
         } @else if params.filter.is_empty() {
             (view::empty_state(Icon::Braces, "No schemas", html! {
@@ -183,6 +191,6 @@ fn register_dialog(entry: &Entry, then: &str) -> Markup {
     })
 }
 
-fn url_of(subject: &str) -> String {
+pub(crate) fn url_of(subject: &str) -> String {
     format!("/schemas/view?subject={}", view::encode(subject))
 }

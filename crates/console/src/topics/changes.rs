@@ -39,12 +39,13 @@ pub(super) async fn create(
     Json(creation): Json<Creation>,
 ) -> Result<(StatusCode, Json<CreatedTopic>), HttpError> {
     check_name(&creation.name)?;
-    creation.configs.iter().try_for_each(|(key, value)| super::configs::check_size(key, value))?;
     // With -1 the broker uses its default.
-    let topic = NewTopic::new(&creation.name)
+    let mut topic = NewTopic::new(&creation.name)
         .partitions(creation.partitions.unwrap_or(-1))
         .replication_factor(creation.replication_factor.unwrap_or(-1));
-    let topic = creation.configs.into_iter().fold(topic, |topic, (key, value)| topic.config(key, value));
+    for (key, value) in &creation.configs {
+        topic = topic.config(key.clone(), super::configs::parse(key, value)?);
+    }
     let created = session.cluster.admin().create_topic(&topic).await?;
     Ok((StatusCode::CREATED, Json(CreatedTopic::new(&creation.name, &created))))
 }
@@ -98,9 +99,25 @@ pub(super) fn create_dialog() -> Markup {
                     input name="replication_factor" type="number" min="1" placeholder="Broker's default";
                 }))
             }
-            (field("Configs", "Optional. One `key=value` per line.", html! {
-                textarea name="configs" data-type="pairs" rows="3" spellcheck="false"
-                    placeholder="cleanup.policy=compact" {}
+            (field("Cleanup", "Compaction keeps the latest record of each key.", html! {
+                select name="configs[cleanup.policy]" {
+                    option value="" { "Broker's default" }
+                    option value="delete" { "Delete old records" }
+                    option value="compact" { "Compact" }
+                    option value="compact,delete" { "Compact, and delete old records" }
+                }
+            }))
+            div.field-pair data-when="configs[cleanup.policy]=,delete" {
+                (field("Retention time", "Such as `7d`, or `-1` for no limit.", html! {
+                    input name="configs[retention.ms]" placeholder="Broker's default" spellcheck="false";
+                }))
+                (field("Retention size", "Per partition, such as `10GiB`.", html! {
+                    input name="configs[retention.bytes]" placeholder="Broker's default" spellcheck="false";
+                }))
+            }
+            (field("Other configs", "Optional. One `key=value` per line.", html! {
+                textarea name="configs" data-type="pairs" rows="2" spellcheck="false"
+                    placeholder="max.message.bytes=5MiB" {}
             }))
         })
 }

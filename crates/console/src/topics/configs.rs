@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{detail, frame, metadata};
-use crate::view::{self, Action, Column, Confirmation, FormDialog, Icon, ListParams, Paged, Tone, format};
+use crate::view::{self, Action, Confirmation, FormDialog, Icon, ListParams, Paged, Table, Tone, format};
 use crate::{HttpError, Session};
 
 /// Maximum size of a string in Kafka's protocol, in bytes.
@@ -45,7 +45,7 @@ pub(super) async fn set(
     Path((name, key)): Path<(String, String)>,
     Json(Assignment { value }): Json<Assignment>,
 ) -> Result<Json<Value>, HttpError> {
-    check_size(&key, &value)?;
+    let value = parse(&key, &value)?;
     alter(&session.cluster, name, ConfigChange::set(&key, &value)).await?;
     Ok(Json(json!({ "name": key, "value": value })))
 }
@@ -75,7 +75,7 @@ pub(super) async fn page(
         Ok(configs) if configs.total == 0 => {
             view::empty_state(Icon::Search, "No config matches the filter", "Try a shorter part of the key.")
         }
-        Ok(configs) => html! { (table(&url, &configs.items)) (view::pager(&params, configs.total)) },
+        Ok(configs) => html! { (table(&params, &url, &configs.items)) (view::pager(&params, configs.total)) },
         Err(error) => {
             view::empty_state(Icon::Lock, "The configs are not available", view::prose(&error.message))
         }
@@ -88,8 +88,14 @@ pub(super) async fn page(
     Ok(frame::render(&session, &topic?, "Configs", &content))
 }
 
+/// Returns the value that Kafka expects for one that may have a unit, such as `7d`.
+pub(super) fn parse(key: &str, value: &str) -> Result<String, HttpError> {
+    check_size(key, value)?;
+    format::parse_config(key, value).map_err(HttpError::bad_request)
+}
+
 /// Rejects a key or value that the protocol cannot carry.
-pub(super) fn check_size(key: &str, value: &str) -> Result<(), HttpError> {
+fn check_size(key: &str, value: &str) -> Result<(), HttpError> {
     if key.len().max(value.len()) > STRING_SIZE_MAX {
         let message = format!("a config's key and value may have at most {STRING_SIZE_MAX} bytes each");
         return Err(HttpError::bad_request(message));
@@ -106,7 +112,6 @@ async fn load(cluster: &Cluster, name: &str, params: &ListParams) -> Result<Page
     let mut entries = cluster.admin().describe_configs(&ConfigResource::Topic(name.to_owned())).await?;
     entries.retain(|entry| params.matches(&entry.name));
     entries.sort_by_cached_key(|entry| (entry.source != ConfigSource::Topic, entry.name.clone()));
-    let total = entries.len();
     let configs = entries.into_iter().map(|entry| Config {
         entry: json::Config::from(&entry),
         is_override: entry.source == ConfigSource::Topic,
@@ -120,14 +125,24 @@ async fn load(cluster: &Cluster, name: &str, params: &ListParams) -> Result<Page
             other => other.name(),
         },
     });
-    Ok(params.select(configs, total))
+    columns().select(params, configs.collect())
+}
+
+fn columns() -> Table<'static, Config> {
+    Table::<Config>::new("")
+        .text("Key", "name", |it| &it.entry.name)
+        .mixed("Value", "value", |it| it.entry.value.as_deref().unwrap_or_default())
+        .text("Source", "source", |it| it.source_label)
+        .actions()
 }
 
 fn set_dialog(url: &str) -> Markup {
     let dialog = FormDialog::new("set-config", "Set config", "PUT", &format!("{url}/{{key}}"));
+    let hint = "Times and sizes may have units, such as `7d` or `10GiB`. The change takes effect at once. A \
+                shorter retention deletes records.";
     dialog.done("Set {key}.").render(html! {
         (view::field("Key", "", html! { input.mono name="key" readonly tabindex="-1"; }))
-        (view::field("Value", "The change takes effect at once. A shorter retention deletes records.", html! {
+        (view::field("Value", hint, html! {
             input.mono name="value" data-keep-empty autofocus spellcheck="false";
         }))
     })
@@ -140,7 +155,7 @@ fn reset_button(url: &str, key: &str) -> Action {
         .done(&format!("Reset {key}."))
 }
 
-fn table(url: &str, configs: &[Config]) -> Markup {
+fn table(params: &ListParams, url: &str, configs: &[Config]) -> Markup {
     let rows = html! {
         @for config in configs {
             @let value = config.entry.value.as_deref().unwrap_or_default();
@@ -171,7 +186,7 @@ fn table(url: &str, configs: &[Config]) -> Markup {
             }
         }
     };
-    view::table(&[Column::Text("Key"), Column::Text("Value"), Column::Text("Source"), Column::Actions], rows)
+    columns().render(params, rows)
 }
 
 /// Returns a duration or a size in larger units, if that helps.

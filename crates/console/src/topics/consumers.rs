@@ -15,7 +15,7 @@ pub(super) async fn api(
     params: ListParams,
 ) -> Result<Json<Groups>, HttpError> {
     metadata::describe(session.cluster.client(), &name).await?;
-    load(&session.cluster, &params, Some(&name)).await.map(Json)
+    load(&session, &params, Some(&name)).await.map(Json)
 }
 
 pub(super) async fn page(
@@ -26,10 +26,10 @@ pub(super) async fn page(
     let cluster = &session.cluster;
     let topic = metadata::describe(cluster.client(), &name).await?;
     let (topic, list) =
-        tokio::try_join!(detail::load(cluster, &name, &topic), load(cluster, &params, Some(&name)))?;
+        tokio::try_join!(detail::load(cluster, &name, &topic), load(&session, &params, Some(&name)))?;
     let list = html! {
         @if list.groups.total > 0 {
-            (table(&list.groups.items))
+            (table(&params, &list.groups.items, &session.findings.latest()))
             (view::pager(&params, list.groups.total))
         } @else if params.filter.is_empty() {
             (view::empty_state(Icon::People, "No group reads this topic", html! {

@@ -1,6 +1,7 @@
 //! The summary of a topic: its metadata, and the sum of the nodes' shares of it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Path;
@@ -11,14 +12,19 @@ use ottla_monitor::report::{TieringReport, TopicSummary, TopicUsageQuery};
 use ottla_monitor::{Cluster, Unavailable};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::types::BrokerId;
+use ottla_registry::{Registry, subject};
 use serde::Serialize;
 
 use super::metadata;
+use crate::diagnosis::Findings;
 use crate::view::{Tone, badge, format};
 use crate::{HttpError, Session};
 
 /// Maximum number of groups that a summary names.
 const GROUP_COUNT_MAX: usize = 10;
+/// Maximum number of subjects that a topic names, and the maximum time to wait for them.
+const SUBJECT_COUNT_MAX: usize = 10;
+const SUBJECTS_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The size and the traffic of a topic in the whole cluster, as of the monitors' latest samples.
 #[derive(Default, Serialize)]
@@ -35,6 +41,15 @@ pub(super) struct Usage {
     pub group_count: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tiering: Option<TieringReport>,
+    /// `true` if a broker has not responded or a partition is offline, so that the sums are lower bounds.
+    pub is_partial: bool,
+}
+
+impl Usage {
+    /// Formats one of the sums.
+    pub fn show<T: Default + PartialEq>(&self, value: T, format: impl FnOnce(T) -> String) -> String {
+        format::sum(value, self.is_partial, format)
+    }
 }
 
 /// One topic.
@@ -53,7 +68,11 @@ pub(super) struct TopicDetail {
     pub row: TopicRow,
     #[serde(rename = "topic_id")]
     pub id: String,
+    /// The first subjects that are named after the topic. It is empty if the registry did not respond.
+    pub subjects: Vec<String>,
     pub unavailable: Vec<Unavailable>,
+    /// The reason why the leaders and ISRs may be out of date.
+    pub staleness: Option<String>,
 }
 
 pub(super) async fn api(session: Session, Path(name): Path<String>) -> Result<Json<TopicDetail>, HttpError> {
@@ -86,10 +105,24 @@ pub(super) async fn load(
         replication_factor: topic.partitions.first().map_or(0, |first| first.replica_nodes.len()),
         under_replicated_count: count(|each| each.is_under_replicated()),
         offline_count: count(|each| each.is_offline()),
+        retention: None,
     };
-    let (mut usages, unavailable) = load_usage(cluster, vec![name.to_owned()]).await?;
-    let row = TopicRow { summary, usage: usages.remove(name).unwrap_or_default() };
-    Ok(TopicDetail { row, id: topic.topic_id.to_string(), unavailable })
+    let (usages, subjects, staleness) = tokio::join!(
+        load_usage(cluster, vec![name.to_owned()]),
+        subjects(cluster, name),
+        cluster.staleness()
+    );
+    let (mut usages, unavailable) = usages?;
+    let is_partial = !unavailable.is_empty() || summary.offline_count > 0;
+    let row = TopicRow { summary, usage: Usage { is_partial, ..usages.remove(name).unwrap_or_default() } };
+    Ok(TopicDetail { row, id: topic.topic_id.to_string(), subjects, unavailable, staleness })
+}
+
+async fn subjects(cluster: &Cluster, topic: &str) -> Vec<String> {
+    let (registry, prefix) = (Registry::of_cluster(cluster), format!("{topic}-"));
+    let entries = tokio::time::timeout(SUBJECTS_TIMEOUT, registry.subjects(&prefix)).await;
+    let subjects = entries.into_iter().flatten().flatten().map(|entry| entry.subject);
+    subjects.filter(|it| subject::topic_of(it) == Some(topic)).take(SUBJECT_COUNT_MAX).collect()
 }
 
 /// Returns the usage of `topics` by name, and the nodes whose shares are missing from it.
@@ -117,15 +150,23 @@ pub(super) async fn load_usage(
     Ok((usages, shares.unavailable))
 }
 
-/// Returns the badge for the worst state of a topic's partitions.
-pub(super) fn health(topic: &TopicSummary) -> Markup {
+/// Returns the badges of a topic's findings, and of the worst state of its partitions. The metadata does not
+/// prove health while it `is_stale`, or counts on a broker that does not respond.
+pub(super) fn health(row: &TopicRow, findings: &Findings, is_stale: bool) -> Markup {
+    let TopicRow { summary: topic, usage } = row;
+    let badges = findings.of_topic(&topic.name);
     html! {
+        (badges)
         @if topic.offline_count > 0 {
             (badge(Tone::Critical, format!("{} offline", format::count(topic.offline_count))))
         } @else if topic.under_replicated_count > 0 {
             @let count = format::count(topic.under_replicated_count);
             (badge(Tone::Warning, format!("{count} under-replicated")))
-        } @else {
+        } @else if is_stale || usage.is_partial {
+            (badge(Tone::Neutral, "Unknown"))
+        } @else if !findings.is_known() {
+            (badge(Tone::Neutral, "In sync"))
+        } @else if !badges.has_problem() {
             (badge(Tone::Good, "Healthy"))
         }
     }

@@ -4,8 +4,8 @@ use maud::{Markup, html};
 
 use super::detail::{TopicDetail, TopicRow, health};
 use super::{changes, produce};
-use crate::Session;
 use crate::view::{self, Page, Section, Tone, format};
+use crate::{Session, schemas};
 
 /// The label and the path suffix of each tab.
 const TABS: [(&str, &str); 4] =
@@ -16,9 +16,12 @@ pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content:
     let TopicRow { summary, usage } = &topic.row;
     let url = view::topic_url(&summary.name);
     let subtitle = html! {
-        (health(summary))
+        (health(&topic.row, &session.findings.latest(), topic.staleness.is_some()))
         @if summary.is_internal { (view::badge(Tone::Neutral, "internal")) }
         span.small { "Topic id " span.mono { (topic.id) } }
+        @for subject in &topic.subjects {
+            span.small { "· Schema " a href=(schemas::url_of(subject)) { (view::name(subject)) } }
+        }
     };
     // Clients may not write to internal topics, and changing their partitions would lose the state in them.
     let actions = html! {
@@ -29,15 +32,16 @@ pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content:
         }
     };
     let replicas = format!("{} of each", format::plural(summary.replication_factor, "replica"));
-    let total = format!("{} in all replicas", format::bytes(usage.replica_bytes));
-    let readers = format!("Read by {}", format::plural(usage.group_count, "group"));
+    let total = format!("{} in all replicas", usage.show(usage.replica_bytes, format::bytes));
+    let readers = format!("Read by {}", usage.show(usage.group_count, |it| format::plural(it, "group")));
     let size_label = if usage.tiering.is_some() { "Local size" } else { "Size" };
     let figures = html! {
+        (view::stale(topic.staleness.as_deref()))
         (view::unavailable(&topic.unavailable))
         (view::tiles(html! {
-            (view::tile("Records", format::count(usage.record_count), "Counted by offsets"))
-            (view::tile("Records in", format::rate(usage.records_in_rate), readers))
-            (view::tile(size_label, format::bytes(usage.size_bytes), total))
+            (view::tile("Records", usage.show(usage.record_count, format::count), "Counted by offsets"))
+            (view::tile("Records in", usage.show(usage.records_in_rate, format::rate), readers))
+            (view::tile(size_label, usage.show(usage.size_bytes, format::bytes), total))
             @if let Some(tiering) = &usage.tiering {
                 @let segments = format::plural(tiering.remote_segment_count, "segment");
                 @let closed = format::plural(tiering.upload_lag_segment_count, "closed segment");

@@ -1,19 +1,25 @@
-//! The list of topics. One node selects the page, and all nodes report their shares of only those topics.
+//! The list of topics. By name, one node selects the page, and all nodes report their shares of only those
+//! topics. Any other order needs all topics.
 
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
-use ottla_monitor::report::TopicsQuery;
+use ottla_monitor::report::{Retention, TopicsQuery};
 use ottla_monitor::{Cluster, Unavailable};
 use serde::{Deserialize, Serialize};
 
 use super::changes;
-use super::detail::{TopicRow, health, load_usage, upload_health};
-use crate::view::{self, Column, Icon, ListParams, Page, Paged, Section, Tone, format};
-use crate::{HttpError, Session};
+use super::detail::{TopicRow, Usage, health, load_usage, upload_health};
+use crate::diagnosis::Findings;
+use crate::view::{self, Icon, ListParams, Page, Paged, Section, Table, Tone, format};
+use crate::{HttpError, Session, blocking};
 
 /// Number of groups that a row links to.
 const GROUPS_SHOWN: usize = 1;
+/// Maximum number of topics that a monitor returns for one query.
+const QUERY_TOPICS_MAX: usize = 10_000;
+/// The columns whose values are sums over all nodes.
+const USAGE_COLUMNS: [&str; 4] = ["record_count", "size_bytes", "records_in_rate", "group_count"];
 
 #[derive(Deserialize)]
 pub(super) struct Options {
@@ -26,6 +32,8 @@ pub(super) struct TopicList {
     #[serde(flatten)]
     topics: Paged<TopicRow>,
     unavailable: Vec<Unavailable>,
+    /// The reason why the leaders and ISRs may be out of date.
+    staleness: Option<String>,
 }
 
 pub(super) async fn api(
@@ -33,7 +41,7 @@ pub(super) async fn api(
     params: ListParams,
     Query(options): Query<Options>,
 ) -> Result<Json<TopicList>, HttpError> {
-    load(&session.cluster, &params, &options).await.map(Json)
+    load(&session, &params, &options).await.map(Json)
 }
 
 pub(super) async fn page(
@@ -41,7 +49,7 @@ pub(super) async fn page(
     params: ListParams,
     Query(options): Query<Options>,
 ) -> Result<Markup, HttpError> {
-    let list = load(&session.cluster, &params, &options).await?;
+    let list = load(&session, &params, &options).await?;
     let internal = html! {
         label.check {
             input type="checkbox" name="internal" value="true" checked[options.internal];
@@ -49,9 +57,12 @@ pub(super) async fn page(
         }
     };
     let content = html! {
+        (view::stale(list.staleness.as_deref()))
         (view::unavailable(&list.unavailable))
         (view::card("", html! {
-            @if list.topics.total == 0 { (empty(&params)) } @else { (table(&list.topics.items)) }
+            @if list.topics.total == 0 { (empty(&params)) } @else {
+                (table(&params, &list, &session.findings.latest()))
+            }
             (view::pager(&params, list.topics.total))
         }))
     };
@@ -66,55 +77,135 @@ pub(super) async fn page(
         }))
 }
 
-async fn load(cluster: &Cluster, params: &ListParams, options: &Options) -> Result<TopicList, HttpError> {
-    let query = TopicsQuery {
-        filter: params.filter.clone(),
-        includes_internal: options.internal,
-        offset: params.offset(),
-        limit: params.limit,
-    };
-    let listing = cluster.query_any(&query).await?;
-    let names = listing.items.iter().map(|topic| topic.name.clone()).collect();
-    let (mut usages, unavailable) = load_usage(cluster, names).await?;
-    let items = listing.items.into_iter().map(|summary| {
-        let usage = usages.remove(&summary.name).unwrap_or_default();
-        TopicRow { summary, usage }
-    });
-    let topics =
-        Paged { items: items.collect(), total: listing.total, page: params.page, limit: params.limit };
-    Ok(TopicList { topics, unavailable })
+async fn load(session: &Session, params: &ListParams, options: &Options) -> Result<TopicList, HttpError> {
+    let (page, staleness) = tokio::join!(load_page(session, params, options), session.cluster.staleness());
+    page.map(|(topics, unavailable)| TopicList { topics, unavailable, staleness })
 }
 
-fn table(topics: &[TopicRow]) -> Markup {
-    let columns = [
-        Column::Text("Topic"),
-        Column::Text("Health"),
-        Column::Number("Partitions"),
-        Column::Number("Replicas"),
-        Column::Number("Records"),
-        Column::Number("Size"),
-        Column::Number("Records in"),
-        Column::Text("Read by"),
-    ];
+async fn load_page(
+    session: &Session,
+    params: &ListParams,
+    options: &Options,
+) -> Result<(Paged<TopicRow>, Vec<Unavailable>), HttpError> {
+    let cluster = &session.cluster;
+    let query = |offset, limit| TopicsQuery {
+        filter: params.filter.clone(),
+        includes_internal: options.internal,
+        offset,
+        limit,
+    };
+    let row = |summary| TopicRow { summary, usage: Usage::default() };
+    if matches!(params.get("sort"), "" | "topic") {
+        let listing = cluster.query_any(&query(params.offset(), params.limit)).await?;
+        let mut items: Vec<_> = listing.items.into_iter().map(row).collect();
+        let unavailable = add_usage(cluster, &mut items).await?;
+        let topics = Paged { items, total: listing.total, page: params.page, limit: params.limit };
+        return Ok((topics, unavailable));
+    }
+    let mut all = Vec::new();
+    loop {
+        let listing = cluster.query_any(&query(all.len(), QUERY_TOPICS_MAX)).await?;
+        let is_last = listing.items.len() < QUERY_TOPICS_MAX;
+        all.extend(listing.items.into_iter().map(row));
+        if is_last {
+            break;
+        }
+    }
+    let is_sorted_by_usage = USAGE_COLUMNS.contains(&params.sort_column());
+    let mut unavailable = if is_sorted_by_usage { add_usage(cluster, &mut all).await? } else { Vec::new() };
+    let (findings, params) = (session.findings.latest(), params.clone());
+    let mut topics = blocking::run(move || columns(&findings).select(&params, all)).await??;
+    if !is_sorted_by_usage {
+        unavailable = add_usage(cluster, &mut topics.items).await?;
+    }
+    Ok((topics, unavailable))
+}
+
+/// Sets the usage of `topics`, and returns the nodes whose shares are missing from it.
+async fn add_usage(cluster: &Cluster, topics: &mut [TopicRow]) -> Result<Vec<Unavailable>, HttpError> {
+    let mut unavailable = Vec::new();
+    for topics in topics.chunks_mut(QUERY_TOPICS_MAX) {
+        let names = topics.iter().map(|topic| topic.summary.name.clone()).collect();
+        let (mut usages, missing) = load_usage(cluster, names).await?;
+        for topic in topics {
+            topic.usage = usages.remove(&topic.summary.name).unwrap_or_default();
+            topic.usage.is_partial = !missing.is_empty() || topic.summary.offline_count > 0;
+        }
+        unavailable.extend(missing);
+    }
+    unavailable.sort_by_key(|missing| missing.node);
+    unavailable.dedup_by_key(|missing| missing.node);
+    Ok(unavailable)
+}
+
+fn columns(findings: &Findings) -> Table<'_, TopicRow> {
+    Table::<TopicRow>::new("topic")
+        .text("Topic", "topic", |it| &it.summary.name)
+        .ranked("Health", "health", |TopicRow { summary, .. }| match summary.offline_count {
+            0 => {
+                findings.of_topic(&summary.name).rank().max(2 * u8::from(summary.under_replicated_count > 0))
+            }
+            _ => 4,
+        })
+        .number("Partitions", "partitions", |it| it.summary.partition_count)
+        .number("Replicas", "replication_factor", |it| it.summary.replication_factor)
+        .number("Records", "record_count", |it| it.usage.record_count)
+        .number("Size", "size_bytes", |it| it.usage.size_bytes)
+        .number("Records in", "records_in_rate", |it| it.usage.records_in_rate)
+        .number("Retention", "retention", |it| {
+            it.summary.retention.map(|it| it.ms.map_or(f64::INFINITY, |ms| ms as f64))
+        })
+        .text("Cleanup", "cleanup", |it| it.summary.retention.map_or("", cleanup))
+        .ranked("Read by", "group_count", |it| it.usage.group_count)
+}
+
+fn cleanup(retention: Retention) -> &'static str {
+    match (retention.compacts, retention.deletes) {
+        (true, true) => "Compact, delete",
+        (true, false) => "Compact",
+        (false, true) => "Delete",
+        (false, false) => "None",
+    }
+}
+
+fn retention(retention: Retention) -> Markup {
+    html! {
+        @match (retention.ms.map(|ms| format::millis(ms as f64)), retention.bytes.map(format::bytes)) {
+            (Some(age), Some(size)) => { (age) div.small.muted title="Of each partition" { "or " (size) } },
+            (None, Some(size)) => span title="Of each partition" { (size) },
+            (Some(age), None) => (age),
+            (None, None) => span.muted { "Unlimited" },
+        }
+    }
+}
+
+fn table(params: &ListParams, list: &TopicList, findings: &Findings) -> Markup {
     let rows = html! {
-        @for TopicRow { summary, usage } in topics {
+        @for row in &list.topics.items {
+            @let TopicRow { summary, usage } = row;
             @let url = view::topic_url(&summary.name);
             tr {
                 td {
                     (view::link(&url, &summary.name))
                     @if summary.is_internal { " " (view::badge(Tone::Neutral, "internal")) }
                 }
-                td { (health(summary)) (upload_health(usage.tiering.as_ref())) }
+                td.badges {
+                    (health(row, findings, list.staleness.is_some())) (upload_health(usage.tiering.as_ref()))
+                }
                 td.num { (format::count(summary.partition_count)) }
                 td.num { (summary.replication_factor) }
-                td.num { (format::count(usage.record_count)) }
+                td.num { (usage.show(usage.record_count, format::count)) }
                 td.num {
-                    (format::bytes(usage.size_bytes))
+                    (usage.show(usage.size_bytes, format::bytes))
                     @if let Some(tiering) = &usage.tiering {
                         " local" div.small.muted { (format::bytes(tiering.remote_bytes)) " remote" }
                     }
                 }
-                td.num.muted[usage.records_in_rate == 0.0] { (format::rate(usage.records_in_rate)) }
+                td.num.muted[usage.records_in_rate == 0.0] {
+                    (usage.show(usage.records_in_rate, format::rate))
+                }
+                td.num { (summary.retention.map_or(html! { (format::UNKNOWN) }, retention)) }
+                td.muted { (summary.retention.map_or(format::UNKNOWN, cleanup)) }
                 td {
                     @for group in usage.groups.iter().take(GROUPS_SHOWN) {
                         (view::link(&view::group_url(group), group))
@@ -123,7 +214,7 @@ fn table(topics: &[TopicRow]) -> Markup {
                         a href={ (url) "/groups" } { (format::plural(usage.group_count, "group")) }
                     } @else if usage.group_count > GROUPS_SHOWN {
                         " " a.muted href={ (url) "/groups" } {
-                            "and " (format::count(usage.group_count - GROUPS_SHOWN)) " more"
+                            "+" (format::count(usage.group_count - GROUPS_SHOWN)) span.sr-only { " more" }
                         }
                     } @else if usage.group_count == 0 {
                         span.muted { (format::UNKNOWN) }
@@ -132,7 +223,7 @@ fn table(topics: &[TopicRow]) -> Markup {
             }
         }
     };
-    view::table(&columns, rows)
+    columns(findings).render(params, rows)
 }
 
 fn empty(params: &ListParams) -> Markup {

@@ -12,8 +12,11 @@ use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use serde::Serialize;
 
 use super::{detail, frame, metadata};
-use crate::view::{self, Column, ListParams, Paged, Tone, format};
+use crate::view::{self, ListParams, Paged, Table, Tone, format};
 use crate::{HttpError, Session};
+
+/// Maximum number of replicas that a monitor returns for one query.
+const QUERY_REPLICAS_MAX: usize = 10_000;
 
 #[derive(Serialize)]
 struct Partition {
@@ -49,7 +52,10 @@ pub(super) async fn page(
     let topic = metadata::describe(cluster.client(), &name).await?;
     let (topic, list) =
         tokio::try_join!(detail::load(cluster, &name, &topic), load(cluster, &name, &topic, &params))?;
-    let list = html! { (table(&name, &list.partitions.items)) (view::pager(&params, list.partitions.total)) };
+    let list = html! {
+        (table(&params, &name, &list.partitions.items))
+        (view::pager(&params, list.partitions.total))
+    };
     Ok(frame::render(&session, &topic, "Partitions", &view::live("partitions", view::card("", list))))
 }
 
@@ -59,37 +65,58 @@ async fn load(
     topic: &MetadataResponseTopic,
     params: &ListParams,
 ) -> Result<PartitionList, HttpError> {
-    let first_partition = i32::try_from(params.offset()).unwrap_or(i32::MAX);
-    let query = ReplicasQuery { topic: name.to_owned(), first_partition, limit: params.limit };
-    let reports = cluster.query_all(&query).await?;
-    let mut logs = BTreeMap::new();
-    for (node, replicas) in reports.results {
-        logs.extend(replicas.into_iter().map(|replica| ((replica.partition, node.0), replica)));
+    let total = topic.partitions.len();
+    // By index, only the logs of the page are needed.
+    let is_by_index = matches!(params.get("sort"), "" | "partition");
+    let range = if is_by_index { params.offset().min(total)..params.end().min(total) } else { 0..total };
+    let (mut items, mut unavailable) = (Vec::new(), Vec::new());
+    for partitions in topic.partitions[range].chunks(QUERY_REPLICAS_MAX) {
+        let (first_partition, limit) = (partitions[0].partition_index, partitions.len());
+        let reports =
+            cluster.query_all(&ReplicasQuery { topic: name.to_owned(), first_partition, limit }).await?;
+        let mut logs = BTreeMap::new();
+        for (node, replicas) in reports.results {
+            logs.extend(replicas.into_iter().map(|replica| ((replica.partition, node.0), replica)));
+        }
+        items.extend(partitions.iter().map(|each| Partition {
+            state: each.into(),
+            log: logs.remove(&(each.partition_index, each.leader_id)),
+        }));
+        unavailable.extend(reports.unavailable);
     }
-    let Paged { items, total, page, limit } = params.select(&topic.partitions, topic.partitions.len());
-    let items = items.into_iter().map(|each| Partition {
-        state: each.into(),
-        log: logs.remove(&(each.partition_index, each.leader_id)),
-    });
-    let partitions = Paged { items: items.collect(), total, page, limit };
-    Ok(PartitionList { partitions, unavailable: reports.unavailable })
+    unavailable.sort_by_key(|missing| missing.node);
+    unavailable.dedup_by_key(|missing| missing.node);
+    let partitions = match is_by_index {
+        true => Paged { items, total, page: params.page, limit: params.limit },
+        false => columns(true).select(params, items)?,
+    };
+    Ok(PartitionList { partitions, unavailable })
 }
 
-fn table(name: &str, partitions: &[Partition]) -> Markup {
-    let is_tiered = partitions.iter().flat_map(|each| &each.log).any(|log| log.tiering.is_some());
-    let mut columns = vec![
-        Column::Text("Partition"),
-        Column::Text("Leader"),
-        Column::Text("Replicas"),
-        Column::Text("In sync"),
-        Column::Number("Start offset"),
-        Column::Number("High watermark"),
-        Column::Number("Records in"),
-        Column::Number(if is_tiered { "Local size" } else { "Size" }),
-    ];
-    if is_tiered {
-        columns.extend([Column::Number("Remote size"), Column::Number("Upload lag")]);
+fn columns(is_tiered: bool) -> Table<'static, Partition> {
+    let columns = Table::<Partition>::new("partition")
+        .index("Partition", "partition", |it| it.state.partition)
+        .index("Leader", "leader", |it| it.state.leader.unwrap_or(-1))
+        .index("Replicas", "replicas", |it| it.state.replicas.first().copied())
+        .index("In sync", "isr", |it| it.state.isr.len())
+        .number("Start offset", "earliest_offset", |it| Some(it.log.as_ref()?.log_start_offset))
+        .number("High watermark", "latest_offset", |it| Some(it.log.as_ref()?.high_watermark))
+        .number("Records in", "records_in_rate", |it| Some(it.log.as_ref()?.records_in_rate))
+        .number(if is_tiered { "Local size" } else { "Size" }, "size_bytes", |it| {
+            Some(it.log.as_ref()?.size_bytes)
+        });
+    if !is_tiered {
+        return columns;
     }
+    columns.number("Remote size", "remote_bytes", |it| Some(it.log.as_ref()?.tiering?.remote_bytes)).number(
+        "Upload lag",
+        "upload_lag_bytes",
+        |it| Some(it.log.as_ref()?.tiering?.upload_lag_bytes),
+    )
+}
+
+fn table(params: &ListParams, name: &str, partitions: &[Partition]) -> Markup {
+    let is_tiered = partitions.iter().flat_map(|each| &each.log).any(|log| log.tiering.is_some());
     let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
     let largest = partitions.iter().flat_map(|each| &each.log).map(|log| log.size_bytes).max().unwrap_or(0);
     let rows = html! {
@@ -132,7 +159,7 @@ fn table(name: &str, partitions: &[Partition]) -> Markup {
             }
         }
     };
-    view::table(&columns, rows)
+    columns(is_tiered).render(params, rows)
 }
 
 fn tiering_cells(tiering: Option<&TieringReport>) -> Markup {

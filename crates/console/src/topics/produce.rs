@@ -55,7 +55,7 @@ struct NewHeader {
 
 #[derive(Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Encoding {
+pub(super) enum Encoding {
     #[default]
     Text,
     Hex,
@@ -81,15 +81,26 @@ pub(super) async fn api(
     let value =
         record.value_encoding.decode_part(&session, &name, Part::Value, record.value.as_deref()).await?;
     let batch = encode(key.as_deref(), value.as_deref(), &record)?;
+    append(&session, &name, record.partition, key.as_deref(), batch).await
+}
+
+/// Appends a batch of one record, whose key is `key`, to the topic `name`.
+pub(super) async fn append(
+    session: &Session,
+    name: &str,
+    requested_partition: Option<usize>,
+    key: Option<&[u8]>,
+    batch: Bytes,
+) -> Result<(StatusCode, Json<Produced>), HttpError> {
     // Waiting for the replicas must not delay the session's other requests.
     let client = session.cluster.client().with_own_connections();
     let mut retry_count = 0;
     loop {
-        let topic = metadata::describe(session.cluster.client(), &name).await?;
-        let (partition, leader) = choose_partition(&topic, record.partition, key.as_deref())?;
+        let topic = metadata::describe(session.cluster.client(), name).await?;
+        let (partition, leader) = choose_partition(&topic, requested_partition, key)?;
         let data = PartitionProduceData { index: partition, records: Some(batch.clone()) };
         let data =
-            TopicProduceData { name: name.clone(), topic_id: topic.topic_id, partition_data: vec![data] };
+            TopicProduceData { name: name.to_owned(), topic_id: topic.topic_id, partition_data: vec![data] };
         let response = send(&client, leader, data).await?;
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => {
@@ -151,7 +162,7 @@ pub(super) fn dialog(topic: &TopicSummary) -> Markup {
 
 impl Encoding {
     /// Returns the bytes of the key or the value of a record of `topic`.
-    async fn decode_part(
+    pub async fn decode_part(
         self,
         session: &Session,
         topic: &str,

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! params → browse → scan ⇄ leaders        (async: ListOffsets and Fetch)
-//!                    └→ reader → batches, filter, decoding, record   (blocking pool)
+//!                    └→ reader → batches, filter, decoding, record, lines   (blocking pool)
 //! ```
 
 mod batches;
@@ -13,21 +13,25 @@ mod browse;
 mod budget;
 mod cursor;
 mod decoding;
+mod deletion;
+mod export;
 mod filter;
 mod format;
 mod inspector;
 mod leaders;
+mod lines;
 mod page;
 mod params;
 mod reader;
 mod record;
+mod resend;
 mod rows;
 mod scan;
 
 use axum::extract::{Path, Query};
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Extension, Json, Router, middleware};
 use maud::Markup;
 use serde::Deserialize;
@@ -35,7 +39,7 @@ use serde::Deserialize;
 use self::browse::{RecordPath, browse, find};
 use self::budget::Admission;
 use self::params::ScanParams;
-use self::record::Truncation;
+use self::record::{Output, Truncation};
 use crate::{HttpError, Session};
 
 #[derive(Clone, Copy, Deserialize)]
@@ -50,7 +54,13 @@ pub(super) fn routes() -> Router {
         .route("/topics/{name}", get(page::page))
         .route("/topics/{name}/rows", get(scan_as_rows))
         .route("/topics/{name}/records/{partition}/{offset}", get(inspector::page))
-        .route("/api/v1/topics/{name}/records", get(scan_as_json).post(super::produce::api))
+        .route(
+            "/api/v1/topics/{name}/records",
+            get(scan_as_json).post(super::produce::api).delete(deletion::api),
+        )
+        .route("/api/v1/topics/{name}/records/export", get(export::api))
+        .route("/api/v1/topics/{name}/records/resend", post(resend::api))
+        .route("/api/v1/topics/{name}/records/deletion", get(deletion::preview))
         .route("/api/v1/topics/{name}/records/{partition}/{offset}", get(record_as_json))
         .route("/api/v1/topics/{name}/records/{partition}/{offset}/{part}", get(download))
         .layer(middleware::map_response(budget::bound_large_response))
@@ -63,7 +73,7 @@ async fn scan_as_json(
     Path(name): Path<String>,
     Query(params): Query<ScanParams>,
 ) -> Result<Response, HttpError> {
-    let page = browse(&session, &admission, &name, &params, Truncation::PREVIEW).await?;
+    let page = browse(&session, &admission, &name, &params, Output::Fields(Truncation::PREVIEW)).await?;
     crate::blocking::run(move || Json(page).into_response()).await
 }
 
@@ -73,7 +83,7 @@ async fn scan_as_rows(
     Path(name): Path<String>,
     Query(params): Query<ScanParams>,
 ) -> Result<Markup, HttpError> {
-    let page = browse(&session, &admission, &name, &params, Truncation::PREVIEW).await?;
+    let page = browse(&session, &admission, &name, &params, Output::Fields(Truncation::PREVIEW)).await?;
     crate::blocking::run(move || rows::render(&name, &params, &page)).await
 }
 
@@ -82,7 +92,7 @@ async fn record_as_json(
     Extension(admission): Extension<Admission>,
     Path(path): Path<RecordPath>,
 ) -> Result<Response, HttpError> {
-    let record = find(&session, &admission, &path, Truncation::DETAIL).await?;
+    let record = find(&session, &admission, &path, Output::Fields(Truncation::DETAIL)).await?;
     crate::blocking::run(move || Json(record).into_response()).await
 }
 
@@ -93,7 +103,7 @@ async fn download(
     Path((name, partition, offset, part)): Path<(String, u32, u64, Part)>,
 ) -> Result<Response, HttpError> {
     let path = (name, partition, offset);
-    let record = find(&session, &admission, &path, Truncation::DOWNLOAD).await?;
+    let record = find(&session, &admission, &path, Output::Fields(Truncation::DOWNLOAD)).await?;
     let (label, field) = match part {
         Part::Key => ("key", record.key),
         Part::Value => ("value", record.value),

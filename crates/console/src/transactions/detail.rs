@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::{is_open, state_badge};
 use crate::view::{
-    Column, Icon, Page, Section, card, empty_state, format, link, live, table, tile, tiles, topic_url,
+    Icon, ListParams, Page, Section, Table, card, empty_state, format, link, live, tile, tiles, topic_url,
 };
 use crate::{HttpError, Session};
 
@@ -26,19 +26,29 @@ pub(super) async fn json(
     load(&session, &selection.id).await.map(Json)
 }
 
-pub(super) async fn page(session: Session, Query(selection): Query<Selection>) -> Result<Markup, HttpError> {
+pub(super) async fn page(
+    session: Session,
+    Query(selection): Query<Selection>,
+    params: ListParams,
+) -> Result<Markup, HttpError> {
     let transaction = load(&session, &selection.id).await?;
     let Transaction { listing, producer_epoch, partitions, .. } = &transaction;
     let TransactionListing { transactional_id: id, state, producer_id, coordinator } = listing;
     let timeout = format!("The timeout is {}.", format::millis(transaction.timeout_ms as f64));
-    let rows = html! {
-        @for (topic, indexes) in by_topic(partitions) {
+    let topics = Vec::from_iter(by_topic(partitions));
+    let columns = Table::<(&str, Vec<i32>)>::new("topic").text("Topic", "topic", |it| it.0).ranked(
+        "Partitions",
+        "partitions",
+        |it| it.1.len(),
+    );
+    let table = columns.show(&params, &topics, |(topic, indexes)| {
+        html! {
             tr {
                 td { (link(&topic_url(topic), topic)) }
                 td.wrap { (indexes.iter().map(i32::to_string).collect::<Vec<_>>().join(", ")) }
             }
         }
-    };
+    });
     let content = html! {
         (tiles(html! {
             @match transaction.started {
@@ -59,7 +69,7 @@ pub(super) async fn page(session: Session, Query(selection): Query<Selection>) -
                     "stop at its first record."
                 }))
             } @else {
-                (table(&[Column::Text("Topic"), Column::Text("Partitions")], rows))
+                (table)
             }
         }))
     };

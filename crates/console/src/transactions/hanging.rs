@@ -18,8 +18,8 @@ use serde_json::json;
 
 use super::tabs;
 use crate::view::{
-    Action, Column, Confirmation, Icon, ListParams, Page, Paged, Section, Tone, card, empty_state, format,
-    link, notice, pager, table, topic_url,
+    Action, Confirmation, Icon, ListParams, Page, Paged, Section, Table, Tone, card, empty_state, format,
+    link, notice, pager, topic_url,
 };
 use crate::{HttpError, Session};
 
@@ -84,6 +84,7 @@ pub(super) async fn page(
                     option value=(seconds) selected[seconds == older_than] { (label) }
                 }
             }
+            input type="hidden" name="sort" value=(params.get("sort"));
             button.button { "Search" }
         }
         @if found.skipped_partition_count > 0 {
@@ -98,7 +99,7 @@ pub(super) async fn page(
             (card("", empty_state(Icon::Check, &title, explanation)))
         } @else {
             (notice(Tone::Critical, explanation))
-            (card("", html! { (rows(&found.list.items)) (pager(&params, found.list.total)) }))
+            (card("", html! { (rows(&params, &found.list.items)) (pager(&params, found.list.total)) }))
         }
     }))
 }
@@ -145,22 +146,22 @@ async fn search(admin: &Admin, params: &ListParams, options: &Options) -> Result
     }
     let older_than = Duration::from_secs(options.older_than.unwrap_or(OLDER_THAN_SECONDS_DEFAULT));
     let found = admin.find_hanging_transactions(&open, older_than).await?;
-    let total = found.len();
-    let items = found.iter().map(OpenTransaction::from);
+    let list = columns().select(params, found.iter().map(OpenTransaction::from).collect())?;
     let skipped_partition_count = partition_count - checked_partition_count;
-    Ok(Search { list: params.select(items, total), checked_partition_count, skipped_partition_count })
+    Ok(Search { list, checked_partition_count, skipped_partition_count })
 }
 
-fn rows(transactions: &[OpenTransaction]) -> Markup {
-    use Column::{Actions, Number, Text};
-    let columns = [
-        Text("Topic"),
-        Number("Partition"),
-        Number("Start offset"),
-        Number("Producer id"),
-        Text("Last record"),
-        Actions,
-    ];
+fn columns() -> Table<'static, OpenTransaction> {
+    Table::<OpenTransaction>::new("topic")
+        .text("Topic", "topic", |it| &it.topic)
+        .number("Partition", "partition", |it| it.partition)
+        .number("Start offset", "start_offset", |it| it.start_offset)
+        .number("Producer id", "producer_id", |it| it.producer_id)
+        .ranked("Last record", "last_timestamp", |it| it.last_timestamp)
+        .actions()
+}
+
+fn rows(params: &ListParams, transactions: &[OpenTransaction]) -> Markup {
     let rows = html! {
         @for transaction in transactions {
             @let OpenTransaction { topic, partition, start_offset, producer_id, .. } = transaction;
@@ -185,5 +186,5 @@ fn rows(transactions: &[OpenTransaction]) -> Markup {
             }
         }
     };
-    table(&columns, rows)
+    columns().render(params, rows)
 }

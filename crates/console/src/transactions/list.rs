@@ -18,13 +18,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{OPEN_STATES, is_open, state_badge, tabs};
 use crate::view::{
-    Column, Icon, ListParams, Page, Paged, Section, card, empty_state, encode, filter_box_with, format, link,
-    live, pager, table, unavailable,
+    Icon, ListParams, Page, Paged, Section, Table, card, empty_state, encode, filter_box_with, format, link,
+    live, pager, unavailable,
 };
 use crate::{HttpError, Session};
 
 /// Maximum time to wait for one coordinator, so that a frozen node delays the page only briefly.
 const TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum number of ids that are described at once.
+const DESCRIBED_COUNT_MAX: usize = 5_000;
 
 #[derive(Deserialize)]
 pub(super) struct Options {
@@ -77,7 +79,7 @@ pub(super) async fn page(
             (unavailable(&missing))
             (card("", html! {
                 @if list.total > 0 {
-                    (rows(&list.items))
+                    (rows(&params, &list.items))
                     (pager(&params, list.total))
                 } @else if params.filter.is_empty() && !options.open {
                     (empty_state(Icon::Arrows, "No transactional producers yet", html! {
@@ -91,7 +93,8 @@ pub(super) async fn page(
     }))
 }
 
-/// Lists the ids with open transactions first, and describes only those on the page.
+/// Lists the ids, by default with open transactions first. It describes only those on the page, unless the
+/// order depends on the descriptions.
 async fn load(session: &Session, params: &ListParams, options: &Options) -> Result<Transactions, HttpError> {
     let state_filters = if options.open { OPEN_STATES.map(str::to_owned).into() } else { Vec::new() };
     let request = ListTransactionsRequest { state_filters, duration_filter: -1, ..Default::default() };
@@ -108,11 +111,11 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
             Err(error) => unavailable.push(Unavailable::new(node, error.to_string())),
         }
     }
-    let params = params.clone();
-    let selecting = crate::blocking::run(move || {
+    let filter = params.clone();
+    let listing = crate::blocking::run(move || {
         let states =
             listed.into_iter().flat_map(|(node, states)| states.into_iter().map(move |it| (node, it)));
-        let matching = states.filter(|(_, it)| params.matches(&it.transactional_id));
+        let matching = states.filter(|(_, it)| filter.matches(&it.transactional_id));
         let mut all: Vec<_> = matching
             .map(|(coordinator, it)| Transaction {
                 listing: TransactionListing {
@@ -128,11 +131,19 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
         all.sort_by(|Transaction { listing: a, .. }, Transaction { listing: b, .. }| {
             (is_open(&b.state), &a.transactional_id).cmp(&(is_open(&a.state), &b.transactional_id))
         });
-        let total = all.len();
-        params.select(all, total)
+        all
     });
-    let mut list = selecting.await?;
-    describe(session, &mut list.items).await;
+    let (mut all, params) = (listing.await?, params.clone());
+    let needs_all = matches!(params.sort_column(), "started" | "partition_count");
+    if needs_all {
+        for transactions in all.chunks_mut(DESCRIBED_COUNT_MAX) {
+            describe(session, transactions).await;
+        }
+    }
+    let mut list = crate::blocking::run(move || columns().select(&params, all)).await??;
+    if !needs_all {
+        describe(session, &mut list.items).await;
+    }
     Ok(Transactions { list, unavailable })
 }
 
@@ -168,16 +179,17 @@ async fn send<R: Request>(
     Ok(tokio::time::timeout(TIMEOUT, sending).await.map_err(|_| QueryError::TimedOut)??)
 }
 
-fn rows(transactions: &[Transaction]) -> Markup {
-    use Column::{Number, Text};
-    let columns = [
-        Text("Transactional id"),
-        Text("State"),
-        Text("Started"),
-        Number("Partitions"),
-        Number("Producer id"),
-        Number("Coordinator"),
-    ];
+fn columns() -> Table<'static, Transaction> {
+    Table::<Transaction>::new("")
+        .text("Transactional id", "transactional_id", |it| &it.listing.transactional_id)
+        .text("State", "state", |it| &it.listing.state)
+        .ranked("Started", "started", |it| it.started)
+        .number("Partitions", "partition_count", |it| it.partition_count)
+        .number("Producer id", "producer_id", |it| it.listing.producer_id)
+        .number("Coordinator", "coordinator", |it| it.listing.coordinator)
+}
+
+fn rows(params: &ListParams, transactions: &[Transaction]) -> Markup {
     let rows = html! {
         @for transaction in transactions {
             @let id = &transaction.listing.transactional_id;
@@ -194,5 +206,5 @@ fn rows(transactions: &[Transaction]) -> Markup {
             }
         }
     };
-    table(&columns, rows)
+    columns().render(params, rows)
 }

@@ -47,17 +47,6 @@ impl Tone {
     }
 }
 
-/// The heading of a table's column.
-#[derive(Clone, Copy, Debug)]
-pub enum Column<'a> {
-    /// A column that is aligned to the left.
-    Text(&'a str),
-    /// A column of `td.num` cells.
-    Number(&'a str),
-    /// A column of buttons in `td.end` cells, which is hidden in read-only mode if they are also `.write`.
-    Actions,
-}
-
 /// Returns a region that the script refreshes. `id` must be unique in the page.
 pub fn live(id: &str, content: impl Render) -> Markup {
     html! { div.stack id=(id) data-live { (content) } }
@@ -86,26 +75,6 @@ pub fn tiles(content: impl Render) -> Markup {
 /// Returns one key figure, with a note below it.
 pub fn tile(label: &str, value: impl Render, note: impl Render) -> Markup {
     html! { div.tile { dt { (label) } dd.value { (value) } dd.note { (note) } } }
-}
-
-/// Returns a table, which scrolls sideways on a narrow screen. `rows` are `tr` elements.
-pub fn table(columns: &[Column<'_>], rows: impl Render) -> Markup {
-    html! {
-        div.scroll {
-            table {
-                thead { tr {
-                    @for column in columns {
-                        @match column {
-                            Column::Text(label) => th scope="col" { (label) },
-                            Column::Number(label) => th.num scope="col" { (label) },
-                            Column::Actions => th.end scope="col" { span.sr-only { "Actions" } },
-                        }
-                    }
-                } }
-                tbody { (rows) }
-            }
-        }
-    }
 }
 
 /// Returns a list of labels and values, for the content of a card.
@@ -144,6 +113,18 @@ pub fn unavailable(nodes: &[Unavailable]) -> Markup {
             (notice(Tone::Warning, html! {
                 strong { "This page is incomplete." }
                 @for node in nodes { " Broker " (node.node) ": " (node.reason.trim_end_matches('.')) "." }
+            }))
+        }
+    }
+}
+
+/// Returns the notice that the metadata may be out of date, or nothing without a `reason`.
+#[must_use]
+pub fn stale(reason: Option<&str>) -> Markup {
+    html! {
+        @if let Some(reason) = reason {
+            (notice(Tone::Warning, html! {
+                strong { "Leaders and in-sync replicas may be out of date:" } " " (reason) "."
             }))
         }
     }

@@ -26,6 +26,16 @@ pub fn ago(at: i64) -> Markup {
     })
 }
 
+/// Formats a sum over all brokers. If `is_partial`, a share is missing: it is a lower bound, or unknown if 0.
+#[must_use]
+pub fn sum<T: Default + PartialEq>(value: T, is_partial: bool, format: impl FnOnce(T) -> String) -> String {
+    match is_partial {
+        false => format(value),
+        true if value == T::default() => UNKNOWN.into(),
+        true => format!("≥ {}", format(value)),
+    }
+}
+
 fn time_element(at: i64, style: &str, text: impl FnOnce(Timestamp) -> String) -> Markup {
     match Timestamp::from_millisecond(at) {
         Ok(time) if at >= 0 => {

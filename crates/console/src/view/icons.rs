@@ -7,6 +7,7 @@ use maud::{Markup, Render, html};
 #[expect(missing_docs, reason = "each variant is named for its picture")]
 pub enum Icon {
     Grid,
+    Servers,
     Layers,
     People,
     Tray,
@@ -34,6 +35,7 @@ impl Icon {
     fn path(self) -> &'static str {
         match self {
             Self::Grid => "M2.5 2.5h4.2v5.5H2.5zM9.3 2.5h4.2v3H9.3zM9.3 8h4.2v5.5H9.3zM2.5 10.5h4.2v3H2.5z",
+            Self::Servers => "M2.5 2.5h11V7h-11zM2.5 9h11v4.5h-11zM5 4.7v.1M5 11.2v.1",
             Self::Layers => "M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3",
             Self::People => {
                 "M6 3a2.2 2.2 0 1 0 .01 0M2 13a4 3.5 0 0 1 8 0M11 3a2.3 2.3 0 0 1 0 4M12 10q2 1 2 3"

@@ -7,10 +7,11 @@ use super::{Icon, Tone, assets, field, name, notice, prose};
 use crate::{HttpError, Session};
 
 /// An entry of the navigation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "each variant is named for its page")]
 pub enum Section {
     Overview,
+    Brokers,
     Topics,
     Groups,
     Queues,
@@ -26,8 +27,9 @@ pub enum Section {
 }
 
 /// The section, label, path and icon of each entry, and the heading that precedes it.
-const NAVIGATION: [(Section, &str, &str, Icon, Option<&str>); 13] = [
+const NAVIGATION: [(Section, &str, &str, Icon, Option<&str>); 14] = [
     (Section::Overview, "Overview", "/", Icon::Grid, None),
+    (Section::Brokers, "Brokers", "/brokers", Icon::Servers, None),
     (Section::Topics, "Topics", "/topics", Icon::Layers, None),
     (Section::Groups, "Groups", "/groups", Icon::People, None),
     (Section::Queues, "Queues", "/queues", Icon::Tray, None),
@@ -221,14 +223,15 @@ fn brand() -> Markup {
 }
 
 fn sidebar(session: &Session, current: Option<Section>) -> Markup {
+    let findings = session.findings.latest();
     html! {
         header.sidebar {
             (brand())
-            nav aria-label="Sections" {
+            nav #sections aria-label="Sections" {
                 @for (section, label, path, icon, heading) in NAVIGATION {
                     @if let Some(heading) = heading { span.nav-heading { (heading) } }
                     a href=(path) aria-current=[(current == Some(section)).then_some("page")] {
-                        (icon) (label)
+                        (icon) span { (label) } (findings.count_badge(section))
                     }
                 }
             }

@@ -19,8 +19,8 @@ const PAGE_MAX: usize = 1_000_000;
 
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
-/// The query parameters `filter`, `page` and `limit`. Handlers take it as an extractor, next to a `Query` for
-/// their other parameters, which the links of a [`pager`] preserve.
+/// The query parameters `filter`, `page`, `limit` and `sort`. Handlers take it as an extractor, next to a
+/// `Query` for their other parameters, which the links of a [`pager`] preserve.
 #[derive(Clone, Debug)]
 pub struct ListParams {
     /// Text that the items must contain.
@@ -78,16 +78,29 @@ impl ListParams {
         })
     }
 
-    /// Selects the first `limit` items of a list that has no [`pager`].
+    /// Selects the first `limit` items of a list that has neither a filter nor a [`pager`].
     #[must_use]
-    pub fn first(limit: usize) -> Self {
-        Self {
-            filter: String::new(),
-            lowercase_filter: String::new(),
-            page: 1,
-            limit,
-            path: String::new(),
-            pairs: Vec::new(),
+    pub fn first(&self, limit: usize) -> Self {
+        Self { filter: String::new(), lowercase_filter: String::new(), page: 1, limit, ..self.clone() }
+    }
+
+    /// Returns the value of any query parameter, which is empty if the URL lacks it.
+    #[must_use]
+    pub fn get(&self, key: &str) -> &str {
+        self.pairs.iter().find(|pair| pair.0 == key).map_or("", |pair| pair.1.trim())
+    }
+
+    /// Returns the name of the column in the parameter `sort`, without its direction.
+    #[must_use]
+    pub fn sort_column(&self) -> &str {
+        self.get("sort").trim_start_matches('-')
+    }
+
+    /// Rejects the parameter `sort` for a list with a fixed order, with status 400.
+    pub fn reject_sort(&self) -> Result<(), HttpError> {
+        match self.get("sort") {
+            "" => Ok(()),
+            _ => Err(HttpError::bad_request("this list has a fixed order; remove `sort`")),
         }
     }
 

@@ -51,6 +51,7 @@ pub(super) fn finding(client: &ClientView<'_>, node: BrokerId, viewer: &Viewer<'
         summary: format!("Client {client_id:?} is slowed down by the quota {key}."),
         evidence,
         remedy: remedy + ".",
+        record: None,
     })
 }
 

@@ -68,6 +68,7 @@ fn finding(load: &TopicLoad) -> Option<Finding> {
              frequent key with `ottla consume {topic} --partition {busiest_partition} --print key`, and \
              choose a key with more distinct values, or none if the order does not matter."
         ),
+        record: None,
     })
 }
 

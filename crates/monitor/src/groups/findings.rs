@@ -19,7 +19,8 @@ use super::Groups;
 use super::group::{Group, TotalLag};
 use super::partition::Partition;
 use super::queries::visible_partitions;
-use crate::report::{Finding, Severity, Subject};
+use crate::clients::throttling::shell_word;
+use crate::report::{Finding, RecordLocation, Severity, Subject};
 use crate::viewer::Viewer;
 use crate::{Monitor, format};
 
@@ -91,6 +92,7 @@ impl<'a> GroupView<'a> {
     fn findings(&self) -> impl Iterator<Item = Finding> + use<> {
         let findings = [
             progress::stalled(self),
+            progress::uncommitted(self),
             progress::inactive(self),
             progress::slow(self),
             rebalance_loop::find(self),
@@ -125,8 +127,43 @@ impl<'a> GroupView<'a> {
             summary,
             evidence,
             remedy,
+            record: None,
         }
     }
+
+    /// Adds the next record of `partition` to a finding, with the commands that show it and skip it.
+    fn with_next_record(&self, mut finding: Finding, partition: &Partition) -> Finding {
+        let Some(offset) = partition.next_record() else { return finding };
+        let (topic, index) = (topic_word(partition), partition.index);
+        finding.remedy += &format!(
+            " `ottla consume {topic} --partition {index} --from {offset} --count 1` shows the record at which the \
+             group waits."
+        );
+        // The delivery limit of a share group skips a record that keeps failing.
+        if self.group.kind != "share" {
+            finding.remedy += &format!(
+                " To skip it, stop the group's consumers, run `{}`, and start them again.",
+                self.reset_command(&format!("--topic {topic}:{index} --to-offset {}", offset + 1))
+            );
+        }
+        let record = RecordLocation { topic: partition.topic.name.to_string(), partition: index, offset };
+        Finding { record: Some(record), ..finding }
+    }
+
+    /// Returns `ottla group reset` with `options`. It waits longer than the default session timeout, for
+    /// which a killed consumer remains a member.
+    fn reset_command(&self, options: &str) -> String {
+        format!("ottla group reset {} {options} --wait 2m", group_word(&self.group.id))
+    }
+}
+
+/// Returns a group's id as a word of a command, or a placeholder if it is not safe to paste.
+pub(crate) fn group_word(id: &str) -> String {
+    Some(id).filter(|id| id.len() <= 255).and_then(shell_word).unwrap_or_else(|| "GROUP".to_owned())
+}
+
+fn topic_word(partition: &Partition) -> String {
+    shell_word(&partition.topic.name).unwrap_or_else(|| "TOPIC".to_owned())
 }
 
 /// Returns one sentence for each of the first partitions, and one for the rest.

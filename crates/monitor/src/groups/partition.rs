@@ -61,6 +61,12 @@ pub(super) struct Progress {
     /// Number of those samples in which the partition had an owner, and the time of the first one.
     pub stalled_samples: u32,
     pub stalled_since: i64,
+    /// `true` if the partition has had an owner in one of the unmoved samples.
+    pub was_owned: bool,
+    /// Number of samples in which the partition has had records and no offset, and the end offset in the
+    /// first one.
+    pub uncommitted_samples: u32,
+    uncommitted_end: i64,
     /// Number of samples since the end offset last grew, or `None` if it has not grown yet.
     pub quiet_samples: Option<u32>,
     /// Number of consecutive samples in which the offset was below the log start offset.
@@ -166,6 +172,23 @@ impl Partition {
             .is_some_and(|lag| if is_kafka { lag > 1 } else { lag > 0 && self.current_lookup().is_some() })
     }
 
+    /// Returns the offset of the record that the group reads next, or `None` if there is none or it is
+    /// unknown. Without a committed offset that is the first record of the log.
+    pub fn next_record(&self) -> Option<i64> {
+        let range = self.range.as_deref()?;
+        let offset = match self.position {
+            Position::At(offset, _) => offset.max(range.start),
+            Position::None => range.start,
+            Position::Unknown => return None,
+        };
+        Some(self.current_lookup().map_or(offset, |lookup| lookup.to)).filter(|it| *it < range.end)
+    }
+
+    /// Returns `true` if records have arrived while the partition had an owner and no offset.
+    pub fn has_grown_uncommitted(&self) -> bool {
+        self.range.as_ref().is_some_and(|range| range.end > self.progress.uncommitted_end)
+    }
+
     /// Returns `true` if a consumer with `read_committed` has read everything before an open transaction.
     pub fn is_blocked_by_transaction(&self) -> bool {
         let stable_end = self.range.as_ref().and_then(|range| range.stable_end.filter(|it| *it < range.end));
@@ -212,6 +235,7 @@ impl Partition {
         if let Some(lookup) = &mut self.progress.lookup {
             lookup.age_samples = lookup.age_samples.saturating_add(1);
         }
+        self.track_uncommitted();
         let (Position::At(offset, completed_count), Some(range), Some(lag)) =
             (self.position, &self.range, self.lag())
         else {
@@ -224,6 +248,7 @@ impl Partition {
             progress.last.replace((position, range.end)).unwrap_or((position, range.end));
         let is_unmoved = lag > 0 && position == last_position;
         progress.unmoved_samples = count_if(is_unmoved, progress.unmoved_samples);
+        progress.was_owned = is_unmoved && (progress.was_owned || self.owner.is_some());
         if self.owner.is_some() || !is_rebalancing || !is_unmoved {
             progress.stalled_samples = count_if(is_unmoved && self.owner.is_some(), progress.stalled_samples);
         }
@@ -241,9 +266,26 @@ impl Partition {
         (distance(last_position, position), distance(last_end, range.end))
     }
 
+    fn track_uncommitted(&mut self) {
+        let Some(range) = self.range.as_deref().filter(|_| self.position != Position::Unknown) else {
+            return;
+        };
+        let progress = &mut self.progress;
+        if progress.uncommitted_samples == 0 {
+            progress.uncommitted_end = range.end;
+        }
+        let is_uncommitted = self.position == Position::None && range.start < range.end;
+        progress.uncommitted_samples =
+            if is_uncommitted { progress.uncommitted_samples.saturating_add(1) } else { 0 };
+    }
+
     /// Returns the first offset that the group can still read, with the range of the log.
     fn first_unread(&self) -> Option<(i64, &LogRange)> {
         let range = self.range.as_deref()?;
+        // A new member usually commits within a block of samples, which saves the lookup.
+        if self.position == Position::None && self.progress.uncommitted_samples > BLOCK_SAMPLES {
+            return Some((range.start, range));
+        }
         Some((self.position.offset()?.max(range.start), range))
     }
 

@@ -10,7 +10,8 @@ use crate::report::{Finding, Severity, Subject};
 pub(super) fn findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
     let findings = cluster.brokers.iter().filter_map(|(&id, broker)| match &broker.state {
         BrokerState::Fenced { has_shut_down } => Some(fenced(cluster, id, *has_shut_down)),
-        BrokerState::Unreachable(error) => Some(unreachable(id, error)),
+        BrokerState::Unreachable { error, is_silent: true } => Some(silent(id, error)),
+        BrokerState::Unreachable { error, is_silent: false } => Some(unreachable(id, error)),
         BrokerState::Up | BrokerState::ShuttingDown => None,
     });
     let cordoned_ids =
@@ -27,8 +28,23 @@ pub(crate) fn unreachable(id: BrokerId, error: &str) -> Finding {
         Subject::Broker(id.0),
         format!("Broker {id} does not respond, so its partitions, groups and disks were not checked."),
         vec![format!("The request failed: {}.", error.trim_end_matches('.'))],
-        "Check that its process runs, and that the address in its `advertised.listeners` is reachable.",
+        "Start the broker if it has stopped. If it runs, check that the address in its `advertised.listeners` \
+         is reachable.",
     )
+}
+
+/// Returns the finding for an unfenced broker whose address is right, but to which a request has timed out.
+pub(crate) fn silent(id: BrokerId, error: &str) -> Finding {
+    Finding {
+        summary: format!(
+            "Broker {id} accepts connections but does not respond, so its partitions, groups and disks were \
+             not checked."
+        ),
+        remedy: "Its process is frozen or overloaded. Check its machine for a stopped process, a paused container, \
+                 swapping and CPU limits. Restart the broker if it does not recover."
+            .to_owned(),
+        ..unreachable(id, error)
+    }
 }
 
 fn fenced(cluster: &Snapshot<'_>, id: BrokerId, has_shut_down: Option<bool>) -> Finding {

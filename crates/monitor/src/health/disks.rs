@@ -1,8 +1,11 @@
-//! The rules for log directories that are offline, stalled, full or filling up.
+//! The rules for log directories that are offline, stalled, full, almost full or filling up.
+
+use std::cmp::Reverse;
 
 use ottla_protocol::types::BrokerId;
 
-use super::{Disk, SUBJECTS_MAX};
+use super::{Disk, SUBJECTS_MAX, TopicSize};
+use crate::clients::throttling::shell_word;
 use crate::format::{byte_rate, bytes, duration};
 use crate::report::{Finding, Severity, Subject};
 
@@ -10,10 +13,8 @@ use crate::report::{Finding, Severity, Subject};
 const WARNING_SAMPLES: u32 = 4_320;
 /// The number of samples within which it is critical: 30 minutes at the default interval.
 const CRITICAL_SAMPLES: u32 = 360;
-
-const FREE_SPACE: &str = "Enlarge the disk, lower `retention.ms` or `retention.bytes` of the largest topics \
-                          (`local.retention.ms` or `local.retention.bytes` if they are tiered), or \
-                          add a broker and run `ottla cluster rebalance`.";
+/// Maximum number of topics that are named for one directory.
+const TOPICS_MAX: usize = 3;
 
 /// Returns one finding for each kind of problem that the broker's directories have.
 pub(super) fn of_broker(id: BrokerId, disks: &[Disk]) -> Vec<Finding> {
@@ -40,6 +41,7 @@ fn of_disk(id: BrokerId, disk: &Disk) -> Option<Finding> {
         summary: format!("A log directory of broker {id} {problem}."),
         evidence: vec![format!("{} {evidence}.", report.path)],
         remedy: remedy.to_owned(),
+        record: None,
     };
     if report.is_offline {
         let evidence = "has failed, and its replicas are offline".to_owned();
@@ -52,18 +54,73 @@ fn of_disk(id: BrokerId, disk: &Disk) -> Option<Finding> {
         let remedy = "Check the disk and the kernel's log. The directory recovers when the disk does.";
         return Some(finding("disk_stalled", Severity::Critical, "does not respond", evidence, remedy));
     }
-    let space = format!("has {} free of {}", bytes(report.free_bytes), bytes(report.total_bytes));
-    // The shards reject writes a little above the reserve too, until an eighth more is free again.
-    if report.total_bytes > 0 && report.free_bytes <= reserve + reserve / 8 {
-        let evidence = format!("{space}, and produced records must leave {}", bytes(*reserve));
-        return Some(finding("disk_full", Severity::Critical, "is full", evidence, FREE_SPACE));
+    let of_space = |kind, severity, problem: &str, details: String| {
+        let (free, total) = (bytes(report.free_bytes), bytes(report.total_bytes));
+        let mut topics: Vec<_> = disk.topics.iter().filter(|it| it.size_bytes > 0).collect();
+        topics.sort_by_key(|it| (Reverse(it.size_bytes), &it.name));
+        let space = format!("has {free} free of {total}{details}");
+        let mut finding = finding(kind, severity, problem, space, &space_remedy(disk, &topics));
+        finding.evidence.push(contents(disk, &topics));
+        Some(finding)
+    };
+    if disk.is_full() {
+        let details = format!(", and produced records must leave {}", bytes(*reserve));
+        return of_space("disk_full", Severity::Critical, "is full", details);
     }
-    let (seconds, rate) = report.seconds_until_full.zip(disk.shrink_rate)?;
-    let is_within = |samples| seconds <= (disk.sample_interval * samples).as_secs_f64();
-    let severity = if is_within(CRITICAL_SAMPLES) { Severity::Critical } else { Severity::Warning };
-    let evidence = format!("{space}, which keeps shrinking by {}", byte_rate(rate));
-    let problem = format!("will be full in {}", duration(seconds));
-    is_within(WARNING_SAMPLES).then(|| finding("disk_filling", severity, &problem, evidence, FREE_SPACE))
+    if let Some((seconds, rate)) = report.seconds_until_full.zip(disk.shrink_rate) {
+        let is_within = |samples| seconds <= (disk.sample_interval * samples).as_secs_f64();
+        if is_within(WARNING_SAMPLES) {
+            let severity = if is_within(CRITICAL_SAMPLES) { Severity::Critical } else { Severity::Warning };
+            let details = format!(", which keeps shrinking by {}", byte_rate(rate));
+            return of_space(
+                "disk_filling",
+                severity,
+                &format!("will be full in {}", duration(seconds)),
+                details,
+            );
+        }
+    }
+    disk.is_almost_full().then_some(())?;
+    // Rounded up, as by `df`.
+    let percent = (u128::from(disk.used_bytes()) * 100).div_ceil(report.total_bytes.into());
+    of_space(
+        "disk_almost_full",
+        Severity::Warning,
+        &format!("is on a disk that is {percent}% full"),
+        String::new(),
+    )
+}
+
+/// Returns a sentence about the logs in the directory. `topics` has the largest first.
+fn contents(disk: &Disk, topics: &[&TopicSize]) -> String {
+    let named = topics.iter().take(TOPICS_MAX).map(|it| format!("{} ({})", it.name, bytes(it.size_bytes)));
+    let largest = match named.collect::<Vec<_>>().as_slice() {
+        [] => String::new(),
+        [only] => format!("; the largest topic is {only}"),
+        all => format!("; the largest topics are {}", all.join(", ")),
+    };
+    format!("Its logs take {}{largest}.", bytes(disk.report.log_bytes))
+}
+
+/// Returns the ways to free space. `topics` has the largest first.
+fn space_remedy(disk: &Disk, topics: &[&TopicSize]) -> String {
+    let other_files = match disk.report.log_bytes < disk.used_bytes() / 2 {
+        true => {
+            "Most of the used space is not in this directory's logs, so first look for other files on the disk. "
+        }
+        false => "",
+    };
+    let retention = match topics.iter().find_map(|it| shell_word(&it.name).zip(it.retention_key)) {
+        Some((topic, key)) => format!("`ottla topic alter {topic} --set {key}=AGE`"),
+        None => "`ottla topic alter TOPIC --set retention.ms=AGE` (for a tiered topic, lower \
+                 `local.retention.ms` instead)"
+            .to_owned(),
+    };
+    let delay = if disk.is_full() { "within seconds" } else { "within 6 minutes by default" };
+    format!(
+        "{other_files}Enlarge the disk, add a broker and run `ottla cluster rebalance`, or keep fewer records with \
+         {retention}. That deletes each segment whose records are all older than AGE, {delay}."
+    )
 }
 
 #[cfg(test)]
@@ -91,10 +148,29 @@ mod tests {
     fn severity_follows_the_time_until_full_and_disks_with_the_same_problem_share_a_finding() {
         let (hours, minutes) = (disk(500, Some(7_200.0)), disk(500, Some(600.0)));
         assert_eq!(check(&[disk(100, None), disk(500, Some(86_400.0)), Disk::default()]), []);
-        assert_eq!(check(std::slice::from_ref(&hours)), [("disk_filling".into(), Severity::Warning, 1)]);
-        assert_eq!(check(&[hours, minutes]), [("disk_filling".into(), Severity::Critical, 2)]);
-        assert_eq!(check(&[disk(50, Some(0.0))]), [("disk_full".into(), Severity::Critical, 1)]);
+        assert_eq!(check(std::slice::from_ref(&hours)), [("disk_filling".into(), Severity::Warning, 2)]);
+        assert_eq!(check(&[hours, minutes]), [("disk_filling".into(), Severity::Critical, 4)]);
+        assert_eq!(check(&[disk(50, Some(0.0))]), [("disk_full".into(), Severity::Critical, 2)]);
         let stalled = Disk { is_stalled: true, ..disk(500, None) };
         assert_eq!(check(&[stalled]), [("disk_stalled".into(), Severity::Critical, 1)]);
+    }
+
+    #[test]
+    fn disk_is_almost_full_from_its_threshold_and_the_remedy_skips_compacted_topics() {
+        let at = |free_bytes, percent| Disk { warning_percent: Some(percent), ..disk(free_bytes, None) };
+        assert_eq!(
+            check(&[at(151, 85), at(60, 100), Disk { warning_percent: Some(85), ..Disk::default() }]),
+            []
+        );
+        let topic = |name: &str, size_bytes, retention_key| TopicSize {
+            name: name.into(),
+            size_bytes,
+            retention_key,
+        };
+        let topics = vec![topic("orders", 300, Some("retention.ms")), topic("accounts", 500, None)];
+        let finding = of_broker(BrokerId(1), &[Disk { topics, ..at(150, 85) }]).remove(0);
+        assert_eq!(finding.summary, "A log directory of broker 1 is on a disk that is 85% full.");
+        assert!(finding.evidence[1].ends_with("are accounts (500 B), orders (300 B)."), "{finding:?}");
+        assert!(finding.remedy.contains("`ottla topic alter orders --set retention.ms=AGE`"), "{finding:?}");
     }
 }

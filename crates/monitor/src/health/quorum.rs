@@ -20,6 +20,9 @@ pub const TARGET_VOTER_COUNT: usize = 3;
 pub const VOTER_REMEDY: &str =
     "Start the node, or check its disk and network. If it is gone for good, run `ottla cluster remove NODE`.";
 
+/// The kind of the finding for a quorum without a leader.
+pub(crate) const NO_CONTROLLER: &str = "no_controller";
+
 /// The controller quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quorum {
@@ -149,7 +152,7 @@ impl Quorum {
 
 /// Finds a quorum without a leader. The metadata then no longer changes, so no other rule can detect a
 /// failure.
-pub(super) fn no_controller(quorum: &Quorum) -> Option<Finding> {
+pub(crate) fn no_controller(quorum: &Quorum) -> Option<Finding> {
     let QuorumStatus::NoLeader(reason) = &quorum.status else { return None };
     let mut evidence = vec![format!("Cause: {reason}.")];
     if !quorum.voters.is_empty() {
@@ -159,9 +162,10 @@ pub(super) fn no_controller(quorum: &Quorum) -> Option<Finding> {
             plural(quorum.voters.len(), "voter")
         ));
     }
+    evidence.push("Until there is one, it is unknown which partitions are offline or in sync.".to_owned());
     let summary = "No active controller can be reached, so failed leaders are not replaced.";
     let remedy = "Start the stopped controllers. If a majority runs, check the network to their listeners.";
-    Some(Finding::new("no_controller", Severity::Critical, Subject::Cluster, summary, evidence, remedy))
+    Some(Finding::new(NO_CONTROLLER, Severity::Critical, Subject::Cluster, summary, evidence, remedy))
 }
 
 /// Returns the findings about the voters.

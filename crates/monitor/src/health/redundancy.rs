@@ -70,9 +70,9 @@ fn below_min_isr(cluster: &Snapshot<'_>, is_internal: bool) -> Option<Finding> {
         format!("There are fewer replicas of {} than {MIN_ISR}.", total(&affected, is_internal)),
         vec![format!("Their records have fewer copies than required. {}", affected.evidence())],
         format!(
-            "Run `ottla topic alter {}` with a higher `--replication-factor`, or with a lower `--set \
-             {MIN_ISR}=N`.",
-            affected.first_topic()
+            "Add replicas with `ottla topic alter {topic} --replication-factor N`, or lower the minimum with \
+             `ottla topic alter {topic} --set {MIN_ISR}=N`.",
+            topic = affected.first_topic()
         ),
     ))
 }
@@ -102,7 +102,7 @@ fn single_rack(cluster: &Snapshot<'_>) -> Option<Finding> {
         Subject::Cluster,
         format!("All replicas of {} are in one rack.", affected.total()),
         vec![format!("The brokers are in {}. {}", plural(racks.len(), "rack"), affected.evidence())],
-        "Reassign these partitions to brokers in different racks.",
+        "Run `ottla cluster rebalance`, which spreads each partition that is not pinned over the racks.",
     ))
 }
 

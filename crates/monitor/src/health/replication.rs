@@ -5,8 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_protocol::types::BrokerId;
 
 use super::{BrokerState, Partition, SUBJECTS_MAX, Snapshot};
+use crate::clients::throttling::shell_word;
+use crate::format::{count, plural};
 use crate::health::affected::Affected;
 use crate::report::{Finding, Severity, Subject};
+
+/// Minimum difference between the leader counts of two unbalanced brokers. Small topics cause less by chance.
+const LEADER_GAP_MIN: usize = 10;
 
 /// A rule for partitions that reject requests. Its findings are grouped by topic.
 struct Outage {
@@ -14,6 +19,7 @@ struct Outage {
     applies: fn(&Partition<'_>) -> bool,
     /// The start of the summary.
     problem: &'static str,
+    /// The remedy, with `TOPIC` for the name of the topic.
     remedy: &'static str,
 }
 
@@ -23,8 +29,8 @@ const OUTAGES: [Outage; 2] = [
         applies: |partition| partition.is_offline(),
         problem: "Reads and writes fail, because there is no leader",
         remedy: "Start the brokers that hold these replicas, or repair their disks. If their data is lost \
-                 for good, another replica can be elected, which may lack acknowledged records: see \
-                 `ottla cluster elect-leaders --unclean --dry-run`.",
+                 for good, another replica can be elected, which may lack acknowledged records: \
+                 `ottla cluster elect-leaders --unclean --topic TOPIC`. With `--dry-run` it lists the candidates.",
     },
     Outage {
         kind: "under_min_isr",
@@ -51,6 +57,45 @@ pub(super) fn findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
     findings
 }
 
+/// Finds a broker that leads far more partitions than another. There is none while a broker is out of service
+/// or replicas are missing or moving: the leaders are then uneven for a reason that has its own finding.
+pub(super) fn unbalanced_leaders(cluster: &Snapshot<'_>) -> Option<Finding> {
+    let is_in_service =
+        |it: &super::Broker| it.state == BrokerState::Up && !it.is_cordoned && !it.is_in_maintenance;
+    cluster.brokers.values().all(is_in_service).then_some(())?;
+    let mut actual: BTreeMap<BrokerId, usize> = cluster.brokers.keys().map(|id| (*id, 0)).collect();
+    let mut preferred = actual.clone();
+    for partition in cluster.topics.iter().flat_map(|topic| &topic.partitions) {
+        if partition.is_under_replicated() || partition.is_reassigning {
+            return None;
+        }
+        *actual.get_mut(&partition.leader?)? += 1;
+        *preferred.get_mut(partition.replicas.first()?)? += 1;
+    }
+    let extremes = |counts: &BTreeMap<BrokerId, usize>| {
+        let counts = || counts.iter().map(|(id, count)| (*count, *id));
+        let (most, fewest) = counts().max().zip(counts().min())?;
+        (most.0 >= (2 * fewest.0).max(fewest.0 + LEADER_GAP_MIN)).then_some((most, fewest))
+    };
+    let ((most, busiest), (fewest, idlest)) = extremes(&actual)?;
+    let remedy = match extremes(&preferred) {
+        None => "The preferred leaders are spread evenly, so run `ottla cluster elect-leaders`.",
+        Some(_) => {
+            "Run `ottla cluster rebalance`, which may copy replicas; with `--dry-run` it shows the plan. Uneven \
+             counts remain if they even out the load, or if the partitions are pinned."
+        }
+    };
+    let total = plural(actual.values().sum::<usize>(), "partition");
+    Some(Finding::new(
+        "unbalanced_leaders",
+        Severity::Notice,
+        Subject::Cluster,
+        format!("The leaders are unbalanced: broker {busiest} leads {}.", plural(most, "partition")),
+        vec![format!("Broker {idlest} leads {} of the {total}.", count(fewest))],
+        remedy,
+    ))
+}
+
 impl Outage {
     /// Returns a finding for each of the first topics, and one for all others.
     fn findings(&self, cluster: &Snapshot<'_>) -> Vec<Finding> {
@@ -74,7 +119,10 @@ impl Outage {
                 subject: topic.map_or(Subject::Cluster, |name| Subject::Topic(name.to_owned())),
                 summary: format!("{} in {} of {place}.", self.problem, affected.total()),
                 evidence: std::iter::once(affected.evidence()).chain(states).collect(),
-                remedy: self.remedy.to_owned(),
+                remedy: self
+                    .remedy
+                    .replace("TOPIC", topic.and_then(shell_word).as_deref().unwrap_or("TOPIC")),
+                record: None,
             }
         };
         groups.into_iter().map(finding).collect()
@@ -100,6 +148,7 @@ fn under_replicated(cluster: &Snapshot<'_>, id: BrokerId, affected: &Affected) -
         summary: format!("Broker {id} is missing from the ISR of {}.", affected.total()),
         evidence: vec![affected.evidence(), broker_state(cluster, id)],
         remedy,
+        record: None,
     }
 }
 
@@ -128,7 +177,7 @@ fn broker_state(cluster: &Snapshot<'_>, id: BrokerId) -> String {
         None => "is not registered",
         Some(BrokerState::Fenced { .. }) => "is fenced",
         Some(BrokerState::ShuttingDown) => "is shutting down",
-        Some(BrokerState::Unreachable(_)) => "does not respond",
+        Some(BrokerState::Unreachable { .. }) => "does not respond",
         Some(BrokerState::Up) => "is running, but its replicas are behind or offline",
     };
     format!("Broker {id} {state}.")

@@ -49,8 +49,13 @@ pub enum BrokerState {
     Up,
     /// The broker is in a controlled shutdown.
     ShuttingDown,
-    /// The controller counts the broker as running, but a request to it has failed with this error.
-    Unreachable(String),
+    /// The controller counts the broker as running, but a request to it has failed.
+    Unreachable {
+        /// The request's error.
+        error: String,
+        /// `true` if the request has timed out, although the broker's port accepts connections.
+        is_silent: bool,
+    },
     /// The broker is stopped, or still starting.
     Fenced {
         /// Whether it has completed a controlled shutdown; `None` if that is unknown.
@@ -82,6 +87,22 @@ pub struct Disk {
     pub sample_interval: Duration,
     /// Number of logs that cannot be compacted.
     pub uncleanable_count: usize,
+    /// `ottla.disk.warning.percent`, or `None` for Apache Kafka, whose sizes count reserved blocks as used.
+    pub warning_percent: Option<u8>,
+    /// The topics in the directory that the reader may see, in any order. A source may leave it empty unless
+    /// [`Self::is_short_of_space`].
+    pub topics: Vec<TopicSize>,
+}
+
+/// The replicas of one topic in one log directory.
+#[derive(Clone, Debug)]
+pub struct TopicSize {
+    /// The name of the topic.
+    pub name: String,
+    /// The size of the replicas.
+    pub size_bytes: u64,
+    /// The topic config whose reduction frees space, or `None` if there is none or it is unknown.
+    pub retention_key: Option<&'static str>,
 }
 
 /// One topic.
@@ -171,6 +192,26 @@ impl Disk {
     #[must_use]
     pub fn reserve(configured_bytes: u64, total_bytes: u64) -> u64 {
         configured_bytes.min(total_bytes / 20)
+    }
+
+    /// Returns `true` if the disk is full, almost full, or filling up.
+    #[must_use]
+    pub fn is_short_of_space(&self) -> bool {
+        self.is_full() || self.is_almost_full() || self.shrink_rate.is_some()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        // The shards reject writes a little above the reserve too, until an eighth more is free again.
+        self.report.total_bytes > 0 && self.report.free_bytes <= self.reserve + self.reserve / 8
+    }
+
+    pub(super) fn is_almost_full(&self) -> bool {
+        let (used, total) = (u128::from(self.used_bytes()), u128::from(self.report.total_bytes));
+        total > 0 && self.warning_percent.is_some_and(|it| it < 100 && used * 100 >= total * u128::from(it))
+    }
+
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.report.total_bytes.saturating_sub(self.report.free_bytes)
     }
 }
 

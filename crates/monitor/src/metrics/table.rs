@@ -292,7 +292,7 @@ metrics! {
             "1 if the log directory is offline.";
         DiskSize: Gauge "ottla_disk_size_bytes" ["log_directory"]
             ""
-            "Size of the log directory's file system.";
+            "Size of the log directory's file system, without the blocks that are reserved for root.";
         DiskFree: Gauge "ottla_disk_free_bytes" ["log_directory"]
             ""
             "Usable space on the log directory's file system.";

@@ -1,18 +1,25 @@
 //! The size and the free space of the log directories.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use ottla_broker::config::source::EffectiveTopicConfig;
+use ottla_protocol::types::TopicId;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::io::{Disk as _, DiskSpace};
 
 use super::forecast::Forecast;
 use super::lock;
 use super::replicas::Replicas;
-use crate::health::Disk;
+use crate::health::{Disk, TopicSize};
 use crate::host::Host;
 use crate::sources::Sources;
+use crate::viewer::Viewer;
+
+/// Maximum number of topics of one directory whose configs are resolved.
+const TOPICS_MAX: usize = 10;
 
 /// The measurements of each log directory, by path.
 #[derive(Default)]
@@ -67,17 +74,42 @@ impl Disks {
             state.uncleanable_count += usage.uncleanable_count;
         }
         let dynamic = sources.config_resolver.broker(&sources.image());
-        let reserve = dynamic.as_ref().unwrap_or(&sources.config).log_manager.disk_reserve_bytes;
+        let config = dynamic.as_ref().unwrap_or(&sources.config);
         let disks = lock(&self.0);
         for (path, state) in &mut states {
             state.sample_interval = sources.config.monitor.interval;
+            state.warning_percent = u8::try_from(config.monitor.disk_warning_percent).ok();
             state.report.path = path.display().to_string();
             if let Some(measurements) = disks.get(*path).filter(|_| !state.report.is_offline) {
-                add_space(state, &lock(measurements), reserve);
+                add_space(state, &lock(measurements), config.log_manager.disk_reserve_bytes);
             }
         }
         states.into_values().collect()
     }
+}
+
+/// Returns the visible topics in the log directory at `path`. O(replicas).
+pub(super) fn topics_in(
+    path: &str,
+    replicas: &Replicas,
+    sources: &Sources,
+    viewer: &Viewer<'_>,
+) -> Vec<TopicSize> {
+    let mut sizes = BTreeMap::<TopicId, u64>::new();
+    for (id, size) in replicas.sizes_in(Path::new(path)) {
+        *sizes.entry(id.topic_id).or_default() += size;
+    }
+    let mut sizes = Vec::from_iter(sizes);
+    sizes.sort_unstable_by_key(|(_, size)| Reverse(*size));
+    let describe = |(id, size_bytes)| {
+        let name = &*viewer.image.topics.by_id(id).filter(|it| viewer.sees_topic(&it.name))?.name;
+        let config = EffectiveTopicConfig::of_topic(name, &viewer.image, &sources.config).topic;
+        let key = if config.remote_storage_enable { "local.retention.ms" } else { "retention.ms" };
+        // The cluster needs every record of its own topics, whose names start with an underscore.
+        let retention_key = (config.cleanup_policy.delete && !name.starts_with('_')).then_some(key);
+        Some(TopicSize { name: name.to_owned(), size_bytes, retention_key })
+    };
+    sizes.into_iter().filter_map(describe).take(TOPICS_MAX).collect()
 }
 
 fn add_space(disk: &mut Disk, measurements: &Measurements, reserve: u64) {

@@ -29,6 +29,9 @@ impl Partitions {
         let mut cluster = Replication::new(sources, &viewer.image).snapshot(quorum(sources), &is_visible);
         if let Some(own) = cluster.brokers.get_mut(&config.node.id) {
             own.disks = self.disks.states(&replicas, sources);
+            for disk in own.disks.iter_mut().filter(|disk| disk.is_short_of_space()) {
+                disk.topics = super::disks::topics_in(&disk.report.path, &replicas, sources, viewer);
+            }
             own.configs = own_configs(sources, &viewer.image);
         }
         let may_describe_cluster = viewer.check_cluster(AclOperation::Describe).is_ok();

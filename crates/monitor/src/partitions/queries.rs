@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_client::Address;
-use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::authorizer::{AclOperation, ResourceType};
+use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::{BrokerRegistration, TopicImage};
 use ottla_metadata::topic_name::{self, REMOTE_LOG_METADATA};
 use ottla_protocol::error::ErrorCode;
@@ -13,8 +15,8 @@ use super::replicas::Replicas;
 use super::replication::Replication;
 use crate::Monitor;
 use crate::report::{
-    BrokerReport, ClusterReport, DiskReport, Listing, ReplicaReport, ReplicasQuery, TieringReport, TopicLoad,
-    TopicLoadQuery, TopicSummary, TopicUsage, TopicUsageQuery, TopicsQuery,
+    BrokerReport, ClusterReport, DiskReport, Listing, ReplicaReport, ReplicasQuery, Retention, TieringReport,
+    TopicLoad, TopicLoadQuery, TopicSummary, TopicUsage, TopicUsageQuery, TopicsQuery,
 };
 use crate::viewer::Viewer;
 
@@ -71,10 +73,12 @@ impl Partitions {
                 && (filter.is_empty() || topic.name.to_ascii_lowercase().contains(&filter))
                 && viewer.sees_topic(&topic.name)
         });
+        let dynamic = monitor.sources.config_resolver.broker(&viewer.image);
+        let config = dynamic.as_ref().unwrap_or(&monitor.sources.config);
         let mut listing = Listing { items: Vec::new(), total: 0 };
         for topic in matching {
             if listing.total >= query.offset && listing.items.len() < query.limit.min(ITEMS_MAX) {
-                listing.items.push(summary(replication, topic));
+                listing.items.push(summary(replication, topic, retention(viewer, config, &topic.name)));
             }
             listing.total += 1;
         }
@@ -193,7 +197,16 @@ fn broker(registration: &BrokerRegistration, shows_listeners: bool) -> BrokerRep
     }
 }
 
-fn summary(replication: Replication<'_>, topic: &TopicImage) -> TopicSummary {
+fn retention(viewer: &Viewer<'_>, broker: &BrokerConfig, topic: &str) -> Option<Retention> {
+    viewer.is_allowed(AclOperation::DescribeConfigs, ResourceType::Topic, topic).then(|| {
+        let config = EffectiveTopicConfig::of_topic(topic, &viewer.image, broker).topic;
+        let (compacts, deletes) = (config.cleanup_policy.compact, config.cleanup_policy.delete);
+        let limit = |value: i64| u64::try_from(value).ok().filter(|_| deletes && value < i64::MAX);
+        Retention { compacts, deletes, ms: limit(config.retention_ms), bytes: limit(config.retention_bytes) }
+    })
+}
+
+fn summary(replication: Replication<'_>, topic: &TopicImage, retention: Option<Retention>) -> TopicSummary {
     let partitions = || replication.partitions(topic);
     TopicSummary {
         name: topic.name.to_string(),
@@ -202,6 +215,7 @@ fn summary(replication: Replication<'_>, topic: &TopicImage) -> TopicSummary {
         replication_factor: partitions().next().map_or(0, |it| it.replication_factor()),
         under_replicated_count: partitions().filter(|it| it.is_under_replicated()).count(),
         offline_count: partitions().filter(|it| it.is_offline()).count(),
+        retention,
     }
 }
 

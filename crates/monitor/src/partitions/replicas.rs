@@ -1,5 +1,6 @@
 //! The samples of the replicas on this node's shards.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -105,6 +106,17 @@ impl Replicas {
     /// Returns all open replicas, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = &Replica> {
         self.shards.iter().flat_map(|shard| shard.replicas.iter().flatten())
+    }
+
+    /// Returns the size in bytes of each open replica in the log directory at `path`.
+    pub(super) fn sizes_in<'a>(&'a self, path: &'a Path) -> impl Iterator<Item = (PartitionId, u64)> {
+        self.shards.iter().flat_map(move |shard| {
+            let dir_index = shard.log_manager.dirs.iter().position(|dir| dir.path == path);
+            shard.ids.iter().zip(&shard.replicas).filter_map(move |(id, replica)| {
+                let log = &replica.as_ref()?.log;
+                (Some(log.log_dir as usize) == dir_index).then_some((*id, log.size))
+            })
+        })
     }
 
     /// Returns the number of logs that have not been opened yet after an unclean shutdown.

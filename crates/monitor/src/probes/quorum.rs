@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
+use ottla_broker::node::status::{NodeState, QuorumRole};
 use ottla_client::{Address, Connection, ConnectionOptions, QuorumDescription};
+use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{BrokerId, Offset};
 
-use crate::format::plural;
+use crate::format::{duration, plural};
 use crate::health::{Quorum, QuorumStatus, ReplicaState};
-use crate::report::Reason;
+use crate::report::{ControlPlaneReport, Reason};
 use crate::sources::Sources;
+use crate::viewer::Viewer;
 
 /// Maximum time to wait for the active controller.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -86,6 +90,48 @@ pub fn describe_quorum(sources: &Sources) -> impl Future<Output = Result<QuorumS
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, images.wait_for(|it| state.lag_of(it) == 0)).await;
         Ok(state)
     }
+}
+
+/// Returns the reason why this node's metadata may be out of date, as a lowercase clause. The contact with
+/// the quorum's leader shows that seconds before the session expires. O(voters).
+pub(crate) fn staleness(sources: &Sources) -> Option<String> {
+    let (status, now) = (sources.node_status(), sources.host.now().mono);
+    // The probes report the other states, in which a node is expected to lack a leader at times.
+    if !matches!(status.state, NodeState::Running | NodeState::Fenced) {
+        return None;
+    }
+    let fetch_timeout = Duration::from_millis(sources.config.quorum.fetch_timeout_ms.unsigned_abs().into());
+    let silence = status.quorum.leader_contact_at.map(|at| now.since(at));
+    let id = sources.config.node.id;
+    match (status.quorum.role, silence) {
+        (QuorumRole::Leader, _) | (QuorumRole::Follower | QuorumRole::Observer, None) => None,
+        (_, None) => Some(format!("node {id} has no contact with an active controller")),
+        (_, Some(silence)) => (silence > fetch_timeout).then(|| {
+            let silence = duration(silence.as_secs_f64());
+            format!("node {id} has had no contact with an active controller for {silence}")
+        }),
+    }
+}
+
+/// Returns this node's view of the quorum. Errors: `CLUSTER_AUTHORIZATION_FAILED`.
+pub(crate) fn control_plane_report(
+    sources: &Sources,
+    viewer: &Viewer<'_>,
+) -> Result<ControlPlaneReport, ErrorCode> {
+    viewer.check_cluster(AclOperation::Describe)?;
+    let (quorum, image) = (sources.node_status().quorum, &viewer.image);
+    let voters = quorum.voters.iter().map(|voter| voter.id);
+    let address = |id: BrokerId| (id.0, controller_address(sources, image, id).map(|(it, _)| it.to_string()));
+    Ok(ControlPlaneReport {
+        role: quorum.role.name().to_owned(),
+        leader: quorum.leader.map(|id| id.0),
+        epoch: quorum.epoch.0,
+        high_watermark: quorum.high_watermark.map(|offset| offset.0),
+        log_end_offset: quorum.log_end_offset.0,
+        voters: voters.clone().map(|id| id.0).collect(),
+        controllers: voters.chain(image.cluster.controllers.keys().copied()).map(address).collect(),
+        staleness: staleness(sources),
+    })
 }
 
 fn controller_address(

@@ -21,6 +21,28 @@ pub struct Finding {
     pub evidence: Vec<String>,
     /// The action to take. Commands and config keys are in backticks.
     pub remedy: String,
+    /// The record at which a consumer is stuck, if the finding is about one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub record: Option<RecordLocation>,
+}
+
+/// The place of one record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordLocation {
+    /// The name of the topic.
+    pub topic: String,
+    /// The index of the partition.
+    pub partition: i32,
+    /// The offset.
+    pub offset: i64,
+}
+
+impl RecordLocation {
+    /// Returns the path of the record's page in the console. Topic names need no escaping.
+    #[must_use]
+    pub fn console_path(&self) -> String {
+        format!("/topics/{}/records/{}/{}", self.topic, self.partition, self.offset)
+    }
 }
 
 impl Finding {
@@ -40,6 +62,7 @@ impl Finding {
             summary: summary.into(),
             evidence,
             remedy: remedy.into(),
+            record: None,
         }
     }
 

@@ -19,6 +19,9 @@ pub struct Health {
     pub is_ok: bool,
     /// The reasons why it has failed.
     pub reasons: Vec<Reason>,
+    /// The facts that the check could not confirm. They do not fail it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Reason>,
 }
 
 /// One reason why a health check has failed.
@@ -40,6 +43,6 @@ impl Reason {
 impl FromIterator<Reason> for Health {
     fn from_iter<I: IntoIterator<Item = Reason>>(reasons: I) -> Self {
         let reasons = Vec::from_iter(reasons);
-        Self { is_ok: reasons.is_empty(), reasons }
+        Self { is_ok: reasons.is_empty(), reasons, warnings: Vec::new() }
     }
 }

@@ -1,5 +1,7 @@
 //! The state and the traffic of one node.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// A query for the node's own state. It needs `DESCRIBE` on the cluster.
@@ -35,6 +37,40 @@ pub struct HistoryQuery {
 /// the metric's name. It needs `CLUSTER_ACTION` on the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct MetricsQuery {}
+
+/// A query for the node's `/metrics`, as chunks of text. It needs `CLUSTER_ACTION` on the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ScrapeQuery {}
+
+/// A query for the reason why the node's metadata may be out of date, which is `None` while the node is in
+/// contact with the active controller. It needs no rights.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct StalenessQuery {}
+
+/// A query for the node's own view of the quorum. It needs `DESCRIBE` on the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ControlPlaneQuery {}
+
+/// One node's view of the quorum. Unlike DescribeQuorum, it is available while there is no leader.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ControlPlaneReport {
+    /// The node's role, such as `follower`.
+    pub role: String,
+    /// The leader, if the node knows one.
+    pub leader: Option<i32>,
+    /// The highest epoch seen.
+    pub epoch: i32,
+    /// The high watermark of the metadata log, if it is known.
+    pub high_watermark: Option<i64>,
+    /// The end offset of the local metadata log.
+    pub log_end_offset: i64,
+    /// The ids of the voters.
+    pub voters: Vec<i32>,
+    /// The controller listener of each voter and registered controller, as `HOST:PORT`, if it is known.
+    pub controllers: BTreeMap<i32, Option<String>>,
+    /// The result of a [`StalenessQuery`].
+    pub staleness: Option<String>,
+}
 
 /// The traffic of one interval.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

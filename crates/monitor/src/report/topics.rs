@@ -97,6 +97,22 @@ pub struct TopicSummary {
     pub under_replicated_count: usize,
     /// Number of partitions without a leader.
     pub offline_count: usize,
+    /// The retention, or `None` if the requester lacks `DESCRIBE_CONFIGS` on the topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Retention>,
+}
+
+/// The effective rules by which a topic's records are removed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Retention {
+    /// `true` if `cleanup.policy` includes `compact`.
+    pub compacts: bool,
+    /// `true` if `cleanup.policy` includes `delete`.
+    pub deletes: bool,
+    /// `retention.ms`, or `None` if records are not deleted by age.
+    pub ms: Option<u64>,
+    /// `retention.bytes` of each partition, or `None` if records are not deleted by size.
+    pub bytes: Option<u64>,
 }
 
 /// A query for the node's share of some topics. The sum over all nodes is the whole.

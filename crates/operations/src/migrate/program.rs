@@ -54,8 +54,8 @@ impl Program {
     /// Returns the program behind a broker listener or a controller listener. Ottla's version is not known.
     pub fn infer(versions: &ApiVersions) -> Self {
         let has = |api| versions.range(api).is_some();
-        // OttlaQuery is not served on controller listeners. There, Ottla is the only program that registers
-        // controllers (Kafka 3.7) but does not describe delegation tokens (Kafka 3.6).
+        // Older versions do not serve OttlaQuery on controller listeners. There, Ottla is the only program
+        // that registers controllers (Kafka 3.7) but does not describe delegation tokens (Kafka 3.6).
         let is_ottla_controller =
             has(ApiKey::ControllerRegistration) && !has(ApiKey::DescribeDelegationToken);
         if has(ApiKey::OttlaQuery) || is_ottla_controller {

@@ -9,6 +9,11 @@ use super::{ClusterOptions, Confirmation, Mode, OutputOptions};
 
 /// Arguments of `ottla acl`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ottla acl add alice --producer --topic orders
+  ottla acl list
+  ottla acl explain alice --topic orders")]
 pub struct AclArgs {
     /// The subcommand.
     #[command(subcommand)]

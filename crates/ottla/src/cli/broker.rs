@@ -6,6 +6,11 @@ use super::{ClusterOptions, Confirmation, KeyValue, OutputOptions};
 
 /// Arguments of `ottla broker`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ottla broker list
+  ottla broker describe 1
+  ottla broker alter --all --set log.retention.ms=1d")]
 pub struct BrokerArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -22,6 +27,10 @@ pub struct BrokerArgs {
 #[derive(Debug, Subcommand)]
 pub enum BrokerCommand {
     /// List the brokers with their state, size and free space.
+    #[command(after_help = "\
+Examples:
+  ottla broker list
+  ottla broker list --json")]
     List,
     /// Show the log directories, configs or log levels of brokers.
     #[command(after_help = "\
@@ -40,8 +49,8 @@ Examples:
 Configs are stored in the cluster's metadata. Log levels last until the broker restarts.
 
 Examples:
-  ottla broker alter --all --set log.retention.ms=86400000
-  ottla broker alter 1 --set log.cleaner.backoff.ms=5000 --delete message.max.bytes
+  ottla broker alter --all --set log.retention.ms=1d
+  ottla broker alter 1 --set log.cleaner.backoff.ms=5s --delete message.max.bytes
   ottla broker alter 1 --log-level debug
   ottla broker alter --all --log-level ottla.storage=trace")]
     Alter(BrokerAlterOptions),
@@ -80,8 +89,8 @@ pub struct BrokerAlterOptions {
     /// Change the cluster-wide default of a config, or the log level of every running broker
     #[arg(long, alias = "entity-default", conflicts_with = "id")]
     pub all: bool,
-    /// Set a config; repeatable
-    #[arg(long, short, value_name = "KEY=VALUE")]
+    /// Set a config, such as message.max.bytes=8MiB; repeatable
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = super::values::config)]
     pub set: Vec<KeyValue>,
     /// Delete a config that --set has set; repeatable
     #[arg(long, short, value_name = "KEY")]

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use ottla_client::Address;
 use ottla_metadata::features::MetadataVersion;
 
-use super::{ByteCount, ClusterOptions, Confirmation, KeyValue, Mode, OutputOptions, TopicPartitions};
+use super::{ByteRate, ClusterOptions, Confirmation, KeyValue, Mode, OutputOptions, TopicPartitions};
 
 /// Arguments of `ottla cluster`.
 #[derive(Debug, Args)]
@@ -12,7 +12,7 @@ use super::{ByteCount, ClusterOptions, Confirmation, KeyValue, Mode, OutputOptio
 Examples:
   ottla cluster                                  show brokers, leaders and problems
   ottla cluster rebalance --dry-run              show which replicas and leaderships would move
-  ottla cluster rebalance --bandwidth 50MB       move them, with at most 50 MB per second and broker
+  ottla cluster rebalance --bandwidth 50MiB      move them, with at most 50 MiB per second and broker
   ottla cluster move orders:0 --leader 2         move one leadership, or with --to its replicas
   ottla cluster maintenance 3                    move the leaders off broker 3, before you stop it
   ottla cluster quorum                           show the controllers and their lag
@@ -38,6 +38,10 @@ pub struct ClusterArgs {
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
     /// Show the brokers and their load, and the findings with their remedies. Exits with 1 on a warning.
+    #[command(after_help = "\
+Examples:
+  ottla cluster status
+  ottla cluster status --json")]
     Status,
     /// Spread replicas and leaderships evenly over the brokers and their racks.
     #[command(after_help = "\
@@ -46,7 +50,7 @@ command again.
 
 Examples:
   ottla cluster rebalance --dry-run           show which replicas and leaderships would move
-  ottla cluster rebalance --bandwidth 50MB    move them, with at most 50 MB per second and broker
+  ottla cluster rebalance --bandwidth 50MiB   move them, with at most 50 MiB per second and broker
   ottla cluster rebalance --replicas 3        also give every partition at least three replicas")]
     Rebalance {
         /// Raise the replication factor of all partitions to at least this number
@@ -62,7 +66,7 @@ The balancer then leaves the partition alone, until `ottla cluster release`.
 
 Examples:
   ottla cluster move orders:0 --leader 2
-  ottla cluster move orders:0 --to 4,2,3 --bandwidth 50MB")]
+  ottla cluster move orders:0 --to 4,2,3 --bandwidth 50MiB")]
     Move(MoveTarget),
     /// Let the balancer move partitions again that were placed by hand.
     #[command(after_help = "\
@@ -99,7 +103,7 @@ replicas per partition needs a fourth broker first, or --replicas 2.
 
 Examples:
   ottla cluster drain 3 --dry-run
-  ottla cluster drain 3 --bandwidth 50MB
+  ottla cluster drain 3 --bandwidth 50MiB
   ottla cluster drain 3 --replicas 2")]
     Drain {
         /// ID of the broker
@@ -113,8 +117,15 @@ Examples:
         options: MoveOptions,
     },
     /// Allow new replicas on a drained broker again.
+    #[command(after_help = "\
+Examples:
+  ottla cluster uncordon 3")]
     Uncordon(NodeOptions),
     /// Remove a node from the quorum and unregister it. Drain and stop the node first.
+    #[command(after_help = "\
+Examples:
+  ottla cluster remove 3 --dry-run
+  ottla cluster remove 3")]
     Remove(NodeOptions),
     /// List the partition reassignments in progress, or cancel them.
     #[command(after_help = "\
@@ -146,6 +157,9 @@ Examples:
         command: Option<QuorumCommand>,
     },
     /// Show the feature levels, such as metadata.version.
+    #[command(after_help = "\
+Examples:
+  ottla cluster features")]
     Features,
     /// Raise feature levels. Nodes of older releases can then no longer join, and most upgrades of
     /// metadata.version cannot be undone.
@@ -167,9 +181,16 @@ Examples:
 #[derive(Debug, Subcommand)]
 pub enum ReassignmentsCommand {
     /// List the reassignments in progress.
+    #[command(after_help = "\
+Examples:
+  ottla cluster reassignments list")]
     List,
     /// Cancel reassignments, so that their partitions keep the previous replicas. Stop a running `rebalance`
     /// or `drain` first, or it starts further ones.
+    #[command(after_help = "\
+Examples:
+  ottla cluster reassignments cancel
+  ottla cluster reassignments cancel --topic orders:0,2 --dry-run")]
     Cancel {
         /// Only this topic, or some of its partitions; repeatable [default: all]
         #[arg(long, short, value_name = "TOPIC[:N,..]")]
@@ -184,8 +205,15 @@ pub enum ReassignmentsCommand {
 #[derive(Debug, Subcommand)]
 pub enum QuorumCommand {
     /// Show the leader, the voters and the observers, with their lag.
+    #[command(after_help = "\
+Examples:
+  ottla cluster quorum status")]
     Status,
     /// Make a running controller that observes the quorum a voter.
+    #[command(after_help = "\
+Examples:
+  ottla cluster quorum add-voter 4
+  ottla cluster quorum add-voter 4 --address node-4:9093")]
     AddVoter {
         /// The node.
         #[command(flatten)]
@@ -195,6 +223,9 @@ pub enum QuorumCommand {
         address: Option<Address>,
     },
     /// Make a voter an observer. Its broker is not affected.
+    #[command(after_help = "\
+Examples:
+  ottla cluster quorum remove-voter 3")]
     RemoveVoter(NodeOptions),
 }
 
@@ -261,9 +292,9 @@ pub struct MoveOptions {
     /// Maximum number of partitions that are copied concurrently
     #[arg(long, default_value_t = 5, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub at_a_time: u16,
-    /// Replication throttle per broker in bytes per second, such as 50MB
-    #[arg(long, alias = "throttle", value_name = "BYTES")]
-    pub bandwidth: Option<ByteCount>,
+    /// Replication throttle per broker in bytes per second, such as 50MiB
+    #[arg(long, alias = "throttle", value_name = "RATE")]
+    pub bandwidth: Option<ByteRate>,
     /// The mode.
     #[command(flatten)]
     pub mode: Mode,

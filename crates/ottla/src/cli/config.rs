@@ -6,6 +6,9 @@ use super::{OutputOptions, ServeOptions};
 
 /// Arguments of `ottla config`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ottla config check --config server.properties")]
 pub struct ConfigArgs {
     /// The subcommand.
     #[command(subcommand)]

@@ -17,8 +17,8 @@ pub struct ClusterOptions {
     /// Saved connection options to use, or `none` [default: the current profile; see `ottla profile`]
     #[arg(long, global = true, env = "OTTLA_PROFILE", value_name = "NAME", help_heading = "Cluster")]
     pub profile: Option<String>,
-    /// Maximum time to wait for the cluster, such as 5, 500ms or 2m. Waiting for new records does not count
-    #[arg(long, global = true, default_value = "30", value_name = "SECONDS", help_heading = "Cluster")]
+    /// Maximum time to wait for the cluster, such as 500ms, 5s or 2m. Waiting for new records does not count
+    #[arg(long, global = true, default_value = "30s", value_name = "DURATION", help_heading = "Cluster")]
     pub timeout: Seconds,
 }
 

@@ -2,6 +2,7 @@
 
 use clap::{Args, ValueEnum};
 use ottla_client::{AcknowledgeType, IsolationLevel};
+use ottla_registry::filter::FieldFilter;
 
 use super::{ClusterOptions, KeyValue, OutputOptions, RegistryOptions, Seconds, Start};
 
@@ -9,7 +10,11 @@ use super::{ClusterOptions, KeyValue, OutputOptions, RegistryOptions, Seconds, S
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Without --follow, prints the existing records and exits. With --follow, waits for new records, and starts at
-the end unless --from is given.
+the end unless --from is given. --until ends the command before an offset or a time.
+
+--filter compares fields with = != < <= > >= and contains, and joins conditions with and, or, not and
+parentheses. Fields: value, key, their JSON fields such as value.items[0].sku, headers.NAME, partition, offset
+and timestamp. A field alone must exist and not be null. Text with spaces or symbols needs quotes.
 
 With --share-group, the topics are a queue: each record goes to one member of the group, and is acknowledged
 after it was written to standard output. A pipe buffers what its reader has not read, so take a few records
@@ -26,7 +31,11 @@ Examples:
   ottla consume orders
   ottla consume orders --follow --print key,offset
   ottla consume orders --from -10                       the last 10 records of each partition
-  ottla consume orders --from @2026-11-24T08:00:00Z --count 100 --json
+  ottla consume orders --from 1h                        the records of the last hour
+  ottla consume orders --from 2026-11-24T08:00:00Z --until 2026-11-24T09:00:00Z --json
+  ottla consume orders --partition 2 --from 100 --until 200               offsets 100 to 199
+  ottla consume orders --follow --until +10m            new records, for ten minutes
+  ottla consume orders --filter 'value.total > 100 and headers.source = web'
   ottla consume orders --group billing --json
   ottla consume jobs --share-group workers --from beginning
   ottla consume jobs --share-group workers --count 1 --release --json     shows the delivery_count
@@ -39,10 +48,18 @@ pub struct ConsumeOptions {
     /// Comma-separated list of partitions to read [default: all]
     #[arg(long, short, value_delimiter = ',', value_name = "N,..")]
     pub partition: Vec<i32>,
-    /// Start position: beginning, end, an offset, -N for the last N records, or @TIME (milliseconds or RFC
-    /// 3339)
+    /// Start position: beginning, end, an offset, -N for the last N records, an age such as 1h, a time in
+    /// RFC 3339, or @MILLISECONDS
     #[arg(long, short = 'o', value_name = "WHERE", allow_hyphen_values = true)]
     pub from: Option<Start>,
+    /// Exit before this offset or time, in the forms of --from. With --follow, +10m is ten minutes from now
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
+    #[arg(conflicts_with_all = ["group", "share_group"])]
+    pub until: Option<Start>,
+    /// Print only the records that meet a condition, such as 'value.status = failed'
+    // A member of a group would consume the other records without printing them.
+    #[arg(long, alias = "where", value_name = "CONDITION", conflicts_with_all = ["group", "share_group"])]
+    pub filter: Option<FieldFilter>,
     /// Wait for new records instead of exiting at the end of the log
     #[arg(long, short)]
     pub follow: bool,
@@ -50,12 +67,12 @@ pub struct ConsumeOptions {
     #[arg(long, short = 'n', value_name = "N")]
     pub count: Option<u64>,
     /// Wait for new records, and exit once none has arrived for this time
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "DURATION")]
     pub idle_timeout: Option<Seconds>,
     /// Comma-separated list of fields to print before the value
     #[arg(long, value_enum, value_delimiter = ',', value_name = "FIELD,..", conflicts_with = "format")]
     pub print: Vec<Field>,
-    /// Output template for each record
+    /// Output template for each record, or `json` for one JSON object per line
     #[arg(long, value_name = "TEXT", conflicts_with = "json")]
     pub format: Option<String>,
     /// Text to print for a null key or value

@@ -13,6 +13,7 @@ Checks the records, and runs the startup of `ottla serve` with all writes kept i
 broker's user. It reads the same environment variables as `ottla serve`.
 
 Nothing is changed without --repair or --remove-strays. Exits with 1 if a problem is found.
+The node may be running; a lock or a port that another program holds is a problem.
 
 Examples:
   ottla doctor /var/lib/ottla
@@ -33,7 +34,7 @@ pub struct DoctorOptions {
     #[arg(long, value_name = "ID")]
     pub cluster_id: Option<String>,
     /// A config with which the node runs; repeatable
-    #[arg(long = "set", short = 's', value_name = "KEY=VALUE")]
+    #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = super::values::node_config)]
     pub set: Vec<String>,
     /// Check only the data that a broker reads at startup, not every record
     #[arg(long)]

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use clap::{Args, Subcommand, ValueHint};
+use clap::{Args, Subcommand, ValueEnum, ValueHint};
 
-use super::{ClusterOptions, Confirmation, KeyValue, Mode, OutputOptions};
+use super::{ClusterOptions, Confirmation, KeyValue, ListOptions, Mode, OutputOptions};
 
 /// The states of all types of groups. Source: Kafka `GroupState`.
 const STATES: [&str; 8] = [
@@ -22,6 +22,11 @@ const TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];
 
 /// Arguments of `ottla group`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ottla group list --sort lag
+  ottla group describe billing
+  ottla group reset billing --all-topics --to-earliest --dry-run")]
 pub struct GroupArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -37,13 +42,23 @@ pub struct GroupArgs {
 /// Subcommands of `ottla group`.
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
-    /// List the groups.
+    /// List the groups with their lag.
+    ///
+    /// LAG is the number of offsets from the group's committed offsets to the ends of their partitions. It is
+    /// `-` if the group has committed none, and `?` if an offset is unavailable.
     #[command(after_help = "\
 Examples:
   ottla group list
   ottla group list --state Empty --type classic
-  ottla group list --json")]
+  ottla group list --sort lag
+  ottla group list billing --json")]
     List {
+        /// The filter and the format.
+        #[command(flatten)]
+        options: ListOptions,
+        /// Order of the groups
+        #[arg(long, value_enum, default_value = "name", value_name = "COLUMN")]
+        sort: GroupOrder,
         /// Only groups in this state; repeatable
         #[arg(long, value_name = "STATE", value_parser = STATES, ignore_case = true)]
         state: Vec<String>,
@@ -71,7 +86,7 @@ Examples:
     /// Change the configs of a group, which need not exist yet.
     #[command(after_help = "\
 Examples:
-  ottla group alter workers --set share.delivery.count.limit=3 --set share.record.lock.duration.ms=60000
+  ottla group alter workers --set share.delivery.count.limit=3 --set share.record.lock.duration.ms=1m
   ottla group alter workers --delete share.delivery.count.limit
 
 Send rejected records, with their keys and values, to a topic whose name starts with `dlq.`:
@@ -82,8 +97,8 @@ Send rejected records, with their keys and values, to a topic whose name starts 
         /// ID of the group
         #[arg(value_name = "GROUP")]
         group: String,
-        /// Set a config; repeatable
-        #[arg(long, short, value_name = "KEY=VALUE")]
+        /// Set a config, such as consumer.session.timeout.ms=1m; repeatable
+        #[arg(long, short, value_name = "KEY=VALUE", value_parser = super::values::config)]
         set: Vec<KeyValue>,
         /// Reset a config to its default; repeatable
         #[arg(long, short, value_name = "KEY")]
@@ -102,6 +117,7 @@ Examples:
   ottla group reset billing --all-topics --to-earliest --dry-run
   ottla group reset billing --topic orders --to-datetime 2026-11-24T08:00:00Z
   ottla group reset billing --topic orders:0,2 --shift-by -100 --yes
+  ottla group reset billing --topic orders:0 --to-offset 8 --wait 2m       skip the record at offset 7
   ottla group reset billing --all-topics --to-current --export > offsets.csv
   ottla group reset billing --from-file offsets.csv")]
     Reset(Box<ResetOptions>),
@@ -135,6 +151,19 @@ Examples:
     },
 }
 
+/// The order of `ottla group list`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum GroupOrder {
+    /// By name.
+    Name,
+    /// The largest lag first.
+    Lag,
+    /// By state.
+    State,
+    /// By type.
+    Type,
+}
+
 /// Options of `ottla group reset`.
 #[derive(Debug, Args)]
 pub struct ResetOptions {
@@ -153,6 +182,10 @@ pub struct ResetOptions {
     /// Change nothing, and print the offsets in the format of --from-file: topic,partition,offset
     #[arg(long, conflicts_with = "is_confirmed")]
     pub export: bool,
+    /// Wait this long for the group's members to leave, such as 2m. A consumer that was killed remains a
+    /// member until its session times out
+    #[arg(long, value_name = "DURATION")]
+    pub wait: Option<Span>,
 }
 
 /// Options that select the partitions to reset.
@@ -254,70 +287,13 @@ impl FromStr for Span {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let error = || format!("`{text}` is not a duration such as 90s, 15m, 36h, 7d or PT1H30M");
-        let upper = text.to_ascii_uppercase();
-        let parts = match upper.strip_prefix('P') {
-            // Days come before the `T`, and smaller units after it. Months and years are rejected because
-            // they have no fixed length.
-            Some(iso) => {
-                let (days, time) = iso.split_once('T').unwrap_or((iso, ""));
-                let is_valid =
-                    (days.is_empty() || days.ends_with('D')) && !days.contains('M') && !time.contains('D');
-                format!("{days}{time}").split('T').next().filter(|_| is_valid).map(str::to_owned)
-            }
-            None if text.contains('M') => {
-                return Err(
-                    "`M` could mean minutes or months: use `m` for minutes, or `d` for days".to_owned()
-                );
-            }
-            None => Some(upper),
-        };
-        let parts = parts.filter(|parts| !parts.is_empty()).ok_or_else(error)?;
-        let (mut millis, mut number) = (0.0, String::new());
-        for c in parts.chars() {
-            let unit = match c {
-                '0'..='9' | '.' => {
-                    number.push(c);
-                    continue;
-                }
-                'D' => 86_400_000.0,
-                'H' => 3_600_000.0,
-                'M' => 60_000.0,
-                'S' => 1_000.0,
-                _ => return Err(error()),
-            };
-            millis += std::mem::take(&mut number).parse::<f64>().map_err(|_| error())? * unit;
-        }
-        if !number.is_empty() || millis > 1e15 {
-            return Err(error());
-        }
-        Ok(Self(millis as i64))
+        ottla_monitor::format::parse_duration(text).map(|duration| Self(duration.as_millis() as i64))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations_require_units() {
-        let cases = [
-            ("90s", 90_000),
-            ("15m", 900_000),
-            ("36h", 129_600_000),
-            ("7d", 604_800_000),
-            ("1h30m", 5_400_000),
-            ("PT1H30M", 5_400_000),
-            ("P1DT0.5S", 86_400_500),
-            ("p2d", 172_800_000),
-        ];
-        for (text, millis) in cases {
-            assert_eq!(text.parse(), Ok(Span(millis)), "{text}");
-        }
-        for text in ["", "5", "P", "PT", "P1M", "P1M1D", "6M", "1M2d", "PT1D", "1x", "-5s", "h", "1.2.3s"] {
-            assert!(text.parse::<Span>().is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn topic_argument_accepts_partition_list() {

@@ -8,6 +8,9 @@ use super::OutputOptions;
 
 /// Arguments of `ottla log`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ottla log dump ottla-data/orders-0")]
 pub struct LogArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -41,8 +44,8 @@ pub struct DumpOptions {
     /// Print only problems
     #[arg(long, conflicts_with = "records")]
     pub verify_only: bool,
-    /// Maximum number of bytes to read from each log file
-    #[arg(long, value_name = "BYTES")]
+    /// Maximum number of bytes to read from each log file, such as 10MiB
+    #[arg(long, value_name = "SIZE", value_parser = super::values::size::<u32>)]
     pub max_bytes: Option<u32>,
     /// Output options.
     #[command(flatten)]

@@ -49,6 +49,10 @@ Examples:
     /// Replace the nodes of a KRaft cluster one at a time, with Ottla or with Apache Kafka.
     Roll(Box<roll::RollOptions>),
     /// Show the program that each node runs, and whether going back to Apache Kafka is still possible.
+    #[command(after_help = "\
+Examples:
+  ottla migrate status
+  ottla migrate status --bootstrap-server node-1:9092 --json")]
     Status(Box<status::StatusOptions>),
     /// Return a stopped node of a cluster that was taken over to Apache Kafka with ZooKeeper.
     Rollback(Box<rollback::RollbackOptions>),

@@ -2,15 +2,20 @@
 
 use clap::{Args, Subcommand};
 
-use super::values::ByteCount;
-use super::{ClusterOptions, Confirmation, KeyValue, Mode, OutputOptions, Span};
+use super::{ByteRate, ClusterOptions, Confirmation, KeyValue, Mode, OutputOptions, Span};
 
 /// Arguments of `ottla mirror`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The mirror NAME is defined by the client properties file NAME.properties, with the source's bootstrap.servers
 and security settings. Every broker needs it in its ottla.mirror.config.dir. The connection options of these
-commands select the cluster that has the copies, not the source.")]
+commands select the cluster that has the copies, not the source.
+
+Examples:
+  ottla mirror check prod
+  ottla mirror start prod --topic '.*'
+  ottla mirror status prod
+  ottla mirror promote prod")]
 pub struct MirrorArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -47,7 +52,7 @@ Examples:
     #[command(after_help = "\
 Examples:
   ottla mirror start prod --topic '.*'
-  ottla mirror start prod --topic 'orders.*' --throttle 20MB --config remote.storage.enable=true
+  ottla mirror start prod --topic 'orders.*' --throttle 20MiB --config remote.storage.enable=true
   ottla mirror start prod --throttle 0")]
     Start(StartOptions),
     /// Show the topics of mirrors, and their lag.
@@ -155,14 +160,14 @@ pub struct StartOptions {
     /// The selection.
     #[command(flatten)]
     pub selection: SelectionOptions,
-    /// Bytes per second that each broker may fetch, such as 20MB; 0 removes the limit
-    #[arg(long, value_name = "BYTES")]
-    pub throttle: Option<ByteCount>,
+    /// Bytes per second that each broker may fetch, such as 20MiB; 0 removes the limit
+    #[arg(long, value_name = "RATE")]
+    pub throttle: Option<ByteRate>,
     /// Replicas of new topics [default: the cluster's]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i16).range(1..))]
     pub replication_factor: Option<i16>,
     /// A config for all topics, instead of the source's; without a value, it follows the source again
-    #[arg(long = "config", value_name = "KEY=VALUE")]
+    #[arg(long = "config", value_name = "KEY=VALUE", value_parser = super::values::config)]
     pub configs: Vec<KeyValue>,
     /// The mode.
     #[command(flatten)]

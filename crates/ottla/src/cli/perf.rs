@@ -2,10 +2,15 @@
 
 use clap::{Args, Subcommand};
 
+use super::values::size;
 use super::{AcksOption, ClusterOptions, Codec, OutputOptions, Seconds};
 
 /// Arguments of `ottla perf`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ottla perf produce load --create --duration 10s
+  ottla perf consume load")]
 pub struct PerfArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -33,15 +38,19 @@ Latency is measured from the scheduled send time of a request, which avoids coor
 
 Examples:
   ottla perf produce load --create --partitions 4 --connections 4 --batch-records 600 --record-size 100
-  ottla perf produce load --connections 10 --batch-records 1 --depth 1 --rate 5000 --duration 10")]
+  ottla perf produce load --connections 10 --batch-records 1 --depth 1 --rate 5000 --duration 10s")]
     Produce(PerfProduceOptions),
     /// Fetch a topic from beginning to end. Records are counted but not decoded.
     #[command(after_help = "\
 Examples:
   ottla perf consume load
-  ottla perf consume load --max-bytes 65536 --connections 4 --json")]
+  ottla perf consume load --max-bytes 64KiB --connections 4 --json")]
     Consume(PerfConsumeOptions),
     /// Send ApiVersions requests, the cheapest possible round trip.
+    #[command(after_help = "\
+Examples:
+  ottla perf ping
+  ottla perf ping --connections 10 --duration 30s")]
     Ping(PerfPingOptions),
 }
 
@@ -57,14 +66,14 @@ pub struct LoadOptions {
     /// Total number of requests [default: limited only by --duration]
     #[arg(long, short = 'n', value_name = "N")]
     pub requests: Option<u64>,
-    /// Duration in seconds [default: 10, or until --requests is reached]
-    #[arg(long, short = 't', value_name = "SECONDS")]
+    /// Duration of the run [default: 10s, or until --requests is reached]
+    #[arg(long, short = 't', value_name = "DURATION")]
     pub duration: Option<Seconds>,
     /// Requests per second over all connections [default: unlimited]
     #[arg(long, value_name = "N")]
     pub rate: Option<f64>,
-    /// Warm-up time in seconds, which is excluded from the results
-    #[arg(long, default_value = "0", value_name = "SECONDS")]
+    /// Warm-up time, which is excluded from the results
+    #[arg(long, default_value = "0s", value_name = "DURATION")]
     pub warmup: Seconds,
 }
 
@@ -92,8 +101,8 @@ pub struct PerfProduceOptions {
     /// Number of records per batch
     #[arg(long, short = 'r', default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub batch_records: u32,
-    /// Size of a record's value in bytes
-    #[arg(long, short = 's', default_value_t = 100, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(0..=1 << 30))]
+    /// Size of a record's value, such as 100 or 1KiB
+    #[arg(long, short = 's', default_value_t = 100, value_name = "SIZE", value_parser = record_size)]
     pub record_size: u32,
     /// Compression codec
     #[arg(long, short = 'z', value_enum, default_value = "none")]
@@ -113,16 +122,16 @@ pub struct PerfConsumeOptions {
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub connections: Option<u32>,
     /// Maximum number of bytes per fetch
-    #[arg(long, short, default_value_t = 1 << 20, value_name = "BYTES")]
+    #[arg(long, short, default_value = "1MiB", value_name = "SIZE", value_parser = size::<i32>)]
     pub max_bytes: i32,
     /// Minimum number of bytes that the broker waits for
-    #[arg(long, default_value_t = 1, value_name = "BYTES")]
+    #[arg(long, default_value_t = 1, value_name = "SIZE", value_parser = size::<i32>)]
     pub min_bytes: i32,
     /// Number of times to read the topic
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub passes: u32,
-    /// Maximum duration in seconds
-    #[arg(long, short = 't', value_name = "SECONDS")]
+    /// Maximum duration of the run
+    #[arg(long, short = 't', value_name = "DURATION")]
     pub duration: Option<Seconds>,
 }
 
@@ -132,4 +141,8 @@ pub struct PerfPingOptions {
     /// Load options.
     #[command(flatten)]
     pub load: LoadOptions,
+}
+
+fn record_size(text: &str) -> Result<u32, String> {
+    Some(size(text)?).filter(|&size| size <= 1 << 30).ok_or_else(|| format!("`{text}` is more than 1 GiB"))
 }

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum, ValueHint};
 use ottla_client::{Acks, Compression};
 
-use super::{ClusterOptions, Escaped, KeyValue, OutputOptions, RegistryOptions};
+use super::values::size;
+use super::{ClusterOptions, Escaped, KeyValue, OutputOptions, RegistryOptions, Span};
 
 /// Options of `ottla produce`.
 #[derive(Debug, Args)]
@@ -73,14 +74,14 @@ pub struct ProduceOptions {
     /// Required acknowledgements: 0, 1 or all
     #[arg(long, short, value_enum, default_value = "all", allow_negative_numbers = true)]
     pub acks: AcksOption,
-    /// Maximum batch size in bytes
-    #[arg(long, default_value_t = 64 << 10, value_name = "BYTES")]
+    /// Maximum batch size
+    #[arg(long, default_value = "64KiB", value_name = "SIZE", value_parser = size::<usize>)]
     pub batch_size: usize,
-    /// Maximum time to wait for a batch to fill, in milliseconds
-    #[arg(long, default_value_t = 5, value_name = "MS")]
-    pub linger_ms: u64,
-    /// Maximum request size in bytes, which also limits the record size
-    #[arg(long, default_value_t = 1 << 20, value_name = "BYTES")]
+    /// Maximum time to wait for a batch to fill
+    #[arg(long, default_value = "5ms", value_name = "DURATION")]
+    pub linger: Span,
+    /// Maximum request size, which also limits the record size
+    #[arg(long, default_value = "1MiB", value_name = "SIZE", value_parser = size::<usize>)]
     pub request_size_max: usize,
     /// Print only errors to standard error
     #[arg(long, short)]

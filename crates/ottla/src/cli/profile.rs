@@ -30,6 +30,10 @@ pub struct ProfileArgs {
 #[derive(Debug, Subcommand)]
 pub enum ProfileCommand {
     /// Save connection options under a name.
+    #[command(after_help = "\
+Examples:
+  ottla profile create dev -b localhost:9092 --use
+  ottla profile create prod -b kafka-1:9093 --tls-ca ca.pem --sasl-user alice --save-password")]
     Create {
         /// The name and the settings.
         #[command(flatten)]
@@ -42,8 +46,15 @@ pub enum ProfileCommand {
         mode: Mode,
     },
     /// List the profiles.
+    #[command(after_help = "\
+Examples:
+  ottla profile list")]
     List,
     /// Select the current profile.
+    #[command(after_help = "\
+Examples:
+  ottla profile use prod
+  ottla profile use none")]
     Use {
         /// Name of the profile, or `none`
         #[arg(value_name = "PROFILE")]
@@ -53,12 +64,18 @@ pub enum ProfileCommand {
         mode: Mode,
     },
     /// Show the settings of a profile, without its secrets.
+    #[command(after_help = "\
+Examples:
+  ottla profile show prod")]
     Show {
         /// Name of the profile [default: the current one]
         #[arg(value_name = "PROFILE", env = "OTTLA_PROFILE")]
         name: Option<String>,
     },
     /// Change settings of a profile.
+    #[command(after_help = "\
+Examples:
+  ottla profile set prod --client-id alice-laptop --unset tls-ca")]
     Set {
         /// The name and the settings to change.
         #[command(flatten)]
@@ -71,6 +88,9 @@ pub enum ProfileCommand {
         mode: Mode,
     },
     /// Delete a profile.
+    #[command(after_help = "\
+Examples:
+  ottla profile delete dev")]
     Delete {
         /// Name of the profile
         #[arg(value_name = "PROFILE")]

@@ -6,6 +6,11 @@ use super::{ClusterOptions, Confirmation, Mode, OutputOptions, Span};
 
 /// Arguments of `ottla queue`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ottla queue list
+  ottla queue dead-letters workers
+  ottla queue redrive workers")]
 pub struct QueueArgs {
     /// The subcommand.
     #[command(subcommand)]

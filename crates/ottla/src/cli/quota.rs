@@ -2,10 +2,14 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{ByteCount, ClusterOptions, Mode, OutputOptions};
+use super::{ByteRate, ClusterOptions, Mode, OutputOptions};
 
 /// Arguments of `ottla quota`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ottla quota set --user alice --produce 10MiB
+  ottla quota list")]
 pub struct QuotaArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -27,7 +31,7 @@ The most specific quota applies: user and client ID, then user, then client ID. 
 freely, so only a user's quota limits a hostile client.
 
 Examples:
-  ottla quota set --user alice --produce 10MB --fetch 50MB
+  ottla quota set --user alice --produce 10MiB --fetch 50MiB
   ottla quota set --default-user --request-percentage 50
   ottla quota set --ip 10.0.0.7 --connections 20")]
     Set {
@@ -42,6 +46,10 @@ Examples:
         mode: Mode,
     },
     /// List the quotas.
+    #[command(after_help = "\
+Examples:
+  ottla quota list
+  ottla quota list --json")]
     List,
     /// Delete quotas.
     #[command(after_help = "\
@@ -89,12 +97,12 @@ pub struct EntityOptions {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub struct LimitOptions {
-    /// Produced bytes per second, such as 10MB (producer_byte_rate)
-    #[arg(long, value_name = "BYTES")]
-    pub produce: Option<ByteCount>,
+    /// Produced bytes per second, such as 10MiB (producer_byte_rate)
+    #[arg(long, value_name = "RATE")]
+    pub produce: Option<ByteRate>,
     /// Fetched bytes per second (consumer_byte_rate)
-    #[arg(long, value_name = "BYTES")]
-    pub fetch: Option<ByteCount>,
+    #[arg(long, value_name = "RATE")]
+    pub fetch: Option<ByteRate>,
     /// Request handling time, where 100 is one thread (request_percentage)
     #[arg(long, value_name = "PERCENT")]
     pub request_percentage: Option<f64>,

@@ -10,7 +10,12 @@ use super::{ClusterOptions, Confirmation, OutputOptions};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The commands use both the cluster and its remote storage. Run them as a super user, with the store's
-credentials in the environment. After a restore from a backup, run list, adopt and claim, in this order.")]
+credentials in the environment. After a restore from a backup, run list, adopt and claim, in this order.
+
+Examples:
+  ottla remote list
+  ottla remote adopt
+  ottla remote claim")]
 pub struct RemoteArgs {
     /// The subcommand.
     #[command(subcommand)]

@@ -36,6 +36,11 @@ impl std::fmt::Debug for RegistryOptions {
 
 /// Arguments of `ottla schema`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ottla schema register orders-value order.avsc
+  ottla schema list
+  ottla schema show orders-value")]
 pub struct SchemaArgs {
     /// The subcommand.
     #[command(subcommand)]

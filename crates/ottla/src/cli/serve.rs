@@ -19,7 +19,7 @@ Precedence, from lowest to highest (`ottla config check` shows the result):
 
 Examples:
   ottla serve
-  ottla serve --data-dir /var/lib/ottla --listen 0.0.0.0:9092 --set log.retention.hours=48
+  ottla serve --data-dir /var/lib/ottla --listen 0.0.0.0:9092 --set log.retention.ms=2d
   ottla serve --listen 0.0.0.0:9092 --join node-1:9092,node-2:9092,node-3:9092
   ottla serve --listen 0.0.0.0:9092 --advertise kafka.example.com
   ottla serve --secure --listen node-1:9092
@@ -76,8 +76,8 @@ pub struct ServeOptions {
     /// The same as --config, in the form of kafka-server-start.sh
     #[arg(hide = true, value_name = "FILE", conflicts_with = "config")]
     pub config_file: Option<PathBuf>,
-    /// Set a config, such as log.retention.hours=48; repeatable
-    #[arg(long = "set", short = 's', value_name = "KEY=VALUE")]
+    /// Set a config, such as log.retention.ms=2d; repeatable
+    #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = super::values::node_config)]
     pub set: Vec<String>,
     /// Run a broker for tests: free ports, a temporary directory that is removed on exit, no syncs and no
     /// rebalance delay. KAFKA_* variables and those of these options are ignored

@@ -59,6 +59,7 @@ pub const OPTIONS: &[(&str, Replacement)] = &[
     ("exclude-internal", Replacement::DefaultOf("list")),
     ("from-beginning", Replacement::Fixed("from", "beginning")),
     ("group", Replacement::Positional("GROUP")),
+    ("linger-ms", Replacement::Milliseconds("linger")),
     ("max-messages", Replacement::Option("count")),
     ("members", Replacement::DefaultOf("describe")),
     ("num", Replacement::Option("count")),

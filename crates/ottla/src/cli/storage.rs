@@ -9,6 +9,10 @@ use super::{Confirmation, KeyValue, OutputOptions};
 
 /// Arguments of `ottla storage`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ottla storage info --data-dir /var/lib/ottla
+  ottla storage random-uuid")]
 pub struct StorageArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -27,8 +31,15 @@ Examples:
   ottla storage format -t MkU3OEVBNTcwNTJENDM2Qg -c server.properties --standalone")]
     Format(FormatOptions),
     /// Show the metadata of the data directories.
+    #[command(after_help = "\
+Examples:
+  ottla storage info --data-dir /var/lib/ottla
+  ottla storage info --config server.properties --json")]
     Info(StorageInfoOptions),
     /// Print a random UUID for use as --cluster-id.
+    #[command(after_help = "\
+Examples:
+  ottla storage random-uuid")]
     RandomUuid,
     /// Make this stopped node the only voter, after a majority of the voters is lost for good. Metadata
     /// changes that had not reached this node are lost.
@@ -94,7 +105,7 @@ pub struct FormatOptions {
     #[arg(long, short = 'g')]
     pub ignore_formatted: bool,
     /// Set a config; repeatable
-    #[arg(long = "set", value_name = "KEY=VALUE")]
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = super::values::node_config)]
     pub set: Vec<String>,
 }
 

@@ -1,15 +1,20 @@
 //! The command-line definition of `ottla topic`.
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::group::{Instant, Span};
 use super::{
-    ClusterOptions, Confirmation, KeyValue, Mode, MoveOptions, OutputOptions, ReplicaAssignment,
+    ClusterOptions, Confirmation, KeyValue, ListOptions, Mode, MoveOptions, OutputOptions, ReplicaAssignment,
     TopicPartitions,
 };
 
 /// Arguments of `ottla topic`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ottla topic create orders --partitions 6 --config retention.ms=7d
+  ottla topic list --sort size
+  ottla topic describe orders")]
 pub struct TopicArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -30,6 +35,7 @@ pub enum TopicCommand {
 Examples:
   ottla topic create orders
   ottla topic create orders returns --partitions 6 --replication-factor 3
+  ottla topic create clicks --config retention.ms=7d --config segment.bytes=100MiB
   ottla topic create accounts --config cleanup.policy=compact --if-not-exists")]
     Create {
         /// Names of the topics
@@ -45,8 +51,8 @@ Examples:
         /// to 2 and 3
         #[arg(long, value_name = "LIST")]
         replica_assignment: Option<ReplicaAssignment>,
-        /// A topic config, such as retention.ms=86400000; repeatable
-        #[arg(long, short, alias = "set", value_name = "KEY=VALUE")]
+        /// A topic config, such as retention.ms=7d; repeatable
+        #[arg(long, short, alias = "set", value_name = "KEY=VALUE", value_parser = super::values::config)]
         config: Vec<KeyValue>,
         /// Succeed without changes if the topic already exists
         #[arg(long)]
@@ -55,8 +61,22 @@ Examples:
         #[command(flatten)]
         mode: Mode,
     },
-    /// List the topics.
+    /// List the topics with their sizes.
+    ///
+    /// SIZE is the size of one replica of each partition, the leader's, without remote storage. It is `?` if
+    /// a leader does not report it, or if you may not describe the cluster.
+    #[command(after_help = "\
+Examples:
+  ottla topic list
+  ottla topic list --sort size
+  ottla topic list '^shop\\.' --names-only")]
     List {
+        /// The filter and the format.
+        #[command(flatten)]
+        options: ListOptions,
+        /// Order of the topics
+        #[arg(long, value_enum, default_value = "name", value_name = "COLUMN")]
+        sort: TopicOrder,
         /// Include internal topics
         #[arg(long)]
         internal: bool,
@@ -84,9 +104,9 @@ Examples:
 A new replication factor spreads the replicas over the racks, and waits until they are in sync.
 
 Examples:
-  ottla topic alter orders --set retention.ms=3600000 --delete max.message.bytes
+  ottla topic alter orders --set retention.ms=1h --delete max.message.bytes
   ottla topic alter orders --partitions 12
-  ottla topic alter orders --replication-factor 3 --bandwidth 50MB")]
+  ottla topic alter orders --replication-factor 3 --bandwidth 50MiB")]
     Alter(TopicAlterOptions),
     /// Delete the oldest records of partitions, up to an offset, a time or the end.
     #[command(after_help = "\
@@ -120,6 +140,10 @@ Examples:
         confirmation: Confirmation,
     },
     /// Delete topics with all their records. If one of them does not exist, none is deleted.
+    #[command(after_help = "\
+Examples:
+  ottla topic delete orders --dry-run
+  ottla topic delete orders returns --if-exists")]
     Delete {
         /// Names of the topics
         #[arg(required = true, value_name = "TOPIC")]
@@ -131,6 +155,19 @@ Examples:
         #[command(flatten)]
         confirmation: Confirmation,
     },
+}
+
+/// The order of `ottla topic list`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum TopicOrder {
+    /// By name.
+    Name,
+    /// The largest first.
+    Size,
+    /// The most partitions first.
+    Partitions,
+    /// The fewest replicas first.
+    Replicas,
 }
 
 /// Options that select partitions by their health. A partition is shown if any of them applies.
@@ -159,8 +196,8 @@ pub struct TopicAlterOptions {
     /// New number of replicas per partition; must be at least min.insync.replicas
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub replication_factor: Option<u16>,
-    /// Set a config; repeatable
-    #[arg(long, short, value_name = "KEY=VALUE")]
+    /// Set a config, such as retention.bytes=10GiB; repeatable
+    #[arg(long, short, value_name = "KEY=VALUE", value_parser = super::values::config)]
     pub set: Vec<KeyValue>,
     /// Reset a config to its default; repeatable
     #[arg(long, short, value_name = "KEY")]

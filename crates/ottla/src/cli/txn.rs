@@ -26,6 +26,10 @@ fn state_parser() -> impl TypedValueParser<Value = String> {
 
 /// Arguments of `ottla txn`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ottla txn list --state Ongoing
+  ottla txn find-hanging")]
 pub struct TxnArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -45,7 +49,7 @@ pub enum TxnCommand {
     #[command(after_help = "\
 Examples:
   ottla txn list
-  ottla txn list --state Ongoing --longer-than 60
+  ottla txn list --state Ongoing --longer-than 1m
   ottla txn list --pattern 'billing-.*' --json")]
     List {
         /// Only IDs in this state; repeatable
@@ -54,8 +58,8 @@ Examples:
         /// Only the transactional ID with this producer ID; repeatable
         #[arg(long, value_name = "ID")]
         producer_id: Vec<i64>,
-        /// Only IDs whose transaction started more than this number of seconds ago
-        #[arg(long, value_name = "SECONDS")]
+        /// Only IDs whose transaction started longer ago than this
+        #[arg(long, value_name = "DURATION")]
         longer_than: Option<Seconds>,
         /// Only IDs that fully match this regular expression
         #[arg(long, value_name = "REGEX")]
@@ -86,7 +90,7 @@ Examples:
         partition: Option<i32>,
         /// Minimum time since the transaction's last record; use at least the cluster's
         /// transaction.max.timeout.ms
-        #[arg(long, default_value = "900", value_name = "SECONDS")]
+        #[arg(long, default_value = "15m", value_name = "DURATION")]
         older_than: Seconds,
     },
     /// End the transaction of a transactional ID in all of its partitions, and fence its producer.

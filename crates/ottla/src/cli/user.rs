@@ -9,6 +9,10 @@ use super::{ClusterOptions, Confirmation, Mode, OutputOptions};
 
 /// Arguments of `ottla user`.
 #[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  ottla user create alice
+  ottla user list")]
 pub struct UserArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -47,8 +51,14 @@ Examples:
         create: bool,
     },
     /// List the users and their mechanisms.
+    #[command(after_help = "\
+Examples:
+  ottla user list")]
     List,
     /// Delete the credentials of users. Their ACLs, quotas and open connections are kept.
+    #[command(after_help = "\
+Examples:
+  ottla user delete alice")]
     Delete {
         /// Names of the users
         #[arg(required = true, value_name = "USER")]

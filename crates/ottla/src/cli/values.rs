@@ -2,7 +2,9 @@
 
 use std::str::FromStr;
 
-/// The start position of `ottla consume`.
+use ottla_monitor::format;
+
+/// A position at which `ottla consume` starts or ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     /// At the first record.
@@ -21,20 +23,36 @@ impl FromStr for Start {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let error = || format!("`{text}` is neither beginning, end, an offset, -N, nor @TIME");
-        match text {
-            "beginning" | "earliest" | "start" => return Ok(Self::Beginning),
-            "end" | "latest" => return Ok(Self::End),
+        let error = || {
+            format!(
+                "`{text}` is not beginning, end, an offset, -N, an age such as 1h, or a time such as \
+                 2026-11-24T08:00:00Z"
+            )
+        };
+        match (text, text.parse::<i64>()) {
+            ("beginning" | "earliest" | "start", _) => return Ok(Self::Beginning),
+            ("end" | "latest", _) => return Ok(Self::End),
+            (_, Ok(last)) if text.starts_with('-') => {
+                return last.checked_neg().map(Self::Last).ok_or_else(error);
+            }
+            // kcat and rpk read `+10` as a relative offset.
+            (_, Ok(offset)) if !text.starts_with('+') => return Ok(Self::Offset(offset)),
             _ => {}
         }
-        if let Some(time) = text.strip_prefix('@') {
-            let millis = time.parse().ok().or_else(|| crate::commands::time::parse_rfc3339(time));
-            return millis.filter(|&millis| millis >= 0).map(Self::Time).ok_or_else(error);
-        }
-        match text.parse::<i64>().map_err(|_| error())? {
-            offset if offset >= 0 && !text.starts_with('-') => Ok(Self::Offset(offset)),
-            last => Ok(Self::Last(last.checked_neg().ok_or_else(error)?)),
-        }
+        let time = text.strip_prefix('@').unwrap_or(text);
+        let relative = || {
+            let span = time.strip_prefix(['+', '-']).unwrap_or(time);
+            let has_unit = span.ends_with(char::is_alphabetic);
+            let span =
+                i64::try_from(format::parse_duration(span).ok().filter(|_| has_unit)?.as_millis()).ok()?;
+            Some(format::now().saturating_add(if time.starts_with('+') { span } else { -span }).max(0))
+        };
+        let millis = match time {
+            "now" => Some(format::now()),
+            _ if time.bytes().all(|byte| byte.is_ascii_digit()) => time.parse().ok(),
+            _ => crate::commands::time::parse_rfc3339(time).or_else(relative),
+        };
+        millis.filter(|&millis| millis >= 0).map(Self::Time).ok_or_else(error)
     }
 }
 
@@ -74,27 +92,32 @@ impl FromStr for ReplicaAssignment {
     }
 }
 
-/// A number of bytes, such as 500000, 50MB or 64MiB.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ByteCount(pub u64);
+/// Parses `key=value`, and converts a value with a unit to the plain number that the config has.
+pub fn config(text: &str) -> Result<KeyValue, String> {
+    let KeyValue { key, value } = text.parse()?;
+    Ok(KeyValue { value: format::parse_config(&key, &value)?, key })
+}
 
-impl FromStr for ByteCount {
+/// Converts the `--set` of a node like [`config`]. The node reports an item that is not `key=value`.
+pub fn node_config(text: &str) -> Result<String, String> {
+    let Some((key, value)) = text.split_once('=') else { return Ok(text.to_owned()) };
+    Ok(format!("{key}={}", format::parse_config(key, value)?))
+}
+
+/// Parses a number of bytes with an optional unit.
+pub fn size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    format::parse_bytes(text)?.try_into().map_err(|_| format!("`{text}` is too large"))
+}
+
+/// A number of bytes per second, such as 500000, 50MiB or 10MB/s.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ByteRate(pub u64);
+
+impl FromStr for ByteRate {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        const UNITS: [(&str, u64); 7] = [
-            ("kib", 1 << 10),
-            ("mib", 1 << 20),
-            ("gib", 1 << 30),
-            ("kb", 1000),
-            ("mb", 1_000_000),
-            ("gb", 1_000_000_000),
-            ("", 1),
-        ];
-        let lower = text.trim().to_lowercase();
-        let found = UNITS.iter().find_map(|(unit, size)| Some((lower.strip_suffix(unit)?, size)));
-        let count = found.and_then(|(number, size)| number.trim().parse::<u64>().ok()?.checked_mul(*size));
-        count.map(Self).ok_or_else(|| format!("`{text}` is not a number of bytes such as 50MB"))
+        format::parse_byte_rate(text).map(Self)
     }
 }
 
@@ -106,9 +129,8 @@ impl FromStr for Seconds {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let with_units = || Some(text.parse::<jiff::SignedDuration>().ok()?.as_secs_f64());
-        let seconds = text.parse::<f64>().ok().or_else(with_units);
-        let seconds = seconds.ok_or_else(|| format!("`{text}` is not a duration such as 30, 5s or 500ms"))?;
+        let with_units = |_| format::parse_duration(text).map(|duration| duration.as_secs_f64());
+        let seconds = text.parse::<f64>().or_else(with_units)?;
         std::time::Duration::try_from_secs_f64(seconds)
             .ok()
             // A longer duration could overflow an `Instant`.
@@ -168,11 +190,12 @@ mod tests {
             ("-10", Start::Last(10)),
             ("@1700000000000", Start::Time(1_700_000_000_000)),
             ("@1970-01-01T00:00:01Z", Start::Time(1_000)),
+            ("1970-01-01T00:00:02Z", Start::Time(2_000)),
         ];
         for (text, from) in cases {
             assert_eq!(text.parse(), Ok(from), "{text}");
         }
-        for text in ["", "now", "@", "@-5", "1.5", "-9223372036854775808"] {
+        for text in ["", "+10", "1x", "@", "@-5", "1.5", "-9223372036854775808"] {
             assert!(text.parse::<Start>().is_err(), "{text}");
         }
     }

@@ -184,8 +184,9 @@ pub fn explain_failure(error: &Error, no_broker_hint: &str) -> anyhow::Error {
                 "For a plaintext port, omit the --tls options and the prefix SSL://."
             }
             ConnectFailure::TimedOut(_) => {
-                "The broker is frozen or overloaded, or a firewall drops the packets."
+                "The machine is down or overloaded, or a firewall drops the packets."
             }
+            ConnectFailure::Silent(_) => super::explain::FROZEN,
             ConnectFailure::Socket(_) => no_broker_hint,
             _ => return anyhow!("{error}"),
         },

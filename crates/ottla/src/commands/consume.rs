@@ -2,6 +2,7 @@
 
 mod decoding;
 mod format;
+mod plan;
 mod share;
 pub mod signals;
 
@@ -14,13 +15,14 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use ottla_client::{
     Client, ConsumeError, Consumer, ConsumerOptions, GroupOptions, ListedOffset, OffsetReset, OffsetSpec,
-    StartOffset, Timestamp, TopicPartition,
+    TopicPartition,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
 
-use self::decoding::Decoding;
+use self::decoding::{Decoding, Selection};
 use self::format::Format;
+use self::plan::Plan;
 use self::signals::Signals;
 use super::explain::cluster_error;
 use super::lookup;
@@ -42,6 +44,9 @@ const LEAVE_AFTER_FAILURE: Duration = Duration::from_millis(500);
 /// Runs `ottla consume`.
 pub async fn run(mut options: ConsumeOptions) -> anyhow::Result<ExitCode> {
     options.apply_properties()?;
+    // This is rpk's spelling of `--json`.
+    options.output.json |= options.format.take_if(|format| format.eq_ignore_ascii_case("json")).is_some();
+    plan::check_range(&options)?;
     ensure!(
         options.group.is_none() || matches!(options.from, None | Some(Start::Beginning | Start::End)),
         "--from must be `beginning` or `end` with --group\n  \
@@ -87,13 +92,12 @@ async fn explain_group_type(
 
 async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> anyhow::Result<ExitCode> {
     let partitions = partitions(client, options).await?;
-    let plan = if options.group.is_some() {
+    let mut plan = if options.group.is_some() {
         Plan::unbounded()
     } else {
         Plan::make(client, options, partitions).await?
     };
     let is_from_end = options.group.is_some() && options.from == Some(Start::End);
-    let mut decoding = Decoding::new(client, options)?;
     let mut consumer = Consumer::builder(client)
         .isolation_level(options.isolation_level())
         .offset_reset(if is_from_end { OffsetReset::Latest } else { OffsetReset::Earliest })
@@ -121,7 +125,7 @@ async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> 
     let result = tokio::select! {
         // After the output was blocked, progress must be recorded before the watchdog checks the time.
         biased;
-        result = print(&mut consumer, &plan, options, format, &mut decoding, &watchdog) => result,
+        result = print(client, &mut consumer, &mut plan, options, format, &watchdog) => result,
         // No output is lost, because `print` flushes whole batches.
         result = watchdog.idle(idle_timeout) => result.map(|()| ExitCode::SUCCESS),
         () = interrupted => Ok(ExitCode::SUCCESS),
@@ -148,17 +152,18 @@ fn leave_timeout(options: &ConsumeOptions, is_success: bool) -> Duration {
 }
 
 async fn print(
+    client: &Client,
     consumer: &mut Consumer,
-    plan: &Plan,
+    plan: &mut Plan,
     options: &ConsumeOptions,
     format: &Format,
-    decoding: &mut Decoding,
     watchdog: &Watchdog,
 ) -> anyhow::Result<ExitCode> {
+    let (mut decoding, mut selection) = (Decoding::new(client, options)?, Selection::new(client, options)?);
     let mut out = terminal::for_records(BufWriter::with_capacity(256 << 10, io::stdout().lock()));
     // The reader of a pipe may be waiting for single records too, so open-ended output is flushed after every
     // poll.
-    let is_eager = plan.ends.is_none() || io::stdout().is_terminal();
+    let is_eager = plan.is_waiting || io::stdout().is_terminal();
     let mut left = options.count.unwrap_or(u64::MAX);
     let (mut progress, mut has_fetched) = (None, false);
     while left > 0 && !plan.is_done(consumer) {
@@ -173,14 +178,24 @@ async fn print(
         let previous = std::mem::replace(&mut progress, records.is_empty().then(positions));
         let has_advanced = progress.is_none() || previous != progress;
         for record in records {
-            let is_beyond =
-                plan.end_of(&record.topic, record.partition).is_some_and(|end| record.offset >= end);
-            if left > 0 && !is_beyond {
-                format.write(&record, &decoding.decode(&record).await?, &mut out).context("cannot print")?;
-                left -= 1;
-                last.insert((record.topic, record.partition), record.offset);
+            if left == 0 {
+                break;
             }
+            if plan.is_beyond(&record) {
+                // All records of a poll belong to one partition.
+                consumer.pause(&TopicPartition::new(record.topic, record.partition))?;
+                break;
+            }
+            if let Some(selection) = &mut selection
+                && !selection.matches(&record).await?
+            {
+                continue;
+            }
+            format.write(&record, &decoding.decode(&record).await?, &mut out).context("cannot print")?;
+            left -= 1;
+            last.insert((record.topic, record.partition), record.offset);
         }
+        plan.maybe_resolve_time(client, options).await?;
         if is_eager {
             out.flush().context("cannot print")?;
         }
@@ -196,7 +211,7 @@ async fn print(
         let expected = if is_joining {
             Some("the group to finish its rebalance")
         } else {
-            (plan.ends.is_some() || !has_fetched || fetch_error.is_some())
+            (!plan.is_waiting || !has_fetched || fetch_error.is_some())
                 .then_some("the leaders to return the records")
         };
         watchdog.set_fetch_error(fetch_error);
@@ -220,74 +235,6 @@ async fn commit(consumer: &mut Consumer, last: BTreeMap<(Arc<str>, i32), Offset>
             Err(ConsumeError::Cluster(error)) if error.is_transient() => tokio::time::sleep(POLL_WAIT).await,
             result => return Ok(result?),
         }
-    }
-}
-
-/// The start offset of each partition and, without `--follow`, its end offset.
-struct Plan {
-    starts: Vec<(TopicPartition, StartOffset)>,
-    ends: Option<BTreeMap<TopicPartition, Offset>>,
-}
-
-impl Plan {
-    /// Returns the plan for a group member, whose assignment and start offsets come from the group.
-    fn unbounded() -> Self {
-        Self { starts: Vec::new(), ends: None }
-    }
-
-    async fn make(
-        client: &Client,
-        options: &ConsumeOptions,
-        partitions: Vec<TopicPartition>,
-    ) -> anyhow::Result<Self> {
-        let is_bounded = !options.follow && options.idle_timeout.is_none();
-        let from = options.from.unwrap_or(if options.follow { Start::End } else { Start::Beginning });
-        let needs_ends = is_bounded || matches!(from, Start::Last(_));
-        let ends = if needs_ends {
-            Some(offsets(client, options, &partitions, OffsetSpec::Latest).await?)
-        } else {
-            None
-        };
-        let end_of = |partition: &TopicPartition| {
-            let listed = ends.as_ref().and_then(|ends| ends.get(partition));
-            listed.and_then(|listed| listed.offset).unwrap_or(Offset::ZERO)
-        };
-        let times = match from {
-            Start::Time(millis) => {
-                let spec = OffsetSpec::AtTimestamp(Timestamp(millis));
-                offsets(client, options, &partitions, spec).await?
-            }
-            _ => BTreeMap::new(),
-        };
-        let starts = partitions.iter().map(|partition| {
-            let start = match from {
-                Start::Beginning => StartOffset::Earliest,
-                Start::End => StartOffset::Latest,
-                Start::Offset(offset) => StartOffset::At(Offset(offset)),
-                // The consumer resets to the log start offset if that is higher.
-                Start::Last(count) => StartOffset::At(Offset((end_of(partition).0 - count).max(0))),
-                Start::Time(_) => match times.get(partition).and_then(|listed| listed.offset) {
-                    Some(offset) => StartOffset::At(offset),
-                    None => StartOffset::Latest,
-                },
-            };
-            (partition.clone(), start)
-        });
-        let starts = starts.collect();
-        let ends = partitions.iter().map(|partition| (partition.clone(), end_of(partition))).collect();
-        Ok(Self { starts, ends: Some(ends).filter(|_| is_bounded) })
-    }
-
-    fn end_of(&self, topic: &Arc<str>, partition: i32) -> Option<Offset> {
-        let partition = TopicPartition::new(Arc::clone(topic), partition);
-        self.ends.as_ref()?.get(&partition).copied()
-    }
-
-    fn is_done(&self, consumer: &Consumer) -> bool {
-        self.ends.as_ref().is_some_and(|ends| {
-            ends.iter()
-                .all(|(partition, &end)| consumer.position(partition).is_some_and(|position| position >= end))
-        })
     }
 }
 

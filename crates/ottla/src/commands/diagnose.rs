@@ -85,6 +85,9 @@ pub fn write_findings(out: &mut impl Write, findings: &[Finding]) -> io::Result<
         for line in &finding.evidence {
             writeln!(out, "  - {}", printable(line))?;
         }
+        if let Some(record) = &finding.record {
+            writeln!(out, "  - The console shows the record at {}", printable(&record.console_path()))?;
+        }
         writeln!(out, "  Remedy: {}\n", printable(&finding.remedy))?;
     }
     Ok(())

@@ -139,7 +139,7 @@ fn format_directory(directory: &DirectoryReport) -> String {
         let _ = write!(text, "; {} of {} are free", bytes(usable), bytes(total));
     }
     text.push_str(if directory.is_in_use {
-        "\n  In use by a broker: this report may already be out of date.\n"
+        "\n  In use: this report may already be out of date.\n"
     } else if directory.was_clean {
         "\n  Clean shutdown: the next startup needs no log recovery.\n"
     } else if directory.node_id.is_none() {
@@ -177,14 +177,12 @@ fn format_finding(finding: &Finding) -> String {
 fn summarize(diagnosis: &Diagnosis) -> String {
     let problems = diagnosis.findings.iter().filter(|finding| finding.severity == Severity::Problem).count();
     let notes = diagnosis.findings.len() - problems;
-    // The lock of each directory in use is one of the problems.
-    let in_use = diagnosis.directories.iter().filter(|directory| directory.is_in_use).count();
+    let is_running = diagnosis.directories.iter().any(|dir| dir.is_in_use) && !diagnosis.prevents_start();
     match (problems, notes) {
-        _ if in_use > 0 => format!(
-            "\nA broker is running on this data. Its files were checked, and have {}.\n\
-             Incomplete writes at the ends of logs were not checked, and nothing can be repaired \
-             until it stops.\n",
-            counted(problems.saturating_sub(in_use), "problem")
+        _ if is_running => format!(
+            "\n{} found. A broker is running on this data, so its indexes and the ends of its logs were\n\
+             not checked, and nothing can be repaired. `ottla diagnose` checks the running cluster.\n",
+            if problems == 0 { "No problems".to_owned() } else { counted(problems, "problem") }
         ),
         (0, 0) => "\nNo problems found.\n".to_owned(),
         (0, notes) => format!("\nNo problems found; {} above.\n", counted(notes, "note")),

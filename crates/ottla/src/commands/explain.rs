@@ -83,10 +83,11 @@ pub fn remedy(error: &Error) -> Option<String> {
             failure: ConnectFailure::Socket(_) | ConnectFailure::TimedOut(_),
         }) => {
             return Some(format!(
-                "A broker advertises {address}. If it is running, that address must be reachable from here: \
-                 correct its advertised.listeners (`ottla serve --advertise`)."
+                "A broker advertises {address}. Start it if it has stopped. If it runs, that address must be \
+                 reachable from here: correct its advertised.listeners (`ottla serve --advertise`)."
             ));
         }
+        Error::Connect(ConnectError { failure: ConnectFailure::Silent(_), .. }) => FROZEN,
         Error::NoBroker { .. } => "The brokers have stopped, or the network has failed.",
         Error::NoLeader { .. } => {
             "Start a broker that has an in-sync replica; `ottla cluster` shows the brokers that are down."
@@ -97,6 +98,10 @@ pub fn remedy(error: &Error) -> Option<String> {
     };
     Some(remedy.to_owned())
 }
+
+/// The remedy if a node accepts connections but does not respond.
+pub const FROZEN: &str = "Its process is frozen or overloaded. Check its machine for a stopped process, a paused \
+     container, swapping and CPU limits.";
 
 /// The remedy if a broker does not respond.
 pub const STALLED: &str =

@@ -2,14 +2,13 @@
 
 mod describe;
 mod lag;
+mod list;
 pub mod reset;
 
 use std::io::Write;
 use std::process::ExitCode;
 
-use ottla_client::{
-    Admin, ApiError, ConfigChange, ConfigResource, EachResult, Error, GroupListing, TopicPartition,
-};
+use ottla_client::{Admin, ApiError, ConfigChange, ConfigResource, EachResult, Error, TopicPartition};
 use ottla_metadata::config::DEAD_LETTER_TOPIC;
 use ottla_metadata::config::queues::BACKOFF_MODE;
 use ottla_monitor::queues::check_dead_letter_topic;
@@ -17,8 +16,8 @@ use ottla_protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
 use super::explain::print_error;
-use super::output::{error_json, or_broken_pipe, print_json, print_table, table};
-use super::{listing, lookup};
+use super::lookup;
+use super::output::{error_json, or_broken_pipe, print_json};
 use crate::cli::{Confirmation, GroupArgs, GroupCommand, KeyValue, Mode, TopicPartitions};
 use crate::commands::terminal;
 
@@ -39,7 +38,9 @@ struct Groups {
 impl Groups {
     async fn run(&self, command: GroupCommand) -> anyhow::Result<ExitCode> {
         match command {
-            GroupCommand::List { state, group_type } => self.list(&state, &group_type).await,
+            GroupCommand::List { options, sort, state, group_type } => {
+                self.list(&options, sort, &state, &group_type).await
+            }
             GroupCommand::Describe { groups, no_time } => self.describe(groups, !no_time).await,
             GroupCommand::Alter { group, set, delete, mode } => self.alter(&group, set, delete, mode).await,
             GroupCommand::Reset(options) => self.reset(&options).await,
@@ -48,24 +49,6 @@ impl Groups {
                 self.delete_offsets(&group, &topic, confirmation).await
             }
         }
-    }
-
-    async fn list(&self, states: &[String], types: &[String]) -> anyhow::Result<ExitCode> {
-        let is_one_of = |wanted: &[String], value: &str| {
-            wanted.is_empty() || wanted.iter().any(|wanted| wanted.eq_ignore_ascii_case(value))
-        };
-        let (mut groups, exit) = listing::groups(self.admin.client()).await?.report();
-        groups.retain(|group| is_one_of(states, &group.state) && is_one_of(types, &group.group_type));
-        if self.is_json {
-            print_json(&groups.iter().map(listing_json).collect::<Vec<_>>().into())?;
-            return Ok(exit);
-        }
-        let mut table = table(&["GROUP", "TYPE", "PROTOCOL", "STATE"]);
-        for GroupListing { id, protocol_type, state, group_type } in groups {
-            table.add_row([id, group_type, protocol_type, state]);
-        }
-        print_table(&table)?;
-        Ok(exit)
     }
 
     async fn alter(
@@ -222,13 +205,4 @@ impl Groups {
         mode.finish();
         Ok(exit)
     }
-}
-
-fn listing_json(group: &GroupListing) -> Value {
-    json!({
-        "group": group.id,
-        "type": group.group_type,
-        "protocol_type": group.protocol_type,
-        "state": group.state,
-    })
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use ottla_client::Address;
+use ottla_monitor::accepts_connections;
 use ottla_monitor::report::{Health, Reason};
 use ottla_security::http::Endpoint;
 use ottla_security::tls::ClientTls;
@@ -40,8 +41,15 @@ pub fn run(options: &HealthOptions) -> anyhow::Result<ExitCode> {
     let printed = if options.output.json {
         output::print_json(&serde_json::to_value(&health)?)
     } else {
-        let reasons: String = health.reasons.iter().map(|it| format!("\n  {}", it.message)).collect();
-        output::print(&format_args!("{}{state}{reasons}\n", if health.is_ok { "" } else { "not " }))
+        let verdict = match (health.is_ok, health.warnings.is_empty()) {
+            (false, _) => format!("not {state}"),
+            (true, false) if options.in_sync => "ready, but it is unknown whether it is in sync".to_owned(),
+            (true, false) => format!("{state}, but its metadata may be out of date"),
+            (true, true) => state.to_owned(),
+        };
+        let reasons = health.reasons.iter().chain(&health.warnings);
+        let reasons: String = reasons.map(|it| format!("\n  {}", it.message)).collect();
+        output::print(&format_args!("{verdict}{reasons}\n"))
     };
     // The exit code is the result, also if the output is closed.
     drop(printed);
@@ -78,6 +86,7 @@ fn endpoint(options: &HealthOptions, path: &str) -> anyhow::Result<(String, Endp
 }
 
 fn probe(url: &str, endpoint: &Endpoint) -> Health {
+    let started = Instant::now();
     let message = match endpoint.get_any_status(REQUEST_TIMEOUT) {
         Ok((status, body)) => match serde_json::from_slice(&body) {
             Ok(health) => return health,
@@ -85,7 +94,17 @@ fn probe(url: &str, endpoint: &Endpoint) -> Health {
                 format!("{url} returned status {status} without a result; check the port and the scheme")
             }
         },
+        Err(_) if started.elapsed() >= REQUEST_TIMEOUT && is_accepting(url) => {
+            format!("{url} accepts connections but does not respond; the process is frozen or overloaded")
+        }
         Err(error) => format!("no response from {url}: {error}"),
     };
     Health::from_iter([Reason::new("unreachable", message)])
+}
+
+/// Returns `true` if the host of `url` accepts a TCP connection.
+fn is_accepting(url: &str) -> bool {
+    let port = if url.starts_with("https:") { 443 } else { 80 };
+    let address = url.split('/').nth(2).and_then(|it| Address::parse_with_default_port(it, port).ok());
+    address.is_some_and(|it| super::block_on(async { Ok(accepts_connections(&it).await) }).unwrap_or(false))
 }

@@ -1,6 +1,7 @@
 //! Listings that combine the responses of all coordinators, and report the parts that are missing.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::anyhow;
 use ottla_client::{Admin, AutoCreate, Client, Error, GroupListing, TransactionFilter, TransactionListing};
@@ -28,6 +29,13 @@ impl<T> Listing<T> {
         self.missing.into_iter().for_each(print_error);
         (self.items, exit)
     }
+}
+
+/// Returns the maximum time to wait for a detail that a list can do without, such as a size: five seconds
+/// within `--timeout`, or a sixth of a longer one.
+pub fn detail_timeout(client: &Client) -> Duration {
+    let timeout = client.options().api_timeout;
+    Duration::from_secs(5).clamp(timeout / 6, timeout)
 }
 
 /// Lists the groups.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::anyhow;
 use ottla_client::{AutoCreate, Client, Error, IsolationLevel, Offset, OffsetSpec, TopicPartition};
@@ -13,6 +14,8 @@ use super::explain::print_error;
 /// A reader of offsets that remembers its failures. A command waits for each unavailable broker only once.
 pub struct OffsetReader {
     client: Client,
+    /// Maximum time to wait for a leader, in addition to the limits of the client.
+    timeout: Duration,
     /// The brokers that have not responded within the timeout.
     unavailable: BTreeMap<BrokerId, Error>,
     failures: BTreeMap<TopicPartition, Error>,
@@ -21,7 +24,17 @@ pub struct OffsetReader {
 impl OffsetReader {
     /// Creates a reader without failures.
     pub fn new(client: &Client) -> Self {
-        Self { client: client.clone(), unavailable: BTreeMap::new(), failures: BTreeMap::new() }
+        Self::with_timeout(client, Duration::MAX)
+    }
+
+    /// Creates a reader that waits for the leaders for at most `timeout`.
+    pub fn with_timeout(client: &Client, timeout: Duration) -> Self {
+        Self { client: client.clone(), timeout, unavailable: BTreeMap::new(), failures: BTreeMap::new() }
+    }
+
+    /// Returns the error with which reading `partition` has failed.
+    pub fn failure(&self, partition: &TopicPartition) -> Option<&Error> {
+        self.failures.get(partition)
     }
 
     /// Returns the offsets of those `partitions` that exist and whose leaders respond.
@@ -32,10 +45,13 @@ impl OffsetReader {
     ) -> BTreeMap<TopicPartition, Offset> {
         let mut requests = JoinSet::new();
         for (leader, partitions) in self.by_leader(partitions).await {
-            let admin = self.client.admin();
+            let (admin, timeout) = (self.client.admin(), self.timeout);
             let queries: Vec<_> = partitions.into_iter().map(|partition| (partition, spec)).collect();
             requests.spawn(async move {
-                (leader, admin.list_offsets(&queries, IsolationLevel::ReadUncommitted).await)
+                let listed = admin.list_offsets(&queries, IsolationLevel::ReadUncommitted);
+                let missing =
+                    |_| queries.iter().map(|(it, _)| (it.clone(), Err(Error::NoResponse))).collect();
+                (leader, tokio::time::timeout(timeout, listed).await.unwrap_or_else(missing))
             });
         }
         let mut offsets = BTreeMap::new();

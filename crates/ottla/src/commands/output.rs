@@ -5,6 +5,8 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
 
 use comfy_table::{CellAlignment, presets};
+pub use ottla_monitor::format::bytes;
+use ottla_monitor::format::config_in_units;
 use ottla_protocol::error::ErrorCode;
 use serde_json::{Value, json};
 
@@ -89,16 +91,15 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
         .any(|error| error.kind() == ErrorKind::BrokenPipe)
 }
 
-/// Formats a number of bytes with a decimal unit.
-pub fn bytes(count: u64) -> String {
-    let mut value = count as f64;
-    for unit in ["B", "kB", "MB", "GB"] {
-        if value < 1_000.0 {
-            return if unit == "B" { format!("{count} B") } else { format!("{value:.1} {unit}") };
-        }
-        value /= 1_000.0;
-    }
-    format!("{value:.1} TB")
+/// Formats the value of a config, followed by its meaning if the key has a unit: `604800000 (7 d)`.
+pub fn config_value(key: &str, value: &str) -> String {
+    config_in_units(key, value).map_or_else(|| value.to_owned(), |units| format!("{value} ({units})"))
+}
+
+/// Prints one name per line.
+pub fn print_names<'a>(mut names: impl Iterator<Item = &'a str>) -> io::Result<()> {
+    let mut out = terminal::stdout();
+    names.try_for_each(|name| writeln!(out, "{}", terminal::printable(name)))
 }
 
 /// Returns the `error` field of an item that has failed.
@@ -109,15 +110,6 @@ pub fn error_json(error: &ottla_client::Error) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn bytes_are_formatted_with_decimal_units() {
-        let cases = [(0, "0 B"), (999, "999 B"), (1_500, "1.5 kB"), (2_000_000_000, "2.0 GB")];
-        for (count, text) in cases {
-            assert_eq!(bytes(count), text);
-        }
-        assert_eq!(bytes(5_000_000_000_000), "5.0 TB");
-    }
 
     #[test]
     fn only_broken_pipe_counts_as_success() {

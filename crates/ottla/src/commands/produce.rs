@@ -43,8 +43,8 @@ const UNLIMITED: Duration = Duration::from_secs(u32::MAX as u64);
 /// Runs `ottla produce`.
 pub async fn run(mut options: ProduceOptions) -> anyhow::Result<ExitCode> {
     options.apply_properties()?;
-    let linger = Duration::from_millis(options.linger_ms);
-    ensure!(linger < options.cluster.timeout.0, "--timeout must be longer than --linger-ms");
+    let linger = options.linger.duration();
+    ensure!(linger < options.cluster.timeout.0, "--timeout must be longer than --linger");
     let client = super::connect(&options.cluster, super::CREATION_WAIT).await?;
     super::queue::warn_of_headers(&client, &options.topic, &options.header).await;
     let result = produce(&client, &options).await;
@@ -72,7 +72,7 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
         .acks(options.acks.into())
         .compression(options.compression.into())
         .batch_size(options.batch_size)
-        .linger(Duration::from_millis(options.linger_ms))
+        .linger(options.linger.duration())
         .request_size_max(options.request_size_max)
         .start();
     let progress = progress_bar(options);

@@ -3,9 +3,9 @@
 mod alter;
 mod delete_records;
 mod filter;
+mod list;
 mod skip_corrupt;
 
-use ottla_metadata::topic_name::SCHEMAS;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
@@ -16,9 +16,9 @@ use ottla_client::{
     Admin, ConfigEntry, ConfigResource, ConfigSource, EachResult, Error, NewTopic, OffsetSpec, Topic,
     TopicPartition,
 };
-use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_metadata::topic_name::SCHEMAS;
 use ottla_monitor::format::counted;
-use ottla_monitor::json;
+use ottla_monitor::{Cluster, json};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use super::explain::print_error;
 use super::lookup;
 use super::offsets::OffsetReader;
-use super::output::{align_right, error_json, or_broken_pipe, print_json, print_table, table};
+use super::output::{align_right, config_value, error_json, or_broken_pipe, print_json, print_table, table};
 use super::tiering::{self, TieringReader, Tiers};
 use crate::cli::{Confirmation, Mode, PartitionFilter, TopicArgs, TopicCommand};
 use crate::commands::terminal;
@@ -48,7 +48,7 @@ impl Topics {
     async fn run(&self, command: TopicCommand) -> anyhow::Result<ExitCode> {
         match command {
             command @ TopicCommand::Create { .. } => self.create(command).await,
-            TopicCommand::List { internal } => self.list(internal).await,
+            TopicCommand::List { options, sort, internal } => self.list(&options, sort, internal).await,
             TopicCommand::Describe { topics, all_configs, filter } => {
                 self.describe(topics, all_configs, filter).await
             }
@@ -118,37 +118,14 @@ impl Topics {
         .await
     }
 
-    async fn list(&self, internal: bool) -> anyhow::Result<ExitCode> {
-        let topics = self.admin.list_topics().await?;
-        let shown = topics
-            .iter()
-            .filter(|topic| internal || !(topic.is_internal || &*topic.name == REMOTE_LOG_METADATA));
-        if self.is_json {
-            let list: Vec<Value> = shown
-                .map(|topic| {
-                    json!({
-                        "topic": &*topic.name,
-                        "topic_id": topic.id.to_string(),
-                        "is_internal": topic.is_internal,
-                        "partitions": topic.partition_count(),
-                        "replication_factor": replication_factor(topic),
-                    })
-                })
-                .collect();
-            print_json(&list.into())?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        let mut table = table(&["TOPIC", "PARTITIONS", "REPLICAS"]);
-        for topic in shown {
-            table.add_row([
-                topic.name.to_string(),
-                topic.partition_count().to_string(),
-                replication_factor(topic).to_string(),
-            ]);
-        }
-        align_right(&mut table, &[1, 2]);
-        print_table(&table)?;
-        Ok(ExitCode::SUCCESS)
+    /// Prints a warning, and returns `true`, if the brokers' metadata may be out of date.
+    async fn warn_if_stale(&self) -> bool {
+        let Some(reason) = Cluster::new(self.admin.client().clone()).staleness().await else { return false };
+        eprintln!(
+            "warning: the topics, leaders and ISRs may be out of date: {}",
+            terminal::printable(&reason)
+        );
+        true
     }
 
     async fn describe(
@@ -164,8 +141,10 @@ impl Topics {
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
             self.admin.describe_topics(&names).await?
         };
+        let is_stale = self.warn_if_stale().await;
         let mut list = Vec::new();
-        let mut exit = ExitCode::SUCCESS;
+        // A filter that selects nothing would otherwise read as a healthy cluster.
+        let mut exit = if is_stale && filter.is_active() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
         let mut offset_reader = OffsetReader::new(self.admin.client());
         let mut tiering_reader = TieringReader::new(self.admin.client());
         let mut is_first = true;
@@ -189,7 +168,9 @@ impl Topics {
             configs.sort_by(|a, b| a.name.cmp(&b.name));
             let offsets = offsets(&mut offset_reader, &topic).await;
             if self.is_json {
-                list.push(describe_json(&topic, &selected, &configs, &offsets, tiers.as_ref()));
+                let mut json = describe_json(&topic, &selected, &configs, &offsets, tiers.as_ref());
+                json["is_stale"] = is_stale.into();
+                list.push(json);
             } else {
                 if !std::mem::take(&mut is_first) {
                     writeln!(terminal::stdout())?;
@@ -350,7 +331,7 @@ fn describe_text(
             terminal::stdout(),
             "  {} = {}",
             config.name,
-            config.value.as_deref().unwrap_or("(not shown)")
+            config_value(&config.name, config.value.as_deref().unwrap_or("(not shown)"))
         )?;
     }
     let mut header = vec!["PARTITION", "LEADER", "REPLICAS", "ISR", "OFFLINE", "EARLIEST", "LATEST"];

@@ -257,7 +257,7 @@ fn describe_text(transaction: &TransactionDescription) -> std::io::Result<()> {
     writeln!(out, "{} ({})", terminal::printable(&transaction.transactional_id), transaction.state)?;
     writeln!(out, "  producer     {} epoch {}", transaction.producer_id, transaction.producer_epoch)?;
     writeln!(out, "  coordinator  {}", transaction.coordinator)?;
-    writeln!(out, "  timeout      {:?}", transaction.timeout)?;
+    writeln!(out, "  timeout      {}", ottla_monitor::format::duration(transaction.timeout.as_secs_f64()))?;
     writeln!(out, "  started      {started}")?;
     for partition in &transaction.partitions {
         writeln!(out, "  partition    {partition}")?;

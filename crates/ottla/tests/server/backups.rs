@@ -124,6 +124,7 @@ async fn partition_of_an_unmounted_disk_stays_offline_until_it_is_given_up() {
     cluster.shell.prints(&format!("produce orders --partition {partition}"), "second\n", "").await;
     cluster.prints(&format!("consume orders --partition {partition} --from beginning --count 1"), "second");
     eventually("the disk is formatted", async || second.join("meta.properties").exists().then_some(())).await;
+    cluster.wait_for("diagnose", |json| !json.to_string().contains("missing_log_dir")).await;
 }
 
 #[tokio::test]

@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 use crate::command::Shell;
 use crate::command_line::node_with_orders;
+use crate::command_line_lists::rows;
 use crate::harness::{Server, TIMEOUT, eventually};
 
 /// Maximum duration of a command with a timeout of a few seconds. It is below the clients' own timeouts.
@@ -123,7 +124,8 @@ async fn cluster(replica_count: &str) -> ([Server; 3], Shell) {
 
 #[tokio::test]
 async fn idle_commands_continue_until_their_broker_freezes_or_dies() {
-    for (signal, cause) in [(Signal::STOP, "no broker responds"), (Signal::KILL, "Connection refused")] {
+    // The freeze can hit the request for the metadata, or that to the leader.
+    for (signal, cause) in [(Signal::STOP, " respond"), (Signal::KILL, "Connection refused")] {
         let (node, shell) = node_with_orders(Server::new(2)).await;
         let mut producer = Process::spawn(&node, "produce orders --timeout 5");
         let mut consumers = ["--follow", "--group g", "--share-group s"].map(|mode| {
@@ -229,7 +231,11 @@ async fn commands_report_the_parts_that_a_stopped_broker_takes_offline() {
             ("txn find-hanging lost", "cannot search 1 partition"),
         ],
     );
-    assert_eq!(shell.run("group list", "").unwrap_err().matches("Empty").count(), 2);
+    let groups = shell.run("group list", "").unwrap_err();
+    assert_eq!(groups.lines().filter(|line| line.contains("Empty") && line.ends_with('?')).count(), 2);
+    assert!(groups.contains(&format!("the lag of 2 groups is unknown: {leaderless}")), "{groups}");
+    let topics = rows(&shell.run("topic list --sort size", "").unwrap());
+    assert_eq!(topics[1..3], ["strict 1 3 0 B", "lost 1 1 ?"]);
 }
 
 #[tokio::test]

@@ -259,14 +259,34 @@ async fn doctor_and_serve_agree_on_damaged_directories() {
 #[tokio::test]
 async fn doctor_and_serve_agree_on_locks_and_configurations() {
     let mut server = running_node().await;
-    check_doctor(&server, &[], "is locked", false);
+    check_doctor(&server, &[], "", true);
+    let listeners = format!("listeners=PLAINTEXT://{}", server.address());
+    check_doctor(&server, &["--set", &listeners], "", true);
+    server.signal(Signal::STOP);
+    let stat = format!("/proc/{}/stat", server.pid().as_raw_nonzero());
+    eventually("the broker is stopped", async || fs::read_to_string(&stat).unwrap().find(") T ")).await;
+    check_doctor(&server, &[], "accepts connections but does not respond", true);
+    server.signal(Signal::CONT);
     let mut second = node().set("log.dirs", &server.path("a").display().to_string());
     assert!(!starts(&mut second).await);
     server.stop(Signal::TERM).await;
 
-    let kafka = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
-                 controller.quorum.bootstrap.servers=localhost:1\n\
-                 listeners=PLAINTEXT://:9092,CONTROLLER://:9093";
+    let port = std::net::TcpListener::bind(server.address()).unwrap();
+    check_doctor(&server, &["--set", &listeners], "another process listens on port", false);
+    drop(port);
+    for is_posix in [false, true] {
+        let file = fs::File::options().write(true).open(server.path("a/.lock")).unwrap();
+        let operation = rustix::fs::FlockOperation::LockExclusive;
+        if is_posix { rustix::fs::fcntl_lock(&file, operation) } else { rustix::fs::flock(&file, operation) }
+            .unwrap();
+        check_doctor(&server, &[], "which is not a running Ottla node", false);
+    }
+
+    let kafka = format!(
+        "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
+         controller.quorum.bootstrap.servers=localhost:1\n{listeners},CONTROLLER://127.0.0.1:{}",
+        server.port + 1
+    );
     let file = server.path("server.properties").display().to_string();
     fs::write(&file, kafka).unwrap();
     check_doctor(&server, &["--config", &file], "", true);

@@ -36,6 +36,8 @@ impl Server {
         let data_dir = dir.path().join("data").display().to_string();
         let arguments = vec!["--data-dir".into(), data_dir, "--listen".into(), format!("127.0.0.1:{port}")];
         Self { port, arguments, environment: Vec::new(), launcher: Vec::new(), dir, process: None }
+            // The health of a test's cluster must not depend on the developer's disk.
+            .set("ottla.disk.warning.percent", "100")
             .set("ottla.shard.count", &shard_count.to_string())
     }
 

@@ -111,6 +111,7 @@ async fn mistakes_at_the_source_delete_nothing_in_the_copy() {
     copy.shell.fails("mirror status", "has deleted the offsets 3 to 3");
     copy.run(remedy.split("`ottla ").nth(1).unwrap().split('`').next().unwrap());
     copy.shell.prints("consume orders --from beginning", "", "a\nb\nc\ne\n").await;
+    copy.wait_for("diagnose", |json| !json.to_string().contains("mirror_failed")).await;
 
     source.run("topic delete orders --yes");
     source.create("orders", "--partitions 3 -c retention.ms=1").await;

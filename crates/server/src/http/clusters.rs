@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use ottla_client::{ClientOptions, Impersonation};
-use ottla_console::HttpError;
+use ottla_console::{HttpError, RecentFindings};
 use ottla_monitor::{Cluster, Route, Sources};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
@@ -34,6 +34,7 @@ pub(crate) struct Clusters {
 struct Entry {
     /// Empty until a connection attempt succeeds. Concurrent requests share the attempt.
     cluster: Arc<OnceCell<Cluster>>,
+    findings: RecentFindings,
     route: Route,
     created_at: Instant,
     used_at: Instant,
@@ -67,6 +68,11 @@ impl Clusters {
         Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message))
     }
 
+    /// Returns the cached diagnosis of `user`, which lives as long as the client from [`Self::get`].
+    pub fn findings(&self, user: Option<&Impersonation>) -> RecentFindings {
+        self.entries().get(&user.cloned()).map(|entry| entry.findings.clone()).unwrap_or_default()
+    }
+
     /// Closes idle clients, until the future is dropped.
     pub async fn close_idle(&self) -> Infallible {
         loop {
@@ -84,8 +90,12 @@ impl Clusters {
             let oldest = oldest.clone();
             entries.remove(&oldest);
         }
-        let (cluster, created_at) = current.map_or((Arc::default(), now), |it| (it.cluster, it.created_at));
-        entries.insert(user, Entry { cluster: Arc::clone(&cluster), route, created_at, used_at: now });
+        let (cluster, findings, created_at) = match current {
+            Some(it) => (it.cluster, it.findings, it.created_at),
+            None => (Arc::default(), RecentFindings::default(), now),
+        };
+        entries
+            .insert(user, Entry { cluster: Arc::clone(&cluster), findings, route, created_at, used_at: now });
         cluster
     }
 

@@ -202,8 +202,9 @@ pub(super) async fn add_session(
     let handler = async {
         let (mut parts, body) = request.into_parts();
         let body = read_body(body, size_max, |_| Ok(())).await?;
-        let cluster = gate.clusters.get(sources, impersonation).await?;
-        parts.extensions.insert(Session { cluster, user, is_read_only });
+        let cluster = gate.clusters.get(sources, impersonation.clone()).await?;
+        let findings = gate.clusters.findings(impersonation.as_ref());
+        parts.extensions.insert(Session { cluster, user, is_read_only, findings });
         Ok(next.run(Request::from_parts(parts, body.into())).await)
     };
     gate.console_slots.run(&peer, handler).await

@@ -199,8 +199,9 @@ impl Disk for PosixDisk {
 
     fn space(&self, dir: &Path) -> Result<DiskSpace, StorageError> {
         let stat = fs::statvfs(dir).map_err(|errno| StorageError::new(Operation::Stat, dir, errno))?;
+        let used_blocks = stat.f_blocks.saturating_sub(stat.f_bfree);
         Ok(DiskSpace {
-            total: stat.f_blocks.saturating_mul(stat.f_frsize),
+            total: used_blocks.saturating_add(stat.f_bavail).saturating_mul(stat.f_frsize),
             usable: stat.f_bavail.saturating_mul(stat.f_frsize),
         })
     }

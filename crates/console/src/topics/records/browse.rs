@@ -1,19 +1,20 @@
 //! One page of a topic's records: the offsets with which a scan starts, and the summary of its result.
 
-use super::decoding::Decoding;
 use std::ops::Range;
 
 use axum::http::StatusCode;
+use ottla_client::partition_for_key;
 use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
 use super::budget::{Admission, Budget, Stop, Work};
 use super::cursor::{CursorScope, Positions};
-use super::leaders::{ByPartition, EARLIEST, LATEST, Leaders};
-use super::params::{ScanParams, Start};
+use super::decoding::Decoding;
+use super::leaders::{ByPartition, EARLIEST, LATEST, Leaders, offset_of};
+use super::params::{ScanParams, Start, Until};
 use super::reader::{Problem, Reader, Selection};
-use super::record::{Record, Truncation};
-use super::scan::{Order, ROUND_SIZE_MAX, Scan};
+use super::record::{Output, Record};
+use super::scan::{Order, ROUND_SIZE_MAX, Scan, blocking};
 use crate::topics::metadata;
 use crate::{HttpError, Session};
 
@@ -43,8 +44,19 @@ pub(super) struct RecordPage {
     pub last_partition: usize,
     /// Number of partitions of the topic.
     pub partition_count: usize,
+    /// `true` if only the partition of an exact key was scanned, although the topic has others.
+    pub is_key_partition: bool,
     /// The first problems.
     pub problems: Vec<Problem>,
+}
+
+impl RecordPage {
+    /// Returns `true` if `params` select all partitions, but the topic has too many for one scan.
+    pub fn omits_partitions(&self, params: &ScanParams) -> bool {
+        params.partition.is_empty()
+            && !self.is_key_partition
+            && self.last_partition + 1 < self.partition_count
+    }
 }
 
 /// Runs the scan that `params` describe.
@@ -56,42 +68,46 @@ pub(super) async fn browse(
     admission: &Admission,
     name: &str,
     params: &ScanParams,
-    truncation: Truncation,
+    output: Output,
 ) -> Result<RecordPage, HttpError> {
-    let (start, limit, bounds) = (params.start()?, params.limit()?, params.bounds()?);
-    let (is_read_committed, filter) = (params.is_read_committed()?, params.filter()?);
+    let (start, limit, bounds) = (params.start()?, params.limit(output)?, params.bounds()?);
+    let (until, columns) = (params.until()?, params.columns()?);
+    let (is_read_committed, filter) = (params.is_read_committed()?, params.filter(session, name).await?);
     let (client, permit) = (session.cluster.client(), admission.admit().await?);
     let topic = metadata::describe(client, name).await?;
-    let range = params.partitions(topic.partitions.len())?;
+    let count = topic.partitions.len();
+    let is_by_key = params.key_match == "exact" && params.partition.is_empty() && count > 1;
+    let key_partition = (filter.exact_key.as_ref().filter(|_| is_by_key))
+        .map(|key| partition_for_key(key, i32::try_from(count).unwrap_or(i32::MAX)) as usize);
+    let range = key_partition.map_or_else(|| params.partitions(count), |index| Ok(index..index + 1))?;
     let scope = CursorScope { topic_id: topic.topic_id, kind: start.kind(), first_partition: range.start };
     let cursor = (!params.cursor.is_empty()).then(|| scope.decode(&params.cursor)).transpose()?;
     let selected = topic.partitions.iter().take(range.end).skip(range.start);
     let partitions: Vec<_> = selected.map(|each| (each.partition_index, BrokerId(each.leader_id))).collect();
-    let leaders = Leaders {
-        shared: client.clone(),
-        own: client.with_own_connections(),
-        topic: name.to_owned(),
-        topic_id: topic.topic_id,
-        is_read_committed,
-    };
+    let leaders = Leaders::new(client, name, topic.topic_id, is_read_committed);
 
     // A partition that is newer than the cursor has only records that are newer than the cursor too.
     let mut positions = cursor.clone().unwrap_or_default();
     positions.resize(partitions.len(), cursor.map(|_| 0));
-    let readers = open_readers(&leaders, &partitions, &positions, start, limit).await;
+    let readers = open_readers(&leaders, &partitions, &positions, (start, until), limit).await;
     let opened: Vec<_> =
         readers.iter().map(|reader| (!reader.has_failed).then_some(reader.unread.end)).collect();
     let (budget, _cancel) = Budget::start(bounds, permit);
     let decoding = Decoding::new(session.registry(), name, budget.deadline().into());
-    let selection =
-        Selection { is_backward: start.is_backward(), is_read_committed, filter, truncation, decoding };
+    let (topic, is_backward) = (name.to_owned(), start.is_backward());
+    let selection = Selection { topic, is_backward, is_read_committed, filter, columns, output, decoding };
     let scan = Scan { readers, selection, budget, limit, page: Vec::new() };
     let (mut scan, stop) = scan.run(&leaders).await?;
 
     // Without this, a scan that cannot reach all partitions within its bounds would never return a record.
+    // An export would read most of its queued records again.
     let ordered_count = scan.page.len();
-    if ordered_count == 0 || start == Start::Tail {
-        scan.merge(Order::Approximate);
+    if ordered_count == 0 || start == Start::Tail || output.is_line() {
+        scan = blocking(move || {
+            scan.merge(Order::Approximate);
+            scan
+        })
+        .await?;
     }
     let mut remaining: u64 = 0;
     for ((reader, end), position) in scan.readers.iter().zip(opened).zip(&mut positions) {
@@ -113,7 +129,8 @@ pub(super) async fn browse(
         is_ordered: scan.page.len() == ordered_count,
         first_partition: range.start,
         last_partition: range.end.saturating_sub(1),
-        partition_count: topic.partitions.len(),
+        partition_count: count,
+        is_key_partition: key_partition.is_some(),
         problems: problems.take(PROBLEM_COUNT_MAX).cloned().collect(),
         records: scan.page,
     })
@@ -126,7 +143,7 @@ pub(super) async fn find(
     session: &Session,
     admission: &Admission,
     (name, partition, offset): &RecordPath,
-    truncation: Truncation,
+    output: Output,
 ) -> Result<Record, HttpError> {
     let params = ScanParams {
         from: "offset".to_owned(),
@@ -135,7 +152,7 @@ pub(super) async fn find(
         limit: "1".to_owned(),
         ..ScanParams::default()
     };
-    let page = browse(session, admission, name, &params, truncation).await?;
+    let page = browse(session, admission, name, &params, output).await?;
     let next = page.records.into_iter().next();
     let unavailable = |reason: &str| {
         HttpError::new(StatusCode::SERVICE_UNAVAILABLE, format!("failed to read the record: {reason}"))
@@ -156,20 +173,19 @@ async fn open_readers(
     leaders: &Leaders,
     partitions: &[(i32, BrokerId)],
     positions: &Positions,
-    start: Start,
+    (start, until): (Start, Until),
     limit: usize,
 ) -> Vec<Reader> {
     let (starts, ends) =
         tokio::join!(leaders.list_offsets(partitions, EARLIEST), leaders.list_offsets(partitions, LATEST));
-    // The lookup by time comes last, so that it covers every record below `ends`.
+    // The lookups by time come last, so that they cover every record below `ends`.
     let times = match start {
         Start::Time(time) if positions.contains(&None) => leaders.list_offsets(partitions, time).await,
         _ => ByPartition::new(),
     };
+    let ends = leaders.limit_ends(partitions, ends, until).await;
     let unread = |index: i32, position: Option<i64>| -> Result<Range<i64>, String> {
-        let get = |offsets: &ByPartition<i64>| {
-            offsets.get(&index).cloned().unwrap_or_else(|| Err("the leader returned no offset".to_owned()))
-        };
+        let get = |offsets| offset_of(offsets, index);
         let (first, end) = (get(&starts)?.max(0), get(&ends)?.max(0));
         let position = match (position, start) {
             (Some(position), _) | (None, Start::Offset(position)) => position,

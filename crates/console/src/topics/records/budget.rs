@@ -19,6 +19,8 @@ use crate::blocking::SCAN_COUNT_MAX;
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Size above which a response counts as a running scan until it has been sent.
 const LARGE_RESPONSE_SIZE: u64 = 1 << 20;
+/// Total size of the encoded records of an export at which its scan stops.
+const ENCODED_SIZE_MAX: usize = 8 << 20;
 
 /// The limit on concurrent scans. Clones share it.
 #[derive(Clone)]
@@ -56,6 +58,8 @@ pub(super) struct Budget {
     /// Set once the cursor has moved. Only the time limit stops a scan before that, so that continuing a scan
     /// always makes progress.
     pub has_progress: bool,
+    /// Number of bytes of encoded records that the scan may still hold.
+    pub encoded_size_left: usize,
     is_canceled: Arc<AtomicBool>,
     _permit: OwnedSemaphorePermit,
 }
@@ -116,7 +120,19 @@ impl Budget {
         let is_canceled = Arc::new(AtomicBool::new(false));
         let guard = CancelOnDrop(Arc::clone(&is_canceled));
         let (used, started) = (Work::default(), Instant::now());
-        (Self { bounds, used, started, has_progress: false, is_canceled, _permit: permit }, guard)
+        let encoded_size_left = ENCODED_SIZE_MAX;
+        (
+            Self {
+                bounds,
+                used,
+                started,
+                has_progress: false,
+                encoded_size_left,
+                is_canceled,
+                _permit: permit,
+            },
+            guard,
+        )
     }
 
     pub fn charge(&mut self, records: u64, bytes: usize) {
@@ -132,7 +148,7 @@ impl Budget {
     pub fn exhausted(&self) -> Option<Stop> {
         if self.is_canceled.load(Ordering::Relaxed) || Instant::now() >= self.deadline() {
             Some(Stop::Time)
-        } else if self.has_progress && self.used.bytes >= self.bounds.bytes {
+        } else if self.has_progress && (self.used.bytes >= self.bounds.bytes || self.encoded_size_left == 0) {
             Some(Stop::Bytes)
         } else if self.has_progress && self.used.records >= self.bounds.records {
             Some(Stop::Records)

@@ -30,6 +30,15 @@ impl Decoding {
         Self { topic: topic.to_owned(), decoder, deadline }
     }
 
+    /// Returns the reason why records that have a schema may no longer be decoded.
+    pub fn failure(&self) -> Option<String> {
+        if Instant::now() > self.deadline {
+            return Some("decoding a batch took too long".to_owned());
+        }
+        let decoder = self.decoder.lock().unwrap_or_else(PoisonError::into_inner);
+        decoder.outage().map(|error| format!("the schema registry has failed: {error}"))
+    }
+
     /// Returns the key and the value.
     pub fn decode(&self, entry: &Entry<'_>) -> [Readable; 2] {
         let mut decoder = self.decoder.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,13 +1,17 @@
-//! The filter of a scan. It searches for plain text, so its cost is linear in the size of a record.
+//! The filter of a scan. Its cost is linear in the size of a record.
 
 use memchr::memmem::Finder;
 use ottla_protocol::record::RecordHeader;
+use ottla_registry::filter::FieldFilter;
 
+use super::decoding::Decoding;
 use super::record::Entry;
 
-/// The conditions that a record must all meet. The case of ASCII letters is ignored.
-#[derive(Default)]
+/// The conditions that a record must all meet. Searches for text ignore the case of ASCII letters.
 pub(super) struct Filter {
+    /// The bytes of the whole key.
+    pub exact_key: Option<Vec<u8>>,
+    pub fields: Option<FieldFilter>,
     key: Option<Needle>,
     /// The name of a header, and text that its value must contain.
     header: Option<(String, Option<Needle>)>,
@@ -22,6 +26,8 @@ impl Filter {
     pub fn new(key: &str, header: &str, text: &str) -> Self {
         let (name, value) = header.split_once('=').unwrap_or((header, ""));
         Self {
+            exact_key: None,
+            fields: None,
             key: Needle::new(key),
             header: (!header.is_empty()).then(|| (name.to_owned(), Needle::new(value))),
             text: Needle::new(text),
@@ -29,11 +35,33 @@ impl Filter {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.key.is_none() && self.header.is_none() && self.text.is_none()
+        let has_needle = self.key.is_some() || self.header.is_some() || self.text.is_some();
+        !has_needle && self.exact_key.is_none() && self.fields.is_none()
     }
 
     /// Returns `true` if `entry` meets all conditions. `buffer` is scratch space.
-    pub fn matches(&self, entry: &Entry<'_>, buffer: &mut Vec<u8>) -> bool {
+    pub fn matches(
+        &self,
+        partition: i32,
+        entry: &Entry<'_>,
+        decoding: &Decoding,
+        buffer: &mut Vec<u8>,
+    ) -> bool {
+        if self.exact_key.is_some() && self.exact_key.as_deref() != entry.key {
+            return false;
+        }
+        let is_in_bytes = self.has_needles(entry, buffer);
+        if is_in_bytes && self.fields.is_none() {
+            return true;
+        }
+        let decoded = decoding.decode(entry);
+        let is_decoded = decoded.iter().any(|it| matches!(it, Ok(Some(_))));
+        let entry = entry.decoded(&decoded);
+        (is_in_bytes || (is_decoded && self.has_needles(&entry, buffer)))
+            && self.fields.as_ref().is_none_or(|filter| entry.with_fields(partition, |it| filter.matches(it)))
+    }
+
+    fn has_needles(&self, entry: &Entry<'_>, buffer: &mut Vec<u8>) -> bool {
         let headers = || entry.headers.into_iter().flatten();
         let has_key = self.key.as_ref().is_none_or(|key| key.is_in(entry.key, buffer));
         let has_header = self.header.as_ref().is_none_or(|(name, value)| {

@@ -2,16 +2,19 @@
 
 use axum::Extension;
 use axum::extract::{Path, Query};
-use maud::{Markup, html};
+use maud::{Markup, PreEscaped, html};
 use serde::Deserialize;
+use serde_json::json;
 
 use super::browse::{RecordPath, find};
 use super::budget::Admission;
-use super::format::{hex_dump, is_json, is_printable, json, visible};
-use super::record::{DecodedField, Field, Record, Truncation};
+use super::format::{hex, hex_dump, is_json, is_printable, json, visible};
+use super::params::FILTER_SIZE_MAX;
+use super::record::{DecodedField, Field, Output, Record, Truncation};
+use super::resend;
 use super::rows::{preview, record_url};
 use super::scan::blocking;
-use crate::view::{self, Page, Section, Tone, format};
+use crate::view::{self, Icon, Page, Section, Tone, format};
 use crate::{HttpError, Session};
 
 /// Maximum number of bytes of a field that the text and the hex view show.
@@ -38,7 +41,7 @@ pub(super) async fn page(
     Path(path): Path<RecordPath>,
     Query(options): Query<Options>,
 ) -> Result<Markup, HttpError> {
-    let record = find(&session, &admission, &path, Truncation::DETAIL).await?;
+    let record = find(&session, &admission, &path, Output::Fields(Truncation::DETAIL)).await?;
     blocking(move || {
         let (topic, partition, offset) = &path;
         let list = format!("{}?from=offset&offset={offset}&partition={partition}", view::topic_url(topic));
@@ -46,7 +49,10 @@ pub(super) async fn page(
             .subtitle(
                 html! { span { "Partition " (partition) " of " a href=(list) { (view::name(topic)) } } },
             )
-            .render(view::card("", inspector(topic, &record, options.view)))
+            .script("records.js")
+            .render(
+                html! { (view::card("", inspector(topic, &record, options.view))) (resend::dialog(topic)) },
+            )
     })
     .await
 }
@@ -81,8 +87,51 @@ fn inspector(topic: &str, record: &Record, requested: Option<View>) -> Markup {
                     }
                 }
                 (properties(record))
+                @if record.batch.marker.is_none() { (actions(topic, record)) }
                 a.small.permalink href=(url) { "Link to this record" }
             }
+        }
+    }
+}
+
+fn actions(topic: &str, record: &Record) -> Markup {
+    let (url, Record { partition, offset, .. }) = (view::topic_url(topic), record);
+    let range = format!("from=offset&offset={offset}&until_offset={}", offset.saturating_add(1));
+    let key = record.key.as_ref().filter(|key| (1..=FILTER_SIZE_MAX / 3).contains(&key.size));
+    let search = key.map(|key| match key.text().filter(|text| !text.contains(char::is_control)) {
+        Some(text) => format!("key={}", view::encode(text)),
+        None => format!("key={}&key_encoding=hex", view::encode(&hex(&key.bytes))),
+    });
+    html! {
+        div.row {
+            button.button.small type="button"
+                data-copy-from={ "/api/v1" (url) "/records/export?partition=" (partition) "&" (range) } {
+                "Copy as JSON"
+            }
+            button.button.small.write type="button" data-open="resend"
+                data-fill=(json!({ "partition": partition, "offset": offset }).to_string()) { "Send again" }
+        }
+        @if let Some(search) = search {
+            a.small href={ (url) "?key_match=exact&" (search) "&partition=" (partition) } {
+                "Records with this key"
+            }
+        }
+    }
+}
+
+/// Returns the button that copies a field, or nothing if the page has only a part of it.
+fn copy_button(label: &str, field: &Field, view: View, size_max: usize) -> Markup {
+    let text = match view {
+        _ if field.size > size_max || field.is_truncated() => None,
+        View::Hex => Some(hex(&field.bytes)),
+        View::Json | View::Text => field.text().filter(|text| !text.contains('\0')).map(str::to_owned),
+    };
+    html! {
+        @if let Some(text) = text {
+            // A browser would read a literal carriage return as a line feed.
+            @let escaped = html! { (text) }.0.replace('\r', "&#13;");
+            button.icon-button type="button" data-copy=(PreEscaped(escaped)) title="Copy"
+                aria-label={ "Copy the " (label.to_lowercase()) } { (Icon::Copy) }
         }
     }
 }
@@ -143,6 +192,7 @@ fn part(
                     View::Hex => (hex_dump(bytes)),
                 }
             }
+            (copy_button(label, field, view, size_max))
         }
     }
 }

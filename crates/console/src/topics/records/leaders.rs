@@ -17,6 +17,7 @@ use ottla_protocol::messages::list_offsets_request::{
 };
 use ottla_protocol::types::{BrokerId, Uuid};
 
+use super::params::Until;
 use crate::topics::metadata::REQUEST_TIMEOUT;
 
 /// The timestamps of ListOffsets that select the log start offset and the end of the visible records.
@@ -41,6 +42,28 @@ pub(super) struct Leaders {
 pub(super) type ByPartition<T> = BTreeMap<i32, Result<T, String>>;
 
 impl Leaders {
+    pub fn new(client: &Client, topic: &str, topic_id: Uuid, is_read_committed: bool) -> Self {
+        let (shared, own) = (client.clone(), client.with_own_connections());
+        Self { shared, own, topic: topic.to_owned(), topic_id, is_read_committed }
+    }
+
+    /// Lowers the end offsets `ends` of `partitions` to `until`.
+    pub async fn limit_ends(
+        &self,
+        partitions: &[(i32, BrokerId)],
+        ends: ByPartition<i64>,
+        until: Until,
+    ) -> ByPartition<i64> {
+        let bounds = match until {
+            Until::End => return ends,
+            Until::Offset(offset) => ends.keys().map(|index| (*index, Ok(offset))).collect(),
+            Until::Time(time) => self.list_offsets(partitions, time).await,
+        };
+        let limit =
+            |index, end: i64| offset_of(&bounds, index).map(|it| if it < 0 { end } else { end.min(it) });
+        ends.into_iter().map(|(index, end)| (index, end.and_then(|end| limit(index, end)))).collect()
+    }
+
     /// Returns the offset for `timestamp` in each of `partitions`, or -1 if no record is that new.
     pub async fn list_offsets(&self, partitions: &[(i32, BrokerId)], timestamp: i64) -> ByPartition<i64> {
         let mut by_leader: BTreeMap<BrokerId, Vec<i32>> = BTreeMap::new();
@@ -99,6 +122,10 @@ impl Leaders {
             Err(reason) => indexes.into_iter().map(|index| (index, Err(reason.clone()))).collect(),
         }
     }
+}
+
+pub(super) fn offset_of(offsets: &ByPartition<i64>, partition: i32) -> Result<i64, String> {
+    offsets.get(&partition).cloned().unwrap_or_else(|| Err("the leader returned no offset".to_owned()))
 }
 
 pub(super) fn size_of_records(data: &PartitionData) -> usize {

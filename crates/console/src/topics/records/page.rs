@@ -4,7 +4,8 @@
 use axum::extract::{Path, Query};
 use maud::{Markup, html};
 
-use super::params::{PARTITION_COUNT_MAX, ScanParams, Start};
+use super::params::{PARTITION_COUNT_MAX, ScanParams, Start, Until};
+use super::{deletion, export, resend};
 use crate::topics::{detail, frame, metadata};
 use crate::view::{self, Icon};
 use crate::{HttpError, Session};
@@ -19,13 +20,26 @@ pub(super) async fn page(
 ) -> Result<Markup, HttpError> {
     let topic = metadata::describe(session.cluster.client(), &name).await?;
     let topic = detail::load(&session.cluster, &name, &topic).await?;
+    let summary = &topic.row.summary;
     let content = html! {
-        (form(&params, topic.row.summary.partition_count))
+        form #scan role="search" autocomplete="off" {
+            (range_controls(&params, summary.partition_count))
+            (search_controls(&params))
+            div.toolbar {
+                input.mono name="filter" value=(params.filter) spellcheck="false" aria-label="Field filter"
+                    placeholder="Filter: value.total > 100 and headers.source = web";
+                input.mono name="columns" value=(params.columns) spellcheck="false" aria-label="Columns"
+                    placeholder="Columns: value.id, value.total";
+                button.button type="submit" { "Search" }
+                button.button type="button" data-open="export" { "Export" }
+                @if !summary.is_internal {
+                    button.button.danger.write type="button" data-open="deletion" { "Delete records" }
+                }
+            }
+        }
         section #records .card data-rows={ (view::topic_url(&name)) "/rows" } aria-label="Records" {
             div #notes {}
-            div.record-columns aria-hidden="true" {
-                span { "Time" } span.num { "Partition" } span.num { "Offset" } span { "Key" } span { "Value" }
-            }
+            div #headings {}
             div #rows {}
             div #nothing {}
             footer.pager {
@@ -34,51 +48,76 @@ pub(super) async fn page(
                 button #more .button.small type="button" hidden {}
             }
         }
+        (export::dialog())
+        (resend::dialog(&name))
+        (deletion::dialog(&name, &partition_control("", summary.partition_count)))
     };
     Ok(frame::render(&session, &topic, "Records", &content))
 }
 
-fn form(params: &ScanParams, partition_count: usize) -> Markup {
+fn range_controls(params: &ScanParams, partition_count: usize) -> Markup {
     let starts = [
         ("", "Newest first"),
         ("oldest", "Oldest first"),
         ("offset", "From an offset"),
         ("time", "From a time"),
     ];
+    let next_minute = (view::format::now() / 60_000 + 1) * 60_000;
     let time = match params.start() {
         Ok(Start::Time(time)) => time,
-        _ => view::format::now() / 60_000 * 60_000 - 3_600_000,
+        _ => next_minute - 3_600_000,
+    };
+    let ends = [("", "No end"), ("offset", "Before an offset"), ("time", "Before a time")];
+    let (until, until_time) = match params.until() {
+        Ok(Until::Time(time)) => ("time", time),
+        _ => (if params.until_offset.is_empty() { "" } else { "offset" }, next_minute),
     };
     let isolations = [("", "Read uncommitted"), ("read_committed", "Read committed")];
     html! {
-        form #scan role="search" autocomplete="off" {
-            div.toolbar {
-                (select("from", "Start", &starts, &params.from))
-                span data-when="from=offset" hidden {
-                    input name="offset" type="number" min="0" required value=(params.offset)
-                        placeholder="Offset" aria-label="Offset";
-                }
-                span data-when="from=time" hidden {
-                    input name="time" type="datetime-local" step="1" required data-instant=(time)
-                        aria-label="Time";
-                }
-                (partition_control(&params.partition, partition_count))
-                (select("isolation", "Isolation level", &isolations, &params.isolation))
-                button #tail .button type="button" { span.dot {} span { "Live tail" } }
+        div.toolbar {
+            (select("from", "Start", &starts, &params.from))
+            span data-when="from=offset" hidden {
+                input name="offset" type="number" min="0" required value=(params.offset)
+                    placeholder="Offset" aria-label="Offset";
             }
-            div.toolbar {
-                label.search {
-                    (Icon::Search)
-                    input type="search" name="text" value=(params.text) spellcheck="false"
-                        placeholder="Text in any field" aria-label="Text in any field";
-                    kbd aria-hidden="true" { "/" }
-                }
-                input name="key" value=(params.key) spellcheck="false" placeholder="Key contains"
-                    aria-label="Key contains";
-                input name="header" value=(params.header) spellcheck="false" placeholder="Header=value"
-                    aria-label="Header";
-                button.button type="submit" { "Search" }
+            span data-when="from=time" hidden {
+                input name="time" type="datetime-local" step="1" required data-instant=(time)
+                    aria-label="Time";
             }
+            (select("until", "End", &ends, until))
+            span data-when="until=offset" hidden {
+                input name="until_offset" type="number" min="0" required value=(params.until_offset)
+                    placeholder="Offset" aria-label="End offset";
+            }
+            span data-when="until=time" hidden {
+                input name="until_time" type="datetime-local" step="1" required data-instant=(until_time)
+                    aria-label="End time";
+            }
+            (partition_control(&params.partition, partition_count))
+            (select("isolation", "Isolation level", &isolations, &params.isolation))
+            button #tail .button type="button" { span.dot {} span { "Live tail" } }
+        }
+    }
+}
+
+fn search_controls(params: &ScanParams) -> Markup {
+    let matches = [("", "Key contains"), ("exact", "Key is"), ("exact_anywhere", "Key is, in any partition")];
+    let encodings = [("", "Text"), ("schema", "JSON for the schema"), ("hex", "Hex"), ("base64", "Base64")];
+    html! {
+        div.toolbar {
+            label.search {
+                (Icon::Search)
+                input type="search" name="text" value=(params.text) spellcheck="false"
+                    placeholder="Text in any field" aria-label="Text in any field";
+                kbd aria-hidden="true" { "/" }
+            }
+            (select("key_match", "Comparison of the key", &matches, &params.key_match))
+            input name="key" value=(params.key) spellcheck="false" placeholder="Key" aria-label="Key";
+            span data-when="key_match=exact,exact_anywhere" hidden {
+                (select("key_encoding", "Format of the searched key", &encodings, &params.key_encoding))
+            }
+            input name="header" value=(params.header) spellcheck="false" placeholder="Header=value"
+                aria-label="Header";
         }
     }
 }

@@ -3,21 +3,27 @@
 use std::ops::Range;
 use std::str::FromStr;
 
+use ottla_registry::filter::FieldPath;
+use ottla_registry::framing::Part;
 use serde::Deserialize;
 
 use super::budget::Work;
 use super::filter::Filter;
-use crate::HttpError;
+use super::record::Output;
 use crate::topics::metadata::no_such_partition;
+use crate::topics::produce::Encoding;
+use crate::{HttpError, Session};
 
 /// Maximum number of partitions in one scan. It bounds the scan's memory, and the length of its cursor.
 pub(super) const PARTITION_COUNT_MAX: usize = 1_000;
 const LIMIT_DEFAULT: u64 = 50;
 const LIMIT_MAX: u64 = 500;
+const EXPORT_LIMIT: u64 = 5_000;
+const COLUMN_COUNT_MAX: usize = 8;
 const BOUNDS_DEFAULT: Work = Work { records: 1_000_000, bytes: 256 << 20, milliseconds: 5_000 };
 const BOUNDS_MAX: Work = Work { milliseconds: 20_000, ..BOUNDS_DEFAULT };
 /// Maximum size of a filter's text, in bytes.
-const FILTER_SIZE_MAX: usize = 1_000;
+pub(super) const FILTER_SIZE_MAX: usize = 1_000;
 
 /// The parameters as they arrive. An empty one, which is what a form sends, has its default.
 #[derive(Clone, Default, Deserialize)]
@@ -26,10 +32,16 @@ pub(super) struct ScanParams {
     pub from: String,
     pub offset: String,
     pub time: String,
+    pub until_offset: String,
+    pub until_time: String,
     pub partition: String,
     pub key: String,
+    pub key_match: String,
+    pub key_encoding: String,
     pub header: String,
     pub text: String,
+    pub filter: String,
+    pub columns: String,
     pub isolation: String,
     pub limit: String,
     pub cursor: String,
@@ -49,6 +61,15 @@ pub(super) enum Start {
     Time(i64),
     /// The end, reading backward to the end of the previous scan.
     Tail,
+}
+
+/// The exclusive end of a scan in each partition.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Until {
+    End,
+    Offset(i64),
+    /// The first record with this timestamp or a later one.
+    Time(i64),
 }
 
 impl Start {
@@ -74,18 +95,27 @@ impl ScanParams {
             "" | "newest" => Ok(Start::Newest),
             "oldest" => Ok(Start::Oldest),
             "tail" => Ok(Start::Tail),
-            "offset" => (self.offset.parse().ok().filter(|offset| *offset >= 0).map(Start::Offset))
-                .ok_or_else(|| HttpError::bad_request("`offset` must be a number of at least 0")),
-            "time" => (self.time.parse().ok())
-                .or_else(|| jiff::Timestamp::from_str(&self.time).ok().map(jiff::Timestamp::as_millisecond))
-                .filter(|time| *time >= 0)
-                .map(Start::Time)
-                .ok_or_else(|| {
-                    HttpError::bad_request(
-                        "`time` must be a Unix time in milliseconds, or a time such as 2026-01-31T12:00:00Z",
-                    )
-                }),
+            "offset" => offset("offset", &self.offset).map(Start::Offset),
+            "time" => time("time", &self.time).map(Start::Time),
             _ => Err(HttpError::bad_request("`from` must be newest, oldest, offset, time or tail")),
+        }
+    }
+
+    pub fn until(&self) -> Result<Until, HttpError> {
+        let until = match (self.until_offset.as_str(), self.until_time.as_str()) {
+            ("", "") => return Ok(Until::End),
+            (text, "") => Until::Offset(offset("until_offset", text)?),
+            ("", text) => Until::Time(time("until_time", text)?),
+            _ => return Err(HttpError::bad_request("set either `until_offset` or `until_time`")),
+        };
+        match (self.start()?, until) {
+            (Start::Tail, _) => Err(HttpError::bad_request("a tail has no `until_offset` or `until_time`")),
+            (Start::Offset(start), Until::Offset(end)) | (Start::Time(start), Until::Time(end))
+                if end < start =>
+            {
+                Err(HttpError::bad_request("the range ends before it starts"))
+            }
+            _ => Ok(until),
         }
     }
 
@@ -114,15 +144,54 @@ impl ScanParams {
         }
     }
 
-    pub fn filter(&self) -> Result<Filter, HttpError> {
+    /// Returns the filter. It may fetch the schema of the keys of `topic`.
+    pub async fn filter(&self, session: &Session, topic: &str) -> Result<Filter, HttpError> {
         if [&self.key, &self.header, &self.text].iter().any(|text| text.len() > FILTER_SIZE_MAX) {
             return Err(HttpError::bad_request(format!("a filter may have at most {FILTER_SIZE_MAX} bytes")));
         }
-        Ok(Filter::new(&self.key, &self.header, &self.text))
+        let is_exact = match self.key_match.as_str() {
+            "" | "contains" => false,
+            "exact" | "exact_anywhere" => true,
+            _ => return Err(HttpError::bad_request("`key_match` must be contains, exact or exact_anywhere")),
+        };
+        let encoding = match self.key_encoding.as_str() {
+            "" | "text" => Encoding::Text,
+            "hex" if is_exact => Encoding::Hex,
+            "base64" if is_exact => Encoding::Base64,
+            "schema" if is_exact => Encoding::Schema,
+            _ => {
+                let message = "`key_encoding` must be text, or for an exact key hex, base64 or schema";
+                return Err(HttpError::bad_request(message));
+            }
+        };
+        let mut filter = Filter::new(if is_exact { "" } else { &self.key }, &self.header, &self.text);
+        if !self.filter.trim().is_empty() {
+            let invalid = |reason| HttpError::bad_request(format!("invalid `filter`: {reason}"));
+            filter.fields = Some(self.filter.parse().map_err(invalid)?);
+        }
+        if is_exact && !self.key.is_empty() {
+            filter.exact_key = encoding.decode_part(session, topic, Part::Key, Some(&self.key)).await?;
+        }
+        Ok(filter)
     }
 
-    pub fn limit(&self) -> Result<usize, HttpError> {
-        Ok(number("limit", &self.limit, LIMIT_DEFAULT, LIMIT_MAX)? as usize)
+    pub fn has_filter(&self) -> bool {
+        [&*self.key, &self.header, &self.text, self.filter.trim()].iter().any(|text| !text.is_empty())
+    }
+
+    pub fn columns(&self) -> Result<Vec<FieldPath>, HttpError> {
+        let invalid = |reason| HttpError::bad_request(format!("invalid `columns`: {reason}"));
+        let columns = FieldPath::parse_list(&self.columns).map_err(invalid)?;
+        if columns.len() > COLUMN_COUNT_MAX {
+            return Err(invalid(format!("there are more than {COLUMN_COUNT_MAX}")));
+        }
+        Ok(columns)
+    }
+
+    pub fn limit(&self, output: Output) -> Result<usize, HttpError> {
+        let (default, max) =
+            if output.is_line() { (EXPORT_LIMIT, EXPORT_LIMIT) } else { (LIMIT_DEFAULT, LIMIT_MAX) };
+        Ok(number("limit", &self.limit, default, max)? as usize)
     }
 
     pub fn bounds(&self) -> Result<Work, HttpError> {
@@ -133,6 +202,20 @@ impl ScanParams {
             milliseconds: number("scan_ms", &self.scan_ms, default.milliseconds, max.milliseconds)?,
         })
     }
+}
+
+fn offset(name: &str, text: &str) -> Result<i64, HttpError> {
+    let offset = text.parse().ok().filter(|offset| *offset >= 0);
+    offset.ok_or_else(|| HttpError::bad_request(format!("`{name}` must be a number of at least 0")))
+}
+
+fn time(name: &str, text: &str) -> Result<i64, HttpError> {
+    let time = text.parse().ok().or_else(|| Some(jiff::Timestamp::from_str(text).ok()?.as_millisecond()));
+    time.filter(|time| *time >= 0).ok_or_else(|| {
+        HttpError::bad_request(format!(
+            "`{name}` must be a Unix time in milliseconds, or a time such as 2026-01-31T12:00:00Z"
+        ))
+    })
 }
 
 fn number(name: &str, text: &str, default: u64, max: u64) -> Result<u64, HttpError> {

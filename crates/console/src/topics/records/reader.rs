@@ -4,18 +4,19 @@
 //! position. It enlarges the window while the responses are small, which also crosses the gaps of compacted
 //! logs quickly, and retries with a smaller one if a fetch does not reach the position.
 
-use super::decoding::Decoding;
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::types::BrokerId;
+use ottla_registry::filter::FieldPath;
 use serde::Serialize;
 
 use super::batches::{self, Batch, DECOMPRESSED_SIZE_MAX};
 use super::budget::Budget;
+use super::decoding::Decoding;
 use super::filter::Filter;
-use super::record::{BatchInfo, Entry, Record, Truncation};
+use super::record::{BatchInfo, Entry, Output, Record};
 
 /// Maximum `partition_max_bytes`. A larger batch arrives when its partition is the first of a request.
 pub(super) const FETCH_SIZE_MAX: usize = 1 << 20;
@@ -26,22 +27,20 @@ const PROBLEM_COUNT_MAX: usize = 5;
 
 /// The records that a scan selects, and their order.
 pub(super) struct Selection {
+    pub topic: String,
     pub is_backward: bool,
     pub is_read_committed: bool,
     pub filter: Filter,
-    pub truncation: Truncation,
+    pub columns: Vec<FieldPath>,
+    pub output: Output,
     pub decoding: Decoding,
 }
 
 impl Selection {
-    /// Returns `true` if the filter matches `entry` with its key and its value as JSON.
-    fn matches_decoded(&self, entry: &Entry<'_>, buffer: &mut Vec<u8>) -> bool {
-        let [key, value] = self.decoding.decode(entry).map(|it| Some(it.ok()??.text));
-        let [key, value] = [&key, &value].map(|text| text.as_ref().map(String::as_bytes));
-        key.or(value).is_some()
-            && self
-                .filter
-                .matches(&Entry { key: key.or(entry.key), value: value.or(entry.value), ..*entry }, buffer)
+    /// Returns the failure of the decoder, if it could make the result wrong without a visible sign.
+    fn decoding_failure(&self) -> Option<String> {
+        let is_needed = self.filter.fields.is_some() || matches!(self.output, Output::CsvLine);
+        self.decoding.failure().filter(|_| is_needed)
     }
 }
 
@@ -211,15 +210,23 @@ impl Reader {
             return false;
         }
         budget.has_progress = true;
-        let hides_markers = selection.is_read_committed || !selection.filter.is_empty();
+        let hides_markers =
+            selection.is_read_committed || !selection.filter.is_empty() || selection.output.is_line();
         if batch.is_aborted || (batch.is_control() && hides_markers) {
             self.reached_timestamp = Some(batch.max_timestamp());
             self.advance(bound, selection);
             return true;
         }
-        match batch.read(|entries, info| self.select(entries, info, bound, space, selection)) {
+        let size_left = budget.encoded_size_left;
+        match batch.read(|entries, info| self.select(entries, info, bound, space, size_left, selection)) {
             Ok((examined, size)) => {
                 budget.charge(examined.count, size);
+                if let Some(reason) = selection.decoding_failure() {
+                    self.fail(reason);
+                    return false;
+                }
+                let encoded_size = examined.records.iter().map(Record::encoded_size).sum();
+                budget.encoded_size_left = size_left.saturating_sub(encoded_size);
                 self.queue.extend(examined.records);
                 self.reached_timestamp = examined.timestamp.or(self.reached_timestamp);
                 self.advance(examined.resume_at.unwrap_or(bound), selection);
@@ -236,13 +243,15 @@ impl Reader {
         true
     }
 
-    /// Copies the first `space` matches of a batch, or the last ones in a backward scan.
+    /// Copies the first `space` matches of a batch, or the last ones in a backward scan. It stops early once
+    /// their encoded size reaches `size_left`.
     fn select(
         &self,
         entries: &mut dyn Iterator<Item = Entry<'_>>,
         info: BatchInfo,
         bound: i64,
         space: usize,
+        mut size_left: usize,
         selection: &Selection,
     ) -> Examined {
         let start = if selection.is_backward { bound.max(self.unread.start) } else { self.unread.start };
@@ -253,9 +262,7 @@ impl Reader {
                 timestamp = Some(entry.timestamp);
             }
             count += 1;
-            if !selection.filter.matches(&entry, &mut buffer)
-                && !selection.matches_decoded(&entry, &mut buffer)
-            {
+            if !selection.filter.matches(self.partition, &entry, &selection.decoding, &mut buffer) {
                 continue;
             }
             if is_full {
@@ -267,9 +274,16 @@ impl Reader {
                 break;
             }
         }
-        let copy =
-            |entry| Record::new(self.partition, entry, info, selection.truncation, &selection.decoding);
-        let mut records: Vec<Record> = matches.iter().map(copy).collect();
+        let mut records = Vec::new();
+        for entry in &matches {
+            let record = Record::new(self.partition, entry, info, selection);
+            size_left = size_left.saturating_sub(record.encoded_size());
+            records.push(record);
+            if size_left == 0 {
+                is_full = true;
+                break;
+            }
+        }
         if selection.is_backward {
             records.reverse();
         }

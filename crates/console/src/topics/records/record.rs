@@ -1,10 +1,14 @@
 //! The copy of a record that a scan returns, with its fields truncated.
 
-use super::decoding::{Decoding, Readable};
 use ottla_monitor::json::Bytes;
 use ottla_protocol::record::records::RecordHeaders;
+use ottla_registry::filter::Fields;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
+
+use super::decoding::Readable;
+use super::reader::Selection;
+use super::{lines, resend};
 
 /// A record of any message format, borrowed from its decompressed batch.
 #[derive(Clone, Copy)]
@@ -17,6 +21,22 @@ pub(super) struct Entry<'a> {
     pub headers: Option<RecordHeaders<'a>>,
 }
 
+impl Entry<'_> {
+    /// Returns the record with its key and its value as JSON, where their format is known.
+    pub fn decoded<'a>(&'a self, decoded: &'a [Readable; 2]) -> Entry<'a> {
+        let [key, value] = decoded.each_ref().map(|it| Some(it.as_ref().ok()?.as_ref()?.text.as_bytes()));
+        Entry { key: key.or(self.key), value: value.or(self.value), ..*self }
+    }
+
+    /// Passes the record to `read`, in the form for filters and columns.
+    pub fn with_fields<T>(&self, partition: i32, read: impl FnOnce(&Fields<'_>) -> T) -> T {
+        let Self { offset, timestamp, key, value, headers } = *self;
+        let header =
+            |name: &str| headers.into_iter().flatten().filter(|it| it.key == name.as_bytes()).last()?.value;
+        read(&Fields { partition, offset, timestamp, key, value, header: &header })
+    }
+}
+
 /// The properties that the records of a batch share.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct BatchInfo {
@@ -27,6 +47,23 @@ pub(super) struct BatchInfo {
     pub is_transactional: bool,
     /// `commit` or `abort` for a transaction marker.
     pub marker: Option<&'static str>,
+}
+
+/// The form in which a scan copies its records. All but `Fields` fill [`Record::encoded`], and need a forward
+/// scan.
+#[derive(Clone, Copy)]
+pub(super) enum Output {
+    Fields(Truncation),
+    JsonLine,
+    CsvLine,
+    /// A batch with only this record.
+    Batch,
+}
+
+impl Output {
+    pub fn is_line(self) -> bool {
+        matches!(self, Self::JsonLine | Self::CsvLine)
+    }
 }
 
 /// The maximum sizes of the fields of a [`Record`], in bytes.
@@ -46,6 +83,7 @@ impl Truncation {
     pub const DETAIL: Self = Self { key: 64 << 10, value: 1 << 20, header: 4 << 10, header_count: 256 };
     /// The limits for the download of a key or a value.
     pub const DOWNLOAD: Self = Self { key: usize::MAX, value: usize::MAX, header: 0, header_count: 0 };
+    const NOTHING: Self = Self { key: 0, value: 0, header: 0, header_count: 0 };
 }
 
 /// One record. A key or value of `None` is null.
@@ -68,6 +106,12 @@ pub(super) struct Record {
     pub header_count: usize,
     #[serde(flatten)]
     pub batch: BatchInfo,
+    /// The fields that the scan's `columns` select.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<Option<Field>>,
+    /// The whole record in the form of the scan's [`Output`], unless it does not fit that.
+    #[serde(skip)]
+    pub encoded: Option<Vec<u8>>,
 }
 
 /// A key or a value as JSON text, or the reason why its schema did not help.
@@ -112,14 +156,30 @@ pub(super) struct Field {
 
 impl Record {
     /// Copies `entry`. A marker's key and value are part of the protocol and not data, so they are omitted.
-    pub fn new(
-        partition: i32,
-        entry: &Entry<'_>,
-        batch: BatchInfo,
-        limits: Truncation,
-        decoding: &Decoding,
-    ) -> Self {
-        let [key, value] = if batch.marker.is_none() { decoding.decode(entry) } else { [Ok(None), Ok(None)] };
+    pub fn new(partition: i32, entry: &Entry<'_>, batch: BatchInfo, selection: &Selection) -> Self {
+        let needs_decoding = batch.marker.is_none() && !matches!(selection.output, Output::Batch);
+        let decoded = if needs_decoding { selection.decoding.decode(entry) } else { [Ok(None), Ok(None)] };
+        let mut columns = Vec::new();
+        let (limits, encoded) = match selection.output {
+            Output::Fields(limits) => {
+                entry.decoded(&decoded).with_fields(partition, |fields| {
+                    let paths = selection.columns.iter().filter(|_| batch.marker.is_none());
+                    columns.extend(paths.map(|path| Some(Field::new(&path.get(fields)?, limits.key))));
+                });
+                (limits, None)
+            }
+            Output::JsonLine => {
+                (Truncation::NOTHING, lines::json(&selection.topic, partition, entry, batch, &decoded))
+            }
+            Output::CsvLine => {
+                (Truncation::NOTHING, lines::csv(partition, &entry.decoded(&decoded), &selection.columns))
+            }
+            // The key selects the partition.
+            Output::Batch => {
+                (Truncation { key: usize::MAX, ..Truncation::NOTHING }, resend::batch(entry, batch))
+            }
+        };
+        let [key, value] = decoded;
         let field = |bytes: Option<&[u8]>, limit| {
             bytes.filter(|_| batch.marker.is_none()).map(|bytes| Field::new(bytes, limit))
         };
@@ -138,7 +198,13 @@ impl Record {
             headers: headers.collect(),
             header_count: entry.headers.map_or(0, |headers| headers.len()),
             batch,
+            columns,
+            encoded,
         }
+    }
+
+    pub fn encoded_size(&self) -> usize {
+        self.encoded.as_ref().map_or(0, Vec::len)
     }
 
     /// Returns the key and the value in their most readable form.

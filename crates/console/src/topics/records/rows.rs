@@ -1,11 +1,12 @@
 //! The result of a scan as HTML, whose parts the script moves into the page.
 
 use maud::{Markup, html};
+use ottla_registry::filter::FieldPath;
 
 use super::browse::RecordPage;
 use super::budget::Stop;
 use super::format::{hex, is_printable, visible};
-use super::params::{ScanParams, Start};
+use super::params::{ScanParams, Start, Until};
 use super::record::{Field, Record};
 use crate::view::{self, Icon, Tone, format};
 
@@ -14,7 +15,8 @@ const PREVIEW_LENGTH_MAX: usize = 240;
 
 pub(super) fn render(topic: &str, params: &ScanParams, page: &RecordPage) -> Markup {
     let is_tail = params.start().is_ok_and(|start| start == Start::Tail);
-    let has_filter = params.filter().is_ok_and(|filter| !filter.is_empty());
+    let has_filter = params.has_filter();
+    let columns = params.columns().unwrap_or_default();
     let can_retry = page.problems.iter().any(|problem| problem.offset.is_none());
     let more = match page.stop {
         Stop::End => can_retry.then_some("Retry"),
@@ -24,8 +26,9 @@ pub(super) fn render(topic: &str, params: &ScanParams, page: &RecordPage) -> Mar
     html! {
         div #result data-cursor=(page.cursor) data-more=[more] {
             div #notes { (notes(params, page)) }
+            div #headings { (headings(&columns)) }
             div #rows {
-                @for record in &page.records { (row(topic, record)) }
+                @for record in &page.records { (row(topic, record, &columns)) }
                 @if is_tail && page.remaining > 0 {
                     p.skipped {
                         "Skipped " (format::plural(page.remaining, "offset"))
@@ -59,10 +62,27 @@ pub(super) fn record_url(topic: &str, record: &Record) -> String {
     format!("{}/records/{}/{}", view::topic_url(topic), record.partition, record.offset)
 }
 
-fn row(topic: &str, record: &Record) -> Markup {
+/// Returns the headings of the columns. Each sorts the rows that are shown.
+fn headings(columns: &[FieldPath]) -> Markup {
+    let fixed =
+        ["Time", "Partition", "Offset", "Key"].into_iter().chain(columns.is_empty().then_some("Value"));
+    html! {
+        div.record-columns.chosen[!columns.is_empty()] {
+            @for (index, label) in fixed.chain(columns.iter().map(FieldPath::as_str)).enumerate() {
+                span.num[matches!(index, 1 | 2)] {
+                    button type="button" data-column=(index) title={ "Sort the shown records by " (label) } {
+                        (label)
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn row(topic: &str, record: &Record, columns: &[FieldPath]) -> Markup {
     html! {
         details.record data-url=(record_url(topic, record)) {
-            summary.record-columns {
+            summary.record-columns.chosen[!columns.is_empty()] {
                 span.muted { (format::precise_time(record.timestamp)) }
                 span.num.partition { span.label { "Partition " } (record.partition) }
                 span.num.offset { span.label { "Offset " } (record.offset) }
@@ -75,7 +95,14 @@ fn row(topic: &str, record: &Record) -> Markup {
                     }
                 } @else {
                     span.key.mono { (preview(record.readable()[0], PREVIEW_LENGTH_MAX)) }
-                    span.value.mono { (preview(record.readable()[1], PREVIEW_LENGTH_MAX)) }
+                    @if columns.is_empty() {
+                        span.value.mono { (preview(record.readable()[1], PREVIEW_LENGTH_MAX)) }
+                    }
+                    @for (path, field) in columns.iter().zip(&record.columns) {
+                        span.value.mono {
+                            span.label { (path.as_str()) " " } (preview(field.as_ref(), PREVIEW_LENGTH_MAX))
+                        }
+                    }
                 }
             }
         }
@@ -84,7 +111,15 @@ fn row(topic: &str, record: &Record) -> Markup {
 
 fn notes(params: &ScanParams, page: &RecordPage) -> Markup {
     html! {
-        @if params.partition.is_empty() && page.last_partition + 1 < page.partition_count {
+        @if page.is_key_partition {
+            (view::notice(Tone::Info, html! {
+                "This shows only partition " (page.first_partition) ", where Java's producer puts this key \
+                 (murmur2). The key can be in another one if its producer uses librdkafka's default \
+                 partitioner, or if partitions were added since. "
+                button #everywhere .button.small type="button" { "Search all partitions" }
+            }))
+        }
+        @if page.omits_partitions(params) {
             (view::notice(Tone::Info, html! {
                 "This shows partitions 0 to " (page.last_partition) " of "
                 (format::count(page.partition_count)) ". For others, enter an index or a range such as "
@@ -113,7 +148,9 @@ fn nothing(params: &ScanParams, page: &RecordPage, is_tail: bool, has_filter: bo
     } else if page.stop != Stop::End || !page.problems.is_empty() {
         (Icon::Search, "Nothing found so far", "The scan has not read all records.")
     } else if has_filter {
-        (Icon::Search, "No record matches", "Filters look for plain text, in upper or lower case.")
+        (Icon::Search, "No record matches", "A record must meet all conditions of the search.")
+    } else if params.until().is_ok_and(|until| until != Until::End) {
+        (Icon::Clock, "No records in this range", "Choose a later end, or an earlier start.")
     } else if starts_within {
         (Icon::Clock, "No records from here on", "Start at an earlier offset or time.")
     } else {

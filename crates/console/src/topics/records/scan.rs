@@ -23,7 +23,7 @@ use crate::topics::metadata::rejection;
 
 /// Maximum number of bytes that one round of fetches requests. A broker may exceed it by one batch.
 pub(super) const ROUND_SIZE_MAX: usize = 8 << 20;
-/// Maximum number of queued records, apart from one per partition.
+/// Maximum number of queued records, apart from one per partition, unless the page is larger.
 const QUEUED_RECORDS_MAX: usize = 1_000;
 
 /// A scan in progress.
@@ -126,7 +126,7 @@ impl Scan {
         let queued: usize = self.readers.iter().map(|reader| reader.queue.len()).sum();
         let count: usize = responses.iter().map(BTreeMap::len).sum();
         // Half of the free space is left for later rounds, in which a busy partition can use it.
-        let share = QUEUED_RECORDS_MAX.saturating_sub(queued) / 2 / count.max(1);
+        let share = QUEUED_RECORDS_MAX.max(2 * self.limit).saturating_sub(queued) / 2 / count.max(1);
         let capacity = share.min(self.limit.saturating_sub(self.page.len())).max(1);
         let mut total_size = 0;
         for response in responses {

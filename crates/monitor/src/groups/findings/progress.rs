@@ -6,8 +6,8 @@ use ottla_coordinator::group::RebalanceCause;
 
 use super::super::group::TotalLag;
 use super::super::history::{BLOCK_SAMPLES, Rates};
-use super::super::partition::Partition;
-use super::{GroupView, client_of, duration_ms, list, quote};
+use super::super::partition::{Partition, Position};
+use super::{GroupView, client_of, duration_ms, group_word, list, quote};
 use crate::format;
 use crate::report::{Finding, Severity};
 
@@ -35,6 +35,7 @@ pub(super) fn stalled(view: &GroupView<'_>) -> Option<Finding> {
             format::plural(partition.lag().unwrap_or_default(), "record"),
         )
     });
+    let mut is_member_stuck = false;
     let remedy = if stalled.iter().all(|partition| partition.is_blocked_by_transaction()) {
         evidence.push("The unread records follow the start of an open transaction.".to_owned());
         "A consumer with `isolation.level=read_committed` waits until that transaction ends. Find its \
@@ -48,12 +49,46 @@ pub(super) fn stalled(view: &GroupView<'_>) -> Option<Finding> {
         "The group has not finished a rebalance. Its rebalance history shows the members that caused it; \
          restart a member that does not rejoin."
     } else {
+        is_member_stuck = true;
         "The member sends heartbeats, but commits no progress. Check its log and a thread dump for a record \
          that fails repeatedly, a blocked call, a paused partition or failing commits, and restart it if \
          needed."
     };
     let problem = format!("is stalled on {}", format::plural(stalled.len(), "partition"));
-    Some(view.finding("stalled_consumer", Severity::Warning, &problem, evidence, remedy.to_owned()))
+    let finding = view.finding("stalled_consumer", Severity::Warning, &problem, evidence, remedy.to_owned());
+    Some(if is_member_stuck { view.with_next_record(finding, stalled.first()?) } else { finding })
+}
+
+/// Finds assigned partitions with records for which the group has never committed an offset.
+pub(super) fn uncommitted(view: &GroupView<'_>) -> Option<Finding> {
+    let group = view.group;
+    let is_uncommitted = |it: &Partition| {
+        it.position == Position::None
+            && it.progress.uncommitted_samples >= STALL_SAMPLES
+            && it.next_record().is_some()
+    };
+    let mut partitions = view.select(|it| group.kind != "share" && is_uncommitted(it))?;
+    partitions.sort_by_key(|it| !it.has_grown_uncommitted());
+    let first = *partitions.first()?;
+    let evidence = list(&partitions, |partition| {
+        let end = partition.range.as_ref().map_or(0, |range| range.end);
+        let owner = group.owner(partition).map(|member| format!("; it is assigned to {}", client_of(member)));
+        format!(
+            "has {}, and has had no committed offset for at least {}{}",
+            format::plural(end.saturating_sub(partition.next_record().unwrap_or(end)), "record"),
+            format::duration((view.interval * partition.progress.uncommitted_samples).as_secs_f64()),
+            owner.unwrap_or_default(),
+        )
+    });
+    // A client that starts at the end may commit a partition only once it has received a record from it.
+    let is_suspect = group.offset_count == 0 || first.has_grown_uncommitted();
+    let severity = if is_suspect { Severity::Warning } else { Severity::Notice };
+    let problem =
+        format!("has never committed an offset for {}", format::plural(partitions.len(), "partition"));
+    let remedy = "If the application starts at the end of the log, or stores its offsets elsewhere, nothing is \
+                  stuck. Otherwise check its log for failing commits, or for an error on its first record.";
+    let finding = view.finding("never_committed", severity, &problem, evidence, remedy.to_owned());
+    Some(view.with_next_record(finding, first))
 }
 
 /// Finds a group whose lag grows while it has no members and commits nothing. Consumers that assign their own
@@ -68,16 +103,18 @@ pub(super) fn inactive(view: &GroupView<'_>) -> Option<Finding> {
     let growing = view.select(|partition| is_unread(partition) && is_growing(partition))?;
     let mut evidence = list(&growing, |partition| unread(partition, view.group.at));
     let failure = failure_of_last_member(view, &growing);
-    let (severity, remedy) = match failure {
-        Some(_) => (Severity::Warning, "Check why that client has stopped or hangs, and restart it."),
-        None => (
-            Severity::Notice,
-            "Start its consumers. If the group is no longer needed, remove it with `ottla group delete`.",
-        ),
-    };
-    evidence.extend(failure);
     let problem = "has no members, and its lag grows";
-    Some(view.finding("inactive_group", severity, problem, evidence, remedy.to_owned()))
+    let Some(failure) = failure else {
+        let remedy = format!(
+            "Start its consumers. If the group is no longer needed, remove it with `ottla group delete {}`.",
+            group_word(&view.group.id)
+        );
+        return Some(view.finding("inactive_group", Severity::Notice, problem, evidence, remedy));
+    };
+    evidence.push(failure);
+    let remedy = "Check why that client has stopped or hangs, and restart it.".to_owned();
+    let finding = view.finding("inactive_group", Severity::Warning, problem, evidence, remedy);
+    Some(view.with_next_record(finding, growing.first()?))
 }
 
 /// Returns a sentence about the last member if it timed out, or left while it was stalled, as a client does

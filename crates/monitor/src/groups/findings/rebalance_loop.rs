@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use ottla_coordinator::group::{MemberLabel, RebalanceCause, RebalanceEvent};
 
 use super::super::history::BLOCK_SAMPLES;
+use super::super::partition::{Partition, Position};
 use super::{GroupView, client_of, duration_ms, quote};
 use crate::report::{Finding, Severity};
 
@@ -31,9 +32,11 @@ pub(super) fn find(view: &GroupView<'_>) -> Option<Finding> {
         return None;
     }
     let is_falling_behind = view.group.trend.falling_behind_since().is_some();
-    let loops = [departures(&events, is_falling_behind), replacements(&events), requests(&events)]
-        .into_iter()
-        .flatten();
+    let stuck = stuck_partition(view, interval_ms);
+    let is_stuck_at = |event: &RebalanceEvent| stuck.is_some_and(|(since, _)| since <= event.at.0);
+    let is_behind = |event: &RebalanceEvent| is_falling_behind || is_stuck_at(event);
+    let loops =
+        [departures(&events, is_behind), replacements(&events), requests(&events)].into_iter().flatten();
     let is_ongoing = |repetitions: &Vec<&RebalanceEvent>| {
         let [.., first, _, last] = repetitions.as_slice() else { return false };
         // A loop has ended when three of its latest periods have passed.
@@ -54,7 +57,33 @@ pub(super) fn find(view: &GroupView<'_>) -> Option<Finding> {
     let reason = last.reason.as_deref().filter(|_| view.shows_reasons);
     evidence.extend(reason.map(|reason| format!("The client's reason was {}.", quote(reason))));
     let problem = format!("rebalances again and again because of {}", client_of(member));
-    Some(view.finding("rebalance_loop", Severity::Warning, &problem, evidence, remedy(last.cause).to_owned()))
+    let mut finding =
+        view.finding("rebalance_loop", Severity::Warning, &problem, evidence, remedy(last.cause).to_owned());
+    // A whole membership without a commit points to a record on which the client fails.
+    if let ([.., previous, _], Some((_, partition))) = (repetitions.as_slice(), stuck)
+        && is_stuck_at(previous)
+    {
+        let name = format!("{}-{}", partition.topic.name, partition.index);
+        finding
+            .evidence
+            .push(format!("The group makes no progress in {name}, so the client may fail on a record."));
+        return Some(view.with_next_record(finding, partition));
+    }
+    Some(finding)
+}
+
+/// Returns the partition with unread records that members have held for the longest time without a commit,
+/// and the start of that time.
+fn stuck_partition<'a>(view: &GroupView<'a>, interval_ms: i64) -> Option<(i64, &'a Partition)> {
+    let since = |partition: &Partition| {
+        if partition.position == Position::None {
+            return partition.next_record().filter(|_| view.group.offset_count == 0).map(|_| i64::MIN);
+        }
+        let unmoved_ms = i64::from(partition.progress.unmoved_samples).saturating_mul(interval_ms);
+        (partition.progress.was_owned && partition.has_unread_record()).then(|| view.group.at - unmoved_ms)
+    };
+    let partitions = view.partitions.iter().copied().filter(|_| view.group.kind != "share");
+    partitions.filter_map(|partition| Some((since(partition)?, partition))).min_by_key(|(since, _)| *since)
 }
 
 fn client_key(member: &MemberLabel) -> (&str, &str) {
@@ -62,7 +91,11 @@ fn client_key(member: &MemberLabel) -> (&str, &str) {
 }
 
 /// Returns for each client the ends of memberships that began after the previous one had ended.
-fn departures<'a>(events: &[&'a RebalanceEvent], is_falling_behind: bool) -> Vec<Vec<&'a RebalanceEvent>> {
+/// `is_behind` returns `true` if the group did not keep up at the time of an event.
+fn departures<'a>(
+    events: &[&'a RebalanceEvent],
+    is_behind: impl Fn(&RebalanceEvent) -> bool,
+) -> Vec<Vec<&'a RebalanceEvent>> {
     let mut joins = BTreeMap::new();
     // The index of each client's last departure, and its departures.
     let mut clients = BTreeMap::<_, (usize, Vec<_>)>::new();
@@ -78,7 +111,7 @@ fn departures<'a>(events: &[&'a RebalanceEvent], is_falling_behind: bool) -> Vec
             RebalanceCause::MemberLeft => {
                 let has_same_id =
                     |it: &&&RebalanceEvent| it.member.as_ref().is_some_and(|it| it.id == member.id);
-                event.member_count > 1 || is_falling_behind || events.iter().filter(has_same_id).count() > 3
+                event.member_count > 1 || is_behind(event) || events.iter().filter(has_same_id).count() > 3
             }
             RebalanceCause::PollTimeout
             | RebalanceCause::SessionTimeout

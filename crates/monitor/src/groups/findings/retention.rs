@@ -2,7 +2,7 @@
 
 use super::super::history::BLOCK_SAMPLES;
 use super::super::partition::Partition;
-use super::{GroupView, duration_ms, list};
+use super::{GroupView, duration_ms, group_word, list, topic_word};
 use crate::format;
 use crate::report::{Finding, Severity};
 
@@ -10,6 +10,8 @@ use crate::report::{Finding, Severity};
 const RISK_SHARE: f64 = 0.8;
 /// Number of samples for which a loss is reported after the group has moved past it.
 const LOSS_SAMPLES: u32 = 60;
+/// Maximum number of partitions in a command.
+const INDEXES_MAX: usize = 100;
 
 /// Finds unread records that are close to the end of their retention. A group that reads old records and
 /// catches up, or that reaches each record within a block of samples, is not at risk.
@@ -23,16 +25,14 @@ pub(super) fn at_risk(view: &GroupView<'_>) -> Option<Finding> {
             && risk(partition, now).is_some()
     })?;
     let evidence = list(&at_risk, |partition| risk(partition, now).unwrap_or_default());
-    let remedy = "Raise the topic's `retention.ms` or `retention.bytes` now, with `ottla topic alter`. Then \
-                  start or speed up the consumers, and restore the setting once they have caught up.";
+    let remedy = format!(
+        "Raise the retention now: `ottla topic alter {}{}`. Then start or speed up the consumers, and restore \
+         the setting once they have caught up.",
+        topic_word(at_risk.first()?),
+        longer_retention(&of_first_topic(&at_risk), now),
+    );
     let problem = "is about to lose unread records to retention";
-    Some(view.finding(
-        "retention_risk",
-        severity(&at_risk, Severity::Warning),
-        problem,
-        evidence,
-        remedy.to_owned(),
-    ))
+    Some(view.finding("retention_risk", severity(&at_risk, Severity::Warning), problem, evidence, remedy))
 }
 
 /// Finds offsets that are below the log start offset, or were until recently.
@@ -49,17 +49,36 @@ pub(super) fn lost(view: &GroupView<'_>) -> Option<Finding> {
             _ => format!("had up to {records} deleted unread, and the group has since moved past them"),
         }
     });
-    let remedy = "The consumers continue where `auto.offset.reset` puts them, and `latest` skips the \
-                  remaining records too. Choose the position with `ottla group reset`, and raise the topic's \
-                  retention. If the group is no longer needed, remove it with `ottla group delete`.";
+    let indexes: Vec<_> =
+        of_first_topic(&lost).iter().take(INDEXES_MAX).map(|it| it.index.to_string()).collect();
+    let options = format!("--topic {}:{} --to-earliest", topic_word(lost.first()?), indexes.join(","));
+    let remedy = format!(
+        "The consumers continue where `auto.offset.reset` puts them, and `latest` skips the remaining records \
+         too. To read those, stop the consumers and run `{}`. Also raise the topic's retention. If the group is \
+         no longer needed, remove it with `ottla group delete {}`.",
+        view.reset_command(&options),
+        group_word(&view.group.id),
+    );
     let problem = "has lost records that were deleted before it read them";
-    Some(view.finding(
-        "records_lost",
-        severity(&lost, Severity::Notice),
-        problem,
-        evidence,
-        remedy.to_owned(),
-    ))
+    Some(view.finding("records_lost", severity(&lost, Severity::Notice), problem, evidence, remedy))
+}
+
+fn of_first_topic<'a>(partitions: &[&'a Partition]) -> Vec<&'a Partition> {
+    let first = partitions.first().map(|it| it.topic.id);
+    partitions.iter().copied().filter(|it| Some(it.topic.id) == first).collect()
+}
+
+/// Returns the options of `ottla topic alter` that raise each limit which `partitions` are close to. The new
+/// limit is twice the old one, or twice the log's current age or size if that is more.
+fn longer_retention(partitions: &[&Partition], now: i64) -> String {
+    let time = partitions.iter().filter_map(|it| risk_by_time(it, now)).map(|(age, limit)| age.max(limit));
+    let size = partitions.iter().filter(|it| risk_by_size(it).is_some());
+    let size = size
+        .filter_map(|it| it.range.as_ref()?.size_and_retention_bytes)
+        .map(|(size, limit)| size.max(limit));
+    let time = time.max().map(|it| format!(" --set retention.ms={}", it.saturating_mul(2)));
+    let size = size.max().map(|it| format!(" --set retention.bytes={}", it.saturating_mul(2)));
+    time.into_iter().chain(size).collect()
 }
 
 /// Returns `Critical` if a member reads one of the partitions. Otherwise the group may be abandoned.
@@ -73,19 +92,27 @@ fn severity(partitions: &[&Partition], without_members: Severity) -> Severity {
 
 /// Describes the limit that the unread records are close to, if there is one.
 fn risk(partition: &Partition, now: i64) -> Option<String> {
-    let range = partition.range.as_deref()?;
-    if let Some((age_ms, retention_ms)) = partition.age_ms(now).zip(range.retention_ms)
-        && age_ms as f64 >= retention_ms as f64 * RISK_SHARE
-    {
+    if let Some((age_ms, retention_ms)) = risk_by_time(partition, now) {
         let (age, retention) = (duration_ms(age_ms), duration_ms(retention_ms));
         return Some(format!("has an unread record that is {age} old, and `retention.ms` is {retention}"));
     }
+    let (unread_size, retention_bytes) = risk_by_size(partition)?;
+    let (unread, retention) = (format::bytes(unread_size), format::bytes(retention_bytes));
+    Some(format!("has about {unread} unread, and `retention.bytes` is {retention}"))
+}
+
+/// Returns the age of the first unread record and `retention.ms`, if they are close.
+fn risk_by_time(partition: &Partition, now: i64) -> Option<(i64, i64)> {
+    let times = partition.age_ms(now).zip(partition.range.as_ref()?.retention_ms);
+    times.filter(|(age_ms, retention_ms)| *age_ms as f64 >= *retention_ms as f64 * RISK_SHARE)
+}
+
+/// Returns the size of the unread records and `retention.bytes`, if they are close.
+fn risk_by_size(partition: &Partition) -> Option<(u64, u64)> {
+    let range = partition.range.as_deref()?;
     let (size, retention_bytes) = range.size_and_retention_bytes?;
     // The estimate assumes that the records of the log have the same size.
     let unread_size =
         size as f64 * partition.lag()? as f64 / range.end.saturating_sub(range.start).max(1) as f64;
-    (unread_size >= retention_bytes as f64 * RISK_SHARE).then(|| {
-        let (unread, retention) = (format::bytes(unread_size as u64), format::bytes(retention_bytes));
-        format!("has about {unread} unread, and `retention.bytes` is {retention}")
-    })
+    (unread_size >= retention_bytes as f64 * RISK_SHARE).then_some((unread_size as u64, retention_bytes))
 }

@@ -130,8 +130,32 @@ fn stalled_partition_is_reported_with_its_member_until_it_moves() {
     assert_eq!(simulation.run(51, offsets), ["stalled_consumer"]);
     let evidence = "Partition orders-1 has stayed at offset 7 for 6 min 35 s, with 793 records unread; it is \
                     assigned to member \"m1\", client \"app\" on 10.0.0.1.";
-    assert_eq!(simulation.findings()[0].evidence, [evidence]);
+    let finding = simulation.findings().remove(0);
+    assert_eq!(finding.evidence, [evidence]);
+    assert_eq!(finding.record.unwrap().console_path(), "/topics/orders/records/1/7");
+    assert!(finding.remedy.contains("`ottla group reset billing --topic orders:1 --to-offset 8 --wait 2m`"));
     assert_eq!(simulation.run(1, |sample, _| (sample * 10, sample * 10)), NONE);
+}
+
+#[test]
+fn member_that_never_commits_is_reported_at_the_first_record_until_it_does() {
+    let mut simulation = Simulation::new(2, 1);
+    simulation.range.start = 3;
+    let offsets = |_, index| (-1, if index == 1 { 10 } else { 3 });
+    assert_eq!(simulation.run(29, offsets), NONE);
+    assert_eq!(simulation.run(1, offsets), ["never_committed"]);
+    let finding = simulation.findings().remove(0);
+    assert_eq!((finding.severity, finding.evidence.len()), (Severity::Warning, 1));
+    assert_eq!(finding.record.unwrap().console_path(), "/topics/orders/records/1/3");
+
+    simulation.group.offset_count = 1;
+    assert_eq!(simulation.findings()[0].severity, Severity::Notice, "the member may have started at the end");
+    simulation.run(1, |_, _| (-1, 11));
+    assert_eq!(simulation.findings()[0].severity, Severity::Warning);
+    assert_eq!(simulation.run(1, |_, _| (4, 11)), NONE);
+
+    let mut only_markers = Simulation { timestamp: None, ..Simulation::new(1, 1) };
+    assert_eq!(only_markers.run(100, |_, _| (-1, 2)), NONE);
 }
 
 #[test]

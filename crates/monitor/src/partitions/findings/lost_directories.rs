@@ -36,5 +36,6 @@ pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
              `ottla broker alter {node} --set ottla.lost.log.dir.ids={ids}`, and restart the broker; the partitions \
              without another replica then begin again at offset 0."
         ),
+        record: None,
     })
 }

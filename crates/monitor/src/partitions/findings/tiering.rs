@@ -49,6 +49,7 @@ pub(super) fn foreign_prefix(config: &BrokerConfig, replicas: &Replicas) -> Opti
                 .to_owned(),
         evidence: vec![format!("The claim of broker {} failed: {conflict}.", config.node.id)],
         remedy: remedy.to_owned(),
+        record: None,
     })
 }
 
@@ -83,6 +84,7 @@ pub(super) fn unknown_segments(viewer: &Viewer<'_>, replicas: &Replicas) -> Opti
                  `ottla remote list` shows them, `ottla remote adopt TOPIC` takes them into their partitions, and \
                  `ottla remote delete TOPIC` deletes them."
             .to_owned(),
+        record: None,
     })
 }
 
@@ -126,6 +128,7 @@ pub(super) fn of_uploads(
             ),
             evidence: [affected.evidence(), lag].into_iter().chain(error).collect(),
             remedy: remedy.to_owned(),
+            record: None,
         })
     };
     [Problem::Failing, Problem::Stuck].into_iter().filter_map(finding).collect()

@@ -62,6 +62,7 @@ pub(super) fn hung(
                      with that id. Otherwise run \
                      `ottla txn abort {name} --partition {index} --start-offset {offset}`."
                 ),
+                record: None,
             });
         }
     }

@@ -37,11 +37,11 @@ pub struct RollOptions {
     /// Continue although some partitions, or the quorum, cannot do without one of their nodes
     #[arg(long)]
     pub accept_downtime: bool,
-    /// Maximum time for each command and each wait, such as 90 or 30m
-    #[arg(long, default_value = "10m", value_name = "SECONDS")]
+    /// Maximum time for each command and each wait, such as 90s or 30m
+    #[arg(long, default_value = "10m", value_name = "DURATION")]
     pub step_timeout: Seconds,
     /// Time for which the cluster is watched between two nodes
-    #[arg(long, default_value = "0", value_name = "SECONDS")]
+    #[arg(long, default_value = "0s", value_name = "DURATION")]
     pub pause: Seconds,
     /// The mode.
     #[command(flatten)]

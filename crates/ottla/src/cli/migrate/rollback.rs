@@ -36,7 +36,7 @@ pub struct RollbackOptions {
     #[arg(long, value_name = "N")]
     pub node_id: Option<i32>,
     /// A config with which the node runs; repeatable
-    #[arg(long = "set", short = 's', value_name = "KEY=VALUE")]
+    #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = crate::cli::values::node_config)]
     pub set: Vec<String>,
     /// Complete the rollback without this node, whose disks are lost; repeatable
     #[arg(long = "skip-node", value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::status::{self, BrokerStatus, dir_size};
 use super::{Brokers, optional_bytes};
 use crate::cli::BrokerDescribeOptions;
-use crate::commands::output::{align_right, print_json, print_table, table};
+use crate::commands::output::{align_right, config_value, print_json, print_table, table};
 use crate::commands::{explain, lookup, terminal};
 
 impl Brokers {
@@ -157,7 +157,12 @@ fn print_configs(configs: &[ConfigEntry]) -> io::Result<()> {
         };
         // Brokers report every key with a listener prefix as read-only, even one that was set dynamically.
         let change = if config.is_read_only && !config.is_override() { "restart" } else { "dynamic" };
-        table.add_row([config.name.as_str(), source, change, shown_value(config)]);
+        table.add_row([
+            config.name.as_str(),
+            source,
+            change,
+            &config_value(&config.name, shown_value(config)),
+        ]);
     }
     print_table(&table)
 }

@@ -1,16 +1,21 @@
 //! The state, log directories and configs of brokers, as each broker reports them.
 
+use std::collections::BTreeMap;
+
 use anyhow::{anyhow, bail};
 use ottla_client::{
-    Address, Admin, AutoCreate, BrokerDescription, ConfigEntry, ConfigResource, ConfigSource, Error, LogDir,
+    Address, Admin, AutoCreate, BrokerDescription, ConfigEntry, ConfigResource, ConfigSource, ConnectFailure,
+    Error, LogDir, RequestError,
 };
 use ottla_metadata::config::NumberSet;
 use ottla_metadata::image::MAINTENANCE_BROKERS;
-use ottla_monitor::health;
 use ottla_monitor::report::DiskReport;
+use ottla_monitor::{accepts_connections, health};
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
+
+use crate::commands::explain::FROZEN;
 
 /// A registered broker.
 pub struct BrokerStatus {
@@ -27,6 +32,8 @@ pub struct BrokerStatus {
     /// The reason that an unfenced broker has not reported its directories or configs.
     pub error: Option<Error>,
     is_fenced: bool,
+    /// `true` if `error` is a timeout, although the broker's port accepts connections.
+    is_silent: bool,
 }
 
 /// The availability of a broker.
@@ -70,11 +77,21 @@ pub async fn of_brokers(admin: &Admin, brokers: Vec<BrokerDescription>) -> Vec<B
         // Use separate connections, so that a request does not queue after one that waits for a controller.
         let admin = admin.client().with_own_connections().admin();
         let address = Address::new(host, u16::try_from(port).unwrap_or(0));
-        let mut status =
-            BrokerStatus { id, address, rack, dirs: None, configs: Vec::new(), error: None, is_fenced };
+        let mut status = BrokerStatus {
+            id,
+            address,
+            rack,
+            dirs: None,
+            configs: Vec::new(),
+            error: None,
+            is_fenced,
+            is_silent: false,
+        };
         requests.spawn(async move {
             if !is_fenced {
                 status.error = status.fetch(&admin).await.err();
+                status.is_silent = status.error.as_ref().is_some_and(is_timeout)
+                    && accepts_connections(&status.address).await;
             }
             status
         });
@@ -82,6 +99,16 @@ pub async fn of_brokers(admin: &Admin, brokers: Vec<BrokerDescription>) -> Vec<B
     let mut statuses = requests.join_all().await;
     statuses.sort_by_key(|status| status.id);
     statuses
+}
+
+/// Returns `true` if a request has timed out, or has waited until its broker was fenced.
+fn is_timeout(error: &Error) -> bool {
+    match error {
+        Error::TimedOut { last, .. } => is_timeout(last),
+        Error::Connect(error) => matches!(error.failure, ConnectFailure::Silent(_)),
+        Error::NoResponse | Error::UnknownBroker(_) | Error::Request(RequestError::TimedOut { .. }) => true,
+        _ => false,
+    }
 }
 
 /// Returns the broker `id`.
@@ -119,6 +146,20 @@ fn disk_report(dir: &LogDir) -> DiskReport {
     }
 }
 
+fn topic_sizes(dir: &LogDir) -> Vec<health::TopicSize> {
+    let mut sizes = BTreeMap::<&str, u64>::new();
+    for replica in &dir.replicas {
+        let size = sizes.entry(&replica.partition.topic).or_default();
+        *size = size.saturating_add(replica.size_bytes.max(0).unsigned_abs());
+    }
+    let describe = |(name, size_bytes): (&str, u64)| health::TopicSize {
+        name: name.to_owned(),
+        size_bytes,
+        retention_key: None,
+    };
+    sizes.into_iter().map(describe).collect()
+}
+
 impl BrokerStatus {
     async fn fetch(&mut self, admin: &Admin) -> Result<(), Error> {
         let dirs = match admin.describe_log_dirs(self.id).await {
@@ -145,7 +186,9 @@ impl BrokerStatus {
     pub fn health(&self) -> health::Broker {
         let state = match (self.state(), &self.error) {
             (BrokerState::Fenced, _) => health::BrokerState::Fenced { has_shut_down: None },
-            (BrokerState::Unreachable, Some(error)) => health::BrokerState::Unreachable(error.to_string()),
+            (BrokerState::Unreachable, Some(error)) => {
+                health::BrokerState::Unreachable { error: error.to_string(), is_silent: self.is_silent }
+            }
             _ => health::BrokerState::Up,
         };
         // Kafka has no reserve.
@@ -155,6 +198,8 @@ impl BrokerStatus {
             health::Disk {
                 reserve: health::Disk::reserve(reserve, report.total_bytes),
                 report,
+                warning_percent: self.value("ottla.disk.warning.percent"),
+                topics: topic_sizes(dir),
                 ..health::Disk::default()
             }
         };
@@ -188,6 +233,9 @@ impl BrokerStatus {
         let id = self.id;
         match (self.state(), &self.error) {
             (BrokerState::Fenced, _) => bail!("broker {id} is down\n  Start it first."),
+            (BrokerState::Unreachable, _) if self.is_silent => {
+                bail!("broker {id} accepts connections but does not respond\n  {FROZEN}")
+            }
             (BrokerState::Unreachable, Some(error)) => bail!(
                 "broker {id} does not respond: {error}\n  Start it, or make {} reachable from here. If it \
                  has just stopped, retry once `ottla cluster` shows it as fenced.",

@@ -97,8 +97,8 @@ impl Progress {
 
     fn line(&self, subject: &str, copied: u64) -> String {
         let (copied, all) = (bytes(copied), bytes(self.total_bytes.max(copied)));
-        let seconds = self.started.elapsed().as_secs();
-        format!("{}/{} {subject}  {copied} of {all} in {seconds} s", self.done, self.total)
+        let time = ottla_monitor::format::duration(self.started.elapsed().as_secs() as f64);
+        format!("{}/{} {subject}  {copied} of {all} in {time}", self.done, self.total)
     }
 }
 

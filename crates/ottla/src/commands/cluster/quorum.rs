@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use ottla_client::{Address, QuorumDescription};
-use ottla_monitor::format::ids;
+use ottla_monitor::format::{ids, millis};
 use ottla_monitor::health::{ReplicaState, VOTER_REMEDY};
 use ottla_monitor::json;
 use ottla_protocol::types::BrokerId;
@@ -51,7 +51,7 @@ impl ClusterAdmin {
                 Some(replica.state.name().to_owned()),
                 replica.log_end_offset.map(|offset| offset.to_string()),
                 replica.lag.map(|lag| lag.to_string()),
-                replica.since_fetch_ms.map(|ms| format!("{:.1} s ago", ms as f64 / 1000.0)),
+                replica.since_fetch_ms.map(|ms| format!("{} ago", millis(ms as f64))),
                 replica.directory_id,
             ];
             table.add_row(row.map(|cell| cell.unwrap_or_else(|| "-".to_owned())));

@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use super::features::level_of;
 use super::{ClusterAdmin, raw_ids, voters};
-use crate::commands::broker::status::BrokerStatus;
+use crate::commands::broker::status::{BrokerState, BrokerStatus};
 use crate::commands::broker::{self, optional_bytes};
 use crate::commands::output::{align_right, print_json, print_table, table};
 use crate::commands::{diagnose, terminal};
@@ -37,6 +37,8 @@ pub struct Status {
     pub topics: Vec<Arc<Topic>>,
     /// The quorum, or the reason that it is unknown.
     pub quorum: Result<QuorumDescription, Error>,
+    /// The reason why the leaders, the ISRs and the fencing of brokers may be out of date.
+    pub staleness: Option<String>,
     /// The replicas that each reassignment in progress adds.
     pub adding: BTreeMap<TopicPartition, Vec<BrokerId>>,
     /// `min.insync.replicas` of each topic.
@@ -81,14 +83,19 @@ impl ClusterAdmin {
         // that need no controller use other connections.
         let local = Self { admin: self.admin.client().with_own_connections().admin(), is_json: self.is_json };
         let monitors = Cluster::new(self.admin.client().with_own_connections());
-        let (quorum, moves, brokers, min_isrs, features, balancer) = tokio::join!(
+        let (quorum, moves, brokers, min_isrs, features, balancer, staleness) = tokio::join!(
             self.admin.describe_quorum(),
             self.admin.list_reassignments(),
             broker::status::of_brokers(&self.admin, cluster.brokers),
             local.min_isrs(&topics),
             local.admin.describe_features(),
             monitors.balancer(),
+            monitors.staleness(),
         );
+        let staleness = match &quorum {
+            Err(Error::TimedOut { .. }) => Some("no controller responded".to_owned()),
+            _ => staleness,
+        };
         let adding = moves.into_iter().flatten().map(|it| (it.partition, it.adding)).collect();
         let (min_isrs, features) = (min_isrs.unwrap_or_default(), features.ok());
         Ok(Status {
@@ -96,6 +103,7 @@ impl ClusterAdmin {
             brokers,
             topics,
             quorum,
+            staleness,
             adding,
             min_isrs,
             features,
@@ -164,6 +172,35 @@ impl Status {
         Quorum { voters: Vec::new(), status }
     }
 
+    /// Returns a figure that follows from the metadata, unless that is stale.
+    fn if_current<T>(&self, figure: T) -> Option<T> {
+        self.staleness.is_none().then_some(figure)
+    }
+
+    fn unreachable(&self) -> Vec<BrokerId> {
+        self.brokers.iter().filter(|it| it.state() == BrokerState::Unreachable).map(|it| it.id).collect()
+    }
+
+    fn led_by_unreachable(&self, snapshot: &Snapshot<'_>) -> Vec<String> {
+        let unreachable = self.unreachable();
+        snapshot.names(&|it| it.leader.is_some_and(|id| unreachable.contains(&id)))
+    }
+
+    /// Returns the names of the offline, the under-replicated and the wrongly led partitions. `None` means
+    /// unknown. An empty list proves nothing while the metadata still counts on an unreachable broker.
+    fn unhealthy(&self, snapshot: &Snapshot<'_>) -> [Option<Vec<String>>; 3] {
+        let has_lost_leader = !self.led_by_unreachable(snapshot).is_empty();
+        let unreachable = self.unreachable();
+        let has_lost_replica =
+            snapshot.select(|it| it.isr.iter().any(|id| unreachable.contains(id))).next().is_some();
+        [
+            (snapshot.names(&|it| it.is_offline()), has_lost_leader),
+            (snapshot.names(&|it| it.is_under_replicated()), has_lost_replica),
+            (snapshot.names(&|it| it.has_other_leader()), false),
+        ]
+        .map(|(names, is_in_doubt)| self.if_current(names).filter(|it| !(is_in_doubt && it.is_empty())))
+    }
+
     fn print(&self, snapshot: &Snapshot<'_>, findings: &[Finding]) -> std::io::Result<()> {
         let mut out = terminal::stdout();
         writeln!(out, "cluster {}", self.cluster_id)?;
@@ -176,7 +213,11 @@ impl Status {
                 quorum.leader_epoch
             )?;
         }
+        if let Some(reason) = &self.staleness {
+            writeln!(out, "the metadata may be out of date: {reason}")?;
+        }
         writeln!(out)?;
+        let shown = |count: usize| self.if_current(count).map_or_else(|| "?".to_owned(), |it| it.to_string());
         let loads = loads(&self.topics);
         let mut table =
             table(&["BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS", "BEHIND", "SIZE"]);
@@ -187,9 +228,9 @@ impl Status {
                 broker.address.to_string(),
                 broker.rack.clone().unwrap_or_default(),
                 broker.state_label(),
-                load.leaders.to_string(),
+                shown(load.leaders),
                 load.replicas.to_string(),
-                load.out_of_sync.to_string(),
+                shown(load.out_of_sync),
                 optional_bytes(broker.size()),
             ]);
         }
@@ -197,8 +238,13 @@ impl Status {
         print_table(&table)?;
         writeln!(out)?;
         let labels = ["offline", "under-replicated", "not led by the preferred replica"];
-        for (label, partitions) in labels.iter().zip(unhealthy(snapshot)) {
-            writeln!(out, "partitions {label}: {}", list_partitions(&partitions))?;
+        for (label, partitions) in labels.iter().zip(self.unhealthy(snapshot)) {
+            let list = partitions.map_or_else(|| "unknown".to_owned(), |it| list_partitions(&it));
+            writeln!(out, "partitions {label}: {list}")?;
+        }
+        let stranded = self.led_by_unreachable(snapshot);
+        if !stranded.is_empty() {
+            writeln!(out, "partitions last led by an unreachable broker: {}", list_partitions(&stranded))?;
         }
         if !self.adding.is_empty() {
             writeln!(
@@ -225,9 +271,9 @@ impl Status {
         let loads = loads(&self.topics);
         let broker = |broker: &BrokerStatus| {
             let (mut json, load) = (broker.to_json(), loads.get(&broker.id).copied().unwrap_or_default());
-            json["leaders"] = load.leaders.into();
+            json["leaders"] = self.if_current(load.leaders).into();
             json["replicas"] = load.replicas.into();
-            json["replicas_behind"] = load.out_of_sync.into();
+            json["replicas_behind"] = self.if_current(load.out_of_sync).into();
             json
         };
         let quorum = self.quorum.as_ref().ok().map(|quorum| {
@@ -241,7 +287,7 @@ impl Status {
                 "observers": raw_ids(&nodes(&quorum.observers)),
             })
         });
-        let [offline, under_replicated, not_preferred] = unhealthy(snapshot);
+        let [offline, under_replicated, not_preferred] = self.unhealthy(snapshot);
         json!({
             "cluster_id": self.cluster_id,
             "quorum": quorum,
@@ -249,7 +295,9 @@ impl Status {
             "offline": offline,
             "under_replicated": under_replicated,
             "not_led_by_preferred": not_preferred,
-            "moving": self.adding.len(),
+            "led_by_unreachable": self.led_by_unreachable(snapshot),
+            "is_stale": self.staleness.is_some(),
+            "moving": self.if_current(self.adding.len()),
             "balancer": self.balancer,
             "problems": findings,
         })
@@ -258,13 +306,4 @@ impl Status {
 
 fn nodes(replicas: &[QuorumReplica]) -> Vec<BrokerId> {
     replicas.iter().map(|replica| replica.id).collect()
-}
-
-/// Returns the names of the offline, the under-replicated and the wrongly led partitions.
-fn unhealthy(snapshot: &Snapshot<'_>) -> [Vec<String>; 3] {
-    [
-        snapshot.names(&|it| it.is_offline()),
-        snapshot.names(&|it| it.is_under_replicated()),
-        snapshot.names(&|it| it.has_other_leader()),
-    ]
 }

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal};
 
 use anyhow::bail;
 use ottla_client::{Client, ConsumerRecord};
+use ottla_registry::filter::{FieldFilter, Fields};
 use ottla_registry::framing::Part;
 use ottla_registry::schema::JsonStyle;
 use ottla_registry::{Decoded, Decoder, Guessing, RecordFields};
@@ -17,7 +18,45 @@ pub type Readable = [Option<Decoded>; 2];
 pub struct Decoding {
     /// `None` with `--raw`.
     decoder: Option<Decoder>,
+    /// The words for the consequence of a failure, and for the way to avoid it.
+    consequence: (&'static str, &'static str),
     has_warned: bool,
+}
+
+/// The `--filter` of a command. It has its own decoder, which guesses like the console's, so that the same
+/// records match on a terminal, in a pipe and with `--raw`.
+pub struct Selection {
+    filter: FieldFilter,
+    decoding: Decoding,
+}
+
+impl Selection {
+    /// Returns `None` without `--filter`.
+    pub fn new(client: &Client, options: &ConsumeOptions) -> anyhow::Result<Option<Self>> {
+        let Some(filter) = options.filter.clone() else { return Ok(None) };
+        let decoder = Some(decoder(client, options, Guessing::On)?);
+        let consequence = ("filtering", "--raw without --filter");
+        Ok(Some(Self { filter, decoding: Decoding { decoder, consequence, has_warned: false } }))
+    }
+
+    /// Errors: the registry has failed.
+    pub async fn matches(&mut self, record: &ConsumerRecord) -> anyhow::Result<bool> {
+        let decoded = self.decoding.decode(record).await?;
+        let [key, value] = decoded.each_ref().map(|it| it.as_ref().map(|it| it.text.as_bytes()));
+        let header = |name: &str| record.headers.iter().rfind(|it| &*it.name == name)?.value.as_deref();
+        Ok(self.filter.matches(&Fields {
+            partition: record.partition,
+            offset: record.offset.0,
+            timestamp: record.timestamp.0,
+            key: key.or(record.key.as_deref()),
+            value: value.or(record.value.as_deref()),
+            header: &header,
+        }))
+    }
+}
+
+fn decoder(client: &Client, options: &ConsumeOptions, guessing: Guessing) -> anyhow::Result<Decoder> {
+    Ok(Decoder::new(crate::commands::schema::open(&options.registry, client)?, guessing, JsonStyle::Plain))
 }
 
 impl Decoding {
@@ -25,18 +64,14 @@ impl Decoding {
         // A wrong guess would corrupt binary data in a pipe. JSON output also has the bytes.
         let is_guessing = options.guess || (io::stdout().is_terminal() && !options.output.json);
         let guessing = if is_guessing { Guessing::On } else { Guessing::Off };
-        let decoder = Decoder::new(
-            crate::commands::schema::open(&options.registry, client)?,
-            guessing,
-            JsonStyle::Plain,
-        );
-        Ok(Self { decoder: Some(decoder).filter(|_| !options.raw), has_warned: false })
+        let decoder = Some(decoder(client, options, guessing)?).filter(|_| !options.raw);
+        Ok(Self { decoder, consequence: ("printing", "--raw"), has_warned: false })
     }
 
     /// Errors: the registry has failed. Printing the bytes instead would lose the record for a reader of
     /// JSON.
     pub async fn decode(&mut self, record: &ConsumerRecord) -> anyhow::Result<Readable> {
-        let mut readable = Readable::default();
+        let (mut readable, (action, raw)) = (Readable::default(), self.consequence);
         let Some(decoder) = &mut self.decoder else { return Ok(readable) };
         for (slot, part) in readable.iter_mut().zip([Part::Key, Part::Value]) {
             let header = record
@@ -62,13 +97,14 @@ impl Decoding {
             match decoder.decode(part, fields).await {
                 Ok(decoded) => *slot = decoded,
                 Err(reason) if decoder.outage().is_some() => {
-                    bail!("cannot decode {}: {reason}\n  --raw prints the bytes.", field())
+                    bail!("cannot decode {}: {reason}\n  {raw} prints the bytes.", field())
                 }
                 Err(_) if self.has_warned => {}
                 Err(reason) => {
                     self.has_warned = true;
                     eprintln!(
-                        "warning: printing {} as bytes: {reason}\n  --registry names another registry; --raw decodes nothing.",
+                        "warning: {action} {} as bytes: {reason}\n  \
+                         --registry names another registry; {raw} decodes nothing.",
                         field()
                     );
                 }

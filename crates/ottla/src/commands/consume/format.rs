@@ -70,7 +70,10 @@ impl Format {
             return Ok(Self::Json);
         }
         let parts = match &options.format {
-            Some(template) => parse(template).with_context(|| format!("--format `{template}`"))?,
+            Some(template) if options.property.is_empty() => {
+                parse_with_fields(template).with_context(|| format!("--format `{template}`"))?
+            }
+            Some(template) => parse(template)?,
             None => fields_then_value(&options.print),
         };
         Ok(Self::Template { parts, null: options.null.clone() })
@@ -136,6 +139,38 @@ fn fields_then_value(fields: &[Field]) -> Vec<Part> {
     });
     let before = items.flat_map(|item| [Part::Field(item), Part::Text(b"\t".to_vec())]);
     before.chain([Part::Field(Item::Value), Part::Text(b"\n".to_vec())]).collect()
+}
+
+/// Parses a user's template, which is a mistake if it prints the same for every record.
+fn parse_with_fields(template: &str) -> anyhow::Result<Vec<Part>> {
+    /// The placeholders of kcat and rpk, apart from `%T`, on which they disagree.
+    const FOREIGN: [(&str, &str); 11] = [
+        ("%s", "{value}"),
+        ("%v", "{value}"),
+        ("%k", "{key}"),
+        ("%t", "{topic}"),
+        ("%p", "{partition}"),
+        ("%o", "{offset}"),
+        ("%d", "{timestamp}"),
+        ("%h", "{headers}"),
+        ("%K", "{key_size}"),
+        ("%S", "{value_size}"),
+        ("%V", "{value_size}"),
+    ];
+    let parts = parse(template);
+    if parts.as_ref().is_ok_and(|parts| parts.iter().any(|part| matches!(part, Part::Field(_)))) {
+        return parts;
+    }
+    if FOREIGN.iter().any(|(placeholder, _)| template.contains(placeholder)) {
+        let own =
+            FOREIGN.iter().fold(template.replace('{', "\\{"), |text, (from, to)| text.replace(from, to));
+        bail!(
+            "the % placeholders of kcat and rpk are not supported\n  Write --format '{own}'. \
+             `ottla consume --help` lists the fields."
+        );
+    }
+    parts?;
+    bail!("it has no field\n  Use --format json, or a template such as '{{key}} {{value}}\\n'.")
 }
 
 /// Parses a template such as `{offset}\t{value}\n`.

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use ottla_client::{ConfigResource, ConfigSource, Error, GroupDescription, GroupMember, TopicPartition};
-use ottla_monitor::format::counted;
+use ottla_monitor::format::{self, counted};
 use ottla_monitor::json::Member;
 use ottla_protocol::error::ErrorCode;
 use serde_json::{Value, json};
@@ -15,7 +15,7 @@ use super::Groups;
 use super::lag::{self, Lag};
 use crate::commands::explain::print_error;
 use crate::commands::offsets::OffsetReader;
-use crate::commands::output::{align_right, error_json, print_json, print_table, table};
+use crate::commands::output::{align_right, config_value, error_json, print_json, print_table, table};
 use crate::commands::{listing, lookup, terminal};
 
 /// The result of describing one group ID.
@@ -46,7 +46,7 @@ impl Described {
         }
         let mut table = table(&["CONFIG", "VALUE"]);
         for (name, value) in &self.configs {
-            table.add_row([name.as_str(), value.as_deref().unwrap_or("-")]);
+            table.add_row([name, &config_value(name, value.as_deref().unwrap_or("-"))]);
         }
         print_table(&table)
     }
@@ -227,33 +227,6 @@ fn describe_text(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
     Ok(())
 }
 
-/// Formats a duration with at most two units: `0.4 s`, `12 s`, `3 min 5 s`, `2 h 10 min`, `4 d 3 h`.
 fn format_duration(duration: Duration) -> String {
-    let whole = duration.as_secs();
-    match whole {
-        0..10 => format!("{:.1} s", duration.as_secs_f64()),
-        10..60 => format!("{whole} s"),
-        60..3_600 => format!("{} min {} s", whole / 60, whole % 60),
-        3_600..86_400 => format!("{} h {} min", whole / 3_600, whole / 60 % 60),
-        _ => format!("{} d {} h", whole / 86_400, whole / 3_600 % 24),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_are_formatted_with_at_most_two_units() {
-        let cases = [
-            (400, "0.4 s"),
-            (12_900, "12 s"),
-            (185_000, "3 min 5 s"),
-            (7_800_000, "2 h 10 min"),
-            (356_400_000, "4 d 3 h"),
-        ];
-        for (millis, text) in cases {
-            assert_eq!(format_duration(Duration::from_millis(millis)), text);
-        }
-    }
+    format::duration(duration.as_secs_f64())
 }

@@ -66,13 +66,7 @@ pub async fn find(
     let assigned = group.members.iter().flat_map(|member| &member.assignment);
     let mut lags: BTreeMap<TopicPartition, Lag> =
         assigned.map(|partition| (partition.clone(), Lag::default())).collect();
-    if group.group_type == "share" {
-        let offsets = admin.list_share_group_offsets(&group.id).await?;
-        lags.extend(offsets.iter().map(|(partition, offset)| (partition.clone(), offset.into())));
-    } else {
-        let offsets = admin.list_group_offsets(&group.id).await?;
-        lags.extend(offsets.iter().map(|(partition, offset)| (partition.clone(), offset.into())));
-    }
+    lags.extend(positions(admin, &group.id, &group.group_type).await?);
     let ends = offset_reader.read(lags.keys().cloned().collect(), OffsetSpec::Latest).await;
     for (partition, lag) in &mut lags {
         lag.end = ends.get(partition).copied();
@@ -81,6 +75,21 @@ pub async fn find(
         read_time_lags(admin, &mut lags).await;
     }
     Ok(lags)
+}
+
+/// Returns the position of a group of any type in each partition for which it has an offset.
+pub async fn positions(
+    admin: &Admin,
+    id: &str,
+    group_type: &str,
+) -> Result<Vec<(TopicPartition, Lag)>, Error> {
+    Ok(if group_type == "share" {
+        let offsets = admin.list_share_group_offsets(id).await?;
+        offsets.into_iter().map(|(partition, offset)| (partition, Lag::from(&offset))).collect()
+    } else {
+        let offsets = admin.list_group_offsets(id).await?;
+        offsets.into_iter().map(|(partition, offset)| (partition, Lag::from(&offset))).collect()
+    })
 }
 
 async fn read_time_lags(admin: &Admin, lags: &mut BTreeMap<TopicPartition, Lag>) {

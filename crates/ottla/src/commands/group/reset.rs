@@ -19,7 +19,7 @@ use crate::commands::{lookup, terminal};
 
 impl Groups {
     pub(super) async fn reset(&self, options: &ResetOptions) -> anyhow::Result<ExitCode> {
-        let reset = self.admin.begin_reset(&options.group).await?;
+        let reset = self.begin_reset(options).await?;
         for TopicPartitions { topic, partitions } in &options.scope.topic {
             lookup::partitions(self.admin.client(), topic, partitions).await?;
         }
@@ -55,6 +55,27 @@ impl Groups {
         let exit = self.show(options, &plan, &results)?;
         mode.finish();
         Ok(exit)
+    }
+
+    /// Begins the reset once the group has no members. Errors: it still has some after `--wait`.
+    async fn begin_reset(&self, options: &ResetOptions) -> anyhow::Result<GroupReset> {
+        let (group, started) = (&options.group, std::time::Instant::now());
+        let mut has_waited = false;
+        loop {
+            let error = match self.admin.begin_reset(group).await {
+                Err(error @ ottla_client::ResetError::HasMembers { .. }) => error,
+                result => return Ok(result?),
+            };
+            ensure!(
+                options.wait.is_some_and(|wait| started.elapsed() < wait.duration()),
+                "{error}\n  `ottla group describe` shows their hosts. A consumer that was killed remains a member \
+                 until its session times out; --wait waits for that."
+            );
+            if !std::mem::replace(&mut has_waited, true) {
+                eprintln!("waiting: group {} has members; stop its consumers", terminal::printable(group));
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(250)).await;
+        }
     }
 
     fn show(

@@ -81,7 +81,11 @@ pub async fn run(options: RollOptions) -> anyhow::Result<ExitCode> {
     let nodes = if plan.selected.is_empty() { "every node" } else { "every selected node" };
     let summary = match plan.rolled.len() {
         0 => "nothing to do".to_owned(),
-        count => format!("rolled {} in {} s", counted(count, "node"), started.elapsed().as_secs()),
+        count => format!(
+            "rolled {} in {}",
+            counted(count, "node"),
+            ottla_monitor::format::duration(started.elapsed().as_secs() as f64)
+        ),
     };
     report(&options, &format!("{summary}: {nodes} runs {}", plan.target.title()));
     Ok(ExitCode::SUCCESS)

@@ -176,8 +176,8 @@ impl fmt::Display for Report {
         writeln!(f, "CPU of this client: {:.2} s", self.client_cpu.as_secs_f64())?;
         if let Some(broker) = self.broker {
             write!(f, "CPU of the broker: {:.2} s", broker.cpu.as_secs_f64())?;
-            if let Some(per_gb) = self.broker_cpu_per(self.bytes(), 1e9) {
-                write!(f, ", {per_gb:.3} s/GB")?;
+            if let Some(per_gib) = self.broker_cpu_per(self.bytes(), f64::from(1 << 30)) {
+                write!(f, ", {per_gib:.3} s/GiB")?;
             }
             if let Some(per_million) = self.broker_cpu_per(self.requests, 1e6) {
                 write!(f, ", {per_million:.2} s per million requests")?;

@@ -7,6 +7,11 @@ use ottla_client::{ConfigEntry, Topic};
 use crate::cli::PartitionFilter;
 
 impl PartitionFilter {
+    /// Returns `true` if only unhealthy partitions are shown.
+    pub(super) fn is_active(self) -> bool {
+        self.under_replicated_partitions || self.under_min_isr_partitions || self.unavailable_partitions
+    }
+
     /// Returns the indexes of the partitions to show. `configs` are all configs of `topic`.
     pub(super) fn select(self, topic: &Topic, configs: &[ConfigEntry]) -> BTreeSet<i32> {
         let min_isr = configs.iter().find(|config| config.name == "min.insync.replicas");

@@ -101,7 +101,7 @@ async fn errors_are_json_inside_the_api_and_pages_elsewhere() {
         ("/brokers/7", 404, "has no broker 7"),
         ("/brokers/x", 400, "parse"),
         ("/groups?limit=0", 400, "must be a number from 1 to 1000"),
-        ("/groups?sort=size", 400, "unknown variant"),
+        ("/groups?sort=size", 400, "must be one of group, state, lag,"),
         ("/groups/view", 400, "missing field"),
         ("/groups/view?id=none", 404, "GROUP_ID_NOT_FOUND"),
     ] {
@@ -145,7 +145,9 @@ async fn overview_of_any_node_shows_the_whole_cluster() {
     let is_merged =
         |it: &Value| matches!(&creations(it)[..], [one] if one["nodes"].as_array().unwrap().len() == 3);
     poll(&http, "/api/v1/events?filter=orders", is_merged).await;
-    for path in ["/brokers/2", "/events?level=warn", "/diagnosis"] {
+    let brokers = http.json("/api/v1/brokers?sort=-id&limit=2").await;
+    assert_eq!((column(&brokers["items"], "id"), &brokers["total"]), (json!([3, 2]), &json!(3)));
+    for path in ["/brokers", "/brokers/2", "/events?level=warn", "/diagnosis"] {
         page(&http, path).await;
     }
 }
@@ -162,7 +164,9 @@ async fn groups_of_all_coordinators_are_sorted_filtered_and_paged() {
     poll(&http, "/api/v1/groups", |it| column(&it["items"], "lag") == json!([7, 6, 5, 4, 3, 2, 1, 0])).await;
     for (query, total, ids) in [
         ("limit=3&page=2", 8, json!(["group-4", "group-3", "group-2"])),
-        ("limit=3&page=3&sort=id", 8, json!(["group-6", "group-7"])),
+        ("limit=3&page=3&sort=group", 8, json!(["group-6", "group-7"])),
+        ("limit=2&sort=-group", 8, json!(["group-7", "group-6"])),
+        ("limit=2&page=2&sort=lag", 8, json!(["group-2", "group-3"])),
         ("page=9", 8, json!([])),
         ("filter=P-5", 1, json!(["group-5"])),
         ("topic=other", 0, json!([])),

@@ -183,6 +183,14 @@ async fn restricted_user_on_three_secure_nodes_sees_only_its_topics_and_cannot_d
         assert_eq!(alice.get("/metrics").await.status, 403);
         sessions.push(alice);
     }
+    shell.run("produce orders", "apples\n").unwrap();
+    let records = "/api/v1/topics/orders/records";
+    let plan = sessions[0].json(&format!("{records}/deletion")).await;
+    let copy = json!({"partition": 0, "offset": 0, "to_topic": "orders"});
+    assert_eq!(sessions[0].send("DELETE", &format!("{records}?confirm=orders"), plan).await.status, 403);
+    assert_eq!(sessions[0].send("POST", &format!("{records}/resend"), copy).await.status, 403);
+    assert_eq!(sessions[0].get(&format!("{records}/export")).await.body.lines().count(), 1);
+    assert_eq!(sessions[0].get("/api/v1/topics/payroll/records/export").await.status, 403);
     let logs = [&first, &others[0], &others[1]].map(Server::output).concat();
     assert!(logs.lines().any(|line| line.contains("User:alice") && line.contains("orders")), "the audit log");
     let mut elsewhere = sessions[0].clone();

@@ -1,4 +1,4 @@
-//! The console's JSON API for records: cursors, filters, bounds, the tail, and producing.
+//! The console's JSON API for records: cursors, filters, bounds, the tail, exports and changes.
 
 use std::time::{Duration, Instant};
 
@@ -10,6 +10,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::topics::{check_error, column, start};
+use crate::command::Shell;
 use crate::harness::{Server, eventually};
 use crate::http_client::Http;
 
@@ -96,6 +97,9 @@ async fn pages_merge_partitions_by_time_and_neither_skip_nor_repeat() {
     assert_eq!(timestamps(&http, "from=offset&offset=98&partition=1").await, [295, 298]);
     assert_eq!(timestamps(&http, "from=offset&offset=99&partition=1-3").await, [298, 299]);
     assert_eq!(timestamps(&http, "from=offset&offset=9223372036854775807").await, [0; 0]);
+    assert_eq!(timestamps(&http, "from=time&time=9&until_time=20&limit=4").await, Vec::from_iter(9..20));
+    assert_eq!(timestamps(&http, "until_offset=2&limit=4").await, [5, 4, 3, 2, 1, 0]);
+    assert_eq!(timestamps(&http, "from=time&time=298&until_time=999").await, [298, 299]);
     assert_eq!(
         timestamps(&http, "key=9%3E&limit=4").await,
         Vec::from_iter((0..30).rev().map(|tens| tens * 10 + 9))
@@ -143,6 +147,9 @@ async fn topic_with_many_partitions_is_scanned_in_ranges() {
     assert_eq!(numbers(&[page], "partition"), [999, 0]);
     assert_eq!(timestamps(&http, "partition=1000-1999").await, [1_009]);
     check_error(&http, "GET /t/records?partition=0-1000", Value::Null, 400, "at most 1000").await;
+    for path in ["export", "deletion"] {
+        check_error(&http, &format!("GET /t/records/{path}"), Value::Null, 400, "select a range").await;
+    }
 }
 
 #[tokio::test]
@@ -158,6 +165,7 @@ async fn decompression_bomb_is_skipped_and_reported() {
         assert_eq!(pages[0]["problems"], json!([{"partition": 0, "offset": 1, "reason": reason}]));
     }
     check_error(&http, "GET /t/records/0/1", Value::Null, 503, "decompresses").await;
+    check_error(&http, "GET /t/records/export", Value::Null, 503, "partition 0 at offset 1").await;
 }
 
 #[tokio::test]
@@ -179,6 +187,7 @@ async fn gaps_of_compaction_are_crossed_in_both_directions() {
     }
     assert_eq!(numbers(&pages(&http, "from=offset&offset=77").await, "offset"), [10_001, 10_002]);
     check_error(&http, "GET /t/records/0/77", Value::Null, 404, "compaction").await;
+    check_error(&http, "GET /t/records/deletion", Value::Null, 400, "cleanup.policy=compact").await;
 }
 
 #[tokio::test]
@@ -196,6 +205,9 @@ async fn read_committed_hides_markers_and_aborted_and_open_transactions() {
 
     let all = &http.json(&format!("{RECORDS}?from=oldest")).await["records"];
     assert_eq!(column(all, "marker"), json!([null, "commit", null, "abort", null, "commit", null]));
+    assert_eq!(http.get(&format!("{RECORDS}/export")).await.body.lines().count(), 4);
+    let marker = json!({"partition": 0, "offset": 1, "to_topic": "t"});
+    check_error(&http, "POST /t/records/resend", marker, 400, "marker").await;
     for (query, expected) in
         [("from=oldest", [0, 4]), ("from=oldest&limit=1", [0, 4]), ("limit=9", [4, 0]), ("limit=1", [4, 0])]
     {
@@ -289,6 +301,14 @@ async fn bad_parameters_are_rejected_with_their_names() {
         ("partition=1-0", 400, "`partition`"),
         ("partition=2", 404, "no partition 2"),
         ("partition=18446744073709551615", 404, "no partition"),
+        ("until_offset=-1", 400, "`until_offset`"),
+        ("until_offset=1&until_time=1", 400, "either"),
+        ("from=time&time=2&until_time=1", 400, "ends before it starts"),
+        ("from=tail&until_time=1", 400, "a tail"),
+        ("filter=id%3D1", 400, "`value.id`"),
+        ("columns=key,key,key,key,key,key,key,key,key", 400, "`columns`"),
+        ("key_match=regex", 400, "`key_match`"),
+        ("key=00&key_encoding=hex", 400, "`key_encoding`"),
         ("isolation=none", 400, "`isolation`"),
         ("limit=0", 400, "`limit`"),
         ("limit=501", 400, "`limit`"),
@@ -343,4 +363,115 @@ async fn concurrent_scans_are_limited_and_end_with_their_connections() {
     drop(sockets);
     eventually("the permits are released", async || (status().await == 200).then_some(())).await;
     assert!(started.elapsed() < Duration::from_secs(20), "the scans ran until their time limit");
+}
+
+#[tokio::test]
+async fn exact_key_is_searched_in_its_partition_or_in_all() {
+    let (_server, http, client) = start_with(topic(3)).await;
+    let own = partition_for_key(b"<1>", 3);
+    append(&client, own, Compression::None, &at([1, 11], 1)).await;
+    append(&client, (own + 1) % 3, Compression::None, &[(2, "<1>".into(), "v".into())]).await;
+    for (query, expected) in [
+        ("key=%3C1%3E&key_match=exact", vec![1]),
+        ("key=3c313e&key_match=exact&key_encoding=hex", vec![1]),
+        ("key=%3C1%3E&key_match=exact_anywhere&limit=1", vec![2, 1]),
+        (&format!("key=%3C1%3E&key_match=exact&partition={}", (own + 1) % 3), vec![2]),
+        ("key=1&key_match=exact_anywhere", vec![]),
+    ] {
+        assert_eq!(timestamps(&http, query).await, expected, "{query}");
+    }
+}
+
+/// Follows the cursor of an export, and returns its parts.
+async fn export(http: &Http, query: &str) -> Vec<String> {
+    let (mut parts, mut cursor) = (Vec::new(), Some(String::new()));
+    while let Some(current) = cursor {
+        let response = http.get(&format!("{RECORDS}/export?{query}&cursor={current}")).await;
+        assert!(response.status == 200 && parts.len() < 50, "{}", response.body);
+        cursor = response.header("ottla-cursor").map(str::to_owned);
+        let is_partial = response.header("content-disposition").unwrap().contains("-partial");
+        assert_eq!(is_partial, cursor.is_some() || !parts.is_empty());
+        parts.push(response.body);
+    }
+    parts
+}
+
+#[tokio::test]
+async fn exported_and_resent_records_keep_their_bytes() {
+    let (server, http, client) = start_with(topic(1)).await;
+    let headers = json!([{"name": "h", "value": "fe", "encoding": "hex"}, {"name": "h"}]);
+    for record in [
+        json!({"key": "ff00", "key_encoding": "hex", "value": "a\r\n\"é", "headers": headers}),
+        json!({"key": "", "value": null}),
+        json!({"value": "x".repeat(70_000)}),
+    ] {
+        assert_eq!(http.send("POST", RECORDS, record).await.status, 201);
+    }
+    let shell = Shell::default().with("OTTLA_BOOTSTRAP", server.address());
+    let parts = export(&http, "limit=2").await;
+    assert_eq!(parts.len(), 2);
+    shell.run("produce imported --input json", &parts.concat()).unwrap();
+    client.admin().create_topic(&NewTopic::new("resent")).await.unwrap();
+    for offset in 0..3 {
+        let body = json!({"partition": 0, "offset": offset, "to_topic": "resent"});
+        assert_eq!(http.send("POST", &format!("{RECORDS}/resend"), body).await.json()["offset"], offset);
+    }
+    let parse =
+        |lines: &str| lines.lines().map(|it| serde_json::from_str::<Value>(it).unwrap()).collect::<Value>();
+    let consume = |topic: &str| parse(&shell.run(&format!("consume {topic} --json"), "").unwrap());
+    let original = consume("t");
+    assert_eq!(parse(&parts.concat()), original);
+    for copy in ["imported", "resent"].map(consume) {
+        for field in ["key", "value", "headers"] {
+            assert_eq!(column(&copy, field), column(&original, field));
+        }
+    }
+    let body = json!({"partition": 0, "offset": 0, "to_topic": "typo"});
+    check_error(&http, "POST /t/records/resend", body, 404, "`typo` does not exist").await;
+}
+
+#[tokio::test]
+async fn export_is_split_by_size_and_rejects_a_record_that_it_cannot_hold() {
+    let (_server, http, client) = start_with(topic(1)).await;
+    append(&client, 0, Compression::Zstd, &at(0..5, 3 << 20)).await;
+    let counts: Vec<_> = export(&http, "").await.iter().map(|part| part.lines().count()).collect();
+    assert_eq!(counts, [3, 2]);
+    append(&client, 0, Compression::Zstd, &at([5], 5 << 20)).await;
+    check_error(&http, "GET /t/records/export?from=time&time=5", Value::Null, 400, "offset 5").await;
+}
+
+#[tokio::test]
+async fn csv_has_the_chosen_columns_and_no_formulas() {
+    let (_server, http, client) = start_with(topic(1)).await;
+    let records = [("=1+1", r#"{"a":" @x,\"y","n":-1.50}"#), ("k", r#"{"a":"-2+3"}"#), ("other", "{}")];
+    append(&client, 0, Compression::None, &records.map(|(key, value)| (0, key.into(), value.into()))).await;
+    let expected = [
+        r#"time,partition,offset,key,"value.a","value.n""#,
+        r#"1970-01-01T00:00:00.000Z,0,0,"'=1+1","' @x,""y","-1.50""#,
+        r#"1970-01-01T00:00:00.000Z,0,1,"k","'-2+3","#,
+        "",
+    ];
+    let parts = export(&http, "format=csv&filter=value.a&columns=value.a,value.n&limit=1").await;
+    assert_eq!(parts.concat(), expected.join("\r\n"));
+}
+
+#[tokio::test]
+async fn deletion_removes_exactly_the_records_of_its_preview() {
+    let (_server, http, client) = start_with(topic(3)).await;
+    append(&client, 0, Compression::None, &at([1, 2, 7], 1)).await;
+    append(&client, 1, Compression::None, &at([3], 1)).await;
+    let plan = http.json(&format!("{RECORDS}/deletion?until_time=5")).await;
+    assert_eq!(plan["record_count"], 3);
+    append(&client, 1, Compression::None, &at([4], 1)).await;
+    check_error(&http, "DELETE /t/records", plan.clone(), 400, "`confirm`").await;
+    assert_eq!(http.send("DELETE", &format!("{RECORDS}?confirm=t"), plan.clone()).await.status, 200);
+    assert_eq!(timestamps(&http, "from=oldest").await, [4, 7]);
+
+    check_error(&http, "GET /t/records/deletion?until_offset=3", Value::Null, 400, "ends at offset 2").await;
+    check_error(&http, "GET /t/records/deletion?until_time=2999-01-01T00:00:00Z", Value::Null, 400, "future")
+        .await;
+    assert_eq!(http.get(&format!("{RECORDS}/deletion?key=k")).await.status, 400);
+    client.admin().delete_topics(&["t"]).await.unwrap();
+    client.admin().create_topic(&topic(3)).await.unwrap();
+    check_error(&http, "DELETE /t/records?confirm=t", plan, 409, "deleted").await;
 }

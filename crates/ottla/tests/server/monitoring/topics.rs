@@ -61,6 +61,8 @@ async fn topics_are_listed_with_their_usage_partitions_and_groups() {
         ("limit=2&page=2", json!(["payments"]), 3),
         ("internal=true&filter=__cons", json!(["__consumer_offsets"]), 1),
         ("page=9", json!([]), 3),
+        ("sort=-size_bytes&limit=1", json!(["orders"]), 3),
+        ("sort=-topic&limit=2&page=2", json!(["Orders-eu"]), 3),
     ] {
         let list = http.json(&format!("/api/v1/topics?{query}")).await;
         assert_eq!((column(&list["items"], "topic"), &list["total"]), (names, &json!(total)), "{query}");
@@ -73,6 +75,8 @@ async fn topics_are_listed_with_their_usage_partitions_and_groups() {
     let page = http.json("/api/v1/topics/orders/partitions?limit=2&page=2").await;
     assert_eq!((column(&page["items"], "partition"), &page["total"]), (json!([2, 3]), &json!(5)));
     assert_eq!(column(&column(&page["items"], "log"), "latest_offset"), json!([0, 3]));
+    let largest = http.json("/api/v1/topics/orders/partitions?sort=-latest_offset&limit=1").await;
+    assert_eq!((column(&largest["items"], "partition"), &largest["total"]), (json!([3]), &json!(5)));
     eventually("the groups are sorted by their lag", async || {
         let groups = &http.json("/api/v1/topics/orders/groups").await["items"];
         (column(groups, "group") == json!(["behind", "ahead"]) && column(groups, "lag") == json!([3, 1]))

@@ -105,7 +105,7 @@ async fn metrics_console_and_commands_report_the_size_of_the_objects() {
     let described = &run_json(&server, "topic describe orders")[0];
     assert_eq!(described["tiering"], tiering);
     assert_eq!(described["partitions"][2]["tiering"]["remote_bytes"], size / 3);
-    for (line, expected) in [("topic describe orders", "remote size 6.0 MB"), ("diagnose", "6.0 MB")] {
+    for (line, expected) in [("topic describe orders", "remote size 5.73 MiB"), ("diagnose", "5.73 MiB")] {
         let text = run(&server, line).unwrap();
         println!("{text}");
         assert!(text.contains(expected) && text.contains("UPLOAD-LAG"), "{text}");
@@ -143,7 +143,7 @@ async fn failing_uploads_foreign_prefix_and_missing_object_are_diagnosed() {
     wait_for_series(&server, &of_orders("remotecopylagsegments"), |it| it == 2.0).await;
     wait_for_series(&server, &of_orders("remotecopyerrors_total"), |it| it > 0.0).await;
     wait_for_series(&server, "ottla_remote_copy_wait_seconds", |it| it > 2.0).await;
-    assert!(run(&server, "topic describe orders").unwrap().contains("upload lag 2.0 MB (failing for"));
+    assert!(run(&server, "topic describe orders").unwrap().contains("upload lag 1.91 MiB (failing for"));
     assert!(server.http().get("/topics").await.body.contains("uploads fail"));
 
     fs::write(&owner_path, json!({"cluster_id": "other", "metadata_topic_id": "x"}).to_string()).unwrap();

@@ -1,0 +1,51 @@
+"""Every alert has a runbook, and every remedy that changes something has a test."""
+
+import re
+
+import pytest
+
+from ottla_compat.monitoring.prometheus import DEPLOY, RULES
+
+pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+
+ROOT = DEPLOY.parent
+GUIDE = "docs/guide/monitoring"
+
+# The findings whose remedy a test in `crates/ottla/tests/server` runs, each with the file of that test.
+TESTED_IN_RUST = {
+    "corrupt_log": "explanations.rs",
+    "hung_transaction": "monitoring/partitions.rs",
+    "mirror_failed": "mirrors.rs",
+    "missing_log_dir": "backups.rs",
+    "unreadable_record": "isolation.rs",
+}
+# The findings whose remedy has no `ottla` command that changes something.
+WITHOUT_COMMAND = """
+    balancer_failing cannot_create_topic cluster_id_mismatch delay_blocked delay_late disk_offline
+    disk_stalled duplicate_node_id early_fence false_fence mirror_not_synchronized no_controller
+    queue_configs_ignored quorum_unknown registry_lost_schemas registry_skipped_records registry_unavailable
+    repaired_log skewed_partition slow_consumer under_min_isr undiagnosed_node unreachable_node upload_failing
+    upload_stuck
+""".split()
+# The findings that report a past event for a fixed time, so that no command ends them.
+PAST_EVENTS = ["lost_records"]
+
+
+def test_each_alert_links_to_its_runbook():
+    repository = re.search(r'(?m)^repository = "(.+)"', (ROOT / "Cargo.toml").read_text())[1]
+    alerts = [rule.split("\n", 1) for rule in RULES.read_text().split("- alert: ")[1:]]
+    sections = [it.split("\n", 1) for it in (ROOT / GUIDE / "runbooks.md").read_text().split("\n### ")[1:]]
+    assert [name for name, _ in sections] == [name for name, _ in alerts]
+    for (name, rule), (_, section) in zip(alerts, sections):
+        assert f"runbook_url: {repository}/blob/main/{GUIDE}/runbooks.md#{name.lower()}\n" in rule
+        assert "**Look:**" in section and "**Do:**" in section, name
+
+
+def test_each_documented_finding_has_a_test_of_its_remedy_or_no_command():
+    rules = (ROOT / GUIDE / "diagnosis.md").read_text().split("\n## Rules\n")[1]
+    kinds = set(re.findall(r"`(\w+)`", " ".join(re.findall(r"(?m)^\| (`.+?) \|", rules))))
+    tests = "".join(it.read_text() for it in (ROOT / "compat/ottla_compat/remedies").glob("test_*.py"))
+    for kind, file in TESTED_IN_RUST.items():
+        assert kind in (ROOT / "crates/ottla/tests/server" / file).read_text()
+    tested = re.findall(r'\.finding\("(\w+)"', tests)
+    assert kinds == {*tested, *TESTED_IN_RUST, *WITHOUT_COMMAND, *PAST_EVENTS}

@@ -1,0 +1,1 @@
+"""Suite `disk-faults`: full, read-only and failing disks."""

@@ -1,0 +1,200 @@
+//! The list of brokers, and the tables of brokers and disks that the overview shares with it.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use maud::{Markup, html};
+use ottla_monitor::Unavailable;
+use ottla_monitor::json::{Quorum, public};
+use ottla_monitor::report::{
+    BrokerReport, ClusterQuery, DiskReport, DisksQuery, NodeQuery, NodeReport, Sample,
+};
+use serde::Serialize;
+
+use super::model::{is_forbidden, results};
+use super::{broker, page};
+use crate::diagnosis::Findings;
+use crate::view::format::{self, byte_rate, count, optional};
+use crate::view::{self, Icon, ListParams, Page, Paged, Section, Table, Tone};
+use crate::{HttpError, Session};
+
+/// One broker of the list.
+#[derive(Serialize)]
+pub(super) struct Row {
+    #[serde(flatten, serialize_with = "public")]
+    report: BrokerReport,
+    is_controller: bool,
+    #[serde(skip)]
+    is_reporting: bool,
+    node: Option<NodeReport>,
+    #[serde(serialize_with = "public", rename = "log_dirs")]
+    disks: Vec<DiskReport>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Brokers {
+    #[serde(flatten)]
+    list: Paged<Row>,
+    /// `true` if the user may not describe the cluster, which leaves only the metadata of each broker.
+    is_restricted: bool,
+    quorum: Option<Quorum>,
+    unavailable: Vec<Unavailable>,
+    /// The reason why the states and the leader counts may be out of date.
+    staleness: Option<String>,
+}
+
+pub(super) async fn json(session: Session, params: ListParams) -> Result<Json<Brokers>, HttpError> {
+    load(&session, &params).await.map(Json)
+}
+
+pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup, HttpError> {
+    let Brokers { list, is_restricted, quorum, unavailable, staleness } = load(&session, &params).await?;
+    let findings = session.findings.latest();
+    let rows = html! { @for it in &list.items { (row(it, &findings, is_restricted)) } };
+    let content = html! {
+        (view::stale(staleness.as_deref()))
+        (view::unavailable(&unavailable))
+        (view::card("", html! {
+            @if list.total > 0 {
+                (columns(&findings, is_restricted).render(&params, rows))
+                (view::pager(&params, list.total))
+            } @else {
+                (view::empty_state(Icon::Search, "No broker matches the filter", ""))
+            }
+        }))
+        @if !is_restricted {
+            div.columns {
+                (page::quorum(&params, quorum.as_ref()))
+                (view::card("Disks", disk_table(&params, &list.items)))
+            }
+        }
+    };
+    let matching = if params.filter.is_empty() { "broker" } else { "matching broker" };
+    let page = Page::new(&session, Section::Brokers, "Brokers");
+    Ok(page.subtitle(html! { (format::plural(list.total, matching)) }).render(html! {
+        (view::filter_box(&params, "Filter by name, address or rack"))
+        (view::live("brokers", content))
+    }))
+}
+
+/// Joins the registered `brokers` with their reports.
+pub(super) fn rows(
+    brokers: &[BrokerReport],
+    nodes: &BTreeMap<i32, NodeReport>,
+    disks: &BTreeMap<i32, Vec<DiskReport>>,
+    quorum: Option<&Quorum>,
+    unavailable: &[Unavailable],
+) -> Vec<Row> {
+    let row = |report: &BrokerReport| Row {
+        report: report.clone(),
+        is_controller: quorum.and_then(|quorum| quorum.leader) == Some(report.id),
+        is_reporting: unavailable.iter().all(|missing| missing.node != report.id),
+        node: nodes.get(&report.id).cloned(),
+        disks: disks.get(&report.id).cloned().unwrap_or_default(),
+    };
+    brokers.iter().map(row).collect()
+}
+
+/// Returns the columns of the brokers. Those with problems are first by default.
+pub(super) fn columns(findings: &Findings, is_restricted: bool) -> Table<'_, Row> {
+    let columns = Table::<Row>::new("-state")
+        .index("Broker", "id", |it| it.report.id)
+        .ranked("State", "state", |it| it.rank(findings))
+        .text("Address", "address", |it| it.address().unwrap_or_default())
+        .number("Leaders", "leaders", |it| it.report.leader_count)
+        .number("Replicas", "replicas", |it| it.report.replica_count);
+    if is_restricted {
+        return columns;
+    }
+    columns
+        .number("In", "bytes_in_rate", |it| Some(it.latest()?.bytes_in_rate))
+        .number("Out", "bytes_out_rate", |it| Some(it.latest()?.bytes_out_rate))
+        .number("Busy", "busy_ratio", |it| Some(it.latest()?.busy_ratio))
+        .number("Disk", "disk", Row::fullest_disk)
+        .number("Memory", "resident_bytes", |it| Some(it.node.as_ref()?.resident_bytes))
+        .number("Uptime", "uptime", |it| Some(it.node.as_ref()?.started_at.saturating_neg()))
+}
+
+pub(super) fn row(it: &Row, findings: &Findings, is_restricted: bool) -> Markup {
+    let (report, node, latest) = (&it.report, it.node.as_ref(), it.latest());
+    html! {
+        tr {
+            td { (view::link(&format!("/brokers/{}", report.id), &format!("Broker {}", report.id))) }
+            td.badges {
+                (broker::state(report, it.is_reporting, findings))
+                @if it.is_controller { " " (view::badge(Tone::Info, "Controller")) }
+            }
+            td.muted {
+                @if let Some(address) = it.address() { (view::name(address)) } @else { (format::UNKNOWN) }
+                @if let Some(rack) = &report.rack { " · " (view::name(rack)) }
+            }
+            td.num { (count(report.leader_count)) }
+            td.num { (count(report.replica_count)) }
+            @if !is_restricted {
+                td.num { (optional(latest, |it| byte_rate(it.bytes_in_rate))) }
+                td.num { (optional(latest, |it| byte_rate(it.bytes_out_rate))) }
+                td.num { (optional(latest, |it| format::percent(it.busy_ratio))) }
+                td.num { (optional(it.fullest_disk(), format::percent)) }
+                td.num { (optional(node, |it| format::bytes(it.resident_bytes))) }
+                td.num { (optional(node, broker::uptime)) }
+            }
+        }
+    }
+}
+
+/// Returns the log directories of `brokers`, the fullest first.
+pub(super) fn disk_table(params: &ListParams, brokers: &[Row]) -> Markup {
+    let disks: Vec<_> =
+        brokers.iter().flat_map(|it| it.disks.iter().map(|disk| (it.report.id, disk))).collect();
+    let columns = Table::<(i32, &DiskReport)>::new("-used").index("Broker", "broker", |it| it.0);
+    broker::disk_columns(columns).show(params, &disks, |(id, disk)| {
+        html! { tr { td title=(disk.path) { "Broker " (id) } (broker::disk_cells(disk)) } }
+    })
+}
+
+async fn load(session: &Session, params: &ListParams) -> Result<Brokers, HttpError> {
+    let cluster = &session.cluster;
+    let (report, nodes, disks, quorum, staleness) = tokio::join!(
+        cluster.query_any(&ClusterQuery {}),
+        cluster.query_all(&NodeQuery {}),
+        cluster.query_all(&DisksQuery {}),
+        cluster.quorum(),
+        cluster.staleness(),
+    );
+    let (is_restricted, mut unavailable) = (nodes.as_ref().is_err_and(is_forbidden), Vec::new());
+    let nodes = results(nodes, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect();
+    let disks = results(disks, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect();
+    unavailable.sort_by_key(|missing| missing.node);
+    unavailable.dedup_by_key(|missing| missing.node);
+    let quorum = quorum.as_ref().map(Quorum::from);
+    let mut rows = rows(&report?.brokers, &nodes, &disks, quorum.as_ref(), &unavailable);
+    rows.retain(|Row { report, .. }| {
+        params.matches(&format!("Broker {}", report.id))
+            || report.listeners.iter().chain(&report.rack).any(|text| params.matches(text))
+    });
+    let findings = session.findings.latest();
+    let list = columns(&findings, false).select(params, rows)?;
+    Ok(Brokers { list, is_restricted, quorum, unavailable, staleness })
+}
+
+impl Row {
+    /// Returns the rank of the broker's worst problem: that of its findings, or 4 if it is fenced.
+    pub fn rank(&self, findings: &Findings) -> u8 {
+        let is_impaired = self.report.is_shutting_down || !self.is_reporting;
+        let own = if self.report.is_fenced { 4 } else { 2 * u8::from(is_impaired) };
+        findings.of_broker(self.report.id).rank().max(own)
+    }
+
+    fn address(&self) -> Option<&str> {
+        let listener = self.report.listeners.first()?;
+        Some(listener.split_once("://").map_or(listener.as_str(), |parts| parts.1))
+    }
+
+    fn latest(&self) -> Option<&Sample> {
+        self.node.as_ref()?.latest.as_ref()
+    }
+
+    fn fullest_disk(&self) -> Option<f64> {
+        self.disks.iter().filter(|disk| !disk.is_offline).map(broker::used_ratio).reduce(f64::max)
+    }
+}

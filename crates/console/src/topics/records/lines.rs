@@ -1,0 +1,97 @@
+//! One record as a line of an export.
+
+use ottla_monitor::json::Bytes;
+use ottla_registry::filter::FieldPath;
+use serde::Serialize;
+
+use super::decoding::Readable;
+use super::record::{BatchInfo, Entry};
+
+/// Maximum size of an exported record, in bytes. Escapes can make its line six times as long.
+pub(super) const RECORD_SIZE_MAX: usize = 4 << 20;
+/// Size that a header counts for, besides its name and its value.
+const HEADER_OVERHEAD: usize = 64;
+
+/// The object that `ottla consume --json` prints and `ottla produce --input json` reads.
+#[derive(Serialize)]
+struct JsonRecord<'a> {
+    topic: &'a str,
+    partition: i32,
+    offset: i64,
+    timestamp: i64,
+    timestamp_type: Option<&'static str>,
+    headers: Vec<(String, Option<Bytes<'a>>)>,
+    key: Option<Bytes<'a>>,
+    value: Option<Bytes<'a>>,
+}
+
+/// Returns a line of JSON, or `None` if the record exceeds [`RECORD_SIZE_MAX`].
+pub(super) fn json(
+    topic: &str,
+    partition: i32,
+    entry: &Entry<'_>,
+    batch: BatchInfo,
+    decoded: &[Readable; 2],
+) -> Option<Vec<u8>> {
+    let Entry { offset, timestamp, key, value, .. } = *Some(entry).filter(|it| fits(it))?;
+    let (key, value, timestamp_type) = (key.map(Bytes::new), value.map(Bytes::new), batch.timestamp_type);
+    let headers = headers(entry);
+    let record = JsonRecord { topic, partition, offset, timestamp, timestamp_type, headers, key, value };
+    let mut line = serde_json::to_vec(&record).ok()?;
+    line.pop();
+    for (name, decoded) in ["key", "value"].into_iter().zip(decoded) {
+        if let Ok(Some(decoded)) = decoded {
+            line.extend(format!(r#","{name}_decoded":{}"#, decoded.text.replace(['\n', '\r'], " ")).bytes());
+        }
+    }
+    line.extend(b"}\n");
+    Some(line)
+}
+
+/// Returns the first line of a CSV file.
+pub(super) fn csv_heading(columns: &[FieldPath]) -> Vec<u8> {
+    let names: Vec<_> = columns.iter().map(|path| cell(Some(path.as_str().as_bytes()))).collect();
+    let rest = if columns.is_empty() { "value,headers".to_owned() } else { names.join(",") };
+    format!("time,partition,offset,key,{rest}\r\n").into_bytes()
+}
+
+/// Returns a line of CSV (RFC 4180) for a decoded record, or `None` if it exceeds [`RECORD_SIZE_MAX`].
+pub(super) fn csv(partition: i32, entry: &Entry<'_>, columns: &[FieldPath]) -> Option<Vec<u8>> {
+    if !fits(entry) {
+        return None;
+    }
+    let time = jiff::Timestamp::from_millisecond(entry.timestamp).ok().filter(|_| entry.timestamp >= 0);
+    let time = time.map(|time| format!("{time:.3}")).unwrap_or_default();
+    let mut cells = vec![time, partition.to_string(), entry.offset.to_string(), cell(entry.key)];
+    if columns.is_empty() {
+        cells.extend([cell(entry.value), cell(Some(&serde_json::to_vec(&headers(entry)).ok()?))]);
+    }
+    entry.with_fields(partition, |it| cells.extend(columns.iter().map(|path| cell(path.get(it).as_deref()))));
+    Some((cells.join(",") + "\r\n").into_bytes())
+}
+
+fn fits(entry: &Entry<'_>) -> bool {
+    let size = |field: Option<&[u8]>| field.map_or(0, <[u8]>::len);
+    let headers =
+        entry.headers.into_iter().flatten().map(|it| HEADER_OVERHEAD + it.key.len() + size(it.value));
+    size(entry.key) + size(entry.value) + headers.sum::<usize>() <= RECORD_SIZE_MAX
+}
+
+fn headers<'a>(entry: &Entry<'a>) -> Vec<(String, Option<Bytes<'a>>)> {
+    let headers = entry.headers.into_iter().flatten();
+    headers.map(|it| (String::from_utf8_lossy(it.key).into_owned(), it.value.map(Bytes::new))).collect()
+}
+
+/// Returns a quoted cell, or an empty one for null. Any producer can write a formula into a record, so text
+/// that a spreadsheet would evaluate gets a leading apostrophe.
+fn cell(field: Option<&[u8]>) -> String {
+    let text = match field.map(Bytes::new) {
+        None => return String::new(),
+        Some(Bytes::Text(text)) => text.to_owned(),
+        Some(binary) => serde_json::to_string(&binary).unwrap_or_default(),
+    };
+    let start = text.trim_start_matches(|it: char| it.is_whitespace() || it.is_control());
+    let is_formula = start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+        && !text.parse::<f64>().is_ok_and(f64::is_finite);
+    format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\""))
+}

@@ -1,0 +1,81 @@
+//! The ranges, filters and formats of `ottla consume`.
+
+use ottla_monitor::format::now;
+use serde_json::json;
+
+use crate::admin::{Cluster, node};
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// Starts a node whose topic `t` has the values 0 to 3 in partition 0. They are 3.5 to 0.5 hours old.
+async fn start() -> Cluster {
+    let cluster = Cluster::start([node()]).await;
+    cluster.create("t", "--partitions 2").await;
+    let line = |index: i64| {
+        let timestamp = now() - (3 - index) * HOUR_MS - HOUR_MS / 2;
+        let headers = [["parity".to_owned(), (index % 2).to_string()]];
+        format!(
+            "{}\n",
+            json!({"timestamp": timestamp, "key": {"id": index}, "value": index, "headers": headers})
+        )
+    };
+    cluster.shell.run("produce t --input json --partition 0", &(0..4).map(line).collect::<String>()).unwrap();
+    cluster
+}
+
+#[tokio::test]
+async fn range_of_offsets_or_times_ends_by_itself() {
+    let cluster = start().await;
+    for (options, expected) in [
+        ("--from 1 --until 3", "1\n2\n"),
+        ("--until 99", "0\n1\n2\n3\n"),
+        ("--until -3", "0\n"),
+        ("--from 1h", "3\n"),
+        ("--from -3h --until 60m", "1\n2\n"),
+        ("--from 3h --until 1h --follow", "1\n2\n"),
+        ("--until 2000-01-01T00:00:00Z", ""),
+        ("--partition 0 --from 2 --until 4 --follow", "2\n3\n"),
+        // The empty partition ends when the time has come.
+        ("--from 1h --until +1s --follow", "3\n"),
+    ] {
+        assert_eq!(cluster.run(&format!("consume t {options}")), expected, "{options}");
+    }
+    cluster.shell.fails("consume t --from 1h --until 2h", "--until is before --from");
+    cluster.shell.fails("consume t --follow --until 10m", "--until +10m");
+    cluster.shell.fails("consume t --group g --until 3", "cannot be used with");
+}
+
+#[tokio::test]
+async fn filter_selects_by_json_and_decoded_fields() {
+    let cluster = start().await;
+    assert_eq!(cluster.run("consume t --filter key.id>=2"), "2\n3\n");
+    assert_eq!(cluster.run("consume t --filter headers.parity=1 --count 1"), "1\n");
+    cluster.shell.fails("consume t --filter id=1", "`value.id`");
+    cluster.shell.fails("consume t --share-group g --filter key", "cannot be used with");
+
+    for (topic, schema) in [
+        ("avro", r#"{"type":"record","name":"A","fields":[{"name":"id","type":"long"}]}"#),
+        ("protobuf", r#"syntax = "proto3"; message P { int64 id = 1; }"#),
+        ("json", r#"{"type":"object"}"#),
+    ] {
+        cluster.shell.run(&format!("schema register {topic}-value - --type {topic}"), schema).unwrap();
+        cluster.shell.run(&format!("produce {topic} --schema"), "{\"id\":9}\n{\"id\":10}\n").unwrap();
+        assert_eq!(
+            cluster.run(&format!("consume {topic} --raw --filter value.id>9 --format {{offset}}")),
+            "1"
+        );
+        let query = "filter=value.id%3E9&columns=value.id";
+        let page = cluster.nodes[0].http().json(&format!("/api/v1/topics/{topic}/records?{query}")).await;
+        assert_eq!(crate::admin::column(&page["records"], "columns"), json!([["10"]]), "{topic}");
+    }
+    cluster.shell.fails("consume avro --filter value.id=9 --registry http://127.0.0.1:1", "cannot decode");
+}
+
+#[tokio::test]
+async fn format_is_json_or_a_template_with_a_field() {
+    let cluster = start().await;
+    assert_eq!(cluster.run("consume t --format json"), cluster.run("consume t --json"));
+    cluster.shell.fails(r"consume t --format %k:%s\n", r"Write --format '{key}:{value}\n'");
+    cluster.shell.fails("consume t --format yaml", "it has no field");
+    assert_eq!(cluster.run("consume t --count 1 --format {value}%s"), "0%s");
+}

@@ -1,0 +1,102 @@
+//! The processes that hold a node's locks and ports. The node itself may, and any other process is a problem.
+
+use std::fs::{self, File};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::path::Path;
+use std::time::Duration;
+
+use ottla_broker::doctor::{Diagnosis, Finding};
+use ottla_config::Configuration;
+use ottla_metadata::config::{BrokerConfig, Listener};
+use ottla_storage::layout::LOCK;
+use ottla_storage::log_dir::LogDirError;
+use rustix::process::{Flock, FlockType, fcntl_getlk};
+
+/// Maximum time to wait for a connection to a port of this machine.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The name of a thread that every node has. The name of its executable may be any.
+const NODE_THREAD: &str = "monitor";
+
+/// Removes the general finding of each locked directory, and returns those about the locks' holders.
+pub(super) fn take_locks(diagnosis: &mut Diagnosis) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for dir in diagnosis.directories.iter().filter(|dir| dir.is_in_use) {
+        let locked = LogDirError::Locked(dir.path.clone()).to_string();
+        diagnosis.findings.retain(|found| found.description != locked);
+        findings.extend(check_holder(&dir.path));
+    }
+    findings
+}
+
+/// Returns a finding for each listener of a stopped node whose port is taken. Default listeners are not
+/// checked, because the node may run with options that the doctor was not given.
+pub(super) fn check_ports(configuration: &Configuration, config: &BrokerConfig) -> Vec<Finding> {
+    if !configuration.values().iter().any(|it| it.key == "listeners" && !it.source.is_default()) {
+        return Vec::new();
+    }
+    let finding = |Listener { name, port, .. }: &Listener| {
+        let description = format!("another process listens on port {port}, which the listener {name} needs");
+        Finding::problem(Path::new(&config.node.metadata_log_dir), description)
+            .preventing_start()
+            .with_remedy("stop that process, or give the listener another port")
+    };
+    config.node.listeners.iter().filter(|listener| is_taken(listener)).map(finding).collect()
+}
+
+/// Connects instead of binding the port, which could fail a node that is starting.
+fn is_taken(listener: &Listener) -> bool {
+    let host = if listener.is_wildcard() { "localhost" } else { &listener.host };
+    let mut addresses = (host, listener.port).to_socket_addrs().into_iter().flatten();
+    listener.port != 0 && addresses.any(|it| TcpStream::connect_timeout(&it, CONNECT_TIMEOUT).is_ok())
+}
+
+/// Returns `None` if a running node holds the lock of `dir`.
+fn check_holder(dir: &Path) -> Option<Finding> {
+    let foreign = |holder: &str| {
+        Finding::problem(
+            dir,
+            format!("the directory is locked by {holder}, which is not a running Ottla node"),
+        )
+        .preventing_start()
+        .with_remedy("stop that process")
+    };
+    // Ottla and Kafka both take a POSIX lock.
+    let file = File::open(dir.join(LOCK)).ok();
+    let lock = file.and_then(|file| fcntl_getlk(file, &Flock::from(FlockType::WriteLock)).ok()?);
+    let Some(lock) = lock else { return Some(foreign("another process")) };
+    let Some((pid, process)) =
+        lock.pid.map(|pid| pid.as_raw_nonzero().get()).and_then(|it| Some((it, Process::read(it)?)))
+    else {
+        let note = "the directory is locked by a process that cannot be inspected from here, such as a broker in \
+                    another container";
+        return Some(Finding::note(dir, note));
+    };
+    if !process.is_node {
+        return Some(foreign(&format!("process {pid} ({})", process.name)));
+    }
+    process.is_stopped.then(|| {
+        let description =
+            format!("the broker, process {pid}, is stopped: it accepts connections but does not respond");
+        Finding::problem(dir, description)
+            .with_remedy(format!("resume it with `kill -CONT {pid}`, or restart it"))
+    })
+}
+
+struct Process {
+    name: String,
+    is_node: bool,
+    /// `true` if a signal has stopped the process.
+    is_stopped: bool,
+}
+
+impl Process {
+    /// Returns `None` if `/proc` does not show the process.
+    fn read(pid: i32) -> Option<Self> {
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        let (name, state) = stat.split_once('(')?.1.rsplit_once(") ")?;
+        let threads = fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten();
+        let mut names = threads.filter_map(|thread| fs::read_to_string(thread.path().join("comm")).ok());
+        let is_node = names.any(|name| name.trim_end() == NODE_THREAD);
+        Some(Self { name: name.to_owned(), is_node, is_stopped: state.starts_with('T') })
+    }
+}
