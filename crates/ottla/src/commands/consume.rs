@@ -186,6 +186,9 @@ async fn print(
                 consumer.pause(&TopicPartition::new(record.topic, record.partition))?;
                 break;
             }
+            if record.offset < plan.first_offset {
+                continue;
+            }
             if let Some(selection) = &mut selection
                 && !selection.matches(&record).await?
             {

@@ -30,6 +30,7 @@ async fn range_of_offsets_or_times_ends_by_itself() {
         ("--from 1 --until 3", "1\n2\n"),
         ("--until 99", "0\n1\n2\n3\n"),
         ("--until -3", "0\n"),
+        ("--partition 0 --from 100 --until 200 --idle-timeout 1", ""),
         ("--from 1h", "3\n"),
         ("--from -3h --until 60m", "1\n2\n"),
         ("--from 3h --until 1h --follow", "1\n2\n"),

@@ -19,6 +19,8 @@ pub struct Plan {
     pub starts: Vec<(TopicPartition, StartOffset)>,
     /// `true` if the range includes records that do not exist yet.
     pub is_waiting: bool,
+    /// The offset of `--from`, or 0. A partition that has not reached it is read from its end.
+    pub first_offset: Offset,
     /// The exclusive ends. A member of a group has none.
     ends: BTreeMap<TopicPartition, Offset>,
     /// The time of `--until`, while it is in the future and so has no offsets.
@@ -46,7 +48,8 @@ pub fn check_range(options: &ConsumeOptions) -> anyhow::Result<()> {
 impl Plan {
     /// Returns the plan for a group member, whose assignment and start offsets come from the group.
     pub fn unbounded() -> Self {
-        Self { starts: Vec::new(), is_waiting: true, ends: BTreeMap::new(), pending_time: None }
+        let (starts, ends) = (Vec::new(), BTreeMap::new());
+        Self { starts, is_waiting: true, first_offset: Offset::ZERO, ends, pending_time: None }
     }
 
     /// Looks up the offsets that the options select in `partitions`.
@@ -59,7 +62,7 @@ impl Plan {
         let is_waiting =
             (options.follow || options.idle_timeout.is_some()) && options.until.is_none_or(is_ahead);
         let mut latest = BTreeMap::new();
-        if !is_waiting || matches!(from, Start::Last(_)) {
+        if !is_waiting || matches!(from, Start::Last(_) | Start::Offset(_)) {
             latest = lookup(client, options, &partitions, OffsetSpec::Latest).await?;
         }
         let before_end = |partition: &TopicPartition, count: i64| {
@@ -72,7 +75,8 @@ impl Plan {
         let start_of = |partition: &TopicPartition| match from {
             Start::Beginning => StartOffset::Earliest,
             Start::End => StartOffset::Latest,
-            Start::Offset(offset) => StartOffset::At(Offset(offset)),
+            // Beyond the end, the consumer would reset to the log start offset.
+            Start::Offset(offset) => StartOffset::At(Offset(offset).min(before_end(partition, 0))),
             // The consumer resets to the log start offset if that is higher.
             Start::Last(count) => StartOffset::At(before_end(partition, count)),
             Start::Time(_) => times.get(partition).map_or(StartOffset::Latest, |it| StartOffset::At(*it)),
@@ -88,6 +92,7 @@ impl Plan {
         let mut plan = Self {
             starts: partitions.iter().map(|it| (it.clone(), start_of(it))).collect(),
             is_waiting,
+            first_offset: if let Start::Offset(offset) = from { Offset(offset) } else { Offset::ZERO },
             ends: partitions.iter().map(|it| (it.clone(), end_of(it))).collect(),
             pending_time: None,
         };
