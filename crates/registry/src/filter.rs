@@ -230,6 +230,7 @@ mod tests {
             ("value.a < null", "`null`"),
             ("(key", "expected `)`"),
             ("offset.a", "has no fields"),
+            ("timestamp > 2026-01-01", "milliseconds"),
             ("headers", "headers.NAME"),
             (&"(".repeat(900), "levels"),
             (&"not ".repeat(200), "levels"),

@@ -116,6 +116,12 @@ impl<'a> Parser<'a> {
                 word => Number::parse(word).map_or_else(|| Literal::Text(word.to_owned()), Literal::Number),
             },
         };
+        let is_numeric = matches!(path.source, Source::Partition | Source::Offset | Source::Timestamp);
+        if is_numeric && matches!(literal, Literal::Text(_)) {
+            let unit =
+                if matches!(path.source, Source::Timestamp) { " of milliseconds since 1970" } else { "" };
+            return Err(format!("`{}` can only be compared with a number{unit}", path.text));
+        }
         Ok(Condition::Compares(path, accepted, literal))
     }
 

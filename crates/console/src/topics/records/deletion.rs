@@ -28,9 +28,9 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Bound {
-    partition: String,
-    until_offset: String,
-    until_time: String,
+    partition: Option<String>,
+    until_offset: Option<String>,
+    until_time: Option<String>,
 }
 
 /// The result of a preview, and the body of a deletion.
@@ -57,6 +57,12 @@ pub(super) async fn preview(
     Path(name): Path<String>,
     Query(Bound { partition, until_offset, until_time }): Query<Bound>,
 ) -> Result<Json<Plan>, HttpError> {
+    let bounds = [partition, until_offset, until_time];
+    // An unset variable of a script must not widen the deletion.
+    if bounds.iter().flatten().any(String::is_empty) {
+        return Err(HttpError::bad_request("a parameter is empty; to select all records, omit it"));
+    }
+    let [partition, until_offset, until_time] = bounds.map(Option::unwrap_or_default);
     let params = ScanParams { partition, until_offset, until_time, ..ScanParams::default() };
     let (until, topic) = (params.until()?, deletable_topic(&session, &name).await?);
     if matches!(until, Until::Time(time) if time > format::now()) {

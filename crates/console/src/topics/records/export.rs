@@ -1,6 +1,8 @@
 //! The export of a search as JSON lines or CSV. One request returns one bounded part, and the script joins
 //! the parts in the browser.
 
+use std::collections::BTreeMap;
+
 use axum::Extension;
 use axum::extract::{Path, Query};
 use axum::http::StatusCode;
@@ -21,16 +23,23 @@ use crate::{HttpError, Session};
 #[serde(default)]
 pub(super) struct Options {
     format: String,
+    #[serde(flatten)]
+    scan: ScanParams,
+    /// A misspelled filter must not export everything.
+    #[serde(flatten)]
+    unknown: BTreeMap<String, String>,
 }
 
 pub(super) async fn api(
     session: Session,
     Extension(admission): Extension<Admission>,
     Path(name): Path<String>,
-    Query(mut params): Query<ScanParams>,
-    Query(options): Query<Options>,
+    Query(Options { format, scan: mut params, unknown }): Query<Options>,
 ) -> Result<Response, HttpError> {
-    let (output, extension, media_type) = match options.format.as_str() {
+    if let Some(parameter) = unknown.keys().next() {
+        return Err(HttpError::bad_request(format!("an export has no parameter `{parameter}`")));
+    }
+    let (output, extension, media_type) = match format.as_str() {
         "" | "jsonl" => (Output::JsonLine, "jsonl", "application/jsonl"),
         "csv" => (Output::CsvLine, "csv", "text/csv; charset=utf-8"),
         _ => return Err(HttpError::bad_request("`format` must be jsonl or csv")),

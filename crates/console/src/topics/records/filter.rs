@@ -35,8 +35,12 @@ impl Filter {
     }
 
     pub fn is_empty(&self) -> bool {
-        let has_needle = self.key.is_some() || self.header.is_some() || self.text.is_some();
-        !has_needle && self.exact_key.is_none() && self.fields.is_none()
+        !self.searches_text() && self.header.is_none() && self.exact_key.is_none() && self.fields.is_none()
+    }
+
+    /// Returns `true` if the filter searches for text in keys or values, which may need decoding.
+    pub fn searches_text(&self) -> bool {
+        self.key.is_some() || self.text.is_some()
     }
 
     /// Returns `true` if `entry` meets all conditions. `buffer` is scratch space.

@@ -39,7 +39,9 @@ pub(super) struct Selection {
 impl Selection {
     /// Returns the failure of the decoder, if it could make the result wrong without a visible sign.
     fn decoding_failure(&self) -> Option<String> {
-        let is_needed = self.filter.fields.is_some() || matches!(self.output, Output::CsvLine);
+        let is_needed = self.filter.fields.is_some()
+            || matches!(self.output, Output::CsvLine)
+            || (self.output.is_line() && self.filter.searches_text());
         self.decoding.failure().filter(|_| is_needed)
     }
 }

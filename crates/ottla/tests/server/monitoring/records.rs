@@ -467,6 +467,8 @@ async fn deletion_removes_exactly_the_records_of_its_preview() {
     assert_eq!(http.send("DELETE", &format!("{RECORDS}?confirm=t"), plan.clone()).await.status, 200);
     assert_eq!(timestamps(&http, "from=oldest").await, [4, 7]);
 
+    check_error(&http, "GET /t/records/export?filtr=x", Value::Null, 400, "no parameter").await;
+    check_error(&http, "GET /t/records/deletion?until_time=", Value::Null, 400, "is empty").await;
     check_error(&http, "GET /t/records/deletion?until_offset=3", Value::Null, 400, "ends at offset 2").await;
     check_error(&http, "GET /t/records/deletion?until_time=2999-01-01T00:00:00Z", Value::Null, 400, "future")
         .await;
