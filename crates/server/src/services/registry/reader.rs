@@ -289,7 +289,8 @@ impl Replay {
             && self.skipped.len() < SKIPPED_COUNT_MAX
         {
             tracing::warn!(%offset, %error, "skipped a record of the topic {SCHEMAS}");
-            self.skipped.push(format!("The record at offset {offset}: {error}."));
+            // The error can quote the record, which the readers of findings may not be allowed to see.
+            self.skipped.push(format!("The record at offset {offset} is invalid; the log has the reason."));
         }
     }
 }
