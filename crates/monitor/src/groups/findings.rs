@@ -17,7 +17,7 @@ use ottla_metadata::image::ConfigResource;
 
 use super::Groups;
 use super::group::{Group, TotalLag};
-use super::partition::Partition;
+use super::partition::{Partition, Position};
 use super::queries::visible_partitions;
 use crate::clients::throttling::shell_word;
 use crate::report::{Finding, RecordLocation, Severity, Subject};
@@ -145,6 +145,10 @@ impl<'a> GroupView<'a> {
                 " To skip it, stop the group's consumers, run `{}`, and start them again.",
                 self.reset_command(&format!("--topic {topic}:{index} --to-offset {}", offset + 1))
             );
+            if partition.position == Position::None {
+                finding.remedy += " Do not do that if the consumers start at the end (`auto.offset.reset=latest`, \
+                                   the default): they would then process the whole partition.";
+            }
         }
         let record = RecordLocation { topic: partition.topic.name.to_string(), partition: index, offset };
         Finding { record: Some(record), ..finding }

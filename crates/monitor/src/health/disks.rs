@@ -119,7 +119,8 @@ fn space_remedy(disk: &Disk, topics: &[&TopicSize]) -> String {
     let delay = if disk.is_full() { "within seconds" } else { "within 6 minutes by default" };
     format!(
         "{other_files}Enlarge the disk, add a broker and run `ottla cluster rebalance`, or keep fewer records with \
-         {retention}. That deletes each segment whose records are all older than AGE, {delay}."
+         {retention}. That deletes each segment whose records are all older than AGE, {delay}. Give AGE a \
+         unit, as in 3d: a plain number is in milliseconds."
     )
 }
 
@@ -171,6 +172,7 @@ mod tests {
         let finding = of_broker(BrokerId(1), &[Disk { topics, ..at(150, 85) }]).remove(0);
         assert_eq!(finding.summary, "A log directory of broker 1 is on a disk that is 85% full.");
         assert!(finding.evidence[1].ends_with("are accounts (500 B), orders (300 B)."), "{finding:?}");
+        assert!(finding.remedy.contains("a plain number is in milliseconds"), "{finding:?}");
         assert!(finding.remedy.contains("`ottla topic alter orders --set retention.ms=AGE`"), "{finding:?}");
     }
 }

@@ -54,8 +54,8 @@ pub(super) fn lost(view: &GroupView<'_>) -> Option<Finding> {
     let options = format!("--topic {}:{} --to-earliest", topic_word(lost.first()?), indexes.join(","));
     let remedy = format!(
         "The consumers continue where `auto.offset.reset` puts them, and `latest` skips the remaining records \
-         too. To read those, stop the consumers and run `{}`. Also raise the topic's retention. If the group is \
-         no longer needed, remove it with `ottla group delete {}`.",
+         too. Only in that case, stop the consumers and run `{}` to read them. Also raise the topic's \
+         retention. If the group is no longer needed, remove it with `ottla group delete {}`.",
         view.reset_command(&options),
         group_word(&view.group.id),
     );

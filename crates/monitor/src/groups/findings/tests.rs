@@ -146,6 +146,7 @@ fn member_that_never_commits_is_reported_at_the_first_record_until_it_does() {
     assert_eq!(simulation.run(1, offsets), ["never_committed"]);
     let finding = simulation.findings().remove(0);
     assert_eq!((finding.severity, finding.evidence.len()), (Severity::Warning, 1));
+    assert!(finding.remedy.ends_with("process the whole partition."), "{}", finding.remedy);
     assert_eq!(finding.record.unwrap().console_path(), "/topics/orders/records/1/3");
 
     simulation.group.offset_count = 1;
