@@ -116,6 +116,9 @@ fn remedy_of_code(error: &ApiError) -> Option<String> {
         ErrorCode::NOT_ENOUGH_REPLICAS | ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND => {
             "Start the brokers that `ottla cluster` shows as down, or lower the topic's min.insync.replicas."
         }
+        ErrorCode::KAFKA_STORAGE_ERROR => {
+            "The broker's disk is full or has failed. `ottla diagnose` shows which, and the remedy."
+        }
         ErrorCode::INVALID_CONFIG => {
             let (kind, key) =
                 error.message.as_deref()?.strip_prefix("Unknown ")?.split_once(" config name: ")?;

@@ -32,6 +32,10 @@ pub fn run(options: &HealthOptions) -> anyhow::Result<ExitCode> {
         _ => ("readyz", "ready"),
     };
     let (url, endpoint) = endpoint(options, path)?;
+    let ignored = ["OTTLA_BOOTSTRAP", "OTTLA_PROFILE"].into_iter().find(|it| std::env::var_os(it).is_some());
+    if let Some(name) = ignored.filter(|_| options.url == format!("localhost:{DEFAULT_PORT}")) {
+        eprintln!("note: checking {url}; {name} does not select the node, --url does");
+    }
     let (started, wait) = (Instant::now(), options.wait.map_or(Duration::ZERO, |seconds| seconds.0));
     let mut health = probe(&url, &endpoint);
     while !health.is_ok && started.elapsed() < wait {

@@ -19,6 +19,7 @@ use crate::commands::{lookup, terminal};
 
 impl Groups {
     pub(super) async fn reset(&self, options: &ResetOptions) -> anyhow::Result<ExitCode> {
+        ensure!(!(options.export && self.is_json), "--export prints CSV; for JSON use --dry-run --json");
         let reset = self.begin_reset(options).await?;
         for TopicPartitions { topic, partitions } in &options.scope.topic {
             lookup::partitions(self.admin.client(), topic, partitions).await?;

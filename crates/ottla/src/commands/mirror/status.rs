@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::print_lines;
 use crate::commands::explain::print_notice;
 use crate::commands::output::{align_right, bytes, print, print_json, print_table, table};
+use crate::commands::terminal::printable;
 
 /// Time between two checks of a mirror that is awaited, and between two lines about it.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -69,17 +70,23 @@ async fn await_copy(cluster: &Cluster, name: &str, wait: Duration) -> anyhow::Re
                 is_done &= target.is_some() && partition.committed_end >= target;
             }
         }
+        let obstacle =
+            mirror.sync.as_ref().and_then(|sync| sync.problems.iter().take(sync.obstacle_count).next());
         if is_done || started.elapsed() >= wait || mirror.topics.iter().any(|it| it.status == Status::Failed)
         {
             if !is_done {
-                eprintln!("error: the mirror {name} has not caught up");
+                let cause = obstacle.map(|it| format!(": {}", printable(it))).unwrap_or_default();
+                eprintln!("error: the mirror {name} has not caught up{cause}");
             }
             return Ok(is_done);
         }
         if notice_at <= Instant::now() {
             notice_at += NOTICE_INTERVAL;
             let lag = mirror.topics.iter().filter_map(|topic| topic.lag).fold(0, u64::saturating_add);
-            print_notice(&format!("the copy lacks {}", format::plural(lag, "record")));
+            match obstacle.filter(|_| lag == 0) {
+                Some(obstacle) => print_notice(&printable(obstacle)),
+                None => print_notice(&format!("the copy lacks {}", format::plural(lag, "record"))),
+            }
         }
     }
 }

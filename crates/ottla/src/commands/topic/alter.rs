@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::{bail, ensure};
 use ottla_client::{ConfigChange, ConfigResource};
 use ottla_metadata::topic_name;
+use ottla_monitor::format::config_in_units;
 use ottla_monitor::health::MIN_ISR;
 use serde_json::json;
 
@@ -13,7 +14,7 @@ use super::Topics;
 use crate::cli::{Confirmation, TopicAlterOptions};
 use crate::commands::broker::status;
 use crate::commands::cluster::ClusterAdmin;
-use crate::commands::output::print_json;
+use crate::commands::output::{config_value, print_json};
 use crate::commands::{lookup, terminal};
 
 impl Topics {
@@ -77,7 +78,12 @@ impl Topics {
         if self.is_json {
             print_json(&json)?;
         } else {
-            writeln!(terminal::stdout(), "{} topic {topic}", mode.select("altered", "would alter"))?;
+            let mut out = terminal::stdout();
+            writeln!(out, "{} topic {topic}", mode.select("altered", "would alter"))?;
+            // A number without a unit may be a mistake: `retention.ms=7` means 7 ms.
+            for config in options.set.iter().filter(|it| config_in_units(&it.key, &it.value).is_some()) {
+                writeln!(out, "  {} = {}", config.key, config_value(&config.key, &config.value))?;
+            }
         }
         mode.finish();
         Ok(ExitCode::SUCCESS)
