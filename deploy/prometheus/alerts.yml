@@ -9,7 +9,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} have no leader"
           description: Start the brokers of their replicas. The log line "partition offline" names them.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlaofflinepartitions
+          runbook: docs/guide/monitoring/runbooks.md#ottlaofflinepartitions
 
       - alert: OttlaNoActiveController
         expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount) != 1
@@ -18,7 +18,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has {{ $value }} active controllers instead of one"
           description: Leaders cannot fail over. Check that a majority of the controllers is reachable.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlanoactivecontroller
+          runbook: docs/guide/monitoring/runbooks.md#ottlanoactivecontroller
 
       - alert: OttlaUnderMinIsrPartitions
         expr: kafka_server_replicamanager_underminisrpartitioncount > 0
@@ -27,7 +27,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} are below min.insync.replicas"
           description: They reject records with acks=all. Start or repair the brokers of their other replicas.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlaunderminisrpartitions
+          runbook: docs/guide/monitoring/runbooks.md#ottlaunderminisrpartitions
 
       - alert: OttlaUnderReplicatedPartitions
         expr: kafka_server_replicamanager_underreplicatedpartitions > 0
@@ -36,7 +36,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} are under-replicated"
           description: A follower is down or slow. `ottla diagnose` names it.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlaunderreplicatedpartitions
+          runbook: docs/guide/monitoring/runbooks.md#ottlaunderreplicatedpartitions
 
       - alert: OttlaNodeDown
         # Selects the targets that have been Ottla nodes, whatever the name of their job.
@@ -46,7 +46,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot be scraped"
           description: Check the process, its log and ottla.http.listener.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlanodedown
+          runbook: docs/guide/monitoring/runbooks.md#ottlanodedown
 
       - alert: OttlaNodeRestarting
         expr: changes(process_start_time_seconds[15m]) > 2 and on (job, instance) ottla_build_info
@@ -55,7 +55,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has restarted {{ $value }} times in 15 minutes"
           description: Read the last lines before each "node starting" in its log, and check its memory limit.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlanoderestarting
+          runbook: docs/guide/monitoring/runbooks.md#ottlanoderestarting
 
   - name: ottla-replication
     rules:
@@ -66,7 +66,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has elected a leader that may lack committed records"
           description: The log line "unclean leader election" names the partition.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlauncleanleaderelection
+          runbook: docs/guide/monitoring/runbooks.md#ottlauncleanleaderelection
 
       - alert: OttlaIsrFlapping
         # The restart of a broker changes ISRs only once, so it is out of the range before `for` has passed.
@@ -78,7 +78,7 @@ groups:
         annotations:
           summary: The ISRs of {{ $labels.instance }} keep changing
           description: A follower's disk, network or CPU is overloaded. The log line "ISR shrank" names it.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlaisrflapping
+          runbook: docs/guide/monitoring/runbooks.md#ottlaisrflapping
 
       - alert: OttlaPreferredReplicaImbalance
         expr: max by (job) (kafka_controller_kafkacontroller_preferredreplicaimbalancecount) > 0
@@ -87,7 +87,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} are not led by their preferred replica"
           description: Check that all brokers run, and that auto.leader.rebalance.enable is true.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlapreferredreplicaimbalance
+          runbook: docs/guide/monitoring/runbooks.md#ottlapreferredreplicaimbalance
 
       - alert: OttlaLeadersUnbalanced
         expr: >-
@@ -100,7 +100,7 @@ groups:
         annotations:
           summary: "A broker of {{ $labels.job }} leads {{ $value }} partitions, at least twice as many as another"
           description: That broker carries more of the load. `ottla diagnose` has the command that spreads it.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlaleadersunbalanced
+          runbook: docs/guide/monitoring/runbooks.md#ottlaleadersunbalanced
 
       - alert: OttlaMetadataLagging
         # An invalid record ends the process, so a node's metadata can be late, but has no errors to count.
@@ -110,7 +110,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has applied no metadata for a minute"
           description: Check its connection to the active controller, and the disk of its metadata log.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlametadatalagging
+          runbook: docs/guide/monitoring/runbooks.md#ottlametadatalagging
 
   - name: ottla-resources
     rules:
@@ -121,7 +121,7 @@ groups:
         annotations:
           summary: "{{ $value }} log directories of {{ $labels.instance }} are offline"
           description: The log line "log directory failed" has the error. Repair the disk, then restart.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlalogdirectoryoffline
+          runbook: docs/guide/monitoring/runbooks.md#ottlalogdirectoryoffline
 
       - alert: OttlaDiskAlmostFull
         # The default of ottla.disk.warning.percent, from which `ottla diagnose` names the largest topics.
@@ -131,7 +131,7 @@ groups:
         annotations:
           summary: A disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} free
           description: Lower the retention of the largest topics, move replicas, or enlarge the disk.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottladiskalmostfull
+          runbook: docs/guide/monitoring/runbooks.md#ottladiskalmostfull
 
       - alert: OttlaDiskFillingUp
         expr: >-
@@ -142,7 +142,7 @@ groups:
         annotations:
           summary: A disk of {{ $labels.instance }} will be full within six hours
           description: Lower the retention of the fastest growing topics, move replicas, or enlarge the disk.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottladiskfillingup
+          runbook: docs/guide/monitoring/runbooks.md#ottladiskfillingup
 
       - alert: OttlaUncleanablePartitions
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count > 0
@@ -151,7 +151,7 @@ groups:
         annotations:
           summary: "{{ $value }} logs on {{ $labels.instance }} cannot be compacted, and keep growing"
           description: The log line "compaction failed" has the error. Stop the node and run `ottla doctor`.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlauncleanablepartitions
+          runbook: docs/guide/monitoring/runbooks.md#ottlauncleanablepartitions
 
       - alert: OttlaRemoteUploadsStuck
         expr: ottla_remote_copy_wait_seconds{topic!=""} > 600
@@ -160,7 +160,7 @@ groups:
         annotations:
           summary: "An upload of {{ $labels.topic }} has waited for {{ $value | humanizeDuration }}"
           description: Segments stay on the disks until they are uploaded. `ottla diagnose` has the cause.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlaremoteuploadsstuck
+          runbook: docs/guide/monitoring/runbooks.md#ottlaremoteuploadsstuck
 
       - alert: OttlaRemoteReadsFailing
         expr: rate(kafka_server_brokertopicmetrics_remotefetcherrors_total{topic!=""}[5m]) > 0
@@ -169,7 +169,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot read remote records of {{ $labels.topic }}"
           description: The log line "remote read failed" has the error. Check the object store.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlaremotereadsfailing
+          runbook: docs/guide/monitoring/runbooks.md#ottlaremotereadsfailing
 
       - alert: OttlaShardsOverloaded
         expr: avg_over_time(kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent[5m]) < 0.4
@@ -178,7 +178,7 @@ groups:
         annotations:
           summary: The shards of {{ $labels.instance }} are idle for only {{ $value | humanizePercentage }}
           description: Raise ottla.shard.count if the machine has free cores, or add brokers.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlashardsoverloaded
+          runbook: docs/guide/monitoring/runbooks.md#ottlashardsoverloaded
 
       - alert: OttlaShardStalls
         # One slow step is reported for at most two minutes, so only repeated ones fire the alert.
@@ -188,7 +188,7 @@ groups:
         annotations:
           summary: A shard of {{ $labels.instance }} keeps stalling, for up to {{ $value | humanizeDuration }}
           description: The log line "slow step" names the work. Check disk latency, swapping and CPU limits.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlashardstalls
+          runbook: docs/guide/monitoring/runbooks.md#ottlashardstalls
 
   - name: ottla-clients
     rules:
@@ -200,7 +200,7 @@ groups:
         annotations:
           summary: "{{ $labels.consumergroup }} is {{ $value }} records behind on {{ $labels.topic }}"
           description: "`ottla diagnose` shows whether the group is stalled, slow or rebalancing."
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlaconsumergrouplag
+          runbook: docs/guide/monitoring/runbooks.md#ottlaconsumergrouplag
 
       - alert: OttlaConsumerGroupLagGrowing
         expr: delta(sum by (job, consumergroup, topic) (kafka_consumergroup_lag_sum)[5m:1m]) > 0
@@ -209,7 +209,7 @@ groups:
         annotations:
           summary: The lag of {{ $labels.consumergroup }} on {{ $labels.topic }} keeps growing
           description: The group reads more slowly than the producers write. Add members or speed them up.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlaconsumergrouplaggrowing
+          runbook: docs/guide/monitoring/runbooks.md#ottlaconsumergrouplaggrowing
 
       - alert: OttlaConsumerGroupStalled
         expr: >-
@@ -222,7 +222,7 @@ groups:
         annotations:
           summary: "{{ $labels.consumergroup }} makes no progress in {{ $value }} partitions of {{ $labels.topic }}"
           description: "`ottla diagnose` names the member and the record, with the commands to show and skip it."
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlaconsumergroupstalled
+          runbook: docs/guide/monitoring/runbooks.md#ottlaconsumergroupstalled
 
       - alert: OttlaConsumerGroupNeverCommitted
         # The offset is -1 for an assigned partition without a commit, and the other lag alerts cannot fire.
@@ -234,7 +234,7 @@ groups:
         annotations:
           summary: "{{ $labels.consumergroup }} has never committed an offset of {{ $labels.topic }}"
           description: Its members may fail on their first record. `ottla diagnose` names it.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlaconsumergroupnevercommitted
+          runbook: docs/guide/monitoring/runbooks.md#ottlaconsumergroupnevercommitted
 
       - alert: OttlaConsumerGroupNearRetention
         # Retention has begun to delete records, and 90 % of the remaining ones are unread.
@@ -250,7 +250,7 @@ groups:
         annotations:
           summary: "{{ $labels.consumergroup }} is about to lose unread records of {{ $labels.topic }}"
           description: Raise the topic's retention until the group has caught up.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlaconsumergroupnearretention
+          runbook: docs/guide/monitoring/runbooks.md#ottlaconsumergroupnearretention
 
       - alert: OttlaLateTransactions
         expr: kafka_server_replicamanager_partitionswithlatetransactionscount > 0
@@ -259,7 +259,7 @@ groups:
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} have a hanging transaction"
           description: It blocks read_committed consumers and compaction. `ottla diagnose` names the producer.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlalatetransactions
+          runbook: docs/guide/monitoring/runbooks.md#ottlalatetransactions
 
       - alert: OttlaTopicIdle
         # Only for topics that had traffic before, so that unused topics do not fire forever.
@@ -271,7 +271,7 @@ groups:
         annotations:
           summary: "{{ $labels.topic }} has received no records for 10 minutes"
           description: Check its producers, and search the log for "request rejected".
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlatopicidle
+          runbook: docs/guide/monitoring/runbooks.md#ottlatopicidle
 
   - name: ottla-mirrors
     rules:
@@ -282,7 +282,7 @@ groups:
         annotations:
           summary: The mirror {{ $labels.mirror }} has stopped copying {{ $labels.topic }}
           description: The copy keeps its records. `ottla mirror status` shows the cause and the remedy.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlamirrorfailed
+          runbook: docs/guide/monitoring/runbooks.md#ottlamirrorfailed
 
       - alert: OttlaMirrorBehind
         # The lag in seconds also grows while the source is unreachable, unlike that in records.
@@ -292,4 +292,4 @@ groups:
         annotations:
           summary: The mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source
           description: A lost source would lose that much. `ottla mirror status` shows the cause.
-          runbook_url: https://github.com/ottla/ottla/blob/main/docs/guide/monitoring/runbooks.md#ottlamirrorbehind
+          runbook: docs/guide/monitoring/runbooks.md#ottlamirrorbehind

@@ -32,12 +32,11 @@ PAST_EVENTS = ["lost_records"]
 
 
 def test_each_alert_links_to_its_runbook():
-    repository = re.search(r'(?m)^repository = "(.+)"', (ROOT / "Cargo.toml").read_text())[1]
     alerts = [rule.split("\n", 1) for rule in RULES.read_text().split("- alert: ")[1:]]
     sections = [it.split("\n", 1) for it in (ROOT / GUIDE / "runbooks.md").read_text().split("\n### ")[1:]]
     assert [name for name, _ in sections] == [name for name, _ in alerts]
     for (name, rule), (_, section) in zip(alerts, sections):
-        assert f"runbook_url: {repository}/blob/main/{GUIDE}/runbooks.md#{name.lower()}\n" in rule
+        assert f"runbook: {GUIDE}/runbooks.md#{name.lower()}\n" in rule
         assert "**Look:**" in section and "**Do:**" in section, name
 
 
