@@ -103,11 +103,8 @@ class Run:
     def is_balanced(self):
         """Returns `True` if every replica is in sync and the preferred replicas lead."""
         status = self.status()
-        return not (
-            status["offline"]
-            or status["under_replicated"]
-            or status["not_led_by_preferred"]
-            or status["moving"]
+        return all(
+            status[key] == 0 for key in ("offline", "under_replicated", "not_led_by_preferred", "moving")
         )
 
     def spread(self):
