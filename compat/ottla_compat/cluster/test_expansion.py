@@ -103,9 +103,9 @@ class Run:
     def is_balanced(self):
         """Returns `True` if every replica is in sync and the preferred replicas lead."""
         status = self.status()
-        return all(
-            status[key] == 0 for key in ("offline", "under_replicated", "not_led_by_preferred", "moving")
-        )
+        lists = [status[key] for key in ("offline", "under_replicated", "not_led_by_preferred")]
+        # An unknown figure is `None`.
+        return lists == [[], [], []] and status["moving"] == 0
 
     def spread(self):
         """Returns the number of replicas of the topic on each broker."""

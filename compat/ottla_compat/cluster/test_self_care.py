@@ -28,7 +28,7 @@ def is_even(run, count):
     brokers = [it for it in status["brokers"] if it["state"] == "up"]
     loads = [[it[key] or 0 for it in brokers] for key in ("size_bytes", "leaders")]
     is_within = all(abs(it * count - sum(load)) <= TOLERANCE * sum(load) for load in loads for it in load)
-    is_quiet = all(status[key] == 0 for key in ("moving", "under_replicated", "not_led_by_preferred"))
+    is_quiet = status["moving"] == 0 and status["under_replicated"] == status["not_led_by_preferred"] == []
     return len(brokers) == count and is_within and is_quiet and loads
 
 
@@ -72,7 +72,7 @@ def repair(run):
         node.start()
         is_repaired = cluster.wait(functools.partial(has_segments, node, intact), 60)
         run.check(f"node {node.node_id} has repaired {len(intact)} segments", is_repaired)
-        run.check("the cluster is in sync", cluster.wait(lambda: run.status()["under_replicated"] == 0, 60))
+        run.check("the cluster is in sync", cluster.wait(lambda: run.status()["under_replicated"] == [], 60))
 
 
 def test_cluster_looks_after_itself(checks, work_dir):
