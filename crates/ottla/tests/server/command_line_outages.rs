@@ -125,7 +125,8 @@ async fn cluster(replica_count: &str) -> ([Server; 3], Shell) {
 #[tokio::test]
 async fn idle_commands_continue_until_their_broker_freezes_or_dies() {
     // The freeze can hit the request for the metadata, or that to the leader.
-    for (signal, cause) in [(Signal::STOP, " respond"), (Signal::KILL, "Connection refused")] {
+    let frozen = ["no broker responds (", ", does not respond"];
+    for (signal, causes) in [(Signal::STOP, &frozen[..]), (Signal::KILL, &["Connection refused"])] {
         let (node, shell) = node_with_orders(Server::new(2)).await;
         let mut producer = Process::spawn(&node, "produce orders --timeout 5");
         let mut consumers = ["--follow", "--group g", "--share-group s"].map(|mode| {
@@ -153,7 +154,7 @@ async fn idle_commands_continue_until_their_broker_freezes_or_dies() {
         for process in consumers.iter_mut().chain([&mut producer]) {
             let output = process.failure().await;
             let is_explained = output.contains("waiting: ") && output.contains("timed out after 5s");
-            assert!(is_explained && output.contains(cause), "{output}");
+            assert!(is_explained && causes.iter().any(|it| output.contains(it)), "{output}");
         }
         assert!(producer.output().contains("2 of 3 records were delivered"));
         load.failure().await;

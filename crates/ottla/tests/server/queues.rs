@@ -87,6 +87,7 @@ async fn frozen_leader_does_not_delete_the_records_of_a_recreated_delay_topic() 
     cluster.run("topic delete jobs.later --yes");
     cluster.run(&format!("topic create jobs.later {options} 1"));
     cluster.shell.run("produce jobs.later -H ottla-delay-ms=3600000", "pending\n").unwrap();
+    // The frozen node's deletion becomes due. It has no visible effect to wait for, unless it is wrong.
     tokio::time::sleep(std::time::Duration::from_secs(3)).await;
     cluster.nodes[2].signal(Signal::CONT);
     tokio::time::sleep(std::time::Duration::from_secs(2)).await;
