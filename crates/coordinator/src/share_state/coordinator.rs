@@ -220,10 +220,13 @@ impl ShareStateCoordinator {
     }
 
     /// Returns the summary of a share partition's state, including uncommitted records, for monitoring.
-    /// Returns `None` unless the coordinator is active.
+    /// It starts at the first incomplete record. Returns `None` unless the coordinator is active.
     #[must_use]
     pub fn summary(&self, key: &SharePartitionKey) -> Option<StateSummary> {
-        (self.phase == Phase::Active).then(|| summary(self.states.get(key)))
+        let state = self.states.get(key);
+        let mut summary = summary(state);
+        summary.skip_complete(state.into_iter().flat_map(|state| state.batches.iter().copied()));
+        (self.phase == Phase::Active).then_some(summary)
     }
 
     /// Returns the next effect that the host must perform, if any.

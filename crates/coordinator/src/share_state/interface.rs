@@ -127,6 +127,27 @@ pub struct StateSummary {
     pub delivery_complete_count: i32,
 }
 
+impl StateSummary {
+    /// Moves the start offset to the first record whose delivery is not complete. `batches` are the state's
+    /// batches, in the order of their offsets.
+    ///
+    /// As in Kafka, a write has the start offset from before its own acknowledgements. The persisted start
+    /// offset of an idle share partition therefore stays before the records that were completed last.
+    pub fn skip_complete(&mut self, batches: impl IntoIterator<Item = StateBatch>) {
+        for batch in batches {
+            let is_complete = matches!(batch.delivery_state, 2 | 4);
+            if !is_complete || !(batch.first_offset..=batch.last_offset).contains(&self.start_offset) {
+                return;
+            }
+            let end = batch.last_offset.0.saturating_add(1);
+            let skipped = i32::try_from(end.saturating_sub(self.start_offset.0)).unwrap_or(i32::MAX);
+            // A count that is unknown stays so.
+            self.delivery_complete_count -= skipped.min(self.delivery_complete_count.max(0));
+            self.start_offset = Offset(end);
+        }
+    }
+}
+
 /// An input of the share coordinator.
 #[derive(Clone, Debug)]
 pub enum Input {

@@ -7,13 +7,14 @@ use futures_util::future::{join_all, try_join_all};
 use ottla_broker::config::SHARE_GROUP_STATE;
 use ottla_broker::shard::owner_of;
 use ottla_client::Connection;
-use ottla_coordinator::share_state::SharePartitionKey;
+use ottla_coordinator::share_state::{SharePartitionKey, StateBatch, StateSummary};
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::read_share_group_state_request as state;
 use ottla_protocol::messages::read_share_group_state_summary_request::{
     PartitionData, ReadShareGroupStateSummaryRequest, ReadStateSummaryData,
 };
-use ottla_protocol::types::{BrokerId, TopicId};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use super::group::Group;
 use super::partition::{Partition, Position};
@@ -78,10 +79,10 @@ fn key_of(group: &Arc<str>, partition: &Partition) -> SharePartitionKey {
 }
 
 /// Converts a summary. A leader that runs Apache Kafka before 4.2 writes no count, and the lag is unknown.
-fn position(start_offset: i64, delivery_complete_count: i32) -> Position {
-    match u32::try_from(delivery_complete_count) {
-        Ok(count) => Position::new(start_offset, count),
-        Err(_) if start_offset < 0 => Position::None,
+fn position(summary: StateSummary) -> Position {
+    match u32::try_from(summary.delivery_complete_count) {
+        Ok(count) => Position::new(summary.start_offset.0, count),
+        Err(_) if summary.start_offset.0 < 0 => Position::None,
         Err(_) => Position::Unknown,
     }
 }
@@ -98,7 +99,7 @@ async fn local(
         let reading = sources.on_shard(shard.0.into(), move |shard, now| {
             let read = |key| {
                 let summary = shard.share_summary(&key, now)?;
-                Some((key, position(summary.start_offset.0, summary.delivery_complete_count)))
+                Some((key, position(summary)))
             };
             page.into_iter().filter_map(read).collect::<Vec<_>>()
         });
@@ -119,13 +120,52 @@ async fn remote(
         Some(ReadStateSummaryData { topic_id: keys.first()?.topic_id.0, partitions: partitions.collect() })
     });
     let request = ReadShareGroupStateSummaryRequest { group_id: group.to_string(), topics: topics.collect() };
-    let mut positions = Vec::new();
+    let mut summaries = BTreeMap::new();
     for topic in connection.send(&request).await?.results {
         for result in topic.partitions.iter().filter(|it| ErrorCode(it.error_code) == ErrorCode::NONE) {
-            let (group, topic_id) = (Arc::clone(group), TopicId(topic.topic_id));
-            let key = SharePartitionKey { group, topic_id, partition: result.partition };
-            positions.push((key, position(result.start_offset, result.delivery_complete_count)));
+            let summary = StateSummary {
+                state_epoch: result.state_epoch,
+                leader_epoch: LeaderEpoch(result.leader_epoch),
+                start_offset: Offset(result.start_offset),
+                delivery_complete_count: result.delivery_complete_count,
+            };
+            summaries.insert((TopicId(topic.topic_id), result.partition), summary);
         }
     }
-    Ok(positions)
+    skip_complete(connection, group, &mut summaries).await?;
+    let key = |(topic_id, partition)| SharePartitionKey { group: Arc::clone(group), topic_id, partition };
+    Ok(summaries.into_iter().map(|(id, summary)| (key(id), position(summary))).collect())
+}
+
+/// Reads the batches of the summaries that count complete records, and moves each to its first incomplete
+/// record. A read without a leader epoch changes nothing on the coordinator.
+async fn skip_complete(
+    connection: &Connection,
+    group: &str,
+    summaries: &mut BTreeMap<(TopicId, i32), StateSummary>,
+) -> anyhow::Result<()> {
+    let mut topics = BTreeMap::<TopicId, Vec<_>>::new();
+    for (&(topic_id, partition), _) in summaries.iter().filter(|(_, it)| it.delivery_complete_count > 0) {
+        topics.entry(topic_id).or_default().push(state::PartitionData { partition, leader_epoch: -1 });
+    }
+    if topics.is_empty() {
+        return Ok(());
+    }
+    let topics =
+        topics.into_iter().map(|(id, partitions)| state::ReadStateData { topic_id: id.0, partitions });
+    let request = state::ReadShareGroupStateRequest { group_id: group.to_owned(), topics: topics.collect() };
+    for topic in connection.send(&request).await?.results {
+        for result in topic.partitions {
+            let Some(summary) = summaries.get_mut(&(TopicId(topic.topic_id), result.partition)) else {
+                continue;
+            };
+            summary.skip_complete(result.state_batches.iter().map(|batch| StateBatch {
+                first_offset: Offset(batch.first_offset),
+                last_offset: Offset(batch.last_offset),
+                delivery_state: batch.delivery_state,
+                delivery_count: batch.delivery_count,
+            }));
+        }
+    }
+    Ok(())
 }

@@ -9,7 +9,7 @@ use ottla_client::{
     AcknowledgeType, Acl, AclOperation, AclPermission, NewTopic, Offset, PatternType, Producer, Record,
     ResourceType, ShareConsumer, TopicPartition,
 };
-use ottla_monitor::report::{GroupQuery, GroupsQuery, LogRangesQuery, LogRangesTopic};
+use ottla_monitor::report::{GroupQuery, GroupReport, GroupsQuery, LogRangesQuery, LogRangesTopic};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::streams_group_heartbeat_request::{
     StreamsGroupHeartbeatRequest, Subtopology, Topology,
@@ -18,6 +18,7 @@ use ottla_protocol::types::BrokerId;
 use rustix::process::Signal;
 
 use self::fixture::{Fixture, node, now_ms};
+use super::partitions::form_cluster;
 use crate::harness::{Server, TIMEOUT, eventually};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -224,6 +225,31 @@ async fn lag_spans_nodes_and_is_unknown_while_a_leader_is_frozen() {
     // Without a quorum the coordinator's session expires, although its metadata still names it the leader.
     others[1].signal(Signal::STOP);
     eventually("the series end", async || (!has_series(coordinator[0], "members").await).then_some(())).await;
+}
+
+#[tokio::test]
+async fn records_that_a_share_group_has_accepted_last_are_not_unread() {
+    // Some of the states are then on the node of the group's coordinator, and some on the others.
+    const PARTITION_COUNT: i32 = 12;
+    let mut nodes = [(); 3].map(|()| node());
+    form_cluster(&mut nodes).await;
+    let (fixture, start) = (Fixture::connect(&nodes[0]).await, now_ms());
+    fixture.client.admin().create_topic(&NewTopic::new("orders").partitions(PARTITION_COUNT)).await.unwrap();
+    for index in 0..PARTITION_COUNT {
+        fixture.produce_at("orders", index, 2, start - 5 * HOUR_MS).await;
+    }
+    consume_shared(&fixture, "workers", PARTITION_COUNT, &[0, 1]).await;
+    for index in 0..PARTITION_COUNT {
+        fixture.produce_at("orders", index, 1, start - HOUR_MS).await;
+    }
+    let is_current = |it: &GroupReport| {
+        it.summary.lag_seconds.is_some()
+            && it.partitions.iter().all(|it| it.end_offset == Some(3) && it.lag == Some(1))
+    };
+    for partition in fixture.report("workers", is_current).await.partitions {
+        assert_eq!(partition.offset, Some(2));
+        assert_age(partition.lag_seconds, start - HOUR_MS);
+    }
 }
 
 #[tokio::test]
