@@ -5,14 +5,16 @@ mod dead_letters;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use ottla_client::{ConfigResource, Error};
+use ottla_client::{
+    ConfigResource, Error, IsolationLevel, Offset, OffsetSpec, ShareGroupOffset, TopicPartition,
+};
 use ottla_metadata::config::DEAD_LETTER_TOPIC;
 use ottla_metadata::config::queues::{BACKOFF_MODE, SHARE_EXPIRED, SHARE_ORDERING};
 use ottla_protocol::error::ErrorCode;
 use serde::Serialize;
 
 pub use self::dead_letters::{DeadLetter, DeadLetterError, DeadLetters, Redriven, check_dead_letter_topic};
-use crate::report::{DelayReport, GroupQuery, InFlightReport, QueuesQuery};
+use crate::report::{DelayReport, GroupQuery, InFlightReport, PartitionLag, QueuesQuery};
 use crate::{Cluster, QueryError, Unavailable};
 
 /// Share groups, and the delay topics of the cluster.
@@ -116,6 +118,29 @@ fn delay_topics(mut partitions: Vec<DelayReport>, is_complete: bool) -> Vec<Dela
     partitions.chunk_by(|a, b| a.topic == b.topic).map(sum).collect()
 }
 
+/// Returns the sum of the lags in `offsets`, without the partitions in which only transaction markers remain.
+/// Only the monitor's `sample` shows that, and it applies if neither the lag nor the log has changed since.
+async fn total_lag(
+    cluster: &Cluster,
+    mut offsets: BTreeMap<TopicPartition, ShareGroupOffset>,
+    sample: &[PartitionLag],
+) -> Option<u64> {
+    let end_after_markers = |it: &PartitionLag| {
+        let (partition, end) = (TopicPartition::new(it.topic.as_str(), it.partition), it.end_offset?);
+        let has_only_markers = (1..=end.saturating_sub(it.offset?)).contains(&offsets.get(&partition)?.lag?);
+        has_only_markers.then_some((partition, Offset(end)))
+    };
+    let ends: BTreeMap<_, _> =
+        sample.iter().filter(|it| it.lag == Some(0)).filter_map(end_after_markers).collect();
+    let wanted: Vec<_> = ends.keys().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
+    for (partition, listed) in cluster.admin().list_offsets(&wanted, IsolationLevel::ReadUncommitted).await {
+        if listed.is_ok_and(|it| it.offset.as_ref() == ends.get(&partition)) {
+            offsets.remove(&partition);
+        }
+    }
+    offsets.values().map(|it| u64::try_from(it.lag?).ok()).sum()
+}
+
 impl Queue {
     /// `in_flight` is `None` if a broker has not responded.
     async fn fill(
@@ -133,7 +158,9 @@ impl Queue {
             |count: fn(&InFlightReport) -> u64| Some(in_flight?.iter().map(|it| count(it)).sum::<u64>());
         let (acquired, backing_off, archiving) =
             (sum(|it| it.acquired_count), sum(|it| it.backing_off_count), sum(|it| it.archiving_count));
-        let lag: Option<u64> = offsets.values().map(|it| u64::try_from(it.lag?).ok()).sum();
+        let report = cluster.query(described.coordinator, &GroupQuery { id: self.group.clone() }).await;
+        let report = report.ok().flatten().unwrap_or_default();
+        let lag = total_lag(cluster, offsets, &report.partitions).await;
         self.ready = (|| Some(lag?.saturating_sub(acquired? + backing_off? + archiving?)))();
         (self.in_flight, self.backing_off, self.workers) = (acquired, backing_off, described.members.len());
         let delayed = delay_topics.iter().filter(|it| topics.contains(&it.target));
@@ -141,12 +168,7 @@ impl Queue {
         let failure = in_flight.into_iter().flatten().find_map(|it| it.dead_letter_error.as_ref());
         self.problems.extend(failure.map(|error| format!("cannot write to the dead-letter topic: {error}")));
         self.topics = topics.into_iter().collect();
-        let report = cluster.query(described.coordinator, &GroupQuery { id: self.group.clone() }).await;
-        self.oldest_seconds = if lag == Some(0) {
-            Some(0.0)
-        } else {
-            report.ok().flatten().and_then(|it| it.summary.lag_seconds)
-        };
+        self.oldest_seconds = if lag == Some(0) { Some(0.0) } else { report.summary.lag_seconds };
         let configs = match admin.describe_configs(&ConfigResource::Group(self.group.clone())).await {
             Err(error) if error.code() == Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => return Ok(()),
             result => result?,

@@ -95,6 +95,18 @@ async fn frozen_leader_does_not_delete_the_records_of_a_recreated_delay_topic() 
 }
 
 #[tokio::test]
+async fn marker_after_the_last_job_is_not_ready() {
+    let cluster = start().await;
+    cluster.run("queue delay jobs");
+    cluster.shell.run("produce jobs.later", "due\n").unwrap();
+    cluster.prints(&format!("{WORK} --from beginning"), "due");
+    let counts = |it: &Value| json!(["ready", "oldest_seconds"].map(|name| &it["queues"][0][name]));
+    cluster.wait_for("queue list", |it| counts(it) == json!([0, 0.0])).await;
+    cluster.shell.run("produce jobs", "next\n").unwrap();
+    assert_ne!(counts(&cluster.json("queue list"))[0], 0);
+}
+
+#[tokio::test]
 async fn release_leaves_no_marker_for_the_workers_even_under_a_quota() {
     let cluster = start().await;
     cluster.run("queue delay jobs");
