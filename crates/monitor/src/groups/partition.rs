@@ -138,14 +138,17 @@ impl Partition {
     pub fn lag(&self) -> Option<u64> {
         let range = self.range.as_deref()?;
         let (offset, completed_count) = match self.position {
-            Position::At(offset, completed_count) => (offset.max(range.start), completed_count),
+            // The completed records may be among the deleted ones.
+            Position::At(offset, count) => {
+                (offset.max(range.start), u64::from(count).saturating_sub(distance(offset, range.start)))
+            }
             Position::None if range.start >= range.end => return Some(0),
             Position::None | Position::Unknown => return None,
         };
         if self.current_lookup().is_some_and(|lookup| lookup.to >= range.end) {
             return Some(0);
         }
-        Some(distance(offset, range.end).saturating_sub(completed_count.into()))
+        Some(distance(offset, range.end).saturating_sub(completed_count))
     }
 
     /// Returns the age of the first unread record at the time `now`, in milliseconds. It is 0 without lag.

@@ -249,3 +249,13 @@ fn age_is_interpolated_when_a_lookup_exceeds_the_limit_of_a_sample() {
     partition.range = None;
     assert_eq!((partition.lag(), partition.age_ms(8_000)), (None, None));
 }
+
+#[test]
+fn completed_records_that_were_deleted_do_not_lower_the_lag() {
+    let mut simulation = Simulation::new(1, 1);
+    simulation.range.start = 10;
+    simulation.run(1, |_, _| (0, 13));
+    let partition = &mut simulation.group.partitions[0];
+    partition.position = Position::new(0, 9);
+    assert_eq!(partition.lag(), Some(3));
+}
