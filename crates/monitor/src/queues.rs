@@ -118,20 +118,21 @@ fn delay_topics(mut partitions: Vec<DelayReport>, is_complete: bool) -> Vec<Dela
     partitions.chunk_by(|a, b| a.topic == b.topic).map(sum).collect()
 }
 
-/// Returns the sum of the lags in `offsets`, without the partitions in which only transaction markers remain.
+/// Returns the sum of the lags in `offsets`, without the partitions in which only a transaction marker remains.
 /// Only the monitor's `sample` shows that, and it applies if neither the lag nor the log has changed since.
 async fn total_lag(
     cluster: &Cluster,
     mut offsets: BTreeMap<TopicPartition, ShareGroupOffset>,
     sample: &[PartitionLag],
 ) -> Option<u64> {
-    let end_after_markers = |it: &PartitionLag| {
+    let end_after_marker = |it: &PartitionLag| {
         let (partition, end) = (TopicPartition::new(it.topic.as_str(), it.partition), it.end_offset?);
-        let has_only_markers = (1..=end.saturating_sub(it.offset?)).contains(&offsets.get(&partition)?.lag?);
-        has_only_markers.then_some((partition, Offset(end)))
+        // More offsets may include aborted records, which the sample ignores and a share group may deliver.
+        let is_marker = end.saturating_sub(it.offset?) == 1 && offsets.get(&partition)?.lag? == 1;
+        is_marker.then_some((partition, Offset(end)))
     };
     let ends: BTreeMap<_, _> =
-        sample.iter().filter(|it| it.lag == Some(0)).filter_map(end_after_markers).collect();
+        sample.iter().filter(|it| it.lag == Some(0)).filter_map(end_after_marker).collect();
     let wanted: Vec<_> = ends.keys().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
     for (partition, listed) in cluster.admin().list_offsets(&wanted, IsolationLevel::ReadUncommitted).await {
         if listed.is_ok_and(|it| it.offset.as_ref() == ends.get(&partition)) {

@@ -1,11 +1,12 @@
 //! The queue features through the command line and the console, and their limits for other users.
 
 use ottla_client::{Acks, ProduceError, Producer, Record};
+use ottla_monitor::report::GroupQuery;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::admin::{Cluster, column, node};
-use crate::harness::eventually;
+use crate::harness::{TIMEOUT, eventually};
 use crate::secure_mode::{admin, secure_node};
 
 const WORK: &str = "consume jobs --share-group workers --count 1";
@@ -102,7 +103,21 @@ async fn marker_after_the_last_job_is_not_ready() {
     cluster.prints(&format!("{WORK} --from beginning"), "due");
     let counts = |it: &Value| json!(["ready", "oldest_seconds"].map(|name| &it["queues"][0][name]));
     cluster.wait_for("queue list", |it| counts(it) == json!([0, 0.0])).await;
-    cluster.shell.run("produce jobs", "next\n").unwrap();
+    assert_eq!(column(&cluster.json("group describe workers"), "behind_seconds"), json!([null]));
+
+    // With its default isolation level, a share group delivers aborted records too.
+    let producer = Producer::builder(cluster.admin.client());
+    let mut producer = producer.start_transactional("app", TIMEOUT).await.unwrap();
+    let mut transaction = producer.begin().await.unwrap();
+    transaction.send(Record::new("jobs").value("aborted")).await.unwrap().await.unwrap();
+    assert_ne!(counts(&cluster.json("queue list"))[0], 0);
+    transaction.abort().await.unwrap();
+    let monitor = ottla_monitor::Cluster::new(cluster.admin.client().clone());
+    eventually("the abort is sampled", async || {
+        let report = monitor.query_any(&GroupQuery { id: "workers".into() }).await.ok()??;
+        report.partitions.iter().any(|it| it.end_offset == Some(4) && it.lag == Some(0)).then_some(())
+    })
+    .await;
     assert_ne!(counts(&cluster.json("queue list"))[0], 0);
 }
 

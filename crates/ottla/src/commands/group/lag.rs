@@ -11,6 +11,8 @@ use ottla_client::{
     Admin, CommittedOffset, Consumer, Error, GroupDescription, OffsetReset, OffsetSpec, ShareGroupOffset,
     StartOffset, TopicPartition,
 };
+use ottla_monitor::Cluster;
+use ottla_monitor::report::GroupQuery;
 use ottla_protocol::types::Offset;
 
 use crate::commands::connection::CLOSE_TIMEOUT;
@@ -72,7 +74,8 @@ pub async fn find(
         lag.end = ends.get(partition).copied();
     }
     if with_time_lag {
-        read_time_lags(admin, &mut lags).await;
+        let starts = next_offsets(admin, group, &lags).await;
+        read_time_lags(admin, &mut lags, starts).await;
     }
     Ok(lags)
 }
@@ -92,19 +95,51 @@ pub async fn positions(
     })
 }
 
-async fn read_time_lags(admin: &Admin, lags: &mut BTreeMap<TopicPartition, Lag>) {
+/// Returns the offset of the next record in each partition with lag.
+///
+/// A share group's start offset can precede completed records. Only the monitor of an Ottla coordinator
+/// reports the first incomplete one, and its sample applies if it agrees with the current lag.
+async fn next_offsets(
+    admin: &Admin,
+    group: &GroupDescription,
+    lags: &BTreeMap<TopicPartition, Lag>,
+) -> BTreeMap<TopicPartition, Offset> {
+    let lagging = lags.iter().filter(|(_, lag)| lag.records().is_some_and(|records| records > 0));
+    let mut offsets: BTreeMap<_, _> =
+        lagging.filter_map(|(partition, lag)| Some((partition.clone(), lag.committed?))).collect();
+    if group.group_type != "share" || offsets.is_empty() {
+        return offsets;
+    }
+    let (cluster, query) = (Cluster::new(admin.client().clone()), GroupQuery { id: group.id.clone() });
+    let report = cluster.query(group.coordinator, &query).await.ok().flatten().unwrap_or_default();
+    for sampled in report.partitions {
+        let partition = TopicPartition::new(sampled.topic, sampled.partition);
+        let offset_max = lags.get(&partition).and_then(|lag| Some(lag.end?.0 - lag.share_lag?));
+        if let (Some(offset), Some(next)) = (offsets.get_mut(&partition), sampled.offset)
+            && Some(next) <= offset_max
+        {
+            *offset = Offset(next).max(*offset);
+        }
+    }
+    offsets
+}
+
+async fn read_time_lags(
+    admin: &Admin,
+    lags: &mut BTreeMap<TopicPartition, Lag>,
+    starts: BTreeMap<TopicPartition, Offset>,
+) {
     let mut consumer = Consumer::builder(admin.client())
         .offset_reset(OffsetReset::Earliest)
         .fetch_wait_max(Duration::from_millis(50))
         .fetch_partition_bytes_max(PARTITION_BYTES_MAX)
         .poll_records_max(1)
         .build();
-    let lagging = lags.iter().filter(|(_, lag)| lag.records().is_some_and(|records| records > 0));
     let mut ends: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
-    for (partition, lag) in lagging {
-        if let (Some(committed), Some(end)) = (lag.committed, lag.end) {
-            consumer.assign(partition.clone(), StartOffset::At(committed));
-            ends.insert(partition.clone(), end);
+    for (partition, start) in starts {
+        if let Some(end) = lags.get(&partition).and_then(|lag| lag.end) {
+            consumer.assign(partition.clone(), StartOffset::At(start));
+            ends.insert(partition, end);
         }
     }
     let deadline = tokio::time::Instant::now() + READ_TIMEOUT.min(admin.client().options().api_timeout);
