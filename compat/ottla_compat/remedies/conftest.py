@@ -19,5 +19,5 @@ def cluster(work_dir):
 
 @pytest.fixture
 def source(work_dir):
-    """A second cluster, for a mirror."""
+    """A second cluster, for a mirror or a restore."""
     yield from _cluster(os.path.join(work_dir, "source"))

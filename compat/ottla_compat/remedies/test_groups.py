@@ -7,7 +7,7 @@ import urllib.request
 
 import pytest
 
-from ottla_compat.lib import clients
+from ottla_compat.lib import clients, wire
 from ottla_compat.remedies.incident import until
 
 pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
@@ -107,6 +107,20 @@ def test_group_moves_past_lost_records(cluster, command):
     finding = cluster.finding("records_lost")
     cluster.follow(finding, command)
     cluster.expect_gone(finding)
+
+
+def test_transaction_without_a_coordinator_is_aborted(cluster):
+    node = cluster.add({"transaction.partition.verification.enable": "false"})
+    cluster.run("topic create orders --partitions 1")
+    batch = wire.batch([b"open"], attributes=0x10, producer_id=777, producer_epoch=0, base_sequence=0)
+    body = wire.string("app") + wire.produce_body("orders", 0, batch).removeprefix(wire.string(None))
+    with wire.Connection(node.address) as connection:
+        assert wire.read_produced(connection.call(wire.PRODUCE, 7, body)) == (0, 0)
+    cluster.run("produce orders", "after\n")
+    finding = cluster.finding("hung_transaction")
+    cluster.follow(finding, "txn abort")
+    cluster.expect_gone(finding)
+    assert cluster.run("consume orders --read-committed") == "after\n"
 
 
 def test_share_group_gets_another_dead_letter_topic(cluster):

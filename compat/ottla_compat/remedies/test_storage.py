@@ -82,6 +82,7 @@ def start_tiered(cluster):
     os.mkdir(store)
     configs = {
         "ottla.remote.storage.url": f"file://{store}",
+        "ottla.remote.backup.interval.ms": 200,
         "remote.log.manager.task.interval.ms": 200,
         "rlmm.config.remote.log.metadata.topic.num.partitions": 2,
     }
@@ -132,6 +133,19 @@ def test_segments_that_a_backup_lacks_are_adopted_or_deleted(cluster, command):
     finding = cluster.finding("unknown_remote_segments")
     cluster.follow(finding, command, TOPIC="orders")
     cluster.expect_gone(finding)
+
+
+def test_new_cluster_restores_the_prefix_of_a_lost_one(cluster, source):
+    lost, objects = start_tiered(source)
+    upload(source, objects)
+    url = lost.configs["ottla.remote.storage.url"]
+    until("the topic is in a backup", lambda: source.json(f"restore {url} --dry-run").get("topics"))
+    lost.kill()
+    cluster.add(lost.configs | {"ottla.remote.storage.restore.enable": "true"})
+    finding = cluster.finding("foreign_prefix")
+    cluster.follow(finding, "restore", URL=url)
+    cluster.expect_gone(finding)
+    assert cluster.run("consume orders --count 1") == RECORD
 
 
 def register(cluster, number):

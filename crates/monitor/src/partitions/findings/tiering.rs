@@ -31,7 +31,9 @@ enum Problem {
 pub(super) fn foreign_prefix(config: &BrokerConfig, replicas: &Replicas) -> Option<Finding> {
     let conflict = replicas.shards.iter().find_map(|shard| shard.remote_storage.claim_conflict.as_ref())?;
     let (severity, remedy) = if config.remote_storage.is_restore_enabled {
-        (Severity::Warning, "Run `ottla restore`, which takes the prefix over.")
+        let remedy = "Run `ottla restore URL` with the `ottla.remote.storage.url` of the nodes. It takes the prefix \
+                      over.";
+        (Severity::Warning, remedy)
     } else {
         let remedy = "If another copy of this cluster is in use, stop this one, or give it its own \
                       `ottla.remote.storage.url`. If this is the one to keep, stop the others and the \
