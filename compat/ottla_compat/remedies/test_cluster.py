@@ -129,7 +129,7 @@ def test_stalled_move_gets_more_bandwidth(cluster):
     for partition in range(2):
         cluster.run(f"produce orders --partition {partition}", ("x" * 99_999 + "\n") * 200)
     cluster.add(configs)
-    until("the balancer moves a replica", lambda: cluster.json("cluster")["balancer"]["moves"])
+    until("the balancer moves a replica", lambda: (cluster.json("cluster")["balancer"] or {}).get("moves"))
     # The rule waits for ten minutes.
     finding = cluster.finding("move_stalled", timeout=720, pause=5)
     cluster.follow(finding, "broker alter", BYTES=100_000_000)
