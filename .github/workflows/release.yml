@@ -111,10 +111,16 @@ jobs:
     permissions:
       contents: write
       packages: write
+    outputs:
+      is-latest: ${{ steps.version.outputs.is-latest }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # The tags show whether a higher version exists.
+          fetch-depth: 0
+      - id: version
+        run: echo "is-latest=$(.ci/release is-latest)" >>"$GITHUB_OUTPUT"
       - uses: actions/download-artifact@v4
         with:
           pattern: release-*
@@ -126,8 +132,8 @@ jobs:
 
   publish-site:
     needs: publish
-    # A prerelease, such as v0.2.0-rc.1, does not replace the site.
-    if: ${{ !contains(github.ref_name, '-') }}
+    # Neither a prerelease nor a fix of an older series replaces the site.
+    if: needs.publish.outputs.is-latest == 'true'
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:

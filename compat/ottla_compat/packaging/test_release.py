@@ -23,6 +23,12 @@ def release(*arguments, root=ROOT, **variables):
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=600)
 
 
+def copy_script(root, version):
+    shutil.copytree(ROOT / ".ci", root / ".ci")
+    manifest = (ROOT / "Cargo.toml").read_text().replace(f'version = "{VERSION}"', f'version = "{version}"')
+    (root / "Cargo.toml").write_text(manifest)
+
+
 @pytest.mark.compat
 @pytest.mark.parametrize(
     ("tag", "chart", "app", "date", "error"),
@@ -36,14 +42,25 @@ def release(*arguments, root=ROOT, **variables):
     ],
 )
 def test_tag_is_accepted_only_if_all_versions_match(tmp_path, tag, chart, app, date, error):
-    shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
-    manifest = (ROOT / "Cargo.toml").read_text().replace(f'version = "{VERSION}"', 'version = "1.2.3"')
-    (tmp_path / "Cargo.toml").write_text(manifest)
+    copy_script(tmp_path, "1.2.3")
     (tmp_path / "CHANGELOG.md").write_text(f"# Changelog\n\n## 1.2.3 ({date})\n")
     (tmp_path / "deploy/helm/ottla").mkdir(parents=True)
     (tmp_path / "deploy/helm/ottla/Chart.yaml").write_text(f'version: {chart}\nappVersion: "{app}"\n')
     done = release("verify", tag, root=tmp_path)
     assert (done.returncode, error in done.stderr) == (1 if error else 0, True), done.stderr
+
+
+@pytest.mark.compat
+@pytest.mark.parametrize(
+    ("version", "expected"),
+    [("1.10.0", "true"), ("1.10.1", "true"), ("1.9.1", "false"), ("2.0.0-rc.1", "false")],
+)
+def test_only_the_highest_release_is_the_latest(tmp_path, version, expected):
+    copy_script(tmp_path, version)
+    git = [paths.need("git"), "-C", tmp_path, "-c", "user.name=test", "-c", "user.email=test@example.com"]
+    for line in ("init", "commit --allow-empty -m first", "tag v1.9.0", "tag v1.10.0", "tag v2.0.0-rc.1"):
+        subprocess.run([*git, *line.split()], check=True, capture_output=True)
+    assert release("is-latest", root=tmp_path).stdout == f"{expected}\n"
 
 
 def test_packaged_chart_uses_the_published_image(tmp_path):
