@@ -111,7 +111,8 @@ Examples:
     /// Delete the oldest records of partitions, up to an offset, a time or the end.
     #[command(after_help = "\
 The records cannot be restored, so the command requests a confirmation on a terminal. With a time, it keeps
-the first record of that time or later, and all records after it.
+the first record of that time or later, and all records after it. Disk space is freed only in whole segments,
+and that of a partition's newest segment only if the disk is full.
 
 Examples:
   ottla topic delete-records orders --older-than 7d --dry-run
