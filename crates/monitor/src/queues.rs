@@ -118,7 +118,7 @@ fn delay_topics(mut partitions: Vec<DelayReport>, is_complete: bool) -> Vec<Dela
     partitions.chunk_by(|a, b| a.topic == b.topic).map(sum).collect()
 }
 
-/// Returns the sum of the lags in `offsets`, without the partitions in which only a transaction marker remains.
+/// Returns the total lag in `offsets`, without the partitions in which only a transaction marker remains.
 /// Only the monitor's `sample` shows that, and it applies if neither the lag nor the log has changed since.
 async fn total_lag(
     cluster: &Cluster,
