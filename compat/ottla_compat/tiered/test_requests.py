@@ -45,6 +45,12 @@ DIFFERENCES = {
     # Kafka returns the end of a segment that it has deleted.
     "after DeleteRecords in the local tier": {"ListOffsets -5": "error 0, offset -1, epoch -1"},
 }
+# Ottla begins a new leader epoch when tiered storage is enabled again, at offset 5720 (docs/decisions/0056).
+# These are the recorded offsets from there on, with that epoch.
+NEW_EPOCH = {
+    "enabled again": {-6: 6120, -5: 6119, -4: 6120, -3: 6759, -1: 6760},
+    "after DeleteRecords in the local tier": {-6: 6730, -4: 6730, -3: 6759, -2: 6730, -1: 6760},
+}
 
 
 class Script:
@@ -120,6 +126,9 @@ def test_responses_match_kafka(checks, options, work_dir):
     ):
         if options.kind == "ottla":
             expected = expected | {name: expected[name] | values for name, values in DIFFERENCES.items()}
+            for name, offsets in NEW_EPOCH.items():
+                for timestamp, offset in offsets.items():
+                    expected[name][f"ListOffsets {timestamp}"] = f"error 0, offset {offset}, epoch 1"
         script = Script(checks, bucket, expected, options.record)
         for index, (name, configs) in enumerate(INVALID_TOPICS.items()):
             script.result(f"create: {name}", Topic(node.address, f"invalid{index}").create(TIERED | configs))
