@@ -37,6 +37,7 @@ const DOCUMENTS: &[&str] = &[
     "bench/README.md",
     "bench/RESULTS.md",
     "bench/chart.svg",
+    "bench/instructions.tsv",
     "compat/README.md",
     "examples",
 ];
