@@ -184,9 +184,8 @@ impl<'a, T: 'a> Table<'a, T> {
 
     fn sorted_indexes(&self, params: &ListParams, rows: &[T]) -> Result<Vec<usize>, HttpError> {
         let (name, is_descending) = self.order(params);
-        let mut indexes: Vec<_> = (0..rows.len()).collect();
         if name.is_empty() && !is_descending {
-            return Ok(indexes);
+            return Ok((0..rows.len()).collect());
         }
         let Some(key) = self.columns.iter().find(|it| it.name == name).and_then(|it| it.key.as_ref()) else {
             let names: Vec<_> = self.columns.iter().map(|it| it.name).filter(|it| !it.is_empty()).collect();
@@ -197,14 +196,7 @@ impl<'a, T: 'a> Table<'a, T> {
             )));
         };
         let keys: Vec<_> = rows.iter().map(key).collect();
-        indexes.sort_by(|a, b| match (&keys[*a], &keys[*b]) {
-            (Some(a), Some(b)) => {
-                let ordering = a.partial_cmp(b).unwrap_or(Ordering::Equal);
-                if is_descending { ordering.reverse() } else { ordering }
-            }
-            (a, b) => a.is_none().cmp(&b.is_none()),
-        });
-        Ok(indexes)
+        Ok(indexes_by_key(&keys, is_descending))
     }
 
     fn heading(&self, params: &ListParams, column: &Column<'a, T>) -> Markup {
@@ -225,6 +217,19 @@ impl<'a, T: 'a> Table<'a, T> {
             }
         }
     }
+}
+
+/// Returns the indexes of `keys` in their order. It is not generic, so that all tables share one sort's code.
+fn indexes_by_key(keys: &[Option<Key<'_>>], is_descending: bool) -> Vec<usize> {
+    let mut indexes: Vec<_> = (0..keys.len()).collect();
+    indexes.sort_by(|a, b| match (&keys[*a], &keys[*b]) {
+        (Some(a), Some(b)) => {
+            let ordering = a.partial_cmp(b).unwrap_or(Ordering::Equal);
+            if is_descending { ordering.reverse() } else { ordering }
+        }
+        (a, b) => a.is_none().cmp(&b.is_none()),
+    });
+    indexes
 }
 
 macro_rules! magnitudes {
