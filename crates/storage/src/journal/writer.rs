@@ -5,7 +5,7 @@
 
 use std::io::IoSlice;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use ottla_protocol::planted::{Bug, has_bug};
 
@@ -17,7 +17,8 @@ use crate::layout::JournalFileName;
 /// A file that must grow for a commit of at most this number of bytes grows by almost all of [`ZEROS`].
 const SMALL_COMMIT_MAX: usize = 32 << 10;
 
-static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
+/// Padding for commits. It is on the heap, because an array would be stored in the binary.
+static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; 256 << 10]);
 
 /// A journal file of this process.
 #[derive(Debug)]
