@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::LocalBoxFuture;
 use ottla_broker::config::CONSUMER_OFFSETS;
 use ottla_broker::message::{NodeRequest, NodeResponse};
 use ottla_broker::request::RequestContext;
@@ -66,19 +67,22 @@ impl Monitor {
     }
 
     /// Takes samples and responds to `queries`, until the future is dropped.
-    pub async fn run(self: Arc<Self>, queries: QueryReceiver) {
-        let interval = self.sources.config.monitor.interval;
-        // Groups wait for other nodes, which must not delay the samples of this one.
-        tokio::join!(
-            repeat(interval, async || {
-                self.clients.sample(&self).await;
-            }),
-            repeat(interval, async || self.partitions.sample(&self).await),
-            repeat(interval, async || self.groups.sample(&self).await),
-            repeat(interval.min(queue_state::INTERVAL_MAX), async || self.queues.sample(&self.sources).await),
-            self.traffic.run(&self.sources),
-            self.serve(queries),
-        );
+    pub fn run(self: Arc<Self>, queries: QueryReceiver) -> LocalBoxFuture<'static, ()> {
+        Box::pin(async move {
+            let interval = self.sources.config.monitor.interval;
+            let queue_interval = interval.min(queue_state::INTERVAL_MAX);
+            // Groups wait for other nodes, which must not delay the samples of this one.
+            tokio::join!(
+                repeat(interval, async || {
+                    self.clients.sample(&self).await;
+                }),
+                repeat(interval, async || self.partitions.sample(&self).await),
+                repeat(interval, async || self.groups.sample(&self).await),
+                repeat(queue_interval, async || self.queues.sample(&self.sources).await),
+                self.traffic.run(&self.sources),
+                self.serve(queries),
+            );
+        })
     }
 
     /// Adds the series that come from the latest samples. It may take long, so it must run on a blocking
