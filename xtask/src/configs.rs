@@ -38,6 +38,7 @@ const READERS: &[&str] = &[
     "crates/config/src/secure_mode.rs",
     "crates/monitor/src",
     "crates/operations/src",
+    "crates/services/src",
     "crates/server/src",
     "crates/ottla/src",
 ];

@@ -25,7 +25,11 @@ const ALLOWED: &[(&str, &str)] = &[
     ("operations", "protocol storage metadata coordinator broker mirror client monitor"),
     ("registry", "protocol metadata broker security client monitor"),
     ("console", "protocol client monitor registry"),
-    ("server", "CORE balancer broker mirror security migration client config monitor registry console"),
+    (
+        "services",
+        "protocol metadata coordinator balancer broker mirror security client monitor registry console",
+    ),
+    ("server", "CORE broker security migration client config monitor registry console services"),
     ("ottla", "CORE balancer broker security migration client config monitor registry operations server"),
     ("sim", "CORE balancer broker mirror"),
     ("event-sourcing", "client"),

@@ -10,7 +10,6 @@
 
 mod api;
 mod browser;
-mod clusters;
 mod connections;
 mod failed_logins;
 mod gate;
@@ -39,8 +38,7 @@ use axum::response::Response;
 use ottla_console::{HttpError, view};
 use tokio::sync::watch;
 
-pub(crate) use self::api::{Api, ApiListener, ApiRequest, RequestMemory, Requester, to_api};
-pub(crate) use self::clusters::Clusters;
+pub(crate) use self::api::ApiListener;
 use self::connections::Connections;
 use self::gate::Gate;
 pub(crate) use self::listener::{HttpEndpoint, HttpListener};

@@ -34,7 +34,6 @@ mod runtime;
 mod security;
 mod seed;
 mod service_manager;
-mod services;
 
 pub use doctor::{check_configuration, diagnose_directories};
 pub use embedded::EmbeddedBroker;

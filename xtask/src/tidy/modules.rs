@@ -14,13 +14,12 @@ const BROKER_ROOT: &str = "crates/broker/src";
 const SERVER_ROOT: &str = "crates/server/src";
 
 /// The top-level modules of `server`, from the lowest layer up.
-const SERVER_LAYERS: [&[&str]; 9] = [
+const SERVER_LAYERS: [&[&str]; 8] = [
     &["clock", "limits", "logging", "seed"],
     &["security", "remote_storage", "service_manager"],
     &["network"],
     &["inter_broker"],
     &["http"],
-    &["services"],
     &["doctor"],
     &["runtime", "preflight"],
     &["process", "embedded"],

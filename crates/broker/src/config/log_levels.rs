@@ -21,7 +21,7 @@ pub const ROOT_LOGGER: &str = "root";
 const SERVE_LOGGER: &str = "ottla.serve";
 
 /// The loggers other than root, each with its `tracing` target.
-const LOGGERS: [(&str, &str); 14] = [
+const LOGGERS: [(&str, &str); 15] = [
     (AUDIT_TARGET, AUDIT_TARGET),
     ("ottla", "ottla"),
     ("ottla.broker", "ottla_broker"),
@@ -35,6 +35,7 @@ const LOGGERS: [(&str, &str); 14] = [
     (SERVE_LOGGER, "ottla_server"),
     ("ottla.serve.config", "ottla_config"),
     ("ottla.serve.monitor", "ottla_monitor"),
+    ("ottla.serve.services", "ottla_services"),
     ("ottla.storage", "ottla_storage"),
 ];
 

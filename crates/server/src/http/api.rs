@@ -7,25 +7,23 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::Context;
-use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
-use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
+use futures_util::future::LocalBoxFuture;
 use ottla_broker::security::Principal;
-use ottla_client::BoxFuture;
 use ottla_config::hosts::parse_listener;
 use ottla_console::HttpError;
-use ottla_metadata::config::{AuthorizerConfig, BrokerConfig};
+use ottla_metadata::config::BrokerConfig;
 use ottla_monitor::Monitor;
-use ottla_protocol::budget::{Budget, Reservation, Tenant};
-use ottla_registry::api::{self, ApiError, Code};
+use ottla_registry::api::{self, ApiError};
+use ottla_services::http::{Api, ApiRequest, Listener, RequestMemory, Requester, to_api};
 
 use super::browser::{self, AllowedHosts};
 use super::connections::{Connections, Peer};
@@ -37,96 +35,11 @@ use crate::network::listener::{bind_host, is_in_use};
 use crate::security::NodeSecurity;
 
 const BACKLOG: i32 = 1024;
-/// Estimated bytes of a request without its body, and for each byte of its body.
-const REQUEST_MEMORY: usize = 32 << 10;
-const BODY_FACTOR: usize = 4;
-
-/// The user on whose behalf a request runs.
-#[derive(Clone, Debug)]
-pub(crate) struct Requester {
-    pub user: Arc<str>,
-    pub address: IpAddr,
-    pub tenant: Tenant,
-}
-
-impl Requester {
-    pub fn new(user: &str, address: IpAddr, config: &AuthorizerConfig) -> Self {
-        let user = Arc::<str>::from(user);
-        let tenant = match &*user {
-            name if config.is_super_user(name) => Tenant::SuperUser(Arc::clone(&user)),
-            Principal::ANONYMOUS_NAME => Tenant::Address(address),
-            _ => Tenant::User(Arc::clone(&user)),
-        };
-        Self { user, address, tenant }
-    }
-}
-
-/// The memory of the requests of one API. Its largest user is refused first.
-pub(crate) struct RequestMemory {
-    budget: Budget,
-    limit: usize,
-}
-
-impl RequestMemory {
-    pub fn new(config: &BrokerConfig) -> Self {
-        Self { budget: Budget::default(), limit: config.registry.request_memory_max }
-    }
-
-    /// Reserves the memory of a request with a body of `size` bytes. Errors: the user must wait.
-    pub fn admit(&self, requester: &Requester, size: usize) -> Result<Reservation, ApiError> {
-        let mut reserved = self.budget.of(&requester.tenant).reserve(0);
-        self.grow(&mut reserved, BODY_FACTOR * size).map(|()| reserved)
-    }
-
-    /// Makes room for `size` bytes in a request's reservation. Errors: the user must wait.
-    pub fn grow(&self, reserved: &mut Reservation, size: usize) -> Result<(), ApiError> {
-        if REQUEST_MEMORY + size <= reserved.amount()
-            || reserved.try_resize(REQUEST_MEMORY + size, self.limit)
-        {
-            return Ok(());
-        }
-        Err(Code::TooManyRequests.error(
-            "too many requests are in progress; try again, or raise ottla.http.request.memory.max.bytes",
-        ))
-    }
-}
-
-/// A request whose user is known, and whose body has arrived.
-pub(crate) struct ApiRequest {
-    pub head: Parts,
-    pub body: Bytes,
-    pub requester: Requester,
-}
-
-impl ApiRequest {
-    /// Returns the media type in a header, in lower case and without parameters. It is empty if there is
-    /// none.
-    pub fn media_type(&self, header: &str) -> String {
-        let value = self.head.headers.get(header).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        value.split([';', ',']).next().unwrap_or_default().trim().to_ascii_lowercase()
-    }
-}
-
-/// The handler of one API.
-pub(crate) trait Api: Send + Sync + 'static {
-    /// Returns the memory of its requests.
-    fn memory(&self) -> &RequestMemory;
-
-    /// Returns the maximum size in bytes of a request's body.
-    fn body_size_max(&self) -> usize;
-
-    /// Returns the response, and its media type.
-    fn handle<'a>(
-        self: Arc<Self>,
-        request: ApiRequest,
-        reserved: &'a mut Reservation,
-    ) -> BoxFuture<'a, (api::Response, &'static str)>;
-}
 
 /// The bound listener of an API.
 pub(crate) struct ApiListener {
     /// `registry` or `rest`, as in its config.
-    pub name: &'static str,
+    name: &'static str,
     address: SocketAddr,
     sockets: Vec<TcpListener>,
     policies: Arc<Policies>,
@@ -145,7 +58,7 @@ impl ApiListener {
         is_optional: bool,
         config: &BrokerConfig,
         security: &Arc<NodeSecurity>,
-    ) -> anyhow::Result<Option<Arc<Self>>> {
+    ) -> anyhow::Result<Option<Arc<dyn Listener>>> {
         let key = format!("ottla.{name}.listener");
         let (host, port) = parse_listener(&key, address)?;
         let bound = bind_host(host, port, BACKLOG);
@@ -163,37 +76,41 @@ impl ApiListener {
         let responses = Mutex::new([2, 4, 5].map(|class| (class, 0)).into());
         Ok(Some(Arc::new(Self { name, address, sockets, policies, responses })))
     }
+}
 
-    /// Returns its URL, with the actual port.
-    pub fn url(&self) -> String {
+impl Listener for ApiListener {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn url(&self) -> String {
         format!("{}://{}", if self.policies.current().tls.is_some() { "https" } else { "http" }, self.address)
     }
 
-    /// Returns the number of its responses by the first digit of their status.
-    pub fn responses(&self) -> BTreeMap<u16, u64> {
+    fn responses(&self) -> BTreeMap<u16, u64> {
         self.responses.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Serves `api` on the current thread, until the future is dropped.
-    ///
-    /// Errors: the system lacks descriptors or random numbers.
-    pub async fn serve(
+    fn serve(
         self: Arc<Self>,
         api: Arc<dyn Api>,
         monitor: Arc<Monitor>,
         connection_count_max: usize,
-    ) -> anyhow::Result<Infallible> {
-        let sockets = self.sockets.iter().map(TcpListener::try_clone).collect::<Result<_, _>>()?;
-        let mut connections = Connections::new(sockets, Arc::clone(&self.policies))?;
-        let (logins, hosts) = (Logins::new(&monitor.sources)?, AllowedHosts::new(&monitor.sources.config));
-        let router = Router::new().fallback(respond).with_state(Arc::new(Gate {
-            listener: self,
-            api,
-            monitor,
-            logins,
-            hosts,
-        }));
-        Ok(connections.serve(&router, connection_count_max).await)
+    ) -> LocalBoxFuture<'static, anyhow::Result<Infallible>> {
+        Box::pin(async move {
+            let sockets = self.sockets.iter().map(TcpListener::try_clone).collect::<Result<_, _>>()?;
+            let mut connections = Connections::new(sockets, Arc::clone(&self.policies))?;
+            let (logins, hosts) =
+                (Logins::new(&monitor.sources)?, AllowedHosts::new(&monitor.sources.config));
+            let router = Router::new().fallback(respond).with_state(Arc::new(Gate {
+                listener: self,
+                api,
+                monitor,
+                logins,
+                hosts,
+            }));
+            Ok(connections.serve(&router, connection_count_max).await)
+        })
     }
 }
 
@@ -245,7 +162,7 @@ impl Gate {
         let user = user.as_deref().unwrap_or(Principal::ANONYMOUS_NAME);
         let requester = Requester::new(user, peer.address, &sources.config.authorizer);
         let mut reserved = memory.admit(&requester, 0)?;
-        let admit = |size| memory.grow(&mut reserved, BODY_FACTOR * size).map_err(to_console);
+        let admit = |size| memory.grow(&mut reserved, RequestMemory::BODY_FACTOR * size).map_err(to_console);
         let body = read_body(body, self.api.body_size_max(), admit).await.map_err(to_api)?;
         // Until here a new connection may replace this one, so slow senders cannot hold them all.
         let busy = peer.activity.busy();
@@ -253,7 +170,7 @@ impl Gate {
         let (response, media_type) =
             Arc::clone(&self.api).handle(ApiRequest { head, body, requester }, &mut reserved).await;
         drop(busy);
-        if response.body.len() <= REQUEST_MEMORY {
+        if response.body.len() <= RequestMemory::BASE_SIZE {
             return Ok(to_http(response, media_type));
         }
         // The result of a change must not be replaced with an error.
@@ -269,10 +186,6 @@ impl Gate {
 fn to_http(response: api::Response, media_type: &'static str) -> Response {
     let status = StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     (status, [(CONTENT_TYPE, media_type)], response.body).into_response()
-}
-
-pub(crate) fn to_api(error: HttpError) -> ApiError {
-    ApiError { code: error.status.as_u16().into(), message: error.message }
 }
 
 fn to_console(error: ApiError) -> HttpError {

@@ -16,12 +16,11 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
 use ottla_broker::security::Principal;
 use ottla_client::Impersonation;
-use ottla_console::{HttpError, Session, view};
+use ottla_console::{Clusters, HttpError, Session, view};
 use ottla_metadata::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
 use ottla_monitor::{Monitor, Sources};
 
 use super::browser::{self, AllowedHosts};
-use super::clusters::Clusters;
 use super::connections::Peer;
 use super::limits::{Slots, read_body};
 use super::listener::HttpEndpoint;

@@ -15,6 +15,8 @@ use ottla_monitor::queue::QueryReceiver;
 use ottla_monitor::report::{RegistryQuery, RegistryReport, RegistryResponse};
 use ottla_monitor::{Host, ShardRequest};
 use ottla_protocol::time::Now;
+use ottla_services::SharedRegistry;
+use ottla_services::http::Requester;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot};
 
@@ -24,10 +26,9 @@ use super::threads::watched;
 use super::watchdog::Liveness;
 use crate::clock::Clock;
 use crate::http::metrics::SCRAPES_MAX;
-use crate::http::{HttpListener, HttpServer, Requester};
+use crate::http::{HttpListener, HttpServer};
 use crate::network::admission::Admission;
 use crate::security::NodeSecurity;
-use crate::services::{self, SharedRegistry};
 
 /// Number of users of one blocking thread each: queries, logins, `/in-sync`, `/safe-to-stop`, lookups of
 /// records, the three samplers, the release of the previous sample, and the registry's responses.
@@ -42,7 +43,7 @@ const NAME: &str = "monitor";
 
 /// The state that the thread receives once the node has booted.
 pub(crate) struct MonitorSetup {
-    pub services: services::Context,
+    pub services: ottla_services::Context,
     pub queries: QueryReceiver,
     /// Maximum number of HTTP connections.
     pub connection_count_max: usize,
@@ -109,7 +110,7 @@ fn run(runtime: &Runtime, mut server: Option<HttpServer>, setup: oneshot::Receiv
     let running = async {
         tokio::select! {
             () = Arc::clone(&monitor).run(queries) => Ok(()),
-            () = services::run(&services) => Ok(()),
+            () = ottla_services::run(&services) => Ok(()),
             result = serving => result,
             _ = stop => Ok(()),
         }

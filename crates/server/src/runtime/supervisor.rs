@@ -3,7 +3,6 @@
 //! The supervisor runs on the thread that started the node. It accepts connections, sends the control plane's
 //! requests to other nodes, runs the watchdog, and drives the shutdown.
 
-use crate::services::SharedRegistry;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -16,6 +15,7 @@ use ottla_broker::node::{Node, NodeInput, NodeSetup};
 use ottla_config::{Configuration, Options, TemporaryDirectory};
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, check_startup};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
+use ottla_services::SharedRegistry;
 use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
 use tokio::runtime::{EnterGuard, Runtime};
@@ -28,7 +28,7 @@ use super::threads::{self, Inboxes, Resources, Threads};
 use super::unsynced_disk::UnsyncedDisk;
 use super::watchdog;
 use crate::clock::Clock;
-use crate::http::{HttpEndpoint, HttpListener};
+use crate::http::{ApiListener, HttpEndpoint, HttpListener};
 use crate::inter_broker::join;
 use crate::inter_broker::peers::{Peers, ResponseHandler};
 use crate::inter_broker::zookeeper::FirstStart;
@@ -106,7 +106,7 @@ impl Supervisor {
         let (http_listener, registry) = bind_http(&configuration, &config, &security, default_http)?;
         let http = http_listener.as_ref().map(|listener| listener.endpoint.clone());
         let wait_reason = http_listener.as_ref().map(|it| it.wait_reason.clone()).unwrap_or_default();
-        let api_urls = registry.listeners().map(|listener| (listener.name, listener.url())).collect();
+        let api_urls = registry.listeners().map(|listener| (listener.name(), listener.url())).collect();
         let monitor_thread = MonitorThread::start(http_listener)?;
         let local = join::LocalNode {
             node_id: configuration.is_node_id_set().then_some(config.node.id),
@@ -234,7 +234,9 @@ fn bind_http(
     };
     let (is_default, mut config) = (!configuration.is_explicit("ottla.registry.listener"), config.clone());
     config.registry.listener.take_if(|_| is_default && default_http == DefaultHttp::Disabled);
-    Ok((monitor, SharedRegistry::bind(&config, security, is_default)?))
+    let bind =
+        |name, address: &str, is_optional| ApiListener::bind(name, address, is_optional, &config, security);
+    Ok((monitor, SharedRegistry::bind(&config, is_default, &bind)?))
 }
 
 fn log_start(config: &BrokerConfig, cluster_id: &str, listeners: &Listeners, shard_count: u16) {

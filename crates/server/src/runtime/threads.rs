@@ -1,7 +1,6 @@
 //! Starts and joins the broker's threads: one for the control plane, one for each shard, and the monitor's.
 
 use crate::network::descriptor_pool::DescriptorPool;
-use crate::services::{self, SharedRegistry};
 use ottla_metadata::image::MetadataImage;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,6 +21,7 @@ use ottla_metadata::image::ScramImage;
 use ottla_monitor::queue::{self, QuerySender};
 use ottla_monitor::{Monitor, Sources};
 use ottla_protocol::budget::Budget;
+use ottla_services::SharedRegistry;
 use ottla_storage::io::Disk;
 use ottla_storage::remote::RemoteStorage;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -170,7 +170,7 @@ impl Threads {
             shard_count: shard_count.into(),
         });
         let monitor_thread = monitor_thread.start_monitor(MonitorSetup {
-            services: services::Context {
+            services: ottla_services::Context {
                 monitor: Arc::clone(&monitor),
                 registry: Arc::clone(&registry),
                 connection_count_max: descriptors.api_connections,

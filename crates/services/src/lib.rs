@@ -6,6 +6,7 @@
 
 mod balancer;
 mod delays;
+pub mod http;
 mod mirrors;
 mod registry;
 mod rest;
@@ -19,7 +20,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use ottla_monitor::{Monitor, Sources};
 use tokio::sync::oneshot;
 
-pub(crate) use self::registry::SharedRegistry;
+pub use self::registry::SharedRegistry;
 
 /// Time between two checks of a role.
 const ROLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,8 +31,10 @@ const JOB_THREADS_MAX: usize = 8;
 
 /// The parts of a node that services use.
 #[derive(Clone)]
-pub(crate) struct Context {
+pub struct Context {
+    /// The node's monitor, which has its config and its metadata image.
     pub monitor: Arc<Monitor>,
+    /// The node's schema registry.
     pub registry: Arc<SharedRegistry>,
     /// Maximum number of connections to one service.
     pub connection_count_max: usize,
@@ -51,11 +54,13 @@ const SERVICES: [Definition; 5] =
     [balancer::SERVICE, delays::SERVICE, mirrors::SERVICE, registry::SERVICE, rest::SERVICE];
 
 /// Starts and stops the services with their roles, until the future is dropped, which stops them all.
-pub(crate) async fn run(context: &Context) {
-    while !context.monitor.sources.has_started.load(Ordering::Relaxed) {
-        tokio::time::sleep(START_INTERVAL).await;
-    }
-    join_all(SERVICES.iter().map(|service| supervise(service, context))).await;
+pub fn run(context: &Context) -> LocalBoxFuture<'_, ()> {
+    Box::pin(async move {
+        while !context.monitor.sources.has_started.load(Ordering::Relaxed) {
+            tokio::time::sleep(START_INTERVAL).await;
+        }
+        join_all(SERVICES.iter().map(|service| supervise(service, context))).await;
+    })
 }
 
 async fn supervise(service: &Definition, context: &Context) {

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use ottla_client::{AutoCreate, BoxFuture, Client, Impersonation, Topic};
+use ottla_console::Clusters;
 use ottla_metadata::image::MetadataImage;
 use ottla_monitor::Monitor;
 use ottla_protocol::budget::Reservation;
@@ -23,7 +24,7 @@ use serde_json::{Value, json};
 use super::registry::SharedRegistry;
 use super::turns::Turns;
 use super::{Context, Definition};
-use crate::http::{Api, ApiRequest, Clusters, RequestMemory, Requester, to_api};
+use crate::http::{Api, ApiRequest, RequestMemory, Requester, to_api};
 
 pub(super) const SERVICE: Definition = Definition {
     name: "rest",

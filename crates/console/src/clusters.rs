@@ -6,11 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use ottla_client::{ClientOptions, Impersonation};
-use ottla_console::{HttpError, RecentFindings};
+use ottla_client::{BoxFuture, ClientOptions, Impersonation};
 use ottla_monitor::{Cluster, Route, Sources};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::{HttpError, RecentFindings};
 
 /// Time after which an unused client is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,7 +25,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const API_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The cached clients, by the user for which they act. A request keeps its client if that is evicted.
-pub(crate) struct Clusters {
+pub struct Clusters {
     entries: Mutex<BTreeMap<Option<Impersonation>, Entry>>,
     client_id: &'static str,
     /// Maximum number of clients. Each has up to one connection to every broker.
@@ -41,6 +42,7 @@ struct Entry {
 }
 
 impl Clusters {
+    /// Creates an empty cache of at most `count_max` clients, which send `client_id`.
     pub fn new(client_id: &'static str, count_max: usize) -> Self {
         Self { entries: Mutex::default(), client_id, count_max }
     }
@@ -48,24 +50,30 @@ impl Clusters {
     /// Returns the cluster with the rights of `user`, or with those of this node if that is `None`.
     ///
     /// Errors: no broker is reachable.
-    pub async fn get(&self, sources: &Sources, user: Option<Impersonation>) -> Result<Cluster, HttpError> {
-        let cell = self.cell(user.clone(), sources.route());
-        let connect = || async {
-            sources.connect(|options| configure(options, self.client_id, user)).await.map(Cluster::new)
-        };
-        let reason = match timeout(REQUEST_TIMEOUT, cell.get_or_try_init(connect)).await {
-            Ok(Ok(cluster)) => return Ok(cluster.clone()),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no response within {REQUEST_TIMEOUT:?}"),
-        };
-        let message = match sources.config.node.roles.broker {
-            true => format!("this node cannot reach the cluster: {reason}"),
-            false => format!(
-                "this node is only a controller, and cannot reach the brokers ({reason}); open the console \
+    pub fn get<'a>(
+        &'a self,
+        sources: &'a Sources,
+        user: Option<Impersonation>,
+    ) -> BoxFuture<'a, Result<Cluster, HttpError>> {
+        Box::pin(async move {
+            let cell = self.cell(user.clone(), sources.route());
+            let connect = || async {
+                sources.connect(|options| configure(options, self.client_id, user)).await.map(Cluster::new)
+            };
+            let reason = match timeout(REQUEST_TIMEOUT, cell.get_or_try_init(connect)).await {
+                Ok(Ok(cluster)) => return Ok(cluster.clone()),
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => format!("no response within {REQUEST_TIMEOUT:?}"),
+            };
+            let message = match sources.config.node.roles.broker {
+                true => format!("this node cannot reach the cluster: {reason}"),
+                false => format!(
+                    "this node is only a controller, and cannot reach the brokers ({reason}); open the console \
                  of a broker instead"
-            ),
-        };
-        Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message))
+                ),
+            };
+            Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message))
+        })
     }
 
     /// Returns the cached diagnosis of `user`, which lives as long as the client from [`Self::get`].

@@ -39,8 +39,7 @@ use tokio::time::timeout;
 
 use super::turns::{self, Turns};
 use super::{Context, Definition};
-use crate::http::{Api, ApiListener, ApiRequest, RequestMemory, Requester};
-use crate::security::NodeSecurity;
+use crate::http::{Api, ApiRequest, Listener, RequestMemory, Requester};
 
 pub(super) const SERVICE: Definition = Definition {
     name: "registry",
@@ -58,7 +57,7 @@ const CHECK_TIME_MAX: Duration = Duration::from_secs(1);
 const JOB_COUNT_MAX: usize = 2;
 
 /// The part of the registry that other threads use.
-pub(crate) struct SharedRegistry {
+pub struct SharedRegistry {
     /// `None` until the topic has been read.
     snapshot: ArcSwapOption<Snapshot>,
     /// The last refresh that was requested, and the last that has finished.
@@ -71,8 +70,8 @@ pub(crate) struct SharedRegistry {
     is_broker: bool,
     report: Mutex<RegistryReport>,
     pub(super) produced_count: AtomicU64,
-    listener: Option<Arc<ApiListener>>,
-    pub(super) rest_listener: Option<Arc<ApiListener>>,
+    listener: Option<Arc<dyn Listener>>,
+    pub(super) rest_listener: Option<Arc<dyn Listener>>,
 }
 
 /// The state after a prefix of the topic.
@@ -89,19 +88,23 @@ struct Snapshot {
 /// A request from another thread.
 type Call = (Request, Requester, Reservation, oneshot::Sender<Response>);
 
+/// A function that binds a listener, given its name, its address, and whether it is optional. It returns
+/// `None` if an optional listener's port is taken.
+type BindListener<'a> = dyn Fn(&'static str, &str, bool) -> anyhow::Result<Option<Arc<dyn Listener>>> + 'a;
+
 impl SharedRegistry {
     /// Binds the listeners of a broker. The registry's is left out if it `is_default` and its port is taken.
     ///
     /// Errors: a listener cannot be bound, or the external registry's settings are invalid.
     pub fn bind(
         config: &BrokerConfig,
-        security: &Arc<NodeSecurity>,
         is_default: bool,
+        bind_listener: &BindListener<'_>,
     ) -> anyhow::Result<Arc<Self>> {
         let (own, is_broker) = (&config.registry, config.node.roles.broker);
         let bind = |name, address: &Option<String>, is_optional| match address.as_ref().filter(|_| is_broker)
         {
-            Some(address) => ApiListener::bind(name, address, is_optional, config, security),
+            Some(address) => bind_listener(name, address, is_optional),
             None => Ok(None),
         };
         let ca_file = own.external_ca_file.as_ref().map(std::path::Path::new);
@@ -128,7 +131,7 @@ impl SharedRegistry {
     }
 
     /// Returns the listeners that are bound.
-    pub fn listeners(&self) -> impl Iterator<Item = &ApiListener> {
+    pub fn listeners(&self) -> impl Iterator<Item = &dyn Listener> {
         self.listener.iter().chain(&self.rest_listener).map(|listener| &**listener)
     }
 
@@ -163,7 +166,7 @@ impl SharedRegistry {
         }
         for listener in self.listeners() {
             report.responses.extend(
-                listener.responses().into_iter().map(|(class, count)| ((listener.name, class), count)),
+                listener.responses().into_iter().map(|(class, count)| ((listener.name(), class), count)),
             );
         }
         report
