@@ -5,10 +5,11 @@
 //! Threads start on demand and end when they have been idle for a minute, or when the pools are closed.
 
 use std::collections::VecDeque;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
-use std::{io, thread};
+use std::thread::{self, Thread};
+use std::time::{Duration, Instant};
 
 use ottla_broker::message::JobQueue;
 use ottla_metadata::config::RemoteStorageConfig;
@@ -136,7 +137,6 @@ impl JobPools {
 pub(crate) struct Pool {
     name: &'static str,
     state: Mutex<State>,
-    has_work: Condvar,
     thread_ended: Condvar,
 }
 
@@ -147,16 +147,25 @@ struct State {
     threads_max: usize,
     /// Threads that are not running a job.
     idle: usize,
+    /// The idle threads that are parked, in the order in which they began to wait. A job wakes the last one.
+    /// If the threads took turns, a few jobs per minute would keep all of them, and their memory.
+    parked: Vec<Thread>,
+    idle_timeout: Duration,
     is_closed: bool,
     /// The progress of each thread that is running a job.
     running: Vec<DiskProgress>,
 }
 
+impl State {
+    fn wake_all(&mut self) {
+        self.parked.drain(..).for_each(|thread| thread.unpark());
+    }
+}
+
 impl Pool {
     fn new(name: &'static str, threads_max: usize) -> Arc<Self> {
-        let (has_work, thread_ended) = (Condvar::new(), Condvar::new());
-        let state = Mutex::new(State { threads_max, ..State::default() });
-        Arc::new(Self { name, state, has_work, thread_ended })
+        let state = Mutex::new(State { threads_max, idle_timeout: IDLE_TIMEOUT, ..State::default() });
+        Arc::new(Self { name, state, thread_ended: Condvar::new() })
     }
 
     /// Queues work. Panics if the pool has no thread and the system cannot start one.
@@ -164,10 +173,13 @@ impl Pool {
         let mut state = self.lock();
         state.queue.push_back(Box::new(work));
         self.start_threads(&mut state);
+        let parked = state.parked.pop();
         // Unlock first: a thread that wakes up to a held lock would sleep again, and delay an
         // acknowledgement.
         drop(state);
-        self.has_work.notify_one();
+        if let Some(thread) = parked {
+            thread.unpark();
+        }
     }
 
     /// Changes the maximum number of threads. Excess threads end after their current jobs.
@@ -175,7 +187,7 @@ impl Pool {
         let mut state = self.lock();
         state.threads_max = threads_max;
         self.start_threads(&mut state);
-        self.has_work.notify_all();
+        state.wake_all();
     }
 
     fn start_threads(self: &Arc<Self>, state: &mut State) {
@@ -194,17 +206,15 @@ impl Pool {
         let progress = DiskProgress::of_current_thread();
         let mut state = self.lock();
         loop {
-            let is_idle = |state: &mut State| {
-                state.queue.is_empty() && !state.is_closed && state.threads <= state.threads_max
-            };
-            let waited = self.has_work.wait_timeout_while(state, IDLE_TIMEOUT, is_idle);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            state = self.wait_for_work(state);
             state.idle -= 1;
             let is_excess = state.threads > state.threads_max;
             let Some(work) = state.queue.pop_front_if(|_| !is_excess) else {
                 state.threads -= 1;
-                // The notification of a queued job may have woken this thread.
-                self.has_work.notify_one();
+                // This thread may have been woken for a queued job.
+                if !state.queue.is_empty() {
+                    state.wake_all();
+                }
                 self.thread_ended.notify_all();
                 return;
             };
@@ -222,18 +232,37 @@ impl Pool {
         }
     }
 
+    /// Parks the thread until a job is queued, the thread must end, or it has been idle for too long.
+    fn wait_for_work<'a>(&'a self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+        let deadline = Instant::now() + state.idle_timeout;
+        while state.queue.is_empty()
+            && !state.is_closed
+            && state.threads <= state.threads_max
+            && let Some(timeout) = deadline.checked_duration_since(Instant::now())
+        {
+            state.parked.push(thread::current());
+            drop(state);
+            thread::park_timeout(timeout);
+            state = self.lock();
+            // After a timeout or a spurious wakeup, the thread is still listed.
+            let id = thread::current().id();
+            state.parked.retain(|parked| parked.id() != id);
+        }
+        state
+    }
+
     /// Discards the queued jobs, and ends each thread after its current job, without waiting.
     fn abandon(&self) {
         let mut state = self.lock();
         state.is_closed = true;
         state.queue.clear();
-        self.has_work.notify_all();
+        state.wake_all();
     }
 
     fn close(&self) {
         let mut state = self.lock();
         state.is_closed = true;
-        self.has_work.notify_all();
+        state.wake_all();
         drop(self.thread_ended.wait_timeout_while(state, CLOSE_TIMEOUT, |state| state.threads > 0));
     }
 
@@ -249,7 +278,7 @@ impl Pool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{RwLock, mpsc};
+    use std::sync::{Barrier, RwLock, mpsc};
 
     use ottla_storage::io::Disk;
     use ottla_storage::io::posix::PosixDisk;
@@ -276,6 +305,26 @@ mod tests {
             pools.tick().log_dirs[0]
         });
         assert_eq!(ages, [1, 1, 2, 3, 1]);
+    }
+
+    #[test]
+    fn threads_of_a_burst_end_although_single_jobs_keep_arriving() {
+        let pool = Pool::new("test", 8);
+        pool.lock().idle_timeout = Duration::from_millis(500);
+        let burst = Arc::new(Barrier::new(9));
+        for burst in vec![Arc::clone(&burst); 8] {
+            pool.run(move || _ = burst.wait());
+        }
+        burst.wait();
+        let deadline = Instant::now() + Duration::from_secs(20);
+        // A second thread gets a job if the first has not returned to the pool yet.
+        while pool.lock().threads > 2 {
+            assert!(Instant::now() < deadline, "the idle threads did not end");
+            let (to_test, done) = mpsc::channel();
+            pool.run(move || to_test.send(()).unwrap());
+            done.recv().unwrap();
+            thread::sleep(Duration::from_millis(2));
+        }
     }
 
     #[test]
