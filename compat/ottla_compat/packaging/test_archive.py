@@ -12,7 +12,7 @@ from ottla_compat.packaging import archive
 
 pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
-# The release build has 36 MB. This limit detects growth.
+# This limit detects growth. It applies to the profiles `release` and `dist`.
 SIZE_MAX = 42_000_000
 
 

@@ -69,7 +69,7 @@ impl Clusters {
                 true => format!("this node cannot reach the cluster: {reason}"),
                 false => format!(
                     "this node is only a controller, and cannot reach the brokers ({reason}); open the console \
-                 of a broker instead"
+                     of a broker instead"
                 ),
             };
             Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message))
