@@ -748,8 +748,8 @@ impl Shard {
             JobDone::DirSynced { partition, number, result } => {
                 replicas.on_original_deleted(cx, partition, number, result, now)
             }
-            JobDone::Load { partition, result } => {
-                coordinators.on_load_read(cx, replicas, partition, result, now)
+            JobDone::Load { partition, loader_id, result } => {
+                coordinators.on_load_read(cx, replicas, partition, loader_id, result, now)
             }
             JobDone::RegexesResolved { partition, resolved } => {
                 coordinators.on_regexes_resolved(cx, partition, resolved, now)

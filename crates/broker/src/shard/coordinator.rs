@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use batch::CoordinatorBatch;
 use leadership_check::Confirmations;
-use loader::{Loader, ReplayError, Step};
+use loader::{AwaitedJob, Loader, ReplayError, Step};
 use ottla_coordinator::group::{
     AppendToken, BatchContents, GroupCoordinator, RebalanceEvent, RegexJob, RequestToken, ShareJob, TxnMarker,
 };
@@ -187,6 +187,7 @@ pub(crate) struct CoordinatorRuntime {
     /// The requests that coordinators are handling, by token, each with the memory reserved for its response.
     in_flight: BTreeMap<u64, (RequestId, Option<Reservation>)>,
     next_token: u64,
+    next_loader_id: u64,
     confirmations: Confirmations,
     /// Regex jobs that wait for the running one, by user, or `None` if none is running. A group has at most
     /// one.
@@ -210,6 +211,7 @@ impl CoordinatorRuntime {
             producer_ids: ProducerIds::default(),
             in_flight: BTreeMap::new(),
             next_token: 0,
+            next_loader_id: 0,
             confirmations: Confirmations::default(),
             regex_jobs: None,
             abort_log: LogThrottle::default(),
@@ -394,14 +396,9 @@ impl<C: Coordinator> CoordinatorTable<C> {
         self.slots.values_mut().map(|slot| &mut slot.coordinator)
     }
 
-    fn awaits_log_job(&self, partition: PartitionId) -> bool {
-        let slot = self.slots.get(&partition.partition).filter(|slot| slot.partition == partition);
-        slot.is_some_and(|slot| matches!(&slot.state, CoordinatorState::Loading(it, _) if it.awaits_log_job))
-    }
-
     fn find_deadline(&self) -> Monotonic {
         let deadlines = self.slots.values().map(|slot| match &slot.state {
-            CoordinatorState::Loading(loader, _) if loader.is_reading => Monotonic::NEVER,
+            CoordinatorState::Loading(loader, _) if loader.awaited.is_some() => Monotonic::NEVER,
             CoordinatorState::Loading(..) => Monotonic(0),
             CoordinatorState::Active => slot.coordinator.poll_deadline(),
             CoordinatorState::Failed(reload_at, _) => *reload_at,
@@ -585,13 +582,15 @@ impl CoordinatorRuntime {
         deleted: DeletedTopics,
     ) {
         let Some(partition) = replicas.partition(id) else { return };
+        let loader = Loader::new(self.next_loader_id, &cx.config, C::TOPIC, id.partition);
+        self.next_loader_id += 1;
         let slot = CoordinatorSlot {
             coordinator: C::new(self, cx, partition),
             partition: id,
             leader_epoch,
             committed_offset: Offset::ZERO,
             failures,
-            state: CoordinatorState::Loading(Loader::new(&cx.config, C::TOPIC, id.partition), deleted),
+            state: CoordinatorState::Loading(loader, deleted),
             deleted_topics: DeletedTopics::new(),
         };
         C::table(self).0.slots.insert(id.partition, slot);
@@ -665,10 +664,12 @@ impl CoordinatorRuntime {
         index: i32,
         now: Now,
     ) {
-        let Some(slot) = C::table(self).0.slots.get(&index) else { return };
-        if matches!(&slot.state, CoordinatorState::Loading(loader, _) if !loader.is_reading) {
-            // If the first step reads the whole log, the second one finds the end.
-            self.load_slice::<C>(cx, replicas, index, now);
+        // If the first step reads the whole log, the second one finds the end.
+        for _ in 0..2 {
+            let state = C::table(self).0.slots.get(&index).map(|slot| &slot.state);
+            if !matches!(state, Some(CoordinatorState::Loading(loader, _)) if loader.awaited.is_none()) {
+                return;
+            }
             self.load_slice::<C>(cx, replicas, index, now);
         }
     }
@@ -686,7 +687,7 @@ impl CoordinatorRuntime {
                     slot.coordinator.timer(now, producer_ids);
                     table.dirty.insert(*index);
                 }
-                CoordinatorState::Loading(loader, _) if !loader.is_reading => {
+                CoordinatorState::Loading(loader, _) if loader.awaited.is_none() => {
                     to_load = to_load.or(Some(*index))
                 }
                 CoordinatorState::Failed(reload_at, deleted) if *reload_at <= now.mono => {
@@ -709,17 +710,18 @@ impl CoordinatorRuntime {
         }
     }
 
-    fn on_load_read_of<C: Coordinator>(
+    fn resume_loading_of<C: Coordinator>(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
         id: PartitionId,
+        job: AwaitedJob,
         result: Result<Option<Vec<u8>>, StorageError>,
         now: Now,
     ) {
         let Some(slot) = C::table(self).0.slots.get_mut(&id.partition) else { return };
         let CoordinatorState::Loading(loader, _) = &mut slot.state else { return };
-        if slot.partition != id || !loader.is_reading {
+        if slot.partition != id || loader.awaited != Some(job) {
             return;
         }
         match result {
@@ -787,7 +789,7 @@ impl CoordinatorRuntime {
                 loader.await_log_job();
             }
             Step::Read(read) => {
-                cx.rpc.push(ShardEffect::Run(Job::Load { partition: id, read }));
+                cx.rpc.push(ShardEffect::Run(Job::Load { partition: id, loader_id: loader.id, read }));
             }
             Step::Loaded => {
                 if let Some(count @ 1..) = loader.skipped_count {
@@ -873,15 +875,29 @@ impl CoordinatorRuntime {
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
         id: PartitionId,
+        loader_id: u64,
+        result: Result<Option<Vec<u8>>, StorageError>,
+        now: Now,
+    ) {
+        self.resume_loading(cx, replicas, id, AwaitedJob::Read(loader_id), result, now);
+    }
+
+    /// Passes the result of `job` to the partition's loader, if it waits for that job.
+    fn resume_loading(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        id: PartitionId,
+        job: AwaitedJob,
         result: Result<Option<Vec<u8>>, StorageError>,
         now: Now,
     ) {
         if self.transactions.contains(id) {
-            self.on_load_read_of::<TransactionCoordinator>(cx, replicas, id, result, now);
+            self.resume_loading_of::<TransactionCoordinator>(cx, replicas, id, job, result, now);
         } else if self.share_states.contains(id) {
-            self.on_load_read_of::<ShareStateCoordinator>(cx, replicas, id, result, now);
+            self.resume_loading_of::<ShareStateCoordinator>(cx, replicas, id, job, result, now);
         } else {
-            self.on_load_read_of::<GroupCoordinator>(cx, replicas, id, result, now);
+            self.resume_loading_of::<GroupCoordinator>(cx, replicas, id, job, result, now);
         }
     }
 
@@ -893,12 +909,7 @@ impl CoordinatorRuntime {
         id: PartitionId,
         now: Now,
     ) {
-        if self.groups.awaits_log_job(id)
-            || self.transactions.awaits_log_job(id)
-            || self.share_states.awaits_log_job(id)
-        {
-            self.on_load_read(cx, replicas, id, Ok(None), now);
-        }
+        self.resume_loading(cx, replicas, id, AwaitedJob::Log, Ok(None), now);
     }
 
     /// Appends a transaction marker to a partition without a coordinator. Returns its offset.

@@ -140,6 +140,8 @@ pub enum Job {
     Load {
         /// The coordinator's partition.
         partition: PartitionId,
+        /// The id of the loader that started the read.
+        loader_id: u64,
         /// The data to read.
         read: LoadRead,
     },
@@ -285,6 +287,8 @@ pub enum JobDone {
     Load {
         /// The coordinator's partition.
         partition: PartitionId,
+        /// The id of the loader that started the read.
+        loader_id: u64,
         /// The records, or `None` if only the index was read and the lookup must be repeated.
         result: Result<Option<Vec<u8>>, StorageError>,
     },
@@ -414,7 +418,9 @@ impl Job {
                 let _ = lookup.run();
                 JobDone::Unawaited
             }
-            Self::Load { partition, read } => JobDone::Load { partition, result: read.run() },
+            Self::Load { partition, loader_id, read } => {
+                JobDone::Load { partition, loader_id, result: read.run() }
+            }
             Self::Clean { partition, cleaning, task: CleanTask::Slice(bytes_max) } => {
                 let (bytes, result) = cleaning.run(bytes_max);
                 JobDone::Cleaned { partition, bytes, result: Some(result) }

@@ -33,16 +33,26 @@ const DECOMPRESSED_BYTES_MAX: usize = i32::MAX as usize;
 /// The progress of replaying a coordinator's log.
 #[derive(Debug)]
 pub(super) struct Loader {
+    /// A number that no other loader of this shard has.
+    pub id: u64,
     /// The next offset to replay; `None` before the first slice.
     next: Option<Offset>,
-    /// `true` while the loader waits for a job.
-    pub is_reading: bool,
-    /// `true` if that job has the log, and is not a read job.
-    pub awaits_log_job: bool,
+    /// The job that must end before the next step.
+    pub awaited: Option<AwaitedJob>,
     /// The bytes that the last read job returned.
     read: Option<Vec<u8>>,
     /// The number of skipped records, or `None` if a record that cannot be decoded fails the load.
     pub skipped_count: Option<u64>,
+}
+
+/// A job for which a loader waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AwaitedJob {
+    /// The read of the loader with this id. A read can outlast its loader, and the partition's next loader
+    /// would skip records if it replayed that slice.
+    Read(u64),
+    /// The job that has the log.
+    Log,
 }
 
 /// The result of one loading step.
@@ -98,21 +108,21 @@ pub(super) enum ReplayError {
 
 impl Loader {
     /// Creates the loader of a partition of `topic`.
-    pub fn new(config: &BrokerConfig, topic: &str, partition: i32) -> Self {
+    pub fn new(id: u64, config: &BrokerConfig, topic: &str, partition: i32) -> Self {
         let may_skip = config.node.partitions_with_skipped_records.contains(&format!("{topic}-{partition}"));
         let skipped_count = may_skip.then_some(0);
-        Self { next: None, is_reading: false, awaits_log_job: false, read: None, skipped_count }
+        Self { id, next: None, awaited: None, read: None, skipped_count }
     }
 
     /// Stores the result of a read job.
     pub fn read_done(&mut self, bytes: Option<Vec<u8>>) {
-        (self.is_reading, self.awaits_log_job) = (false, false);
+        self.awaited = None;
         self.read = bytes;
     }
 
     /// Suspends the loader until [`Self::read_done`] reports the end of the job that has the log.
     pub fn await_log_job(&mut self) {
-        (self.is_reading, self.awaits_log_job) = (true, true);
+        self.awaited = Some(AwaitedJob::Log);
     }
 
     /// Replays a slice. After an error the coordinator must not serve requests.
@@ -121,6 +131,7 @@ impl Loader {
         coordinator: &mut C,
         log: &mut Log,
     ) -> Result<Step, LoadError> {
+        assert_eq!(self.awaited, None, "a loader has at most one job in flight");
         let end = log.log_end_offset();
         // Retention may have deleted the next records.
         let next = self.next.unwrap_or(Offset::ZERO).max(log.log_start_offset());
@@ -150,7 +161,7 @@ impl Loader {
     }
 
     fn wait_for(&mut self, read: LoadRead) -> Step {
-        self.is_reading = true;
+        self.awaited = Some(AwaitedJob::Read(self.id));
         Step::Read(read)
     }
 

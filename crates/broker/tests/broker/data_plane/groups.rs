@@ -1,5 +1,6 @@
 //! Classic consumer groups: members, offsets, and loading and unloading of coordinators.
 
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -345,14 +346,22 @@ fn coordinator_with_unparsable_log_is_not_loaded() {
 /// Starts a broker that has just begun to load an 800 kB log, whose last commit is offset 199.
 fn with_long_log() -> BrokerHost {
     let mut host = setup::with_groups();
+    write_long_log(&mut host);
+    host.restart();
+    host
+}
+
+fn write_long_log(host: &mut BrokerHost) {
     let text = "x".repeat(4000);
     for offset in 0..200 {
         let mut request = commit(&[(ORDERS.name, ORDERS.id, &[0])], offset);
         request.topics[0].partitions[0].committed_metadata = Some(text.clone());
         host.call_deferred(&request);
     }
-    host.restart();
-    host
+}
+
+fn load_job_count(host: &BrokerHost) -> usize {
+    host.jobs.iter().filter(|(_, job)| matches!(job, Job::Load { .. })).count()
 }
 
 /// Sends a request without letting the load progress.
@@ -383,11 +392,39 @@ fn cold_log_is_read_by_job() {
     host.handle_all(|| ShardInput::Tick);
     host.disk.evict();
     host.handle_all(|| ShardInput::Tick);
-    assert!(host.jobs.iter().any(|job| matches!(job, (_, Job::Load { .. }))));
+    assert_eq!(load_job_count(&host), 1);
     let loading = call_during_load(&mut host, &fetch_offsets(None));
     assert_eq!(loading.groups[0].error_code, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.0);
     host.run_until_idle();
     assert_eq!(committed(&mut host, None), [(ORDERS.id.0, 0, 199, 0)]);
+}
+
+#[test]
+fn request_during_load_starts_only_one_read() {
+    let mut host = with_long_log();
+    host.disk.evict();
+    call_during_load(&mut host, &fetch_offsets(None));
+    assert_eq!(load_job_count(&host), 1);
+}
+
+#[test]
+fn load_ignores_the_read_of_an_earlier_leader_epoch() {
+    let mut host = setup::with_groups();
+    host.call_deferred(&commit(&[(ORDERS.name, ORDERS.id, &[1])], 7));
+    write_long_log(&mut host);
+    let segment = Path::new("/data/__consumer_offsets-0/00000000000000000000.log");
+    // Starts a load in a new epoch, and lets it advance to the slice with `position`, which a job must read.
+    let load_until = |host: &mut BrokerHost, position| {
+        host.disk.evict_page(segment, position);
+        host.publish(&[metadata::leader(OFFSETS, 0, -1)]);
+        host.publish(&[metadata::leader(OFFSETS, 0, host.options.node_id)]);
+        (0..10).for_each(|_| host.handle_all(|| ShardInput::Tick));
+    };
+    load_until(&mut host, 450_000);
+    load_until(&mut host, 60_000);
+    assert_eq!(load_job_count(&host), 2);
+    host.run_until_idle();
+    assert_eq!(committed(&mut host, None), [(ORDERS.id.0, 0, 199, 0), (ORDERS.id.0, 1, 7, 0)]);
 }
 
 #[test]
