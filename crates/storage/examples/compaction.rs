@@ -396,8 +396,13 @@ fn clean_all(dir: &Path, logs: &[(TopicPartition, LogParameters)], now: i64) -> 
             // Restore the exact end of the previous round, as if the log had stayed open. After a restart the
             // checkpoint is accepted only at a segment's base offset, but Kafka's rounds can end anywhere
             // when the map fills up.
-            let (first_dirty, end_offset) = (*offset, *offset);
-            log.mark_cleaned(&Cleaned { first_dirty, end_offset, stats: CleaningStats::default() });
+            let (first_dirty, end_offset, generation) = (*offset, *offset, log.generation());
+            log.mark_cleaned(&Cleaned {
+                first_dirty,
+                end_offset,
+                stats: CleaningStats::default(),
+                generation,
+            });
         }
         println!("{partition}: {}", clean(&mut log, &*disk, parameters, now)?);
         if let Some(offset) = log.cleaned_up_to() {

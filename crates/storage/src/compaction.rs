@@ -160,6 +160,8 @@ pub struct Cleaned {
     pub end_offset: Offset,
     /// Counters of the round.
     pub stats: CleaningStats,
+    /// The log's generation when the round was planned.
+    pub generation: u32,
 }
 
 /// Result of one slice of a round.
@@ -239,6 +241,7 @@ impl Cleaning {
                         first_dirty: self.plan.first_dirty,
                         end_offset,
                         stats: self.stats,
+                        generation: self.plan.generation,
                     }),
                 };
                 (done, Ok(step))

@@ -41,9 +41,12 @@ impl Log {
         self.cleaned_up_to = Some(if is_base { offset } else { self.segments[0].base_offset });
     }
 
-    /// Records the end of a round whose groups have all been swapped in.
+    /// Records the end of a round whose groups have all been swapped in. Does nothing if the log was
+    /// truncated meanwhile, because new records may then get offsets below the round's end.
     pub fn mark_cleaned(&mut self, cleaned: &Cleaned) {
-        self.cleaned_up_to = Some(cleaned.end_offset);
+        if cleaned.generation == self.generation() {
+            self.cleaned_up_to = Some(cleaned.end_offset);
+        }
     }
 
     /// Returns the clean and dirty sections, or `None` if the log is not compacted or has no cleanable data.

@@ -413,7 +413,7 @@ impl LogManager {
             return;
         };
         log.mark_cleaned(cleaned);
-        let Cleaned { first_dirty, end_offset, stats } = cleaned;
+        let Cleaned { first_dirty, end_offset, stats, .. } = cleaned;
         tracing::info!(partition = name, %first_dirty, %end_offset, ?stats, "log compacted");
         if stats.records_without_key > 0 {
             tracing::warn!(

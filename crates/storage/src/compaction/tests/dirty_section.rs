@@ -101,3 +101,12 @@ fn truncation_lowers_first_dirty_offset() {
     let _ = log.log().truncate_fully_and_start_at(Offset(0), None, Timestamp(0)).unwrap();
     assert_eq!(log.log().cleaned_up_to(), Some(Offset(0)));
 }
+
+#[test]
+fn round_that_ends_after_a_truncation_does_not_raise_first_dirty_offset() {
+    let mut log = log_of(compacted(1 << 20), &[&["a", "b"], &["c"]]);
+    let cleaned = log.clean(0);
+    log.log().truncate_to(Offset(1), Timestamp(0)).unwrap().run(&*log.disk.shared()).unwrap();
+    log.log().mark_cleaned(&cleaned);
+    assert_eq!(log.log().cleaned_up_to(), Some(Offset(1)));
+}
