@@ -44,7 +44,7 @@ use crate::shard::{
 };
 
 /// Paths of the log directories. A broker uses the first [`Options::log_dirs`] of them.
-const DIRS: [&str; 2] = ["/data", "/more"];
+const DIRS: [&str; 3] = ["/data", "/more", "/third"];
 
 /// APIs whose responses are always deferred, even on a broker with one shard.
 const DEFERRED_APIS: [ApiKey; 31] = [
@@ -96,9 +96,9 @@ pub struct Options {
     pub topic_configs: Vec<(&'static str, &'static str)>,
     /// Additional static broker configs.
     pub broker_configs: Vec<(&'static str, &'static str)>,
-    /// Number of log directories, at most 2.
+    /// Number of log directories, at most 3.
     pub log_dirs: usize,
-    /// Id of the first log directory. The second one has the next id.
+    /// Id of the first log directory. The others have the following ids.
     pub first_directory_id: u128,
     /// Index of a log directory that is offline from the start.
     pub offline_dir: Option<usize>,

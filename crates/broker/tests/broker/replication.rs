@@ -10,6 +10,7 @@ mod hung_nodes;
 mod leader;
 mod log_jobs;
 mod long_polls;
+mod moves;
 mod repair;
 mod share_groups;
 mod tiered;

@@ -131,6 +131,14 @@ enum Next {
 }
 
 impl ReplicaMoves {
+    /// Makes a partition's move compare its copy with the original again. The generation of a reopened log
+    /// starts over, and so does not reveal an earlier truncation.
+    pub(super) fn on_original_opened(&mut self, id: PartitionId) {
+        if let Some(dir_move) = self.moves.get_mut(&id) {
+            dir_move.generation = None;
+        }
+    }
+
     /// Returns the earliest time at which a move must continue.
     pub(super) fn next_deadline(&self) -> Monotonic {
         let waiting = self.moves.values().filter(|dir_move| !dir_move.is_running);
@@ -318,6 +326,8 @@ impl ReplicaManager {
                 return self.suspend_move(cx, id, now);
             }
         };
+        // The copy may only now be known to be a prefix of the original.
+        self.maybe_advance_copied_up_to(id);
         match next {
             Next::Run(step) => self.run_copy(cx, id, step, now),
             Next::RequestAssignment => {
@@ -367,8 +377,8 @@ impl ReplicaManager {
             if common < copy.log_end_offset() {
                 return Ok(Next::Run(Step { truncate_to: Some(common), ..Step::default() }));
             }
-            (dir_move.generation, dir_move.unverified_from) = (Some(original.generation()), None);
         }
+        (dir_move.generation, dir_move.unverified_from) = (Some(original.generation()), None);
         if copy.log_end_offset() < original.local_log_start_offset()
             && let Some(start) = original.local_start()?
         {
@@ -468,14 +478,8 @@ impl ReplicaManager {
                 }
                 dir_move.state = CopyState::of(&log);
                 dir_move.unflushed_bytes += bytes;
-                let synced = log.recovery_point();
                 dir_move.copy = Some(CopyLog::Open(log));
-                if let Some(partition) = self.partitions.get_mut(&id)
-                    && partition.copied_up_to().is_some_and(|before| before < synced)
-                {
-                    partition.set_copied_up_to(Some(synced));
-                    self.mark_changed(id);
-                }
+                self.maybe_advance_copied_up_to(id);
                 let rate = cx.config.log_manager.move_bytes_per_second_max;
                 cx.budgets.move_io.record(bytes, rate, now.mono);
                 self.continue_move(cx, id, now);
@@ -484,6 +488,20 @@ impl ReplicaManager {
         }
         if self.has_closed_logs {
             self.close_moving_logs(cx);
+        }
+    }
+
+    /// Allows the acknowledgement of the records that the copy has flushed, unless the original may have
+    /// other records at their offsets.
+    fn maybe_advance_copied_up_to(&mut self, id: PartitionId) {
+        if let Some(ReplicaMove { copy: Some(CopyLog::Open(copy)), generation, .. }) =
+            self.moves.moves.get(&id)
+            && let Some(partition) = self.partitions.get_mut(&id)
+            && partition.log_if_open().is_some_and(|original| *generation == Some(original.generation()))
+            && partition.copied_up_to().is_some_and(|before| before < copy.recovery_point())
+        {
+            partition.set_copied_up_to(Some(copy.recovery_point()));
+            self.mark_changed(id);
         }
     }
 

@@ -57,6 +57,7 @@ impl ReplicaManager {
                 } else if must_reopen(partition) {
                     self.unopened.push_back(id);
                 }
+                self.moves.on_original_opened(id);
                 self.on_log_opened(cx, id);
                 self.report_quarantined_replicas(cx, &[id]);
                 Ok(())

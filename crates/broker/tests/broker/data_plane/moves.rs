@@ -229,6 +229,16 @@ fn full_target_delays_move_and_failed_target_ends_it() {
     assert_eq!(alter(&mut host, "orders", "/data"), ErrorCode::KAFKA_STORAGE_ERROR);
 }
 
+/// The offline directory keeps its copy, and the job of its move may still be in flight.
+#[test]
+fn move_to_healthy_directory_is_rejected_after_target_fails() {
+    let mut host = setup::start(Options { log_dirs: 3, ..Options::default() });
+    host.call(&produce(1, batch(host.now, &["a"])));
+    assert_eq!(alter(&mut host, "orders", "/more"), ErrorCode::NONE);
+    host.handle_all(|| ShardInput::LogDirFailed { log_dir: 1 });
+    assert_eq!(alter(&mut host, "orders", "/third"), ErrorCode::KAFKA_STORAGE_ERROR);
+}
+
 /// The data that a failed sync lost is still in the page cache, so a second sync would appear to succeed.
 #[test]
 fn full_disk_during_sync_of_copy_takes_target_offline() {

@@ -265,6 +265,8 @@ impl Partition {
         log.set_config(Arc::clone(&self.topic_config.log));
         // After a failed truncation, the first segment may begin beyond the log's end.
         self.high_watermark = self.high_watermark.max(log.local_log_start_offset()).min(log.log_end_offset());
+        // After a truncation, the copy of a move lacks the records that will get the removed offsets.
+        self.copied_up_to = self.copied_up_to.map(|copied| copied.min(log.log_end_offset()));
         self.log = LogState::Open(log);
         self.restore_leadership(now);
     }
