@@ -15,11 +15,16 @@ use crate::error::{CloseReason, RequestError};
 
 /// Initial buffer capacity in bytes, enough for most requests without records.
 const INITIAL_CAPACITY: usize = 256;
-/// Minimum buffer space to reserve for a read, in bytes.
-const READ_SIZE: usize = 64 << 10;
+/// Minimum buffer space to reserve for a read, in bytes. Every idle connection holds this much, and each
+/// shard of a broker has several connections to every other broker.
+const READ_SIZE_MIN: usize = 4 << 10;
 /// Maximum of the adaptive read size, in bytes. It grows after a large frame, because the next is probably
 /// similar.
 const READ_SIZE_MAX: usize = 1 << 20;
+/// Number of bytes by which the buffer may always grow for an incomplete frame.
+const GROWTH_MIN: usize = 64 << 10;
+/// An empty buffer is freed if it is more than this many times as large as the recent frames need.
+const EXCESS_FACTOR_MAX: usize = 8;
 /// The first bytes of a TLS alert record: its content type and major version.
 const TLS_ALERT: &[u8] = &[21, 3];
 
@@ -41,14 +46,14 @@ pub(super) fn encode(
 /// A decoder that splits the byte stream from a broker into response frames.
 pub(super) struct FrameDecoder {
     buffer: BytesMut,
-    /// Buffer space to reserve for the first read of a response, in bytes.
-    read_size: usize,
+    /// Buffer space that suits the recent frames, in bytes.
+    wanted_size: usize,
     size_max: usize,
 }
 
 impl FrameDecoder {
     pub(super) fn new(size_max: usize) -> Self {
-        Self { buffer: BytesMut::new(), read_size: READ_SIZE, size_max }
+        Self { buffer: BytesMut::new(), wanted_size: READ_SIZE_MIN, size_max }
     }
 
     /// Reads the next response frame, without its length prefix. Reuses the previous frame's memory if it was
@@ -59,17 +64,20 @@ impl FrameDecoder {
         cx: &mut Context<'_>,
     ) -> Poll<Result<Bytes, CloseReason>> {
         loop {
-            let arrived = self.buffer.len();
+            let (arrived, read_size) = (self.buffer.len(), self.wanted_size.min(READ_SIZE_MAX));
             // Grow the buffer in proportion to the bytes received, because the length prefix is untrusted.
             let reserve_size = match self.frame_end()? {
                 Some(end) if end <= arrived => return Poll::Ready(Ok(self.take(end))),
-                Some(end) => (end - arrived).min(arrived.max(self.read_size)),
-                None => self.read_size,
+                Some(end) => (end - arrived).min(arrived.max(read_size).max(GROWTH_MIN)),
+                None => read_size,
             };
             if arrived == 0 {
                 // Rewind to the start of the allocation, which is in the CPU cache. This fails if a response
                 // still references it.
                 let _ = self.buffer.try_reclaim(self.buffer.capacity() + 1);
+                if self.buffer.capacity() / EXCESS_FACTOR_MAX > self.wanted_size {
+                    self.buffer = BytesMut::new();
+                }
             }
             self.buffer.reserve(reserve_size);
             match ready!(pin!(reader.read_buf(&mut self.buffer)).poll(cx)) {
@@ -98,7 +106,7 @@ impl FrameDecoder {
     fn take(&mut self, end: usize) -> Bytes {
         // Reserve twice the recent frame size, because a frame that outgrows the buffer is copied. Decay
         // slowly after smaller frames.
-        self.read_size = (2 * end).max(self.read_size - self.read_size / 8).clamp(READ_SIZE, READ_SIZE_MAX);
+        self.wanted_size = (2 * end).max(self.wanted_size - self.wanted_size / 8).max(READ_SIZE_MIN);
         self.buffer.advance(FRAME_LENGTH_SIZE);
         self.buffer.split_to(end - FRAME_LENGTH_SIZE).freeze()
     }
@@ -145,4 +153,35 @@ pub(super) fn decode_response<R: Request>(
     let mut reader = if is_trusted { Reader::shared(frame).trusted() } else { Reader::shared(frame) };
     decode_response_head(&mut reader, R::API_KEY, version)?;
     R::Response::decode(&mut reader, version)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use super::*;
+
+    /// Decodes frames of `sizes` bytes, one at a time. Returns the capacity that then waits for the next one.
+    fn capacity_after(sizes: impl IntoIterator<Item = u32>) -> usize {
+        let (mut decoder, cx) = (FrameDecoder::new(usize::MAX), &mut Context::from_waker(Waker::noop()));
+        for size in sizes {
+            let body = vec![7; size as usize];
+            let frame = [&size.to_be_bytes()[..], &body].concat();
+            assert!(matches!(decoder.poll_next(&mut &frame[..], cx), Poll::Ready(Ok(it)) if it == body));
+        }
+        let (mut idle, _peer) = tokio::io::duplex(1);
+        assert!(decoder.poll_next(&mut idle, cx).is_pending());
+        decoder.buffer.capacity()
+    }
+
+    #[test]
+    fn connection_with_small_responses_has_a_small_buffer() {
+        assert_eq!(capacity_after([100; 100]), 4 << 10);
+    }
+
+    #[test]
+    fn buffer_of_a_large_response_is_freed_after_many_small_ones() {
+        assert!(capacity_after([10 << 20].into_iter().chain([100; 5])) >= 10 << 20);
+        assert!(capacity_after([10 << 20].into_iter().chain([100; 100])) <= 32 << 10);
+    }
 }
