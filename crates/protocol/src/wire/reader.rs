@@ -3,6 +3,8 @@
 //! Untrusted bytes decode to at most [`ARRAY_ELEMENTS_MAX`] array elements in total, and to at most 32 times
 //! their size plus 1 MiB of memory: every allocation is charged to a budget before it is made, and every
 //! length is checked against the bytes that are left.
+//!
+//! The generated messages have hundreds of string fields, so the methods for owned strings are not inlined.
 
 use std::borrow::Cow;
 use std::mem::size_of;
@@ -382,12 +384,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an owned string.
+    #[inline(never)]
     pub fn string(&mut self) -> Result<String, DecodeError> {
         let text = self.str()?;
         self.owned(text)
     }
 
     /// Reads an owned nullable string.
+    #[inline(never)]
     pub fn nullable_string(&mut self) -> Result<Option<String>, DecodeError> {
         self.nullable_str()?.map(|text| self.owned(text)).transpose()
     }

@@ -136,6 +136,12 @@ impl Writer {
     /// Writes an unsigned varint (LEB128) of at most 5 bytes.
     #[inline]
     pub fn unsigned_varint(&mut self, value: u32) {
+        if value < 0x80 { self.bytes.push(value as u8) } else { self.long_unsigned_varint(value) }
+    }
+
+    /// Keeps the unrolled loop out of the many callers whose lengths and tags mostly take one byte.
+    #[inline(never)]
+    fn long_unsigned_varint(&mut self, value: u32) {
         self.unsigned_varlong(value.into());
     }
 
@@ -183,6 +189,8 @@ impl Writer {
     }
 
     /// Writes a nullable string, truncated to 32,767 bytes, the maximum that a reader accepts.
+    // Inlined into each generated field, it would add much code and save little time.
+    #[inline(never)]
     pub fn nullable_string(&mut self, text: Option<&str>) {
         if !self.flexible {
             return self.classic_nullable_string(text);
