@@ -248,3 +248,20 @@ def test_slow_clients_are_closed_for_large_requests(node):
     # Each request waits at most four seconds for the slow client at the head of the queue, and keeps its
     # position when that client's memory is released.
     produce_beside_slow_clients(node, 2 * MIB, count=2, seconds=10)
+
+
+@pytest.mark.ottla_only
+@pytest.mark.configs({"auto.create.topics.enable": "false", "ottla.shard.count": "3"})
+def test_idle_broker_returns_the_memory_of_a_burst(node):
+    def used_mib():
+        return broker.status_kib(node.pid, "RssAnon") / 1024
+
+    # The connections stay open, so that each shard gets some of them.
+    before, names = used_mib(), [f"{number:050}" for number in range(15_000)]
+    with contextlib.ExitStack() as connections:
+        for _ in range(6):
+            wire.metadata(connections.enter_context(wire.Connection(node.address, timeout=30)), names)
+        end = time.monotonic() + 20
+        while (kept := used_mib() - before) >= 8:
+            assert time.monotonic() < end, f"the broker has kept {kept:.0f} MiB"
+            time.sleep(0.2)

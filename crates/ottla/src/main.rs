@@ -9,6 +9,7 @@ macro_rules! eprintln {
     }};
 }
 
+mod allocator;
 mod cli;
 mod commands;
 mod tools;
@@ -19,9 +20,6 @@ use clap::Parser;
 use ottla_server::logging::{self, LogFormat};
 
 use cli::{Cli, Command, ServeOptions};
-
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().collect();
@@ -44,6 +42,7 @@ fn serve(options: ServeOptions) -> anyhow::Result<ExitCode> {
         cli::LogFormat::Json => LogFormat::Json,
     };
     logging::init(options.log_level(&environment).as_deref(), format)?;
+    allocator::start_purging();
     match ottla_server::run(&options.into_options()) {
         Err(error) if format == LogFormat::Json => {
             logging::log_failure(&error);
