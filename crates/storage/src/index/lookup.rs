@@ -8,7 +8,7 @@ use ottla_protocol::types::Offset;
 use super::offset::OffsetEntry;
 use super::{IndexEntry, SparseIndex};
 use crate::batch_scanner::{Access, ReadFault, read_at};
-use crate::io::{Disk, DiskFile, OpenMode};
+use crate::io::{CachedFile, Disk, OpenMode};
 use crate::layout::{FileKind, FileName};
 
 /// Number of entries per block read.
@@ -18,7 +18,7 @@ const BLOCK_SIZE: usize = BLOCK_ENTRIES as usize * OffsetEntry::SIZE;
 /// Cache of the last block read from an index file. A sequential reader finds its next entries here.
 #[derive(Debug)]
 pub(crate) struct IndexBlock {
-    file: Arc<dyn DiskFile>,
+    file: CachedFile,
     segment: Offset,
     number: u32,
     size: usize,
@@ -143,17 +143,20 @@ fn read_block<'a>(
     let size = count as usize * OffsetEntry::SIZE;
     let held = block.as_ref().filter(|held| held.segment == segment);
     if held.is_none_or(|held| held.number != number || held.size < size) {
-        let mut read = match block.take().filter(|held| held.segment == segment) {
-            Some(held) => held,
+        let held = block.take().filter(|held| held.segment == segment);
+        let (file, mut read) = match held.and_then(|held| Some((held.file.get()?, held))) {
+            Some(open) => open,
             None => {
                 let file = disk
                     .open(&FileName::live(segment, FileKind::OffsetIndex).in_dir(dir), OpenMode::ReadOnly)?;
-                IndexBlock { file, segment, number, size: 0, bytes: Box::new([0; BLOCK_SIZE]) }
+                let cached = disk.files().cache(Arc::clone(&file));
+                let bytes = Box::new([0; BLOCK_SIZE]);
+                (file, IndexBlock { file: cached, segment, number, size: 0, bytes })
             }
         };
         (read.number, read.size) = (number, 0);
         let position = u64::from(number) * BLOCK_SIZE as u64;
-        let got = read_at(&read.file, access, &mut read.bytes[..size], position)?;
+        let got = read_at(&file, access, &mut read.bytes[..size], position)?;
         // An externally truncated file has fewer entries. The caller's scan of the batches covers the missing
         // ones.
         read.size = got / OffsetEntry::SIZE * OffsetEntry::SIZE;

@@ -29,7 +29,8 @@ pub struct OpenFiles {
     cache: Mutex<VecDeque<Weak<Mutex<Entry>>>>,
 }
 
-/// A segment's open file, which the cache may close whenever it is not in use.
+/// A segment's open log or index file, which the cache may close whenever it is not in use. A log keeps no
+/// file open in any other way.
 #[derive(Debug)]
 pub(crate) struct CachedFile(Arc<Mutex<Entry>>);
 
@@ -37,6 +38,15 @@ pub(crate) struct CachedFile(Arc<Mutex<Entry>>);
 struct Entry {
     file: Option<Arc<dyn DiskFile>>,
     was_used: bool,
+}
+
+/// The files that an eviction may close.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Candidates {
+    /// All that only the cache keeps open.
+    Idle,
+    /// Idle files that were not used since the previous scan.
+    NotRecentlyUsed,
 }
 
 impl Default for OpenFiles {
@@ -63,10 +73,15 @@ impl OpenFiles {
         self.count() >= self.limit() / 4 * 3
     }
 
-    /// Returns `true` if the limit is reached. Reads from the disk that can be postponed must be.
+    /// Closes some idle files if the limit is reached. Returns `false` if it is still reached; reads from the
+    /// disk that can be postponed must then be.
     #[must_use]
-    pub fn is_exhausted(&self) -> bool {
-        self.count() >= self.limit()
+    pub fn make_room(&self) -> bool {
+        if self.count() >= self.limit() {
+            // A postponed read opens nothing, so no other eviction may follow.
+            self.evict(SCAN_MAX, SCAN_MAX, Candidates::Idle);
+        }
+        self.count() < self.limit()
     }
 
     /// Counts one file as open until the result is dropped.
@@ -76,7 +91,7 @@ impl OpenFiles {
 
     /// Adds a newly opened segment file to the cache, and closes idle files if too many are open.
     pub(crate) fn cache(&self, file: Arc<dyn DiskFile>) -> CachedFile {
-        self.evict(self.count().saturating_sub(self.limit() / 2), SCAN_MAX);
+        self.evict(self.count().saturating_sub(self.limit() / 2), SCAN_MAX, Candidates::NotRecentlyUsed);
         let entry = Arc::new(Mutex::new(Entry { file: Some(file), was_used: false }));
         let mut cache = lock(&self.cache);
         if cache.len() > 2 * self.count() + SCAN_MAX {
@@ -90,11 +105,11 @@ impl OpenFiles {
     /// Closes some idle files after the system has run out of descriptors. Returns `true` if there was one.
     pub(super) fn reclaim(&self) -> bool {
         let cached = lock(&self.cache).len();
-        self.evict(SCAN_MAX, 2 * cached) > 0
+        self.evict(SCAN_MAX, 2 * cached, Candidates::NotRecentlyUsed) > 0
     }
 
     /// Closes up to `wanted` idle files among the next `scan_max` entries, and returns their number.
-    fn evict(&self, wanted: usize, scan_max: usize) -> usize {
+    fn evict(&self, wanted: usize, scan_max: usize, candidates: Candidates) -> usize {
         // Declared before the guard, so that the files are closed after the lock is released.
         let mut evicted = Vec::new();
         let mut cache = lock(&self.cache);
@@ -107,7 +122,8 @@ impl OpenFiles {
             scanned += 1;
             let mut entry = lock(&entry);
             let is_in_use = entry.file.as_ref().is_some_and(|file| Arc::strong_count(file) > 1);
-            if std::mem::take(&mut entry.was_used) || is_in_use {
+            let was_used = std::mem::take(&mut entry.was_used);
+            if is_in_use || (was_used && candidates == Candidates::NotRecentlyUsed) {
                 cache.push_back(weak);
             } else {
                 evicted.push(entry.file.take());
@@ -160,6 +176,23 @@ mod tests {
         }
         assert!(pinned.get().is_some());
         assert!(idle.get().is_none());
+    }
+
+    #[test]
+    fn files_of_finished_reads_make_room_for_next_read() {
+        let disk = SimulatedDisk::new(0);
+        disk.files().set_limit(100);
+        let (cached, in_use): (Vec<_>, Vec<_>) = (0..100)
+            .map(|_| {
+                let cached = open(&disk);
+                let file = cached.get();
+                (cached, file)
+            })
+            .unzip();
+        assert!(!disk.files().make_room());
+        assert!(cached.iter().all(|it| it.get().is_some()));
+        drop(in_use);
+        assert!(disk.files().make_room());
     }
 
     #[test]

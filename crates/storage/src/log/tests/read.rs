@@ -4,6 +4,7 @@ use ottla_protocol::record::{BatchOptions, Compression, batches};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
+use crate::io::Disk;
 use crate::log::{CachedRead, ReadError, ReadRequest, TimestampedOffset};
 use crate::testing::*;
 
@@ -341,4 +342,15 @@ fn timestamp_lookup_finds_record_in_large_compressed_batch() {
     let mut log = Fixture::new(small_segments(1 << 20));
     log.append(&compressed(ottla_protocol::record::Compression::Zstd, 5, &[&"v".repeat(9 << 20)]));
     assert_eq!(search(&mut log, 5).map(|found| found.offset), Some(Offset(0)));
+}
+
+#[test]
+fn idle_log_keeps_no_file_that_other_logs_need() {
+    let mut log = twenty_batches();
+    log.restart_cleanly();
+    assert_eq!(base_offsets(&log.read_up_to(9, 60, 1)), [9]);
+    assert!(log.log().index_block.is_some());
+    log.disk.files().set_limit(1);
+    assert!(log.disk.files().make_room(), "{} files stay open", log.disk.files().count());
+    assert_eq!(base_offsets(&log.read_up_to(6, 60, 1)), [6]);
 }
