@@ -76,7 +76,7 @@ impl OpenFiles {
     /// Closes some idle files if the limit is reached. Returns `false` if it is still reached; reads from the
     /// disk that can be postponed must then be.
     #[must_use]
-    pub fn make_room(&self) -> bool {
+    pub fn ensure_capacity(&self) -> bool {
         if self.count() >= self.limit() {
             // A postponed read opens nothing, so no other eviction may follow.
             self.evict(SCAN_MAX, SCAN_MAX, Candidates::Idle);
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_finished_reads_make_room_for_next_read() {
+    fn files_of_finished_reads_are_closed_for_next_read() {
         let disk = SimulatedDisk::new(0);
         disk.files().set_limit(100);
         let (cached, in_use): (Vec<_>, Vec<_>) = (0..100)
@@ -189,10 +189,10 @@ mod tests {
                 (cached, file)
             })
             .unzip();
-        assert!(!disk.files().make_room());
+        assert!(!disk.files().ensure_capacity());
         assert!(cached.iter().all(|it| it.get().is_some()));
         drop(in_use);
-        assert!(disk.files().make_room());
+        assert!(disk.files().ensure_capacity());
     }
 
     #[test]

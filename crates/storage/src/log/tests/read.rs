@@ -351,6 +351,6 @@ fn idle_log_keeps_no_file_that_other_logs_need() {
     assert_eq!(base_offsets(&log.read_up_to(9, 60, 1)), [9]);
     assert!(log.log().index_block.is_some());
     log.disk.files().set_limit(1);
-    assert!(log.disk.files().make_room(), "{} files stay open", log.disk.files().count());
+    assert!(log.disk.files().ensure_capacity(), "{} files stay open", log.disk.files().count());
     assert_eq!(base_offsets(&log.read_up_to(6, 60, 1)), [6]);
 }

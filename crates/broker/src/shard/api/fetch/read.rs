@@ -245,7 +245,7 @@ fn read_local(
         Ok(CachedRead::Empty) => {}
         Ok(CachedRead::Cold(_)) if access == Access::Overdue => return Err(ErrorCode::KAFKA_STORAGE_ERROR),
         // The job would keep the file open while it is queued. The client fetches again.
-        Ok(CachedRead::Cold(_)) if !cx.disk.files().make_room() => {}
+        Ok(CachedRead::Cold(_)) if !cx.disk.files().ensure_capacity() => {}
         Ok(CachedRead::Cold(cold)) => return Ok(Read::Cold(cold)),
         Err(ReadError::OffsetOutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
         Err(ReadError::Storage(error)) => {
