@@ -317,6 +317,13 @@ impl ReplicaManager {
         if target.is_some_and(|target| !self.logs.has_free_space(cx, target, 0, now.mono)) {
             return self.suspend_move(cx, id, now);
         }
+        // A queued job keeps a file open. One always runs, so that slow readers cannot stop all moves.
+        if cx.disk.files().is_scarce()
+            && self.moves.moves.get(&id).is_some_and(|dir_move| matches!(dir_move.phase, Phase::Copying))
+            && self.moves.moves.values().any(|dir_move| dir_move.is_running)
+        {
+            return self.pause_move(id, now.mono + PAUSE);
+        }
         let next = match self.next_step(cx, id, now) {
             Ok(next) => next,
             // The move continues when the job for the deferred work ends.

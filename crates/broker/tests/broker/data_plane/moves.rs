@@ -559,3 +559,33 @@ fn tiered_replica_moves_with_its_history_in_remote_storage() {
         assert_has(&mut host, 1, "local", "moved");
     }
 }
+
+#[test]
+fn many_moves_keep_no_more_files_open_than_budget() {
+    let wide = metadata::Topic { partitions: 60, ..ORDERS };
+    let mut host =
+        setup::start(Options { topics: vec![wide], log_dirs: 2, files_max: 16, ..Options::default() });
+    let value = "a".repeat(200_000);
+    for index in 0..60 {
+        assert_eq!(produced(&host.call(&produce_to(wide, index, 1, batch(host.now, &[&value])))), (0, 0));
+    }
+    host.restart();
+    host.run_until_idle();
+    let topics = vec![AlterReplicaLogDirTopic { name: wide.name.to_owned(), partitions: (0..60).collect() }];
+    let dirs = vec![AlterReplicaLogDir { path: "/more".to_owned(), topics }];
+    host.send(2, &AlterReplicaLogDirsRequest { dirs });
+    for round in 0..200 {
+        let results = host.take_job_results();
+        if round < 5 {
+            host.disk.evict();
+        }
+        for (shard, done) in results {
+            host.handle_at(shard, ShardInput::JobDone(done));
+        }
+        assert!(host.disk.open_files() <= 16, "{} files are open", host.disk.open_files());
+        assign(&mut host);
+        host.advance(Duration::from_millis(100));
+    }
+    let names = host.disk.list(Path::new("/more")).unwrap().into_iter().map(|entry| entry.name);
+    assert_eq!(names.filter(|name| name.starts_with("orders-") && !name.ends_with("-future")).count(), 60);
+}
