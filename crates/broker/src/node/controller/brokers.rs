@@ -27,6 +27,8 @@ const ENDPOINT_ID_STEP: u64 = 1 << 33;
 const SILENCE_PROBE_ID_BASE: u64 = 1 << 61;
 /// First request id of reachability probes, which go to live brokers.
 const REACHABILITY_PROBE_ID_BASE: u64 = 1 << 62;
+/// First request id of the reachability probes that are repeated on a new connection.
+const REPEATED_PROBE_ID_BASE: u64 = 1 << 63;
 
 impl Node {
     /// Runs the controller's periodic tasks if they are due. Brokers that the metadata log lists from an
@@ -200,26 +202,32 @@ impl Node {
             response.id >= REACHABILITY_PROBE_ID_BASE,
             response.id % REACHABILITY_PROBE_ID_BASE / ENDPOINT_ID_STEP,
         );
-        let is_refused = match response.result {
-            Err(PeerError::Refused | PeerError::Unreachable) if is_reachability_probe => {
+        let is_repeated = response.id >= REPEATED_PROBE_ID_BASE;
+        match response.result {
+            Ok(_) | Err(PeerError::UnsupportedVersion) => self.reachable_brokers.mark_reached(id, endpoint),
+            // A listener that requires a login may close the connection after the handshake.
+            Err(PeerError::Disconnected) if is_repeated => self.reachable_brokers.mark_reached(id, endpoint),
+            // The connection may have led to the broker's previous process.
+            Err(PeerError::Disconnected | PeerError::TimedOut) if is_reachability_probe && !is_repeated => {
+                self.send_probe(id, endpoint, REPEATED_PROBE_ID_BASE);
+            }
+            Err(PeerError::Refused | PeerError::Unreachable | PeerError::TimedOut)
+                if is_reachability_probe =>
+            {
                 self.send_probe(id, endpoint + 1, REACHABILITY_PROBE_ID_BASE);
-                return;
             }
-            Err(PeerError::Refused) => true,
-            Err(PeerError::Unreachable | PeerError::Overloaded) => false,
-            _ => {
-                self.reachable_brokers.mark_reached(id, endpoint);
-                false
-            }
-        };
+            Err(_) => {}
+        }
         if is_reachability_probe || !self.control().is_active() {
             return;
         }
-        let result = match is_refused {
+        let result = match response.result {
             // Some endpoints are meant for clients on other networks, and do not lead to the broker from
             // here. Try the next one.
-            true if self.probe(id, endpoint + 1) => return,
-            true if self.reachable_brokers.reached_endpoint(id).is_some() => ProbeResult::Refused,
+            Err(PeerError::Refused) if self.probe(id, endpoint + 1) => return,
+            Err(PeerError::Refused) if self.reachable_brokers.reached_endpoint(id).is_some() => {
+                ProbeResult::Refused
+            }
             _ => ProbeResult::Inconclusive,
         };
         if !self.failure_detector.on_probe_result(id, result, self.now.mono) {

@@ -40,19 +40,21 @@ fn registration() -> BrokerRegistrationRequest {
 
 /// Returns a node and the epoch of a second broker that is registered, unfenced and reachable.
 fn cluster() -> (Harness, i64) {
-    cluster_with_first_probe_result(PeerError::Disconnected)
+    cluster_with_probe_results(&[PeerError::Disconnected; 2])
 }
 
-fn cluster_with_first_probe_result(result: PeerError) -> (Harness, i64) {
+fn cluster_with_probe_results(results: &[PeerError]) -> (Harness, i64) {
     let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
     let response = harness.call(&registration(), 4);
     assert_eq!(response.error_code, 0);
     assert!(harness.node.image().cluster.broker(OTHER).unwrap().fenced);
     heartbeat(&mut harness, response.broker_epoch);
     assert!(!harness.node.image().cluster.broker(OTHER).unwrap().fenced);
-    let probes = take_probes(&mut harness);
-    assert_eq!(probes.len(), 1);
-    harness.handle(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(result))));
+    for result in results {
+        for probe in take_probes(&mut harness) {
+            harness.handle(NodeInput::PeerResponse(PeerResponse::to(&probe, Err(*result))));
+        }
+    }
     harness.effects.clear();
     (harness, response.broker_epoch)
 }
@@ -107,15 +109,23 @@ fn killed_broker_is_fenced_when_probe_is_refused() {
     assert!(is_fenced(&harness));
 }
 
-/// For example, the broker advertises `localhost` and the controller runs in another container.
 #[test]
 fn never_reached_broker_is_not_fenced_when_probe_is_refused() {
-    let (mut harness, _) = cluster_with_first_probe_result(PeerError::Refused);
-    harness.handle(NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(7) }));
-    let probes = take_probes(&mut harness);
-    harness.handle(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(PeerError::Refused))));
-    harness.run();
-    assert!(!is_fenced(&harness));
+    for results in [
+        // The broker advertises `localhost`, and the controller runs in another container.
+        &[PeerError::Refused][..],
+        // The probe used a connection to the broker's previous process, and the new one does not listen yet.
+        &[PeerError::Disconnected, PeerError::Refused],
+        &[PeerError::TimedOut, PeerError::Refused],
+        &[PeerError::TimedOut, PeerError::TimedOut],
+    ] {
+        let (mut harness, _) = cluster_with_probe_results(results);
+        harness.handle(NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(7) }));
+        let probes = take_probes(&mut harness);
+        harness.handle(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(PeerError::Refused))));
+        harness.run();
+        assert!(!is_fenced(&harness), "{results:?}");
+    }
 }
 
 #[test]
