@@ -19,7 +19,7 @@ use ottla_protocol::record::{BatchMut, batches};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use crate::append::AppendOrigin;
-use crate::config::LogConfig;
+use crate::config::{LogConfig, TieringConfig};
 use crate::io::Disk;
 use crate::io::simulated::{CrashMode, DiskFork, SimulatedDisk};
 use crate::journal::{self, Journal, JournalContents};
@@ -450,6 +450,30 @@ fn truncations_of_journaled_batches_survive_every_crash() {
     steps.extend([plain(1, 600), Step::Commit, Step::Trim, Step::Checkpoint, Step::Truncate(6)]);
     steps.extend([plain(2, 150), Step::Commit, Step::Restart, plain(2, 90), Step::Commit, Step::Roll]);
     check("truncations of journaled batches", small_segments(5000), &steps);
+}
+
+/// Checks `steps` on a tiered log with the remote batch 0..2 and the local batches 2..4 and 4..6.
+fn check_tiered(workload: &str, steps: &[Step]) {
+    let tiering = Some(TieringConfig { local_retention_bytes: Some(1), ..TieringConfig::default() });
+    let before = [plain(0, 10), Step::Roll, plain(0, 10), plain(0, 10), Step::Flush, Step::Retain];
+    let after = [Step::Flush, plain(1, 10), Step::Commit, Step::Restart];
+    check(workload, LogConfig { tiering, ..small_segments(900) }, &[&before, steps, &after].concat());
+}
+
+/// Found by seed 440: the truncation removes every leader epoch.
+#[test]
+fn tiered_truncation_below_flushed_log_start_survives_every_crash() {
+    check_tiered("below a flushed start", &[Step::DeleteBefore(5), Step::Flush, Step::Truncate(5)]);
+}
+
+#[test]
+fn tiered_truncation_below_unflushed_log_start_survives_every_crash() {
+    check_tiered("below an unflushed start", &[Step::DeleteBefore(5), Step::Truncate(5)]);
+}
+
+#[test]
+fn tiered_truncation_to_log_start_survives_every_crash() {
+    check_tiered("to the start", &[Step::DeleteBefore(4), Step::Truncate(4)]);
 }
 
 /// The checker detects a violated guarantee: here, a flush that never happened.

@@ -6,7 +6,6 @@
 use ottla_protocol::random::Random;
 
 use super::*;
-use crate::config::TieringConfig;
 
 /// Number of crashes in a normal test run.
 const COUNT_DEFAULT: u64 = 3_000;

@@ -161,8 +161,8 @@ impl Log {
         }
         log.truncation_markers = truncation_markers;
         let checkpointed_start = log.validated_log_start_offset(context.log_start_offset, &mut report);
-        let first_epoch = log.epochs.entries().first().map(|entry| entry.start_offset);
-        let marked_start = log_start::marked(&entries).min(first_epoch).unwrap_or(Offset::ZERO);
+        let marked = log_start::marked(&entries).filter(|_| epochs_are_known);
+        let marked_start = marked.min(log.marked_start_max()).unwrap_or(Offset::ZERO);
         let durable_to =
             context.recovery_point.min(log.truncation_markers.first().unwrap_or(Offset(i64::MAX)));
         let journaled = context.journaled.as_deref();
@@ -422,6 +422,15 @@ impl Log {
             report.unverified_log_start = Some(checkpoint);
         }
         checkpoint.min(confirmed)
+    }
+
+    /// Returns the offset up to which the stored leader epochs confirm a log start marker.
+    ///
+    /// A truncation to or below the log start offset leaves no epoch. The marker may then be stale, and must
+    /// not hide local records, but it still shows that the remote records of a tiered log are deleted.
+    fn marked_start_max(&self) -> Option<Offset> {
+        let first_epoch = self.epochs.entries().first().map(|entry| entry.start_offset);
+        first_epoch.or_else(|| self.is_tiered().then(|| self.segments[0].base_offset))
     }
 
     /// Creates an empty first segment.

@@ -6,7 +6,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
 use super::nonblocking::DeferredWork;
-use super::{Log, Unlink};
+use super::{Log, Unlink, log_start};
 use crate::batch_scanner::{Access, ReadFault};
 use crate::error::StorageError;
 use crate::io::OpenMode;
@@ -59,6 +59,11 @@ impl Log {
         self.epochs.truncate_from_end(offset);
         self.lacks_producers = true;
         if is_start_lowered {
+            if self.is_tiered() {
+                // The deletion of the remote records must be durable before their epochs are dropped.
+                log_start::create_marker(&*self.disk, &self.dir, offset)?;
+                self.disk.sync_dir(&self.dir)?;
+            }
             // The stored epochs would confirm the marker of the old log start offset, which would hide new
             // records.
             let entries = self.epochs.entries().to_vec();
