@@ -476,6 +476,25 @@ fn tiered_truncation_to_log_start_survives_every_crash() {
     check_tiered("to the start", &[Step::DeleteBefore(4), Step::Truncate(4)]);
 }
 
+#[test]
+fn stale_checkpoint_hides_no_records_appended_below_it() {
+    let appends = [Step::Flush, plain(1, 10), Step::Commit];
+    // With the retention, the truncation is below the first segment.
+    for deletion in [Step::Flush, Step::Retain] {
+        for after in [&appends[1..2], &appends[..2], &appends[..]] {
+            let mut steps = vec![plain(0, 10), plain(0, 10), Step::Roll, plain(0, 10), plain(0, 10)];
+            steps.extend([Step::DeleteBefore(6), Step::Flush, deletion.clone(), Step::Flush]);
+            steps.extend([Step::Checkpoint, Step::Truncate(2)]);
+            let mut run = Run::new(small_segments(900));
+            steps.iter().chain(after).for_each(|step| run.step(step));
+            run.log.disk.crash(CrashMode::ProcessKill);
+            let mut log = open(&run.log.disk, &run.log.config, &run.guarantee, "stale checkpoint");
+            let offsets = log.log().log_start_offset().0..log.log().log_end_offset().0;
+            assert_eq!(offsets, 2..4, "{deletion:?}, then {} steps", after.len());
+        }
+    }
+}
+
 /// The checker detects a violated guarantee: here, a flush that never happened.
 #[test]
 #[should_panic(expected = "durable up to 4")]

@@ -415,8 +415,10 @@ impl Log {
     /// on disk or at the first segment's base offset, whichever is higher. A value that is too low only
     /// exposes deleted records that still exist.
     fn validated_log_start_offset(&self, checkpoint: Offset, report: &mut RecoveryReport) -> Offset {
-        // Without leader epochs, the checkpoint is the only source.
-        let Some(first) = self.epochs.entries().first() else { return checkpoint };
+        let Some(first) = self.epochs.entries().first() else {
+            // A truncation below the log start offset leaves no epochs, and the checkpoint may predate it.
+            return self.truncation_markers.first().map_or(checkpoint, |offset| offset.min(checkpoint));
+        };
         let confirmed = first.start_offset.max(self.implied_log_start());
         if checkpoint > confirmed {
             report.unverified_log_start = Some(checkpoint);

@@ -33,7 +33,9 @@ impl Log {
             // Restarting a tiered log at `offset` would raise its log start offset, which deletes remote
             // records.
             let start = if self.is_tiered() { Offset::ZERO } else { offset };
-            return self.truncate_fully_and_start_at(start, None, now);
+            let unlink = self.truncate_fully_and_start_at(start, None, now)?;
+            // The stored epochs would confirm the old log start offset, which would hide new records.
+            return self.write_epochs(&[]).map(|()| unlink);
         }
         let offset = self.batch_boundary_at(offset)?;
         debug_assert!(offset < self.log_end_offset, "a batch boundary is within the log");
