@@ -251,7 +251,18 @@ pub enum NodeMessage {
     ShardStopped {
         /// The shard that has stopped.
         shard: ShardId,
-        /// `true` if all its logs were closed and flushed.
-        is_clean: bool,
+        /// The worst outcome among its logs.
+        outcome: StopOutcome,
     },
+}
+
+/// The state in which a shutdown leaves logs, ordered from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StopOutcome {
+    /// They are flushed and closed.
+    Clean,
+    /// A log still awaits its recovery from an earlier crash. This process has lost nothing.
+    Unrecovered,
+    /// A log has failed, or its job hangs. Written records may be lost.
+    Failed,
 }

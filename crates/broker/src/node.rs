@@ -67,7 +67,7 @@ use ottla_storage::io::Disk;
 use crate::budget::BrokerBudgets;
 use crate::config::log_levels::LogLevels;
 use crate::kraft_level::KRaftLevel;
-use crate::message::{BootedLogDir, NodeMessage, ProducerIdBlock};
+use crate::message::{BootedLogDir, NodeMessage, ProducerIdBlock, StopOutcome};
 use crate::peer::{PeerChannel, PeerResponse};
 use crate::quota::client::{Meter, QuotaAccount};
 use crate::quota::mutation::MutationQuotas;
@@ -169,8 +169,8 @@ pub struct Node {
     phase: Phase,
     shards_ready: BTreeSet<ShardId>,
     shards_stopped: BTreeSet<ShardId>,
-    /// `true` while every stopped shard has closed its logs cleanly.
-    is_stop_clean: bool,
+    /// The worst outcome among the stopped shards.
+    stop_outcome: StopOutcome,
     /// See [`NodeInput::Stalled`].
     is_stalled: bool,
     snapshots: SnapshotSchedule,
@@ -240,7 +240,7 @@ impl Node {
             phase,
             shards_ready: BTreeSet::new(),
             shards_stopped: BTreeSet::new(),
-            is_stop_clean: true,
+            stop_outcome: StopOutcome::Clean,
             is_stalled: false,
             snapshots: SnapshotSchedule {
                 config: config.metadata_log,
@@ -411,9 +411,9 @@ impl Node {
                 self.is_stalled = is_stalled;
                 Ok(())
             }
-            NodeInput::FromShard(NodeMessage::ShardStopped { shard, is_clean }) => {
+            NodeInput::FromShard(NodeMessage::ShardStopped { shard, outcome }) => {
                 self.shards_stopped.insert(shard);
-                self.is_stop_clean &= is_clean;
+                self.stop_outcome = self.stop_outcome.max(outcome);
                 Ok(())
             }
             NodeInput::Stop => {

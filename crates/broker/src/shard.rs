@@ -844,9 +844,9 @@ impl Shard {
     }
 
     fn maybe_finish_stop(&mut self) {
-        let Some(is_clean) = self.replicas.shutdown_result() else { return };
+        let Some(outcome) = self.replicas.shutdown_result() else { return };
         self.has_stopped = true;
-        self.cx.rpc.push(ShardEffect::ToNode(NodeMessage::ShardStopped { shard: self.cx.id, is_clean }));
+        self.cx.rpc.push(ShardEffect::ToNode(NodeMessage::ShardStopped { shard: self.cx.id, outcome }));
         self.cx.rpc.push(ShardEffect::Stopped);
     }
 }

@@ -79,7 +79,7 @@ impl Harness {
         for shard in 0..2 {
             self.handle(NodeInput::FromShard(NodeMessage::ShardStopped {
                 shard: ShardId(shard),
-                is_clean: true,
+                outcome: StopOutcome::Clean,
             }));
         }
         self.run();

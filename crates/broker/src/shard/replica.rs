@@ -15,6 +15,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, PartitionId};
 use ottla_storage::compaction::{CleanError, CleaningStep};
 
+use crate::message::StopOutcome;
 use crate::shard::context::ShardContext;
 use crate::shard::log_manager::dirs::LogDirs;
 use crate::shard::log_manager::{LogEvent, LogManager, Logs};
@@ -109,8 +110,8 @@ pub(crate) struct ReplicaManager {
     deleted_topic_names: VecDeque<Arc<str>>,
     /// Set once a stopping shard has handed its logs to the jobs that close them.
     has_closed_logs: bool,
-    /// Cleared if a log could not be closed cleanly, so that the next start runs recovery.
-    is_close_clean: bool,
+    /// The worst outcome among the closed logs. Unless it is clean, the next start runs recovery.
+    stop_outcome: StopOutcome,
 }
 
 impl ReplicaManager {
@@ -138,7 +139,7 @@ impl ReplicaManager {
             reconfigured: Vec::new(),
             deleted_topic_names: VecDeque::new(),
             has_closed_logs: false,
-            is_close_clean: true,
+            stop_outcome: StopOutcome::Clean,
         }
     }
 

@@ -28,7 +28,7 @@ use crate::budget::BrokerBudgets;
 use crate::config::source::ConfigResolver;
 use crate::kraft_level::KRaftLevel;
 use crate::message::{
-    BootedLogDir, NodeMessage, NodeRequest, PartitionCheckpoint, ProducerIdBlock, ReplicaDir,
+    BootedLogDir, NodeMessage, NodeRequest, PartitionCheckpoint, ProducerIdBlock, ReplicaDir, StopOutcome,
 };
 use crate::metrics::{ShardMetrics, TopicCounters};
 use crate::node::{read_journal, recover_interrupted_moves};
@@ -389,7 +389,7 @@ impl BrokerHost {
         self.run_jobs();
         assert!(self.has_stopped());
         let stopped = self.to_node.iter().filter_map(|input| match input {
-            NodeMessage::ShardStopped { is_clean, .. } => Some(*is_clean),
+            NodeMessage::ShardStopped { outcome, .. } => Some(*outcome == StopOutcome::Clean),
             _ => None,
         });
         let stopped: Vec<bool> = stopped.collect();

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ottla_storage::log::FlushTicket;
 
+use crate::message::StopOutcome;
 use crate::node::job::{CloseLogDir, Work};
 use crate::node::lifecycle::controller_channel::UnscannedDirectories;
 use crate::node::{DesiredBrokerState, Node, NodeEffect, NodeFailure, Phase};
@@ -104,7 +105,8 @@ impl Node {
         {
             return self.close_unscanned(unscanned, metadata_log);
         }
-        if !self.is_stop_clean {
+        // With unrecovered logs the replicas stay eligible leaders, as they do after a kill.
+        if self.stop_outcome == StopOutcome::Failed {
             self.remove_incarnation_files();
         }
         let closing = self.checkpoints.close(self.now.mono);
@@ -112,7 +114,7 @@ impl Node {
         for (log_dir, dir, files) in closing {
             let is_metadata = dir.path() == self.metadata_dir;
             // The checkpoints of a shard that then failed to close its logs may claim more than is on disk.
-            let files = files.filter(|_| self.is_stop_clean);
+            let files = files.filter(|_| self.stop_outcome == StopOutcome::Clean);
             let clean_shutdown = files.is_some().then_some(self.broker_epoch);
             let metadata_log = if is_metadata { metadata_log.take() } else { None };
             let files = files.unwrap_or_default();

@@ -39,7 +39,7 @@ fn run_incarnation(disk: &SimulatedDisk, seed: u64) -> Acknowledged {
     for shard in 0..2 {
         harness.handle(NodeInput::FromShard(NodeMessage::ShardStopped {
             shard: ShardId(shard),
-            is_clean: true,
+            outcome: StopOutcome::Clean,
         }));
     }
     harness.run();

@@ -433,7 +433,10 @@ fn stopping_active_controller_decides_nothing_after_resigning() {
         node_request(id, (ApiKey::BrokerHeartbeat, 1), "CONTROLLER", Bytes::from(request.to_vec(1)));
     // The first input makes the node resign, and the second arrives before effects are polled.
     let node = &mut cluster.nodes.get_mut(&leader).unwrap().node;
-    node.handle(NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(0), is_clean: true }), now);
+    node.handle(
+        NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(0), outcome: StopOutcome::Clean }),
+        now,
+    );
     assert!(matches!(node.phase, Phase::Resigning(_)));
     node.handle(heartbeat, now);
     cluster.drain(leader);

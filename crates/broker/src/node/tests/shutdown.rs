@@ -70,7 +70,7 @@ fn request_before_shutdown_gets_response() {
     for shard in 0..2 {
         harness.handle(NodeInput::FromShard(NodeMessage::ShardStopped {
             shard: ShardId(shard),
-            is_clean: true,
+            outcome: StopOutcome::Clean,
         }));
     }
     harness.run();
@@ -105,13 +105,34 @@ fn shard_that_fails_to_close_logs_makes_shutdown_unclean() {
         entries: vec![entry("orders", 7)],
     }));
     harness.handle(NodeInput::Stop);
-    harness.handle(NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(0), is_clean: false }));
-    harness.handle(NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(1), is_clean: true }));
+    harness.handle(NodeInput::FromShard(NodeMessage::ShardStopped {
+        shard: ShardId(0),
+        outcome: StopOutcome::Failed,
+    }));
+    harness.handle(NodeInput::FromShard(NodeMessage::ShardStopped {
+        shard: ShardId(1),
+        outcome: StopOutcome::Clean,
+    }));
     harness.run();
     assert!(matches!(harness.effects.last(), Some(NodeEffect::Stopped)));
     for file in ["/a/.kafka_cleanshutdown", "/b/.kafka_cleanshutdown", "/b/recovery-point-offset-checkpoint"]
     {
         assert_eq!(harness.file(file), None, "{file}");
+    }
+}
+
+#[test]
+fn only_failed_logs_end_eligibility_at_shutdown() {
+    for (outcome, stays_eligible) in [(StopOutcome::Unrecovered, true), (StopOutcome::Failed, false)] {
+        let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
+        harness.handle(NodeInput::Stop);
+        for (shard, outcome) in [(ShardId(0), outcome), (ShardId(1), StopOutcome::Unrecovered)] {
+            harness.handle(NodeInput::FromShard(NodeMessage::ShardStopped { shard, outcome }));
+        }
+        harness.run();
+        assert!(matches!(harness.effects.last(), Some(NodeEffect::Stopped)));
+        assert_eq!(harness.file("/b/.kafka_cleanshutdown"), None);
+        assert_eq!(harness.file("/b/.ottla_incarnation").is_some(), stays_eligible, "{outcome:?}");
     }
 }
 

@@ -8,6 +8,7 @@ use ottla_storage::log::Log;
 
 use super::ReplicaManager;
 use super::partition::{LogState, Partition};
+use crate::message::StopOutcome;
 use crate::shard::context::ShardContext;
 
 impl ReplicaManager {
@@ -40,15 +41,16 @@ impl ReplicaManager {
             match partition.take_log() {
                 LogState::Open(log) => by_dir.entry(partition.log_dir()).or_default().push(*log),
                 // A log that has not been recovered since a crash must be recovered at the next start.
-                LogState::Closed { open, is_new, .. } => {
-                    self.is_close_clean &= is_new || open.had_clean_shutdown
+                LogState::Closed { open, is_new: false, .. } if !open.had_clean_shutdown => {
+                    self.stop_outcome = self.stop_outcome.max(StopOutcome::Unrecovered)
                 }
                 LogState::Busy { .. } => unreachable!("no job has a log"),
                 // A log that failed to open, or whose job hangs, must be checked again. A failed directory is
                 // never marked clean anyway.
-                LogState::Offline => {
-                    self.is_close_clean &= self.logs.dirs().get(partition.log_dir()).is_offline
+                LogState::Offline if !self.logs.dirs().get(partition.log_dir()).is_offline => {
+                    self.stop_outcome = StopOutcome::Failed
                 }
+                LogState::Closed { .. } | LogState::Offline => {}
             }
         }
         for (dir_index, logs) in by_dir {
@@ -67,19 +69,18 @@ impl ReplicaManager {
     pub(crate) fn on_logs_closed(&mut self, result: Result<(), StorageError>) {
         if let Err(error) = result {
             tracing::error!(%error, "failed to close logs; the next start will recover them");
-            self.is_close_clean = false;
+            self.stop_outcome = StopOutcome::Failed;
         }
         self.logs.on_closed_flushed();
     }
 
-    /// After [`Self::stop`], returns `None` while jobs are in flight, and then whether all logs were closed
-    /// cleanly.
-    pub(crate) fn shutdown_result(&self) -> Option<bool> {
+    /// After [`Self::stop`], returns `None` while jobs are in flight, and then the outcome.
+    pub(crate) fn shutdown_result(&self) -> Option<StopOutcome> {
         // A flush in flight may fail, and no later flush of the same file would report that.
         let is_busy = !self.has_closed_logs
             || self.logs.is_busy()
             || self.moves.is_running()
             || self.partitions.values().any(Partition::is_flushing);
-        (!is_busy).then_some(self.is_close_clean)
+        (!is_busy).then_some(self.stop_outcome)
     }
 }

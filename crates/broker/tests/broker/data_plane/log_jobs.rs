@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use ottla_broker::message::NodeMessage;
+use ottla_broker::message::{NodeMessage, StopOutcome};
 use ottla_broker::request::RequestId;
 use ottla_broker::shard::ShardInput;
 use ottla_broker::shard::job::Job;
@@ -189,6 +189,17 @@ fn stop_waits_for_job_and_closes_its_log_cleanly() {
 }
 
 #[test]
+fn stop_before_recovery_is_unclean_but_no_failure() {
+    let mut host = after_kill();
+    host.stop();
+    let outcomes = host.to_node.iter().filter_map(|message| match message {
+        NodeMessage::ShardStopped { outcome, .. } => Some(*outcome),
+        _ => None,
+    });
+    assert_eq!(outcomes.max(), Some(StopOutcome::Unrecovered));
+}
+
+#[test]
 fn unused_logs_are_opened_a_few_at_a_time() {
     let topics = vec![Topic { partitions: 100, ..ORDERS }];
     let mut host = setup::start(Options { topics, ..Options::default() });
@@ -228,7 +239,11 @@ fn stop_flushes_other_logs_if_job_hangs_in_stalled_directory() {
     host.handle_all(|| ShardInput::LogDirStalled { log_dir: 0, is_stalled: true });
     host.run_jobs();
     assert!(host.has_stopped());
-    assert!(host.to_node.iter().any(|it| matches!(it, NodeMessage::ShardStopped { is_clean: false, .. })));
+    assert!(
+        host.to_node
+            .iter()
+            .any(|it| matches!(it, NodeMessage::ShardStopped { outcome: StopOutcome::Failed, .. }))
+    );
     drop(hanging);
 }
 
