@@ -20,8 +20,8 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use crate::append::AppendOrigin;
 use crate::config::{LogConfig, TieringConfig};
-use crate::io::Disk;
-use crate::io::simulated::{CrashMode, DiskFork, SimulatedDisk};
+use crate::io::simulated::{CrashMode, DiskFork, Fault, FaultKind, SimulatedDisk};
+use crate::io::{Disk, Operation};
 use crate::journal::{self, Journal, JournalContents};
 use crate::log::{Log, OpenContext};
 use crate::recovery::OnCorruption;
@@ -476,21 +476,42 @@ fn tiered_truncation_to_log_start_survives_every_crash() {
     check_tiered("to the start", &[Step::DeleteBefore(4), Step::Truncate(4)]);
 }
 
+/// Returns a log with the checkpointed log start offset 6. With [`Step::Retain`] as `deletion`, its first
+/// segment begins at 4, and otherwise at 0.
+fn with_checkpointed_start(deletion: &Step) -> Run {
+    let mut steps = vec![plain(0, 10), plain(0, 10), Step::Roll, plain(0, 10), plain(0, 10)];
+    steps.extend([Step::DeleteBefore(6), Step::Flush, deletion.clone(), Step::Flush, Step::Checkpoint]);
+    let mut run = Run::new(small_segments(900));
+    steps.iter().for_each(|step| run.step(step));
+    run
+}
+
+fn offsets_after_kill(run: &Run) -> std::ops::Range<i64> {
+    run.log.disk.crash(CrashMode::ProcessKill);
+    let mut log = open(&run.log.disk, &run.log.config, &run.guarantee, "stale checkpoint");
+    log.log().log_start_offset().0..log.log().log_end_offset().0
+}
+
+#[test]
+fn truncation_below_log_start_is_completed_after_full_disk() {
+    for deletion in [Step::Flush, Step::Retain] {
+        let mut run = with_checkpointed_start(&deletion);
+        let kind = FaultKind::Full { torn: 0 };
+        run.log.disk.inject(Fault { operation: Some(Operation::Write), after: 0, count: 1, kind });
+        assert!(run.log.log().truncate_to(Offset(2), at(0).wall).is_err_and(|error| error.is_full()));
+        [Step::Truncate(2), plain(1, 10)].iter().for_each(|step| run.step(step));
+        assert_eq!(offsets_after_kill(&run), 2..4, "{deletion:?}");
+    }
+}
+
 #[test]
 fn stale_checkpoint_hides_no_records_appended_below_it() {
     let appends = [Step::Flush, plain(1, 10), Step::Commit];
-    // With the retention, the truncation is below the first segment.
     for deletion in [Step::Flush, Step::Retain] {
         for after in [&appends[1..2], &appends[..2], &appends[..]] {
-            let mut steps = vec![plain(0, 10), plain(0, 10), Step::Roll, plain(0, 10), plain(0, 10)];
-            steps.extend([Step::DeleteBefore(6), Step::Flush, deletion.clone(), Step::Flush]);
-            steps.extend([Step::Checkpoint, Step::Truncate(2)]);
-            let mut run = Run::new(small_segments(900));
-            steps.iter().chain(after).for_each(|step| run.step(step));
-            run.log.disk.crash(CrashMode::ProcessKill);
-            let mut log = open(&run.log.disk, &run.log.config, &run.guarantee, "stale checkpoint");
-            let offsets = log.log().log_start_offset().0..log.log().log_end_offset().0;
-            assert_eq!(offsets, 2..4, "{deletion:?}, then {} steps", after.len());
+            let mut run = with_checkpointed_start(&deletion);
+            [Step::Truncate(2)].iter().chain(after).for_each(|step| run.step(step));
+            assert_eq!(offsets_after_kill(&run), 2..4, "{deletion:?}, then {} steps", after.len());
         }
     }
 }

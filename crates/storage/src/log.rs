@@ -120,6 +120,8 @@ pub struct Log {
     producers: ProducerStates,
     /// Rebuilding the producer state failed after a truncation. It must be retried before the next write.
     lacks_producers: bool,
+    /// A truncation has lowered the log start offset. The epochs must be stored before the next write.
+    is_start_lowered: bool,
     /// End offsets of the producer snapshots on disk.
     snapshots: BTreeSet<Offset>,
     /// Snapshots left by a crash that must not be loaded.

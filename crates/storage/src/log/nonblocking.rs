@@ -19,7 +19,7 @@ pub(super) enum DeferredWork {
     RebuildTransactions(Offset),
     /// Every transaction index whose file has disappeared.
     RestoreTransactionIndexes,
-    RebuildProducers,
+    CompleteTruncation,
     /// The producer snapshot at this offset.
     RebuildSnapshot(Offset),
     /// The verification of the segment with this base offset, after a read of it has failed.
@@ -57,7 +57,7 @@ impl Log {
                 self.recover_transaction_index(base_offset)
             }
             Some(DeferredWork::RestoreTransactionIndexes) => self.restore_transaction_indexes(),
-            Some(DeferredWork::RebuildProducers) => self.complete_producers(now),
+            Some(DeferredWork::CompleteTruncation) => self.complete_truncation(now),
             Some(DeferredWork::RebuildSnapshot(offset)) => self.rebuild_snapshot(offset),
             Some(DeferredWork::FindCorruptRanges(base_offset)) => self.find_corrupt_ranges(base_offset),
         }

@@ -282,6 +282,7 @@ impl Log {
             epochs: LeaderEpochs::default(),
             producers: ProducerStates::default(),
             lacks_producers: false,
+            is_start_lowered: false,
             snapshots: BTreeSet::new(),
             untrusted_snapshots: UntrustedSnapshots::default(),
             recent: RecentBatches::default(),

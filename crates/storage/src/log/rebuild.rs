@@ -101,17 +101,6 @@ impl Log {
         self.load_producers(self.log_end_offset, now)
     }
 
-    /// Retries rebuilding the producer state if that failed after a truncation, for example for lack of file
-    /// descriptors.
-    pub(super) fn complete_producers(&mut self, now: Timestamp) -> Result<(), StorageError> {
-        if self.lacks_producers {
-            self.defer_if_nonblocking(DeferredWork::RebuildProducers)?;
-            self.rebuild_producers(now)?;
-            self.lacks_producers = false;
-        }
-        Ok(())
-    }
-
     /// Loads the producer state as of `end`.
     pub(super) fn load_producers(&mut self, end: Offset, now: Timestamp) -> Result<(), StorageError> {
         self.producers.clear();

@@ -265,7 +265,7 @@ impl Log {
         self.sync.mark_dir_changed();
         self.disk.sync_dir(&self.dir)?;
         self.sync.set_log_start_offset(log_start_offset);
-        self.complete_producers(now).map(|()| unlink)
+        self.complete_truncation(now).map(|()| unlink)
     }
 
     /// Returns the index of the first closed segment with batches, from the one that contains `offset` on.

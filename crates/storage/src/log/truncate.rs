@@ -23,7 +23,7 @@ impl Log {
     /// batch's earlier records; Ottla fetches them again.
     pub fn truncate_to(&mut self, offset: Offset, now: Timestamp) -> Result<Unlink, StorageError> {
         self.check_usable()?;
-        self.complete_producers(now)?;
+        self.complete_truncation(now)?;
         if offset >= self.log_end_offset {
             self.epochs.truncate_from_end(self.log_end_offset);
             return Ok(Unlink::default());
@@ -33,9 +33,10 @@ impl Log {
             // Restarting a tiered log at `offset` would raise its log start offset, which deletes remote
             // records.
             let start = if self.is_tiered() { Offset::ZERO } else { offset };
-            let unlink = self.truncate_fully_and_start_at(start, None, now)?;
-            // The stored epochs would confirm the old log start offset, which would hide new records.
-            return self.write_epochs(&[]).map(|()| unlink);
+            let truncated = self.truncate_fully_and_start_at(start, None, now);
+            // It may have failed after it emptied the log.
+            self.is_start_lowered = self.log_end_offset == start;
+            return truncated.and_then(|unlink| self.complete_truncation(now).map(|()| unlink));
         }
         let offset = self.batch_boundary_at(offset)?;
         debug_assert!(offset < self.log_end_offset, "a batch boundary is within the log");
@@ -56,23 +57,39 @@ impl Log {
             self.drop_snapshot(snapshot, &mut unlink)?;
         }
         self.log_end_offset = offset;
-        let is_start_lowered = offset < self.log_start_offset;
+        self.is_start_lowered = offset < self.log_start_offset;
         self.log_start_offset = self.log_start_offset.min(offset);
         self.epochs.truncate_from_end(offset);
         self.lacks_producers = true;
-        if is_start_lowered {
-            if self.is_tiered() {
-                // The deletion of the remote records must be durable before their epochs are dropped.
-                log_start::create_marker(&*self.disk, &self.dir, offset)?;
-                self.disk.sync_dir(&self.dir)?;
-            }
-            // The stored epochs would confirm the marker of the old log start offset, which would hide new
-            // records.
-            let entries = self.epochs.entries().to_vec();
-            self.write_epochs(&entries)?;
+        self.complete_truncation(now).map(|()| unlink)
+    }
+
+    /// Runs the last steps of a truncation. Every write retries them if they have failed, for example for
+    /// lack of disk space or file descriptors.
+    pub(super) fn complete_truncation(&mut self, now: Timestamp) -> Result<(), StorageError> {
+        if self.is_start_lowered {
+            self.defer_if_nonblocking(DeferredWork::CompleteTruncation)?;
+            self.store_lowered_start()?;
+            self.is_start_lowered = false;
         }
-        self.complete_producers(now)?;
-        Ok(unlink)
+        if self.lacks_producers {
+            self.defer_if_nonblocking(DeferredWork::CompleteTruncation)?;
+            self.rebuild_producers(now)?;
+            self.lacks_producers = false;
+        }
+        Ok(())
+    }
+
+    /// Replaces the stored epochs. They would confirm the old log start offset, which would hide new records.
+    #[cold]
+    fn store_lowered_start(&mut self) -> Result<(), StorageError> {
+        if self.is_tiered() && self.log_start_offset > Offset::ZERO {
+            // The deletion of the remote records must be durable before their epochs are dropped.
+            log_start::create_marker(&*self.disk, &self.dir, self.log_start_offset)?;
+            self.disk.sync_dir(&self.dir)?;
+        }
+        let entries = self.epochs.entries().to_vec();
+        self.write_epochs(&entries)
     }
 
     /// Returns the base offset of the batch that contains `offset`, or `offset` if there is none. A gap
