@@ -51,9 +51,9 @@ fn cluster_with_probe_results(results: &[PeerError]) -> (Harness, i64) {
     heartbeat(&mut harness, response.broker_epoch);
     assert!(!harness.node.image().cluster.broker(OTHER).unwrap().fenced);
     for result in results {
-        for probe in take_probes(&mut harness) {
-            harness.handle(NodeInput::PeerResponse(PeerResponse::to(&probe, Err(*result))));
-        }
+        let probes = take_probes(&mut harness);
+        assert_eq!(probes.len(), 1);
+        harness.handle(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(*result))));
     }
     harness.effects.clear();
     (harness, response.broker_epoch)
