@@ -261,8 +261,8 @@ pub enum NodeMessage {
 pub enum StopOutcome {
     /// They are flushed and closed.
     Clean,
-    /// A log still awaits its recovery from an earlier crash. This process has lost nothing.
+    /// A log still awaits its recovery, or has failed to open. This process has lost nothing.
     Unrecovered,
-    /// A log has failed, or its job hangs. Written records may be lost.
+    /// A log has failed to close, or its job hangs. Written records may be lost.
     Failed,
 }

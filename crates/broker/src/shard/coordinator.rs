@@ -772,7 +772,7 @@ impl CoordinatorRuntime {
             }
             // The cause may be transient, such as too many open files. If the log is offline, another replica
             // will lead.
-            return if matches!(partition.log_state(), LogState::Offline) {
+            return if matches!(partition.log_state(), LogState::Offline(_)) {
                 Ok(false)
             } else {
                 Err(loader::LoadError::Unopened(error))

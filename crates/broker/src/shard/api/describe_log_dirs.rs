@@ -79,7 +79,7 @@ fn sorted(mut partitions: Vec<DescribeLogDirsPartition>) -> Vec<DescribeLogDirsP
 fn describe_copy(partition: &Partition, copy: &CopyState) -> DescribeLogDirsPartition {
     let end = match partition.log_state() {
         LogState::Open(log) => log.log_end_offset(),
-        LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => copy.end_offset,
+        LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline(_) => copy.end_offset,
     };
     DescribeLogDirsPartition {
         partition_index: partition.id().partition,
@@ -96,7 +96,7 @@ fn describe(partition: &Partition) -> DescribeLogDirsPartition {
             (i64::try_from(log.size()).unwrap_or(i64::MAX), lag.max(0))
         }
         LogState::Closed { .. } | LogState::Busy { .. } => (0, 0),
-        LogState::Offline => (-1, -1),
+        LogState::Offline(_) => (-1, -1),
     };
     DescribeLogDirsPartition {
         partition_index: partition.id().partition,

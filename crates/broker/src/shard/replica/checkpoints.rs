@@ -137,7 +137,8 @@ fn checkpoint(log_dirs: &dirs::LogDirs, partition: &Partition) -> Option<Partiti
     let (recovery_point, log_start_offset) = match partition.log_state() {
         LogState::Open(log) => (log.recovery_point_checkpoint(), log.log_start_checkpoint()),
         LogState::Closed { open, is_new: false, .. } => (open.recovery_point, open.log_start_offset),
-        LogState::Closed { .. } | LogState::Offline => return None,
+        LogState::Offline(Some(kept)) => (kept.recovery_point, kept.log_start_offset),
+        LogState::Closed { .. } | LogState::Offline(None) => return None,
         LogState::Busy { recovery_point, log_start_offset, .. } => (*recovery_point, *log_start_offset),
     };
     Some(PartitionCheckpoint {
@@ -149,7 +150,9 @@ fn checkpoint(log_dirs: &dirs::LogDirs, partition: &Partition) -> Option<Partiti
         high_watermark: partition.high_watermark(),
         cleaned_up_to: match partition.log_state() {
             LogState::Open(log) => log.cleaner_checkpoint(),
-            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => partition.cleaned_up_to(),
+            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline(_) => {
+                partition.cleaned_up_to()
+            }
         },
     })
 }

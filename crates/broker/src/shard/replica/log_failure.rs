@@ -25,11 +25,14 @@ impl ReplicaManager {
         }
     }
 
-    /// Takes a partition's log directory offline if a disk failure prevented its log from opening.
+    /// Takes a partition's log directory offline if a disk failure prevented its log from opening. If only
+    /// that log is unreadable, the replica gives way to the others.
     pub(super) fn fail_if_unopened(&mut self, cx: &mut ShardContext, id: PartitionId) {
-        if let Some(error) = self.partitions.get_mut(&id).and_then(|partition| partition.take_disk_failure())
-        {
+        let Some(partition) = self.partitions.get_mut(&id) else { return };
+        if let Some(error) = partition.take_disk_failure() {
             self.fail_directory(cx, id, &error);
+        } else if partition.is_unreadable() {
+            self.report_partitions(cx, [id]);
         }
     }
 

@@ -237,9 +237,9 @@ impl ReplicaManager {
             );
         }
         let state = match placement {
-            _ if is_held => LogState::Offline,
+            _ if is_held => LogState::Offline(None),
             Placement::Online(_) => LogState::Closed { partition_dir, open, is_new: found.is_none() },
-            Placement::Offline(_) => LogState::Offline,
+            Placement::Offline(_) => LogState::Offline(None),
         };
         let mut partition =
             Partition::new(id, Arc::clone(&topic.name), log_dir, topic_config, state, high_watermark);
@@ -395,7 +395,7 @@ impl ReplicaManager {
             LogState::Open(log) if removal == Removal::Stray => log.mark_stray(unique_id).map(keep),
             LogState::Open(log) => log.delete(unique_id),
             LogState::Busy { partition_dir, .. } => remove(&partition_dir),
-            LogState::Closed { .. } | LogState::Offline => self.remove_unopened(cx, &partition, remove),
+            LogState::Closed { .. } | LogState::Offline(_) => self.remove_unopened(cx, &partition, remove),
         };
         match deleted {
             Ok(unlink) => self.logs.remove_later(unlink, now.mono + delay),
@@ -426,7 +426,7 @@ impl ReplicaManager {
 
 /// Returns `true` if the controller may elect this broker: it is in the ISR, or in the ELR and its log is not
 /// reported as lost.
-fn may_lead(registration: &PartitionRegistration, id: BrokerId) -> bool {
+pub(super) fn may_lead(registration: &PartitionRegistration, id: BrokerId) -> bool {
     registration.isr.contains(&id)
         || (registration.elr.contains(&id) && registration.directory(id) != Some(DirectoryId::LOST))
 }

@@ -62,8 +62,15 @@ pub(crate) enum LogState {
         recovery_point: Offset,
         log_start_offset: Offset,
     },
-    /// The log directory failed, or the log is unreadable: offline until the broker restarts.
-    Offline,
+    /// The log directory failed, or the log is unreadable: offline until the broker restarts. An existing log
+    /// that failed to open keeps its checkpoints.
+    Offline(Option<KeptCheckpoints>),
+}
+
+/// The checkpoints of an unreadable log. With them, the next start detects records that a repair has removed.
+pub(crate) struct KeptCheckpoints {
+    pub recovery_point: Offset,
+    pub log_start_offset: Offset,
 }
 
 /// A partition of which this broker holds a replica.
@@ -375,7 +382,7 @@ impl Partition {
         }
         match &mut self.log {
             LogState::Open(log) => Some(log),
-            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => None,
+            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline(_) => None,
         }
     }
 
@@ -386,7 +393,7 @@ impl Partition {
 
     /// Removes the log permanently, because the partition is deleted or the shard stops.
     pub fn take_log(&mut self) -> LogState {
-        std::mem::replace(&mut self.log, LogState::Offline)
+        std::mem::replace(&mut self.log, LogState::Offline(None))
     }
 
     /// Replaces the log with its copy in another log directory. Returns the previous log, if it was open.
@@ -406,7 +413,7 @@ impl Partition {
         }
         match original {
             LogState::Open(original) => Some(original),
-            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => None,
+            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline(_) => None,
         }
     }
 
@@ -427,7 +434,7 @@ impl Partition {
             // Followers whose fetches are rejected appear to lag, and must not leave the ISR for that.
             replicas.resign();
         }
-        self.log = LogState::Offline;
+        self.log = LogState::Offline(None);
         self.log_job = None;
     }
 
@@ -647,7 +654,7 @@ impl Partition {
             }
             LogState::Open(_) => self.high_watermark,
             // The log may have been closed for a repair, with unsynced records.
-            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => Offset::ZERO,
+            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline(_) => Offset::ZERO,
         })
     }
 
@@ -773,7 +780,7 @@ impl Partition {
     pub fn producer_epoch(&self, producer_id: ProducerId) -> Option<ProducerEpoch> {
         match &self.log {
             LogState::Open(log) => log.producer_epoch(producer_id),
-            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => None,
+            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline(_) => None,
         }
     }
 
@@ -801,13 +808,18 @@ impl Partition {
             LogState::Closed { partition_dir, open, .. } => {
                 unsynced_size(disk, partition_dir, open.recovery_point).unwrap_or(u64::MAX)
             }
-            LogState::Open(_) | LogState::Busy { .. } | LogState::Offline => 0,
+            LogState::Open(_) | LogState::Busy { .. } | LogState::Offline(_) => 0,
         }
+    }
+
+    /// Returns `true` if the log exists but has failed to open, though its disk works.
+    pub fn is_unreadable(&self) -> bool {
+        matches!(self.log, LogState::Offline(Some(_))) && self.disk_failure.is_none()
     }
 
     /// Returns `true` unless the log is known to be unusable.
     pub fn is_online(&self) -> bool {
-        !matches!(self.log, LogState::Offline) && !self.lacks_remote_storage()
+        !matches!(self.log, LogState::Offline(_)) && !self.lacks_remote_storage()
     }
 }
 
@@ -886,7 +898,7 @@ mod tests {
         let config = BrokerConfig::resolve(&layers).unwrap();
         let topic_config = Arc::new(EffectiveTopicConfig::of_topic("t", &MetadataImage::default(), &config));
         let id = PartitionId { topic_id: TopicId::ZERO, partition: 0 };
-        Partition::new(id, "t".into(), 0, topic_config, LogState::Offline, Offset::ZERO)
+        Partition::new(id, "t".into(), 0, topic_config, LogState::Offline(None), Offset::ZERO)
     }
 
     /// Between two leaderships a producer may have written, and ended its transaction, on another broker.

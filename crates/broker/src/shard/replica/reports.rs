@@ -10,6 +10,7 @@ use ottla_metadata::image::{LeaderRecoveryState, PartitionRegistration, TopicIma
 use ottla_protocol::types::{DirectoryId, PartitionId};
 
 use super::ReplicaManager;
+use super::metadata::may_lead;
 use super::partition::LogCheck;
 use crate::message::NodeMessage;
 use crate::shard::context::ShardContext;
@@ -124,7 +125,13 @@ impl ReplicaManager {
     ) -> Option<DirectoryId> {
         let partition = self.partitions.get(&id)?;
         let known = registration.directory(cx.identity.node_id)?;
-        if !partition.is_online() {
+        if partition.is_unreadable() {
+            // The replica leaves the ISR and the ELR, as one that may lack records does.
+            let local = cx.identity.node_id;
+            if may_lead(registration, local) && registration.other_electable_replica(local).is_some() {
+                return (known != DirectoryId::UNASSIGNED).then_some(DirectoryId::UNASSIGNED);
+            }
+        } else if !partition.is_online() {
             // A leader cannot resign, but the controller replaces one whose directory is lost. The last
             // in-sync replica stays the leader: it must remain electable for the time after tiered storage is
             // disabled.

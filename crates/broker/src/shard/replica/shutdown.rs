@@ -36,7 +36,9 @@ impl ReplicaManager {
         let mut by_dir = BTreeMap::<usize, Vec<Log>>::new();
         for partition in self.partitions.values_mut() {
             if partition.has_log_job() {
+                // The job hangs, and its sync may yet fail.
                 partition.take_offline();
+                self.stop_outcome = StopOutcome::Failed;
             }
             match partition.take_log() {
                 LogState::Open(log) => by_dir.entry(partition.log_dir()).or_default().push(*log),
@@ -45,12 +47,11 @@ impl ReplicaManager {
                     self.stop_outcome = self.stop_outcome.max(StopOutcome::Unrecovered)
                 }
                 LogState::Busy { .. } => unreachable!("no job has a log"),
-                // A log that failed to open, or whose job hangs, must be checked again. A failed directory is
-                // never marked clean anyway.
-                LogState::Offline if !self.logs.dirs().get(partition.log_dir()).is_offline => {
-                    self.stop_outcome = StopOutcome::Failed
+                // A log that failed to open must be checked again. A failed directory is never marked clean.
+                LogState::Offline(_) if !self.logs.dirs().get(partition.log_dir()).is_offline => {
+                    self.stop_outcome = self.stop_outcome.max(StopOutcome::Unrecovered)
                 }
-                LogState::Closed { .. } | LogState::Offline => {}
+                LogState::Closed { .. } | LogState::Offline(_) => {}
             }
         }
         for (dir_index, logs) in by_dir {

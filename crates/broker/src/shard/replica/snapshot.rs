@@ -118,7 +118,7 @@ impl ReplicaManager {
         let log = match partition.log_state() {
             _ if !partition.is_online() => return ReplicaSnapshot::Offline,
             LogState::Open(log) => log,
-            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline => {
+            LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline(_) => {
                 return ReplicaSnapshot::Unknown;
             }
         };

@@ -188,15 +188,31 @@ fn stop_waits_for_job_and_closes_its_log_cleanly() {
     assert_eq!(entry.recovery_point.0, 3);
 }
 
-#[test]
-fn stop_before_recovery_is_unclean_but_no_failure() {
-    let mut host = after_kill();
-    host.stop();
+fn stop_outcome(host: &BrokerHost) -> Option<StopOutcome> {
     let outcomes = host.to_node.iter().filter_map(|message| match message {
         NodeMessage::ShardStopped { outcome, .. } => Some(*outcome),
         _ => None,
     });
-    assert_eq!(outcomes.max(), Some(StopOutcome::Unrecovered));
+    outcomes.max()
+}
+
+#[test]
+fn stop_before_recovery_is_unclean_but_no_failure() {
+    let mut host = after_kill();
+    host.stop();
+    assert_eq!(stop_outcome(&host), Some(StopOutcome::Unrecovered));
+}
+
+#[test]
+fn stop_after_log_failed_to_open_is_unclean_but_no_failure() {
+    let mut host = setup::broker();
+    host.call(&produce(1, batch(host.now, &["a"])));
+    host.restart();
+    let other = ottla_storage::partition_metadata::format(ORDERS_AGAIN.id).into_bytes();
+    host.disk.corrupt(Path::new("/data/orders-0/partition.metadata"), |bytes| bytes.clone_from(&other));
+    assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["b"])))), (STORAGE_ERROR, -1));
+    host.stop();
+    assert_eq!(stop_outcome(&host), Some(StopOutcome::Unrecovered));
 }
 
 #[test]
@@ -239,11 +255,7 @@ fn stop_flushes_other_logs_if_job_hangs_in_stalled_directory() {
     host.handle_all(|| ShardInput::LogDirStalled { log_dir: 0, is_stalled: true });
     host.run_jobs();
     assert!(host.has_stopped());
-    assert!(
-        host.to_node
-            .iter()
-            .any(|it| matches!(it, NodeMessage::ShardStopped { outcome: StopOutcome::Failed, .. }))
-    );
+    assert_eq!(stop_outcome(&host), Some(StopOutcome::Failed));
     drop(hanging);
 }
 

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use ottla_broker::testkit::metadata::ORDERS_AGAIN;
 use ottla_protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
@@ -181,6 +182,39 @@ fn eligible_replica_with_removed_log_gives_way_to_intact_one() {
             });
         }
     }
+}
+
+/// Restarts broker 1 with a log that fails to open, while broker 2 is down.
+fn restart_with_unreadable_log(cluster: &mut Cluster) {
+    cluster.advance(seconds(6));
+    [2, 1].into_iter().for_each(|id| take_down(cluster, id));
+    let metadata = Path::new(DIRECTORY).join("partition.metadata");
+    let other = ottla_storage::partition_metadata::format(ORDERS_AGAIN.id).into_bytes();
+    cluster.disk(1).corrupt(&metadata, |bytes| bytes.clone_from(&other));
+    cluster.start_trusted(1);
+    cluster.advance(seconds(12));
+}
+
+#[test]
+fn eligible_replica_with_unreadable_log_gives_way_to_intact_one() {
+    on_two_replicas(&[TWO_IN_SYNC], |cluster| {
+        restart_with_unreadable_log(cluster);
+        cluster.start_trusted(2);
+        cluster.advance(seconds(12));
+        assert_eq!(state(cluster), "2 / 2");
+    });
+}
+
+#[test]
+fn removal_of_unreadable_log_is_detected_by_its_checkpoints() {
+    on_two_replicas(&[("ack.durability", "synced")], |cluster| {
+        restart_with_unreadable_log(cluster);
+        take_down(cluster, 1);
+        REMOVALS[0](cluster.disk(1));
+        [1, 2].into_iter().for_each(|id| cluster.start_trusted(id));
+        cluster.advance(seconds(12));
+        assert_eq!(state(cluster), "-1 / ", "an empty leader would make broker 2 truncate its log");
+    });
 }
 
 #[test]

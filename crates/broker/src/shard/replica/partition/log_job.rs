@@ -22,7 +22,7 @@ use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
 use ottla_storage::log::{Log, LogFence, OpenContext, Patch};
 use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
 
-use super::{LogState, Partition};
+use super::{KeptCheckpoints, LogState, Partition};
 use crate::log_event::LogEvent;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
@@ -44,7 +44,7 @@ impl Partition {
         match &self.log {
             LogState::Open(_) => self.maybe_run_deferred_work(cx, now),
             LogState::Closed { .. } => self.begin_opening(cx, now),
-            LogState::Busy { .. } | LogState::Offline => {}
+            LogState::Busy { .. } | LogState::Offline(_) => {}
         }
         if self.awaits_remote_start() {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -173,7 +173,9 @@ impl Partition {
         {
             self.disk_failure = Some(error);
         }
-        self.log = LogState::Offline;
+        let OpenContext { recovery_point, log_start_offset, .. } = *open;
+        self.log =
+            LogState::Offline((!is_new).then_some(KeptCheckpoints { recovery_point, log_start_offset }));
     }
 
     const fn on_corruption(&self) -> OnCorruption {
