@@ -9,7 +9,7 @@ use super::failover::list_offsets;
 use super::*;
 
 /// Deletes the records before `offset` on broker 1. Returns the error code.
-fn delete_before(cluster: &mut Cluster, offset: i64) -> i16 {
+pub fn delete_before(cluster: &mut Cluster, offset: i64) -> i16 {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
     let topics = vec![DeleteRecordsTopic { name: TOPIC.to_owned(), partitions }];
     let ticket = cluster.send(1, 2, &DeleteRecordsRequest { topics, timeout_ms: 2_000 });

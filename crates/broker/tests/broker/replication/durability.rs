@@ -184,6 +184,45 @@ fn eligible_replica_with_removed_log_gives_way_to_intact_one() {
     }
 }
 
+/// Removes the segments of broker 1 after it has acknowledged the record `c`, which no checkpoint covers.
+#[track_caller]
+fn assert_gives_way_without_segments(cluster: &mut Cluster) {
+    acknowledged(cluster, 1, &["c"]);
+    cluster.kill(1, None);
+    take_down(cluster, 2);
+    cluster.fence(1);
+    let (disk, dir) = (cluster.disk(1), Path::new(DIRECTORY));
+    for entry in disk.list(dir).unwrap().iter().filter(|entry| entry.name.ends_with(".log")) {
+        disk.remove_file(&dir.join(&entry.name)).unwrap();
+    }
+    cluster.start_trusted(1);
+    cluster.advance(seconds(1));
+    assert_eq!(state(cluster), "-1 / ");
+    cluster.start_trusted(2);
+    cluster.advance(seconds(12));
+    assert_eq!(state(cluster), "2 / 1,2");
+}
+
+#[test]
+fn eligible_replica_gives_way_if_journal_restores_part_of_its_log() {
+    on_two_replicas(&[TWO_IN_SYNC], |cluster| {
+        // The leader syncs through the journal when the ISR shrinks.
+        take_down(cluster, 2);
+        cluster.start_trusted(2);
+        cluster.advance(seconds(12));
+        assert_gives_way_without_segments(cluster);
+    });
+}
+
+#[test]
+fn eligible_replica_gives_way_if_emptied_at_later_log_start_offset() {
+    on_two_replicas(&[TWO_IN_SYNC], |cluster| {
+        assert_eq!(deletion::delete_before(cluster, 2), 0);
+        cluster.advance(seconds(70));
+        assert_gives_way_without_segments(cluster);
+    });
+}
+
 /// Restarts broker 1 with a log that fails to open, while broker 2 is down.
 fn restart_with_unreadable_log(cluster: &mut Cluster) {
     cluster.advance(seconds(6));

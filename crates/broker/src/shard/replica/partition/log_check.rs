@@ -64,12 +64,15 @@ impl LogCheck {
         log_end: Offset,
         high_watermark: Offset,
     ) -> Option<Self> {
-        // After a kill the checkpoints are seconds old, and may know nothing of a young partition.
-        let may_be_emptied = !open.had_clean_shutdown && log_end == Offset::ZERO;
+        // After a kill the checkpoints are seconds old, and may know of no record in the log.
+        let is_empty = log_end <= open.log_start_offset || report.started_over;
+        let may_be_emptied = !open.had_clean_shutdown && is_empty;
         // A follower learns the high watermark late, so it may have stopped with committed records above its
         // own.
         let is_shortened = open.had_clean_shutdown && log_end < self.recovery_point;
-        let is_incomplete = report.lacks_oldest_segments || report.corrupt_range_count > 0;
+        // If the journal had to restore synced records, the unsynced ones after them may be gone.
+        let is_incomplete =
+            report.lacks_oldest_segments || report.corrupt_range_count > 0 || report.bytes_replayed > 0;
         if report.lacks_synced_records {
             self.with_loss(Loss::Certain)
         } else if log_end < high_watermark || may_be_emptied || is_shortened || is_incomplete {
