@@ -124,6 +124,12 @@ impl Log {
             && self.epoch_at(end) != self.epoch_at(end.plus(-1))
     }
 
+    /// Returns `true` if the producer state at `offset` was derived without a range that is not deleted.
+    pub(super) fn has_unreplayed_range_before(&self, offset: Offset) -> bool {
+        let mut unreplayed = self.corrupt.ranges.iter().filter(|range| range.undecided_from.is_some());
+        unreplayed.any(|range| range.offsets.start < offset && range.offsets.end > self.log_start_offset)
+    }
+
     /// Returns `true` if `error` is about one of [`Self::corrupt_ranges`], or about a segment whose ranges
     /// the deferred work will find.
     #[must_use]

@@ -152,12 +152,14 @@ impl Log {
     }
 
     /// Returns `true` if a tiered log does not need the local segment at `index`. Its flush has made the
-    /// leader epochs and the next producer snapshot durable, which could not be rebuilt without it.
+    /// leader epochs and the next producer snapshot durable, which could not be rebuilt without it. That
+    /// snapshot may be wrong until an unreplayed range has been repaired.
     fn is_replaceable(&self, index: usize, copied_end: Offset) -> bool {
         let is_closed = index + 1 < self.segments.len();
         is_closed
             && self.segments[index].is_synced
             && self.segment_end(index) <= copied_end.max(self.log_start_checkpoint())
+            && !self.has_unreplayed_range_before(self.segment_end(index))
     }
 
     /// Returns how many of the first `count` segments of a tiered log can be deleted without losing the state

@@ -115,6 +115,10 @@ impl Log {
         if end_offset > end_max || !self.segments[index].is_synced || !has_epochs {
             return Ok(None);
         }
+        // The copy would make a wrong producer snapshot or transaction index permanent.
+        if self.has_unreplayed_range_before(start_offset) {
+            return Ok(None);
+        }
         let has_aborts = !self.segments[index].transactions.is_empty();
         Ok(Some(RemoteSegment {
             partition: partition.clone(),

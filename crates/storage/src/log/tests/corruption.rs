@@ -2,12 +2,14 @@
 
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
 
+use crate::config::{LogConfig, TieringConfig};
 use crate::io::simulated::CrashMode;
 use crate::layout::CorruptionMarker;
 use crate::log::{Patch, ReadError, ReadRequest};
 use crate::recovery::OnCorruption;
+use crate::remote::RemotePartition;
 use crate::testing::*;
 
 const FIRST: &str = "00000000000000000000.log";
@@ -178,6 +180,27 @@ fn truncation_and_retention_remove_ranges() {
     log.log().delete_records_before(Offset(8));
     drop(log.log().delete_old_segments(Offset(10), Timestamp(0)).unwrap());
     assert_eq!(log.log().corrupt_ranges(), []);
+}
+
+#[test]
+fn tiered_log_neither_deletes_unreplayed_range_nor_copies_later_segments() {
+    let mut log = written();
+    let tiering = Some(TieringConfig { local_retention_bytes: Some(0), ..TieringConfig::default() });
+    log.config = LogConfig { tiering, ..LogConfig::clone(&log.config) }.into();
+    log.disk.corrupt(&log.path(FIRST), |bytes| bytes[batch_size() + 9] ^= 1);
+    log.reopen().unwrap();
+    log.log().roll(Timestamp(0)).unwrap();
+    let id = PartitionId { topic_id: TopicId(Uuid::from_u128(7)), partition: 0 };
+    let partition = RemotePartition { topic: "orders".into(), id };
+    let copies_and_deletes = |log: &mut Fixture| {
+        log.flush();
+        let copy = log.log().segment_to_copy((&partition, Uuid::from_u128(1)), Offset(8), Offset(16));
+        let retained = log.log().apply_retention(Offset(16), Offset(8), usize::MAX, Timestamp(0));
+        (copy.unwrap().is_some(), !retained.unwrap().dropped.is_empty())
+    };
+    assert_eq!(copies_and_deletes(&mut log), (false, false));
+    patch(&mut log, Some(&mut written()));
+    assert_eq!(copies_and_deletes(&mut log), (true, true));
 }
 
 #[test]
