@@ -14,6 +14,8 @@ use crate::history::History;
 use crate::kernel::{MS, Sim};
 use crate::machine::Machine;
 use crate::process::Process;
+use crate::tiering::is_disabled_on;
+use crate::workload::ARCHIVE;
 use crate::world::World;
 
 /// Minimum time between two checks of a node's partitions, in nanoseconds.
@@ -80,6 +82,10 @@ impl InvariantChecker {
         let is_newest = self.images.last_key_value().is_none_or(|(newest, _)| offset > *newest);
         if is_newest {
             check_fences(image, history);
+            // Two requests that have timed out may disable and enable it between two checks of tiering.
+            if is_disabled_on(process, ARCHIVE) {
+                history.observe_tiering_disabled();
+            }
             sim.image.replace(Arc::clone(image));
         }
         if !self.images.contains_key(&offset) {

@@ -23,7 +23,7 @@ mod cleanup;
 mod invariants;
 mod view;
 
-pub(crate) use invariants::{TieringChecker, is_complete};
+pub(crate) use invariants::{TieringChecker, is_complete, is_disabled_on};
 
 /// Number of the first fault of the store. Those of the cluster do not get that far.
 const FIRST_FAULT: u32 = 80;

@@ -36,6 +36,11 @@ impl History {
         self.expiry.was_tiering_disabled |= is_disabled;
     }
 
+    /// Records that the committed metadata has it disabled.
+    pub const fn observe_tiering_disabled(&mut self) {
+        self.expiry.was_tiering_disabled = true;
+    }
+
     /// Returns `true` if that was so at any time since the previous call.
     pub const fn take_tiering_disabled(&mut self) -> bool {
         std::mem::replace(&mut self.expiry.was_tiering_disabled, self.expiry.is_tiering_disabled)

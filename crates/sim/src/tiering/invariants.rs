@@ -305,7 +305,7 @@ pub(crate) fn is_complete(objects: &BTreeMap<String, Bytes>, stem: &str) -> bool
 }
 
 /// Returns `true` if the process's metadata disables the tiered storage of `topic`.
-pub(super) fn is_disabled_on(process: &Process, topic: &str) -> bool {
+pub(crate) fn is_disabled_on(process: &Process, topic: &str) -> bool {
     let configs = process.image().configs.get_or_empty(&ConfigResource::topic(topic));
     configs.get("remote.storage.enable").is_some_and(|value| &**value == "false")
 }
