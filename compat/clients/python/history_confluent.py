@@ -39,7 +39,8 @@ def restart_when_stuck(stepped):
     """Restarts this process if it makes no progress.
 
     librdkafka can wait forever for a coordinator that is gone, regardless of the timeout (librdkafka issues
-    5456 and 5511).
+    5456 and 5511). And if a new consumer's first Metadata request is lost, it joins its group only at the
+    periodic refresh, five minutes later; this happens with Apache Kafka too.
     """
     while stepped.wait(STUCK_S):
         stepped.clear()
@@ -159,7 +160,8 @@ def main():
     while not select.select([sys.stdin], [], [], PAUSE_S)[0]:
         try:
             client.step()
-            stepped.set()
+            if client.generation is not None:
+                stepped.set()
         except KafkaException as problem:
             # The next producer fences this one and aborts its open transaction.
             print(f"restarting the producer: {problem}", file=sys.stderr)
