@@ -221,8 +221,9 @@ class Topic(Client):
 
         sample = retained[::397]
         found = [self.list_offset(record.timestamp) for record in sample]
-        found = [(it["Offset"], it["Timestamp"], it["LeaderEpoch"]) for it in found]
-        checks.expect_no_problem(f"{name}: offsets for times", _difference([it[:3] for it in sample], found))
+        found = [(it["Offset"], it["Timestamp"], it["LeaderEpoch"], it["ErrorCode"]) for it in found]
+        wanted = [(*it[:3], wire.NONE) for it in sample]
+        checks.expect_no_problem(f"{name}: offsets for times", _difference(wanted, found))
 
         starts = {record.leader_epoch: record.offset for record in reversed(retained)}
         epochs = sorted(starts)
