@@ -49,7 +49,10 @@ impl ReplicaManager {
                 LogState::Busy { .. } => unreachable!("no job has a log"),
                 // A log that failed to open must be checked again. A failed directory is never marked clean.
                 LogState::Offline(_) if !self.logs.dirs().get(partition.log_dir()).is_offline => {
-                    self.stop_outcome = self.stop_outcome.max(StopOutcome::Unrecovered)
+                    self.stop_outcome = match partition.take_disk_failure() {
+                        Some(_) => StopOutcome::Failed,
+                        None => self.stop_outcome.max(StopOutcome::Unrecovered),
+                    }
                 }
                 LogState::Closed { .. } | LogState::Offline(_) => {}
             }

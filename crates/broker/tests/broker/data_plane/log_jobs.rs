@@ -216,6 +216,18 @@ fn stop_after_log_failed_to_open_is_unclean_but_no_failure() {
 }
 
 #[test]
+fn stop_just_after_disk_failed_in_recovery_is_a_failure() {
+    let mut host = after_kill();
+    host.send(12, &fetch(0, 500, 1)).pending();
+    let kind = FaultKind::Io { torn: 0 };
+    host.disk.inject(Fault { operation: Some(Operation::Read), after: 0, count: 1, kind });
+    host.handle_all(|| ShardInput::Stop);
+    host.run_jobs();
+    assert!(!host.disk.has_faults());
+    assert_eq!(stop_outcome(&host), Some(StopOutcome::Failed));
+}
+
+#[test]
 fn unused_logs_are_opened_a_few_at_a_time() {
     let topics = vec![Topic { partitions: 100, ..ORDERS }];
     let mut host = setup::start(Options { topics, ..Options::default() });
