@@ -63,6 +63,8 @@ pub const QUORUM_STATE: &str = "quorum-state";
 pub const PARTITION_METADATA: &str = "partition.metadata";
 /// First offset of each leader epoch, in a replica's directory.
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
+/// An empty file in the directory of a replica that may lack records. Apache Kafka ignores it.
+pub const LOSS_MARKER: &str = ".ottla_may_lack_records";
 
 /// Suffix of a temporary file that will replace another.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";

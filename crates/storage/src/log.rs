@@ -24,6 +24,7 @@ mod inspect;
 mod journal;
 mod log_start;
 mod lookup;
+mod loss_marker;
 mod mirror;
 mod nonblocking;
 mod open;

@@ -100,6 +100,8 @@ pub struct RecoveryReport {
     /// The oldest segments were removed, and not by retention. A redundant log is
     /// emptied, so that it fetches them again. Otherwise its log start offset has risen.
     pub lacks_oldest_segments: bool,
+    /// The log has a loss marker; see [`crate::log::Log::open_checked`].
+    pub may_lack_records: bool,
 }
 
 impl RecoveryReport {
@@ -143,6 +145,9 @@ impl fmt::Display for RecoveryReport {
         }
         if self.lacks_oldest_segments {
             f.write_str(", the oldest segments are missing")?;
+        }
+        if self.may_lack_records {
+            f.write_str(", may lack records")?;
         }
         if self.started_over {
             f.write_str(", restarted empty at the log start offset")?;

@@ -101,7 +101,7 @@ impl Log {
                 // Force the leader epochs to be rebuilt from the batches.
                 disk.remove_file(&dir.join(LEADER_EPOCH_CHECKPOINT))?;
             }
-            Self::open_reading(disk, dir, Arc::clone(config), context, extent)
+            Self::open_reading(disk, dir, Arc::clone(config), context, extent, false)
         };
         let startup_extent = if context.had_clean_shutdown { Extent::End } else { Extent::Unsynced };
         let mut found = LogInspection {

@@ -13,6 +13,7 @@ use ottla_protocol::types::{Offset, TopicId};
 use super::corruption::KeptRanges;
 use super::fence::FencedDisk;
 use super::flush::SyncState;
+use super::loss_marker::NEVER_WRITTEN;
 use super::recent_batches::RecentBatches;
 use super::segments::Segments;
 use super::truncation_marker::TruncationMarkers;
@@ -24,7 +25,7 @@ use crate::error::{Operation, StorageError};
 use crate::io::{Disk, Entry, OpenMode};
 use crate::journal::JournaledBatches;
 use crate::layout::{
-    DELETED_SUFFIX, FileKind, FileName, FileState, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA,
+    DELETED_SUFFIX, FileKind, FileName, FileState, LEADER_EPOCH_CHECKPOINT, LOSS_MARKER, PARTITION_METADATA,
     parse_roll_marker,
 };
 use crate::leader_epochs::LeaderEpochs;
@@ -70,6 +71,13 @@ pub(super) enum Extent {
     Whole,
 }
 
+impl Extent {
+    /// Returns the part that recovery needs.
+    pub(super) const fn of(context: &OpenContext) -> Self {
+        if context.had_clean_shutdown { Self::End } else { Self::Unsynced }
+    }
+}
+
 impl Log {
     /// Creates an empty log that starts at `start_offset`. Nothing is synced until the first
     /// [`super::FlushTicket`] runs.
@@ -89,13 +97,16 @@ impl Log {
         (log.log_start_offset, log.log_end_offset) = (start_offset, start_offset);
         let jitter_ms = log.draw_jitter_ms();
         let mut segment = Segment::new(start_offset, now.wall, jitter_ms);
-        let file = log.disk.open(&segment.path(dir, FileKind::Log), OpenMode::Create)?;
+        let path = segment.path(dir, FileKind::Log);
+        let file = log.disk.open(&path, OpenMode::Create)?;
         if !file.is_empty()? {
             let error = std::io::Error::from(std::io::ErrorKind::AlreadyExists);
             return Err(StorageError::new(Operation::Open, dir, error));
         }
         // An unused partition holds no file open.
         drop(file);
+        // Some file systems refuse this. The empty log then counts as emptied after a kill, which is safe.
+        let _ = log.disk.set_modified(&path, NEVER_WRITTEN);
         segment.release();
         log.segments.push_back(segment);
         if let Some(topic_id) = topic_id {
@@ -120,17 +131,17 @@ impl Log {
         config: Arc<LogConfig>,
         context: &OpenContext,
     ) -> Result<(Self, RecoveryReport), OpenError> {
-        let extent = if context.had_clean_shutdown { Extent::End } else { Extent::Unsynced };
-        Self::open_reading(disk, dir, config, context, extent)
+        Self::open_reading(disk, dir, config, context, Extent::of(context), false)
     }
 
-    /// Like [`Self::open`], but scans the given `extent`.
+    /// Like [`Self::open`], but scans the given `extent`. See [`Self::replay`] for `marks_loss`.
     pub(super) fn open_reading(
         disk: Arc<dyn Disk>,
         dir: &Path,
         config: Arc<LogConfig>,
         context: &OpenContext,
         extent: Extent,
+        marks_loss: bool,
     ) -> Result<(Self, RecoveryReport), OpenError> {
         let mut report = RecoveryReport::default();
         let entries = match disk.list(dir) {
@@ -142,6 +153,7 @@ impl Log {
             }
             Err(error) => return Err(error.into()),
         };
+        report.may_lack_records = entries.iter().any(|entry| entry.name == LOSS_MARKER);
         let mut truncation_markers = TruncationMarkers::load(&entries, context.recovery_point);
         if context.had_clean_shutdown {
             truncation_markers.removal().run(&*disk, dir, context.recovery_point)?;
@@ -207,7 +219,7 @@ impl Log {
         }
         log.complete_derived_state(&report, has_lost_indexes, context.now.wall)?;
         if let Some(journaled) = journaled.filter(|_| !has_bug(Bug::SkipJournalReplay)) {
-            report.bytes_replayed += log.replay(journaled, context.now)?;
+            report.bytes_replayed += log.replay(journaled, marks_loss, context.now)?;
             log.sync.set_recovery_point(durable_to.min(log.log_end_offset), recovery_point);
         }
         if log.log_end_offset < durable_to {

@@ -6,6 +6,7 @@ mod corruption;
 mod cost;
 mod flush;
 mod inspect;
+mod loss_marker;
 mod nonblocking;
 mod open;
 mod power_loss;

@@ -42,6 +42,9 @@ pub(crate) struct OpenTask {
     pub context: OpenContext,
     /// `true` if a log that lacks synced records is closed again, so that the next start finds the same.
     pub closes_incomplete: bool,
+    /// The argument of [`Log::open_checked`], if another replica can lead instead. A log that may lack
+    /// records is then closed again too.
+    pub end_min: Option<Offset>,
 }
 
 /// The records that a follower removes.
@@ -149,11 +152,21 @@ fn keep_committed(log: &mut Log, offset: Offset, unique_id: Uuid) -> Result<(), 
 impl OpenTask {
     /// Opens the log. Blocks on disk I/O.
     fn run(self, disk: Arc<dyn Disk>) -> Result<Opened, OpenError> {
-        let (log, report) = Log::open(disk, &self.partition_dir, self.config, &self.context)?;
+        let (log, report) = if let Some(end_min) = self.end_min {
+            Log::open_checked(disk, &self.partition_dir, self.config, &self.context, end_min)?
+        } else {
+            Log::open(disk, &self.partition_dir, self.config, &self.context)?
+        };
         let end_offset = log.log_end_offset();
         if report.lacks_synced_records && self.closes_incomplete {
             log.close_incomplete()?;
             return Ok(Opened { log: None, end_offset, report });
+        }
+        if report.may_lack_records {
+            if self.end_min.is_some() {
+                return Ok(Opened { log: None, end_offset, report });
+            }
+            log.remove_loss_marker()?;
         }
         Ok(Opened { log: Some(Box::new(log)), end_offset, report })
     }

@@ -195,12 +195,24 @@ fn assert_gives_way_without_segments(cluster: &mut Cluster) {
     for entry in disk.list(dir).unwrap().iter().filter(|entry| entry.name.ends_with(".log")) {
         disk.remove_file(&dir.join(&entry.name)).unwrap();
     }
+    // The first process recovers the log, and is killed before the controller has its report.
+    cluster.loses_assignments = true;
+    cluster.start_trusted(1);
+    cluster.advance(seconds(1));
+    take_down(cluster, 1);
+    cluster.loses_assignments = false;
     cluster.start_trusted(1);
     cluster.advance(seconds(1));
     assert_eq!(state(cluster), "-1 / ");
     cluster.start_trusted(2);
     cluster.advance(seconds(12));
     assert_eq!(state(cluster), "2 / 1,2");
+    // It has caught up, so it is trusted again.
+    acknowledged(cluster, 2, &["d"]);
+    [2, 1].into_iter().for_each(|id| take_down(cluster, id));
+    cluster.start_trusted(1);
+    cluster.advance(seconds(1));
+    assert_eq!(state(cluster), "1 / 1");
 }
 
 #[test]
@@ -308,6 +320,17 @@ fn only_eligible_replica_does_not_lead_without_its_synced_records() {
             assert_recovers(cluster, &["a", "b"]);
         });
     }
+}
+
+#[test]
+fn eligible_replica_that_was_never_written_does_not_give_way() {
+    let mut cluster = Cluster::new(2, 1, &[]);
+    create(&mut cluster, &[1, 2], &[TWO_IN_SYNC]);
+    cluster.advance(seconds(1));
+    [2, 1].into_iter().for_each(|id| take_down(&mut cluster, id));
+    cluster.start_trusted(1);
+    cluster.advance(seconds(1));
+    assert_eq!(state(&mut cluster), "1 / 1");
 }
 
 #[test]

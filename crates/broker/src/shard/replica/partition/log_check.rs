@@ -56,26 +56,19 @@ impl LogCheck {
         Self { recovery_point, ..self }
     }
 
-    /// Compares the log with its checkpoints. Returns `None` if the log may be used.
-    pub fn opened(
-        self,
-        open: &OpenContext,
-        report: &RecoveryReport,
-        log_end: Offset,
-        high_watermark: Offset,
-    ) -> Option<Self> {
-        // After a kill the checkpoints are seconds old, and may know of no record in the log.
-        let is_empty = log_end <= open.log_start_offset || report.started_over;
-        let may_be_emptied = !open.had_clean_shutdown && is_empty;
+    /// Returns the offset that the log must reach, or `None` if it has no other replica to give way to.
+    pub fn end_min(self, open: &OpenContext, high_watermark: Offset) -> Option<Offset> {
         // A follower learns the high watermark late, so it may have stopped with committed records above its
         // own.
-        let is_shortened = open.had_clean_shutdown && log_end < self.recovery_point;
-        // If the journal had to restore synced records, the unsynced ones after them may be gone.
-        let is_incomplete =
-            report.lacks_oldest_segments || report.corrupt_range_count > 0 || report.bytes_replayed > 0;
+        let end_at_stop = if open.had_clean_shutdown { self.recovery_point } else { Offset::ZERO };
+        self.has_alternative.then(|| high_watermark.max(end_at_stop))
+    }
+
+    /// Applies the result of opening the log. Returns `None` if the log may be used.
+    pub fn opened(self, report: &RecoveryReport) -> Option<Self> {
         if report.lacks_synced_records {
             self.with_loss(Loss::Certain)
-        } else if log_end < high_watermark || may_be_emptied || is_shortened || is_incomplete {
+        } else if report.may_lack_records {
             self.with_loss(Loss::Possible)
         } else {
             None

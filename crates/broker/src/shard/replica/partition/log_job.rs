@@ -117,6 +117,7 @@ impl Partition {
             config,
             context: open.clone(),
             closes_incomplete: false,
+            end_min: None,
         };
         let closed = LogState::Closed { partition_dir, open, is_new: false };
         if let LogState::Open(log) = std::mem::replace(&mut self.log, closed) {
@@ -197,6 +198,7 @@ impl Partition {
             config: Arc::clone(&self.topic_config.log),
             context: OpenContext { now, on_corruption, ..open.clone() },
             closes_incomplete: self.log_check.is_some(),
+            end_min: self.log_check.and_then(|check| check.end_min(open, self.high_watermark)),
         })
     }
 
@@ -247,8 +249,7 @@ impl Partition {
         }
         self.lacks_oldest_segments =
             report.lacks_oldest_segments && !report.started_over && self.replicas.is_some();
-        self.log_check =
-            self.log_check.and_then(|it| it.opened(open, &report, end_offset, self.high_watermark));
+        self.log_check = self.log_check.and_then(|it| it.opened(&report));
         let is_held = self.is_quarantined() || (self.lacks_oldest_segments && !self.is_leader);
         let Some(mut log) = log.filter(|_| !is_held) else { return };
         self.lacks_oldest_segments = false;

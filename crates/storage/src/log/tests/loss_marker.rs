@@ -1,0 +1,64 @@
+//! The evidence that a log may lack records.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_protocol::types::Offset;
+
+use crate::io::{Disk, OpenMode};
+use crate::layout::PARTITION_METADATA;
+use crate::log::Log;
+use crate::testing::*;
+
+const LOG_0: &str = "00000000000000000000.log";
+
+/// Opens the log as after a kill.
+fn may_lack_records(log: &mut Fixture, end_min: i64) -> bool {
+    log.log = None;
+    let opened = Log::open_checked(
+        log.disk.shared(),
+        Path::new(DIR),
+        Arc::clone(&log.config),
+        &log.open,
+        Offset(end_min),
+    );
+    opened.unwrap().1.may_lack_records
+}
+
+#[test]
+fn untouched_log_is_not_marked() {
+    let mut log = Fixture::new(small_segments(1 << 20));
+    assert!(!may_lack_records(&mut log, 0));
+    assert!(!may_lack_records(&mut log, 0), "recovery must not modify an empty segment");
+    log.reopen().unwrap();
+    log.append(&batch(0, &["a"]));
+    assert!(!may_lack_records(&mut log, 0));
+}
+
+#[test]
+fn emptied_log_is_reported_until_its_marker_is_removed() {
+    let ways: [fn(&dyn Disk, &Path); 2] = [
+        |disk, path| assert!(disk.remove_file(path).unwrap()),
+        |disk, path| drop(disk.open(path, OpenMode::Truncate).unwrap()),
+    ];
+    for empty in ways {
+        for names in [&[LOG_0][..], &[LOG_0, PARTITION_METADATA]] {
+            let mut log = Fixture::new(small_segments(1 << 20));
+            log.append(&batch(0, &["a"]));
+            for name in names {
+                empty(&log.disk, &Path::new(DIR).join(name));
+            }
+            assert!(may_lack_records(&mut log, 0) && may_lack_records(&mut log, 0), "{names:?}");
+            assert!(log.reopen().unwrap().may_lack_records);
+            log.log().remove_loss_marker().unwrap();
+            assert!(!log.reopen().unwrap().may_lack_records);
+        }
+    }
+}
+
+#[test]
+fn shortened_log_is_reported_after_its_checkpoint_is_lowered() {
+    let mut log = Fixture::new(small_segments(1 << 20));
+    log.append(&batch(0, &["a"]));
+    assert_eq!([1, 2, 1].map(|end_min| may_lack_records(&mut log, end_min)), [false, true, true]);
+}
