@@ -14,7 +14,6 @@ use crate::history::History;
 use crate::kernel::{MS, Sim};
 use crate::machine::Machine;
 use crate::process::Process;
-use crate::tiering::is_disabled_on;
 use crate::workload::ARCHIVE;
 use crate::world::World;
 
@@ -83,7 +82,7 @@ impl InvariantChecker {
         if is_newest {
             check_fences(image, history);
             // Two requests that have timed out may disable and enable it between two checks of tiering.
-            if is_disabled_on(process, ARCHIVE) {
+            if process.is_tiering_disabled(ARCHIVE) {
                 history.observe_tiering_disabled();
             }
             sim.image.replace(Arc::clone(image));

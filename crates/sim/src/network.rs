@@ -149,6 +149,8 @@ pub struct Network {
     partitions: BTreeMap<(usize, usize), u64>,
     /// The current conditions.
     pub conditions: NetworkConditions,
+    /// Earliest arrival of a broker's write to `__remote_log_metadata` while it has tiered storage disabled.
+    pub deletions_arrive_at: u64,
     /// Time by which every request sent by clients so far has arrived, including those that timed out.
     pub all_arrived_at: u64,
     /// Number of requests that arrived after their client had disconnected.
@@ -167,6 +169,7 @@ impl Network {
             next: 0,
             partitions: BTreeMap::new(),
             conditions: NetworkConditions::Normal,
+            deletions_arrive_at: 0,
             all_arrived_at: 0,
             late: 0,
             repeated: 0,
@@ -176,6 +179,13 @@ impl Network {
     /// Blocks traffic from `from` to `to` until virtual time `until`.
     pub fn partition(&mut self, from: usize, to: usize, until: u64) {
         self.partitions.insert((from, to), until);
+    }
+
+    /// Makes the following requests of a connection arrive no earlier than [`Self::deletions_arrive_at`].
+    pub fn delay_deletions(&mut self, id: LinkId) {
+        if let Some(link) = self.links.get_mut(&id) {
+            link.request_at = link.request_at.max(self.deletions_arrive_at);
+        }
     }
 
     /// Ends all network partitions.

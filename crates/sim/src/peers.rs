@@ -78,6 +78,12 @@ impl Peers {
         self.responses.pop_front()
     }
 
+    /// Returns the connection on which a thread's request would be sent, if it is open.
+    #[must_use]
+    pub fn link_of(&self, thread: usize, request: &PeerRequest) -> Option<LinkId> {
+        self.channels.get(&(thread, request.to.clone(), request.channel))?.link
+    }
+
     /// Queues a thread's request on its channel.
     pub fn send(&mut self, sim: &Sim, thread: usize, request: PeerRequest) {
         let route = (thread, request.to.clone(), request.channel);

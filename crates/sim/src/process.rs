@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
-use ottla_broker::peer::{PeerError, PeerRequest};
+use ottla_broker::peer::{PeerChannel, PeerError, PeerRequest};
 use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::ordering::RequestClass;
 use ottla_broker::request::response::{Dispatch, ResponseSink};
@@ -16,7 +16,7 @@ use ottla_broker::security::Principal;
 use ottla_broker::shard::{
     MirrorPosition, MirrorRequest, ReplicaStatus, Shard, ShardEffect, ShardInput, owner_of,
 };
-use ottla_metadata::image::MetadataImage;
+use ottla_metadata::image::{ConfigResource, MetadataImage};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
@@ -27,6 +27,7 @@ use crate::kernel::{MICRO, Sim};
 use crate::machine::ShardFactory;
 use crate::network::{Frame, LinkId, ListenerId};
 use crate::peers::Peers;
+use crate::workload::ARCHIVE;
 
 /// Maximum number of messages that a thread handles before it performs the effects.
 const MESSAGES_PER_RUN_MAX: usize = 64;
@@ -499,7 +500,23 @@ impl Process {
         }
     }
 
+    /// Returns `true` if the process's metadata disables the tiered storage of `topic`.
+    #[must_use]
+    pub fn is_tiering_disabled(&self, topic: &str) -> bool {
+        let configs = self.image().configs.get_or_empty(&ConfigResource::topic(topic));
+        configs.get("remote.storage.enable").is_some_and(|value| &**value == "false")
+    }
+
     fn send_to_peer(&mut self, sim: &Sim, thread: usize, request: PeerRequest) {
+        if request.channel == PeerChannel::RemoteMetadataWriter
+            && sim.network.borrow().deletions_arrive_at > sim.now()
+            && self.is_tiering_disabled(ARCHIVE)
+            && let Some(link) = self.peers.link_of(thread, &request)
+            // The first write often has only expired segments, and its delay would hold back the others.
+            && sim.chance(500)
+        {
+            sim.network.borrow_mut().delay_deletions(link);
+        }
         self.peers.send(sim, thread, request);
         self.deliver_peer_responses(sim);
     }

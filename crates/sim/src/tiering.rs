@@ -23,7 +23,7 @@ mod cleanup;
 mod invariants;
 mod view;
 
-pub(crate) use invariants::{TieringChecker, is_complete, is_disabled_on};
+pub(crate) use invariants::{TieringChecker, is_complete};
 
 /// Number of the first fault of the store. Those of the cluster do not get that far.
 const FIRST_FAULT: u32 = 80;
@@ -88,6 +88,8 @@ pub enum TieringEvent {
     LateWrites,
     /// A node is paused, so that the records of a deletion commit after tiered storage is enabled again.
     PauseNode,
+    /// The network delays those records instead, until local retention has relied on their segments.
+    DelayDeletions,
     /// The invariants are checked.
     Check,
 }
@@ -235,7 +237,16 @@ impl World {
                 let machine = &mut self.machines[present[sim.index(present.len())]];
                 machine.paused_until = machine.paused_until.max(sim.now() + 8 * SECOND);
             }
-            TieringEvent::Fault(_) | TieringEvent::FaultEnd | TieringEvent::PauseNode => {}
+            // It follows the other faults, so only their counts show whether the run has any.
+            TieringEvent::DelayDeletions if !self.faults.is_empty() => {
+                let time = sim.now() + sim.range(5 * SECOND, 15 * SECOND);
+                sim.network.borrow_mut().deletions_arrive_at = time;
+                *self.faults.entry("delayed deletions").or_default() += 1;
+            }
+            TieringEvent::Fault(_)
+            | TieringEvent::FaultEnd
+            | TieringEvent::PauseNode
+            | TieringEvent::DelayDeletions => {}
             TieringEvent::LateWrites => tiering.store.apply_late_writes(),
             // The restored cluster uses offsets again.
             TieringEvent::Check if sim.phase() == Phase::Disaster => {}

@@ -10,7 +10,7 @@ use ottla_storage::checkpoint::read_epochs;
 use ottla_storage::remote::RemoteSegment;
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
 
-use super::invariants::{TieringChecker, is_complete, is_disabled_on};
+use super::invariants::{TieringChecker, is_complete};
 use super::view::{Replica, View};
 use crate::workload::is_tiered;
 
@@ -81,7 +81,7 @@ impl TieringChecker {
         let (local_start, active) = (replica.local_start()?, *replica.segments.keys().next_back()?);
         // A request that has timed out may disable tiered storage after the last one has enabled it.
         let process = view.machines[replica.machine].process.as_ref()?;
-        let must_copy = replica.status.is_leader && !is_disabled_on(process, &replica.partition.topic);
+        let must_copy = replica.status.is_leader && !process.is_tiering_disabled(&replica.partition.topic);
         if must_copy && copied_end < active {
             return Some(format!("{replica} has closed segments up to {active}, copied up to {copied_end}"));
         }

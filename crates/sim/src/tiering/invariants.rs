@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use ottla_metadata::image::ConfigResource;
 use ottla_protocol::record::control::may_reset_producers;
 use ottla_protocol::types::{Offset, PartitionId, ProducerId};
 use ottla_storage::producer_state::snapshot;
@@ -132,7 +131,8 @@ impl TieringChecker {
         }
         // A request that has timed out may take effect much later.
         let mut processes = view.machines.iter().flat_map(|machine| &machine.process);
-        let is_disabled = history.take_tiering_disabled() || processes.any(|it| is_disabled_on(it, ARCHIVE));
+        let is_disabled =
+            history.take_tiering_disabled() || processes.any(|it| it.is_tiering_disabled(ARCHIVE));
         for (id, written) in &mut self.written {
             let dir = RemotePartition { topic: ARCHIVE.into(), id: *id }.dir("");
             // A leader may fail right after it has raised its log start offset.
@@ -302,10 +302,4 @@ pub(crate) fn is_complete(objects: &BTreeMap<String, Bytes>, stem: &str) -> bool
     [".log", ".indexes", ".rsm-manifest"]
         .iter()
         .all(|suffix| objects.contains_key(&format!("{stem}{suffix}")))
-}
-
-/// Returns `true` if the process's metadata disables the tiered storage of `topic`.
-pub(crate) fn is_disabled_on(process: &Process, topic: &str) -> bool {
-    let configs = process.image().configs.get_or_empty(&ConfigResource::topic(topic));
-    configs.get("remote.storage.enable").is_some_and(|value| &**value == "false")
 }

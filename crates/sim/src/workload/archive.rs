@@ -15,7 +15,7 @@ use super::{ARCHIVE, ARCHIVE_PARTITIONS, admin, audited_topics, operator, produc
 use crate::client::Client;
 use crate::event::Event;
 use crate::history::{ClientContext, Guarantee};
-use crate::kernel::{MS, SECOND};
+use crate::kernel::{MS, Phase, SECOND};
 use crate::machine::LOG_DIRS;
 use crate::tiering::{TieringConfig, TieringEvent};
 
@@ -83,7 +83,11 @@ async fn switch_tiering(context: ClientContext, config: TieringConfig) {
         sim.sleep(sim.range(3 * SECOND, 20 * SECOND)).await;
         context.history().set_tiering_disabled(true);
         let mut disabled_time = [0, 20 * MS, SECOND, 10 * SECOND][sim.index(4)];
-        if sim.chance(600) {
+        // Among the other faults, a leader rarely gets as far as announcing a deletion.
+        if sim.phase() > Phase::Faults && sim.chance(900) {
+            sim.after(0, Event::Tiering(TieringEvent::DelayDeletions));
+            disabled_time = SECOND;
+        } else if sim.chance(600) {
             sim.after(0, Event::Tiering(TieringEvent::PauseNode));
             disabled_time = SECOND;
         }
@@ -100,6 +104,9 @@ async fn switch_tiering(context: ClientContext, config: TieringConfig) {
         .await;
         sim.sleep(sim.range(SECOND, 10 * SECOND)).await;
     }
+    // The audit must see the effect of the delayed requests.
+    let arrival = sim.network.borrow().deletions_arrive_at;
+    sim.sleep(arrival.saturating_sub(sim.now())).await;
     client.disconnect_all();
 }
 
