@@ -132,9 +132,15 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
         plant(Some(bug));
         let found = (seeds.0..seeds.1).find_map(|seed| Some((seed, run(options, seed, false).violation?)));
         planted += 1;
-        found_count += u32::from(found.is_some());
+        plant(None);
         match found {
-            Some((seed, violation)) => println!("{bug:?}: seed {seed}: {violation}"),
+            Some((seed, _)) if run(options, seed, false).violation.is_some() => {
+                println!("{bug:?}: seed {seed} also fails without the bug\n  {}", options.command(seed));
+            }
+            Some((seed, violation)) => {
+                found_count += 1;
+                println!("{bug:?}: seed {seed}: {violation}");
+            }
             None => println!("{bug:?}: not found"),
         }
     }
