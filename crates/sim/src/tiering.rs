@@ -348,6 +348,22 @@ impl World {
             .collect()
     }
 
+    /// Records the log start offsets of a process that is about to end, and the batches that justify them.
+    pub(crate) fn observe_tiering(&mut self, index: usize) {
+        let machine = &self.machines[index];
+        let (Some(tiering), Some(state), Some(process)) =
+            (&self.sim.tiering, &mut self.tiering, &machine.process)
+        else {
+            return;
+        };
+        let view = view::View { tiering, image: process.image(), machines: &self.machines, sim: &self.sim };
+        let corrupt = self.bit_flip.as_ref().map(|bit_flip| bit_flip.replica());
+        let mut replicas = view.replicas(|topic| topic == workload::ARCHIVE);
+        replicas.retain(|replica| corrupt != Some((replica.machine, replica.partition.id)));
+        state.checker.observe(process, machine.wall_error);
+        state.checker.observe_batches(&replicas);
+    }
+
     /// Checks the invariants, and after the audit also the progress of the cleanup.
     fn check_tiering(&mut self, tiering: &Tiering) {
         let Some(image) = self.newest_image().cloned() else { return };

@@ -632,14 +632,12 @@ impl World {
     /// Ends a process abruptly and schedules its restart after `down` nanoseconds. `survival` selects the
     /// unsynced data that the disk keeps.
     pub(crate) fn crash(&mut self, index: usize, survival: CrashMode, down: u64) {
+        self.observe_tiering(index);
         let machine = &mut self.machines[index];
         machine.planned_crash = None;
         machine.disk.crash(survival);
         machine.has_lost_data |= survival != CrashMode::ProcessKill;
         let Some(process) = machine.process.take() else { return };
-        if let Some(tiering) = &mut self.tiering {
-            tiering.checker.observe(&process, machine.wall_error);
-        }
         let incarnation = process.incarnation();
         self.sim.log(|| format!("node {} is down; surviving unsynced data: {survival:?}", index + 1));
         drop(process);

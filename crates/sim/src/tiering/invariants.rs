@@ -57,6 +57,15 @@ impl TieringChecker {
         }
     }
 
+    /// Records the batches of those replicas that belong to the topic `archive`.
+    pub(super) fn observe_batches(&mut self, replicas: &[Replica]) {
+        for replica in replicas.iter().filter(|replica| &*replica.partition.topic == ARCHIVE) {
+            let written = self.written.entry(replica.partition.id).or_default();
+            written
+                .extend(replica.batches().map(|batch| ((batch.header.base_offset, batch.checksum), batch)));
+        }
+    }
+
     /// Checks all replicas but the `corrupt` one, which is given by its node.
     pub(super) fn check(
         &mut self,
@@ -124,11 +133,7 @@ impl TieringChecker {
         objects: &BTreeMap<String, Bytes>,
         history: &mut History,
     ) {
-        for replica in replicas.iter().filter(|replica| &*replica.partition.topic == ARCHIVE) {
-            let written = self.written.entry(replica.partition.id).or_default();
-            written
-                .extend(replica.batches().map(|batch| ((batch.header.base_offset, batch.checksum), batch)));
-        }
+        self.observe_batches(replicas);
         // A request that has timed out may take effect much later.
         let mut processes = view.machines.iter().flat_map(|machine| &machine.process);
         let is_disabled =
