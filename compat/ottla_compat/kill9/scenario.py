@@ -9,6 +9,7 @@ Each cycle counts as one case.
 """
 
 import argparse
+import contextlib
 import glob
 import os
 import random
@@ -16,6 +17,7 @@ import signal
 import statistics
 import subprocess
 import sys
+import threading
 import time
 
 from ottla_compat.lib import broker, clients, javatools, numbered, paths, torn_writes, wire
@@ -63,9 +65,24 @@ class Load:
             f"{name} failed" for name, process in self.producers.items() if process.poll() not in (None, 0)
         ]
 
-    def end(self, timeout=90):
+    def send_signal(self, number):
         for process in self.producers.values():
-            process.send_signal(signal.SIGTERM)
+            process.send_signal(number)
+
+    @contextlib.contextmanager
+    def paused_after(self, seconds):
+        """Pauses the producers once the block has run for `seconds`, until it ends."""
+        timer = threading.Timer(seconds, self.send_signal, [signal.SIGSTOP])
+        timer.start()
+        try:
+            yield
+        finally:
+            timer.cancel()
+            timer.join()
+            self.send_signal(signal.SIGCONT)
+
+    def end(self, timeout=90):
+        self.send_signal(signal.SIGTERM)
         for process in self.producers.values():
             try:
                 process.wait(timeout)
@@ -78,8 +95,10 @@ class Load:
 def check(reader, load, partitions):
     """Reads and checks the new records. Returns the number of newly acknowledged records."""
     acknowledged = load.new_acknowledgements()
-    for partition in range(partitions):
-        reader.read(partition)
+    # On a busy machine, the producers can write faster than the reader reads.
+    with load.paused_after(1):
+        for partition in range(partitions):
+            reader.read(partition)
     return sum(reader.acknowledged(name, lines) for name, lines in acknowledged.items())
 
 
