@@ -49,6 +49,9 @@ impl Suite {
 pub struct Selection {
     /// Suites to run (default: all).
     suites: Vec<String>,
+    /// Do not run this suite. May be repeated.
+    #[arg(long, value_name = "SUITE")]
+    except: Vec<String>,
     /// Print the suites and exit.
     #[arg(long)]
     list: bool,
@@ -59,11 +62,13 @@ impl Selection {
     /// unknown name.
     pub fn of<'a>(&self, tier: &'a [Suite]) -> anyhow::Result<Option<Vec<&'a Suite>>> {
         let names: Vec<&str> = tier.iter().map(|suite| suite.name).collect();
-        for name in &self.suites {
+        for name in self.suites.iter().chain(&self.except) {
             ensure!(names.contains(&name.as_str()), "no suite `{name}`; the suites are {}", names.join(", "));
         }
-        let is_chosen =
-            |suite: &&Suite| self.suites.is_empty() || self.suites.iter().any(|n| n == suite.name);
+        let is_chosen = |suite: &&Suite| {
+            let is_in = |names: &[String]| names.iter().any(|name| name == suite.name);
+            (self.suites.is_empty() || is_in(&self.suites)) && !is_in(&self.except)
+        };
         let suites: Vec<&Suite> = tier.iter().filter(is_chosen).collect();
         if self.list {
             suites.iter().for_each(|suite| println!("{:20} {}", suite.name, suite.description));
@@ -251,6 +256,15 @@ mod tests {
     fn error_of(commands: &'static [&'static str], timeout: Duration) -> Option<String> {
         let suite = Suite::new("test", 0, "", commands);
         run_suite(&suite, timeout, &|_, _| {}, &mut |_| {}).error.map(|error| error.to_string())
+    }
+
+    #[test]
+    fn except_removes_only_the_named_suite() {
+        let tier = [Suite::new("a", 0, "", &[]), Suite::new("b", 0, "", &[])];
+        let except = |name: &str| Selection { suites: Vec::new(), except: vec![name.into()], list: false };
+        let chosen = except("a").of(&tier).unwrap().unwrap();
+        assert_eq!(chosen.iter().map(|suite| suite.name).collect::<Vec<_>>(), ["b"]);
+        assert!(except("c").of(&tier).is_err());
     }
 
     #[test]
