@@ -134,6 +134,7 @@ pub const SUITES: &[Suite] = &[
     ),
     long("metadata", "metadata logs of Kafka 4.3 and 4.4", &["pytest compat/ottla_compat/metadata -m full"]),
     long("mirror", "a mirror of Kafka 2.4", &["pytest compat/ottla_compat/mirror -m full"]),
+    long("schemas", "10,000 pairs of Avro schemas", &["pytest compat/ottla_compat/schemas -m full"]),
     long("acls", "ACL requests in mixed clusters", &["pytest compat/ottla_compat/acls -m full"]),
     long(
         "security",

@@ -13,6 +13,7 @@ import time
 import pytest
 
 from ottla_compat.lib import broker, javatools, paths
+from ottla_compat.tiers import compat_tier, full_tier
 
 TOPICS = "org.apache.kafka.tools.TopicCommand"
 CONFIGS = "kafka.admin.ConfigCommand"
@@ -52,6 +53,7 @@ CASES = {
         KAFKA,
     ],
 }
+SHORT_FORM = {"kafka-first-standalone", "snapshots", "killed"}
 
 
 class Case:
@@ -194,8 +196,7 @@ class Case:
         return expected
 
 
-@pytest.mark.compat
-@pytest.mark.parametrize("name", CASES)
+@pytest.mark.parametrize("name", [(compat_tier if name in SHORT_FORM else full_tier)(name) for name in CASES])
 def test_next_broker_finds_same_metadata(name, options, tools, work_dir):
     case, expected = Case(tools, work_dir, options.port or broker.free_port()), None
     for incarnation in CASES[name]:

@@ -12,11 +12,12 @@ import pytest
 
 from ottla_compat.lib import clients, paths
 from ottla_compat.schemas.registry import Registry
+from ottla_compat.tiers import compat_tier, full_tier
 
-pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+pytestmark = pytest.mark.ottla_only
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-WRITERS, READERS_OF_EACH = 400, 25
+READERS_OF_EACH = 25
 PRIMITIVES = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"]
 DEFAULTS = dict(zip(PRIMITIVES, [None, True, 1, 1, 1.5, 1.5, "", ""], strict=True)) | {"array": [], "map": {}}
 LOGICAL = [
@@ -107,9 +108,10 @@ def java_verdicts(pairs):
     return [line.split("\t") for line in done.stdout.splitlines()]
 
 
-def test_verdicts_and_texts_equal_those_of_java(node, options):
+@pytest.mark.parametrize("writers", [compat_tier(80), full_tier(400)])
+def test_verdicts_and_texts_equal_those_of_java(writers, node, options):
     changes, pairs = random.Random(options.seed), []
-    for seed in range(options.seed * WRITERS, (options.seed + 1) * WRITERS):
+    for seed in range(options.seed * writers, (options.seed + 1) * writers):
         writer = json.dumps(Generator(seed).schema())
         pairs += [
             (seed, json.dumps(Generator(seed, changes).schema()), writer) for _ in range(READERS_OF_EACH)
@@ -131,4 +133,4 @@ def test_verdicts_and_texts_equal_those_of_java(node, options):
     compatible = sum(verdict == "COMPATIBLE" for verdict, _ in verdicts)
     print(f"{len(pairs)} pairs, {compatible} compatible, {len(differences)} differences")
     assert sorted(differences, key=lambda it: len(it[2] + it[3]))[:3] == []
-    assert 2_000 < compatible < 8_000
+    assert 0.2 < compatible / len(pairs) < 0.8

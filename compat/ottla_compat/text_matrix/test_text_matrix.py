@@ -123,7 +123,7 @@ def table(matrix, units):
 
 @pytest.mark.parametrize(
     ("megabytes", "consumers"),
-    [compat_tier(0.5, None, id="0.5MB"), full_tier(2, None, id="2MB"), full_tier(100, 2, id="100MB")],
+    [compat_tier(0.5, 2, id="0.5MB"), full_tier(2, None, id="2MB"), full_tier(100, 2, id="100MB")],
 )
 def test_text_round_trips_between_clients(megabytes, consumers, options, checks):
     """`consumers` is the number of clients that read each topic, or `None` for all of them."""
