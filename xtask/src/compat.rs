@@ -23,11 +23,30 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/cluster -m compat"],
     )
     .exclusive(),
+    Suite::new("share", 15, "share groups", &["pytest compat/ottla_compat/share -m compat"]),
+    Suite::new(
+        "groups",
+        15,
+        "consumer groups of both protocols",
+        &["pytest compat/ottla_compat/groups -m compat"],
+    ),
     Suite::new(
         "mixed",
         15,
         "brokers of Ottla and Apache Kafka in one cluster",
         &["pytest compat/ottla_compat/mixed -m compat"],
+    ),
+    Suite::new(
+        "image",
+        15,
+        "the container image serves a client (needs root)",
+        &["pytest compat/ottla_compat/image -m compat"],
+    ),
+    Suite::new(
+        "security",
+        15,
+        "TLS, SASL, ACLs, delegation tokens and quotas; attacks on them",
+        &["pytest compat/ottla_compat/security -m compat"],
     ),
     Suite::new(
         "zookeeper",
@@ -42,10 +61,10 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/roll -m compat"],
     ),
     Suite::new(
-        "security",
+        "mirror",
         15,
-        "TLS, SASL, ACLs, delegation tokens and quotas; attacks on them",
-        &["pytest compat/ottla_compat/security -m compat"],
+        "mirrors of Apache Kafka 2.8 and 4.3, and their promotion",
+        &["pytest compat/ottla_compat/mirror -m compat"],
     ),
     Suite::new(
         "directories",
@@ -53,11 +72,12 @@ const SUITES: &[Suite] = &[
         "log directories of Apache Kafka, handed over in both directions",
         &["pytest compat/ottla_compat/directories -m compat"],
     ),
+    Suite::new("tools", 15, "Kafka's command-line tools", &["pytest compat/ottla_compat/tools -m compat"]),
     Suite::new(
-        "groups",
+        "schemas",
         15,
-        "consumer groups of both protocols",
-        &["pytest compat/ottla_compat/groups -m compat"],
+        "the schema registry, with the serializers of three clients",
+        &["pytest compat/ottla_compat/schemas -m compat"],
     ),
     Suite::new(
         "transactions",
@@ -72,85 +92,17 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/streams -m compat"],
     ),
     Suite::new(
-        "helm",
-        15,
-        "the Helm chart on a real Kubernetes control plane (needs root)",
-        &["pytest compat/ottla_compat/helm -m compat"],
-    ),
-    Suite::new(
-        "mirror",
-        15,
-        "mirrors of Apache Kafka 2.8 and 4.3, and their promotion",
-        &["pytest compat/ottla_compat/mirror -m compat"],
-    ),
-    Suite::new(
-        "queues",
-        15,
-        "delays, order, backoff, expiry and conditions",
-        &["pytest compat/ottla_compat/queues -m compat"],
-    ),
-    Suite::new(
-        "schemas",
-        15,
-        "the schema registry, with the serializers of three clients",
-        &["pytest compat/ottla_compat/schemas -m compat"],
-    ),
-    Suite::new("share", 15, "share groups", &["pytest compat/ottla_compat/share -m compat"]),
-    Suite::new(
-        "text-matrix",
-        15,
-        "seven clients with five codecs",
-        &["pytest compat/ottla_compat/text_matrix -m compat"],
-    ),
-    Suite::new("tools", 15, "Kafka's command-line tools", &["pytest compat/ottla_compat/tools -m compat"]),
-    Suite::new(
-        "bad-input",
-        15,
-        "malformed and hostile requests",
-        &["pytest compat/ottla_compat/bad_input -m compat"],
-    ),
-    Suite::new(
-        "compaction",
-        15,
-        "the same logs compacted by Ottla and by Apache Kafka",
-        &["pytest compat/ottla_compat/compaction -m compat"],
-    ),
-    Suite::new(
         "connect",
         15,
         "Kafka Connect under kill -9",
         &["pytest compat/ottla_compat/connect -m compat"],
     ),
-    Suite::new(
-        "console",
-        15,
-        "every page of the web console in headless Chromium",
-        &["pytest compat/ottla_compat/console -m compat"],
-    ),
-    Suite::new(
-        "image",
-        15,
-        "the container image serves a client (needs root)",
-        &["pytest compat/ottla_compat/image -m compat"],
-    ),
     Suite::new("oracle", 15, "the codec against Kafka's message classes", &["cargo xtask oracle"]),
     Suite::new(
-        "monitoring",
-        15,
-        "Prometheus with the dashboard and the alerts; client telemetry",
-        &["pytest compat/ottla_compat/monitoring -m compat"],
-    ),
-    Suite::new(
-        "guide",
-        15,
-        "the commands of the README and of the guide's pages for one machine",
-        &["pytest compat/ottla_compat/guide -m compat"],
-    ),
-    Suite::new(
-        "limits",
-        10,
-        "connection and memory limits",
-        &["pytest compat/ottla_compat/limits -m compat"],
+        "examples",
+        25,
+        "the messaging and event-sourcing examples",
+        &["cargo xtask example messaging", "cargo xtask example event-sourcing"],
     ),
     Suite::new(
         "metadata",
@@ -159,10 +111,64 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/metadata -m compat"],
     ),
     Suite::new(
+        "monitoring",
+        15,
+        "Prometheus with the dashboard and the alerts; client telemetry",
+        &["pytest compat/ottla_compat/monitoring -m compat"],
+    ),
+    Suite::new(
+        "queues",
+        15,
+        "delays, order, backoff, expiry and conditions",
+        &["pytest compat/ottla_compat/queues -m compat"],
+    ),
+    Suite::new(
+        "guide",
+        15,
+        "the commands of the README and of the guide's pages for one machine",
+        &["pytest compat/ottla_compat/guide -m compat"],
+    ),
+    Suite::new(
+        "helm",
+        15,
+        "the Helm chart on a real Kubernetes control plane (needs root)",
+        &["pytest compat/ottla_compat/helm -m compat"],
+    ),
+    Suite::new(
+        "compaction",
+        15,
+        "the same logs compacted by Ottla and by Apache Kafka",
+        &["pytest compat/ottla_compat/compaction -m compat"],
+    ),
+    Suite::new(
         "kill9",
         10,
         "kill -9 and torn writes under load",
         &["pytest compat/ottla_compat/kill9 -m compat"],
+    ),
+    Suite::new(
+        "text-matrix",
+        15,
+        "seven clients with five codecs",
+        &["pytest compat/ottla_compat/text_matrix -m compat"],
+    ),
+    Suite::new(
+        "bad-input",
+        15,
+        "malformed and hostile requests",
+        &["pytest compat/ottla_compat/bad_input -m compat"],
+    ),
+    Suite::new(
+        "console",
+        15,
+        "every page of the web console in headless Chromium",
+        &["pytest compat/ottla_compat/console -m compat"],
+    ),
+    Suite::new(
+        "limits",
+        10,
+        "connection and memory limits",
+        &["pytest compat/ottla_compat/limits -m compat"],
     ),
     Suite::new(
         "disk-faults",
@@ -175,12 +181,6 @@ const SUITES: &[Suite] = &[
         10,
         "a controller quorum that loses voters",
         &["pytest compat/ottla_compat/quorum -m compat"],
-    ),
-    Suite::new(
-        "examples",
-        25,
-        "the messaging and event-sourcing examples",
-        &["cargo xtask example messaging", "cargo xtask example event-sourcing"],
     ),
     Suite::new(
         "packaging",
@@ -216,8 +216,8 @@ pub struct Options {
     selection: Selection,
     #[command(flatten)]
     broker: BrokerOptions,
-    /// Maximum number of suites that run at the same time.
-    #[arg(long, default_value_t = 2)]
+    /// Maximum number of suites that run at the same time. They often wait, so three fit on two cores.
+    #[arg(long, default_value_t = 3)]
     jobs: usize,
 }
 
