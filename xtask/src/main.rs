@@ -1,6 +1,7 @@
 //! The project's development tasks: `cargo xtask --help`.
 
 mod bench;
+mod build;
 mod chart;
 mod check;
 mod codegen;
@@ -47,6 +48,8 @@ enum Task {
     Bench(bench::Options),
     /// Fail if a request needs 3 % more instructions than bench/instructions.tsv records. Needs Valgrind.
     Instructions(bench::instructions::Options),
+    /// Compile the Rust tests, the simulator and the broker of `compat`, and run nothing.
+    Build,
     /// Clippy, the optimized simulator, the Rust tests that need an S3 server, the website and the workflows.
     Check(suite::Selection),
     /// Generate the Rust code of every message from the schema files.
@@ -97,6 +100,7 @@ fn run(task: &Task) -> anyhow::Result<()> {
     match task {
         Task::Bench(options) => bench::run(options),
         Task::Instructions(options) => bench::instructions::run(options),
+        Task::Build => build::run(),
         Task::Check(selection) => check::run(selection),
         Task::Codegen(options) => codegen::run(options),
         Task::Compat(options) => compat::run(options),

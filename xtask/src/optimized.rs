@@ -9,30 +9,53 @@ use anyhow::ensure;
 /// A build with optimization, overflow checks and debug assertions.
 #[derive(Clone, Copy)]
 pub struct Build {
-    /// The profile in `Cargo.toml`.
-    profile: &'static str,
+    profile: Profile,
     /// The packages. The last one has the binary that [`Self::run`] starts.
     packages: &'static [&'static str],
     features: &'static str,
 }
 
+/// Which crates a [`Build`] optimizes.
+#[derive(Clone, Copy)]
+enum Profile {
+    /// Those of `.cargo/optimized.toml`. Most dependencies are shared with `cargo xtask test`.
+    Core,
+    /// All, with the profile `checked`.
+    Checked,
+}
+
 impl Build {
     /// The broker and the simulator of `check` and `compat`. They share most of their dependencies.
     pub const BROKERS: Self =
-        Self { profile: "checked-core", packages: &["ottla", "ottla-sim"], features: "" };
+        Self { profile: Profile::Core, packages: &["ottla", "ottla-sim"], features: "" };
     /// The simulator with the planted bugs.
     pub const PLANTED_BUGS: Self =
         Self { packages: &["ottla-sim"], features: "ottla-sim/planted-bugs", ..Self::BROKERS };
     /// The broker of the third test tier.
-    pub const FULL_BROKER: Self = Self { profile: "checked", packages: &["ottla"], features: "" };
+    pub const FULL_BROKER: Self = Self { profile: Profile::Checked, packages: &["ottla"], features: "" };
     /// The fuzz targets.
     pub const FUZZ: Self = Self { packages: &["ottla-fuzz"], ..Self::FULL_BROKER };
 
     /// Builds the packages, and returns the directory of their binaries. Errors: the build failed.
     pub fn build(self) -> anyhow::Result<PathBuf> {
-        let status = cargo().args(self.arguments()).status()?;
-        ensure!(status.success(), "failed to build {}", self.packages.join(" and "));
-        Ok(target_dir().join(self.profile))
+        let mut command = cargo();
+        command.args(["build", "--quiet", "--features", self.features]);
+        command.args(self.packages.iter().flat_map(|package| ["--package", package]));
+        let directory = match self.profile {
+            Profile::Core => {
+                // Only the intermediate files are shared: running tests use `debug/ottla`.
+                let binaries = target_dir().join("optimized");
+                command.args(["--config", ".cargo/optimized.toml", "--target-dir"]).arg(&binaries);
+                command.env("CARGO_BUILD_BUILD_DIR", target_dir());
+                binaries.join("debug")
+            }
+            Profile::Checked => {
+                command.args(["--profile", "checked"]);
+                target_dir().join("checked")
+            }
+        };
+        ensure!(command.status()?.success(), "failed to build {}", self.packages.join(" and "));
+        Ok(directory)
     }
 
     /// Builds the packages and runs the binary of the last one. Errors: the build or the program failed.
@@ -42,12 +65,6 @@ impl Build {
         let status = Command::new(path).args(arguments).current_dir(crate::root()).status()?;
         ensure!(status.success(), "{program} failed");
         Ok(())
-    }
-
-    fn arguments(self) -> Vec<&'static str> {
-        let mut arguments = vec!["build", "--quiet", "--profile", self.profile, "--features", self.features];
-        arguments.extend(self.packages.iter().flat_map(|package| ["--package", package]));
-        arguments
     }
 }
 

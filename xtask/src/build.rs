@@ -1,0 +1,16 @@
+//! `cargo xtask build`: compiles the programs that CI runs.
+//!
+//! Cargo locks the build directory while it compiles. After this task, suites can run at the same time
+//! without waiting for each other's builds.
+
+use anyhow::ensure;
+
+use crate::optimized::{self, Build};
+
+/// Builds the tests and [`Build::BROKERS`]. Errors: a build failed.
+pub fn run() -> anyhow::Result<()> {
+    // The packages and features of `cargo xtask test`.
+    let tests = ["test", "--no-run", "--workspace", "--features", "ottla-replication/planted-bugs"];
+    ensure!(optimized::cargo().args(tests).status()?.success(), "failed to build the tests");
+    Build::BROKERS.build().map(drop)
+}
