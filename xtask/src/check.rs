@@ -27,10 +27,12 @@ const SUITES: &[Suite] = &[
     Suite::new("workflows", 10, "actionlint and ShellCheck", &["cargo xtask workflows"]),
     Suite::new(
         "sim",
-        30,
+        // In CI it runs at the lowest priority, so it may wait for all of `cargo xtask test`.
+        60,
         "fixed seeds of the optimized simulator, and every seed that once failed",
         &[
             "cargo xtask sim --seeds 0..10 --determinism-check-every 5 --regressions",
+            // Several lower seeds are among the regressions.
             "cargo xtask sim --nodes 3 --seeds 16..26 --determinism-check-every 20 --regressions",
             "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1100 --determinism-check-every 25",
             "cargo xtask sim --nodes 3 --operator --tiering-percent 50 --think-time-factor 50 --seeds 0..40",
