@@ -157,7 +157,8 @@ const SUITES: &[Suite] = &[
         15,
         "malformed and hostile requests",
         &["pytest compat/ottla_compat/bad_input -m compat"],
-    ),
+    )
+    .exclusive(),
     Suite::new(
         "console",
         15,
