@@ -1,7 +1,7 @@
-//! `cargo xtask build`: compiles the programs that CI runs.
+//! `cargo xtask build`: compiles the Rust tests, the simulator and the broker of `compat`.
 //!
-//! Cargo locks the build directory while it compiles. After this task, suites can run at the same time
-//! without waiting for each other's builds.
+//! Cargo locks the build directory while it compiles. After this task, the tests and the simulator can run at
+//! the same time without waiting for each other's builds.
 
 use anyhow::ensure;
 

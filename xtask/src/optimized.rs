@@ -15,7 +15,7 @@ pub struct Build {
     features: &'static str,
 }
 
-/// Which crates a [`Build`] optimizes.
+/// The crates that a [`Build`] optimizes.
 #[derive(Clone, Copy)]
 enum Profile {
     /// Those of `.cargo/optimized.toml`. Most dependencies are shared with `cargo xtask test`.

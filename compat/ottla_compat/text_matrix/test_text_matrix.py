@@ -1,6 +1,7 @@
 """Every client produces a text corpus with every codec, and every client must read back the same SHA-256.
 
-Each combination of producer, codec and consumer counts as one case. A missing client is a failure.
+Each combination of producer, codec and consumer counts as one case. The long form runs all of them; in the
+short form, two clients read each topic. A missing client is a failure.
 """
 
 import os

@@ -49,7 +49,7 @@ pub type Sim = Rc<Kernel>;
 pub enum Phase {
     /// Clients work while faults are injected.
     Faults,
-    /// Clients work without faults.
+    /// Clients work without faults, except for delayed deletions of remote segments.
     Healed,
     /// Clients complete their pending operations.
     Finishing,
