@@ -27,8 +27,7 @@ const SUITES: &[Suite] = &[
     Suite::new("workflows", 10, "actionlint and ShellCheck", &["cargo xtask workflows"]),
     Suite::new(
         "sim",
-        // In CI it runs at the lowest priority, so it may wait for all of `cargo xtask test`.
-        60,
+        30,
         "fixed seeds of the optimized simulator, and every seed that once failed",
         &[
             "cargo xtask sim --seeds 0..10 --determinism-check-every 5 --regressions",
