@@ -87,11 +87,13 @@ pub enum Bug {
     KeepSourceProducers,
     /// A mirror continues after a failure of its source without checking that the logs still agree.
     TrustSourceLog,
+    /// Recovery reports the batch after a compaction gap as corrupt, if an old recovery point is in the gap.
+    TakeGapForCorruption,
 }
 
 impl Bug {
     /// All bugs that a single node can exhibit.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::AcknowledgeUnsynced,
         Self::IgnoreFailedSync,
         Self::ForgetDirectorySync,
@@ -111,6 +113,7 @@ impl Bug {
         Self::SkipJournalReplay,
         Self::SkipOverdueRecords,
         Self::ForgetKeyWrites,
+        Self::TakeGapForCorruption,
     ];
 
     /// The bugs that need a cluster of several nodes.

@@ -75,6 +75,8 @@ pub(super) struct KeptRanges {
     pub(super) epochs_before_scan: LeaderEpochs,
     /// The recovery point of that scan, with [`OnCorruption::KeepAll`](crate::recovery::OnCorruption).
     pub(super) synced_end: Option<Offset>,
+    /// The same offset, unless it may lie in a gap that compaction has left.
+    pub(super) expected_end: Option<Offset>,
     /// The offset from which that scan does not trust the page cache, unless other replicas can repair the
     /// log.
     pub(super) unsynced_from: Option<Offset>,

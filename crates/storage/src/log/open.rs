@@ -419,7 +419,7 @@ impl Log {
         };
         first.start_offset.max(context.log_start_offset) < local_start
             && (!(self.is_tiered() || self.config.was_tiered) || entries.iter().any(is_orphan))
-            && !(self.config.cleanup_policy.compact || context.was_compacted)
+            && !self.may_have_gaps(context)
             && !entries.iter().any(is_deleted)
     }
 

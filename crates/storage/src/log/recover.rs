@@ -3,6 +3,7 @@
 use std::io::IoSlice;
 use std::sync::Arc;
 
+use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::record::checksum::crc32c;
 use ottla_protocol::record::header::{
     ATTRIBUTES_OFFSET, LEADER_EPOCH_OFFSET, LENGTH_OFFSET, RECORD_BATCH_OVERHEAD,
@@ -264,6 +265,7 @@ impl Log {
         self.corrupt.epochs_before_scan = self.epochs.clone();
         self.corrupt.synced_end =
             (context.on_corruption == OnCorruption::KeepAll).then_some(context.recovery_point);
+        self.corrupt.expected_end = self.expected_end(context);
         self.corrupt.unsynced_from =
             (!context.on_corruption.is_redundant()).then_some(context.recovery_point);
         for index in first..self.segments.len() {
@@ -305,9 +307,8 @@ impl Log {
     /// previous segment was lost. A compacted log may have such gaps, unless a [roll
     /// marker](super::roll_marker) excludes them.
     fn check_gap(&self, index: usize, first: usize, context: &OpenContext) -> Option<BadBatch> {
-        let may_have_gaps = self.config.cleanup_policy.compact || context.was_compacted;
         let is_gap = index > first
-            && (!may_have_gaps || self.is_marked_gapless(self.segments[index - 1].base_offset))
+            && (!self.may_have_gaps(context) || self.is_marked_gapless(self.segments[index - 1].base_offset))
             && self.segments[index].base_offset > self.log_end_offset
             && self.log_end_offset >= context.recovery_point;
         let (expected, got) = (self.log_end_offset, self.segments[index].base_offset);
@@ -371,12 +372,7 @@ impl Log {
                     )));
                 }
             };
-            // No later batch reveals a raised base offset in the last one, but the recovery point does.
-            if let Some(got) = header.base_offset().filter(|base| *base > expected)
-                && position + header.size_bytes() as u32 == size
-                && self.corrupt.synced_end == Some(expected.plus(header.next_offset().0 - got.0))
-            {
-                let fault = BatchFault::Order { expected: expected.0, got: got.0 };
+            if let Some(fault) = self.check_last_base_offset(index, position, &header) {
                 return Ok(Some(BadBatch { position, expected, epoch_before: epoch, fault }));
             }
             self.apply_scanned_batch(index, position, &header, &file)?;
@@ -387,6 +383,46 @@ impl Log {
             position += header.size_bytes() as u32;
         }
         Ok(None)
+    }
+
+    /// Detects a raised base offset in the last batch of the log. The CRC does not cover that field, and no
+    /// later batch contradicts it. The evidence is a gap before the batch, without which the log would end
+    /// exactly where it is expected to.
+    fn check_last_base_offset(&self, index: usize, position: u32, header: &AnyHeader) -> Option<BatchFault> {
+        let expected_end = self.corrupt.expected_end?;
+        let base_offset = header.base_offset()?;
+
+        // In any other segment, the base offset of the next one limits the offsets.
+        let is_last_segment = index + 1 == self.segments.len() || has_bug(Bug::TakeGapForCorruption);
+        let is_last_batch = position + header.size_bytes() as u32 == self.segments[index].size;
+        if !is_last_segment || !is_last_batch {
+            return None;
+        }
+
+        let gap = base_offset.0 - self.log_end_offset.0;
+        let is_raised = gap > 0 && header.next_offset().plus(-gap) == expected_end;
+        is_raised.then_some(BatchFault::Order { expected: self.log_end_offset.0, got: base_offset.0 })
+    }
+
+    /// Returns the offset with which [`Self::check_last_base_offset`] compares the end of a sole replica, or
+    /// `None` if the recovery point is no evidence of that end.
+    fn expected_end(&self, context: &OpenContext) -> Option<Offset> {
+        if context.on_corruption != OnCorruption::KeepAll {
+            return None;
+        }
+
+        // After a crash, the checkpoint may be older than a compaction, and lie in one of its gaps. For
+        // example, a log with the offsets 0 and 2 is intact, even if its recovery point is still 2.
+        let may_lie_in_gap = !context.had_clean_shutdown && self.may_have_gaps(context);
+        if may_lie_in_gap && !has_bug(Bug::TakeGapForCorruption) {
+            return None;
+        }
+        Some(context.recovery_point)
+    }
+
+    /// Returns `true` if compaction may have removed offsets from the log.
+    pub(super) fn may_have_gaps(&self, context: &OpenContext) -> bool {
+        self.config.cleanup_policy.compact || context.was_compacted
     }
 
     /// Applies a scanned batch to the leader epochs and the producer state.

@@ -208,3 +208,64 @@ fn unflushed_compaction_gap_is_not_mistaken_for_data_loss() {
     log.restart_uncleanly().unwrap();
     assert_eq!(content(&mut log), before);
 }
+
+/// Returns a log of five batches that is compacted. Bit `n` of `unique_keys` makes batch `n` survive.
+fn compacted_with_gaps(unique_keys: u32) -> Fixture {
+    let mut log = Fixture::new(compacted(10_000));
+    for index in 0..5 {
+        let is_unique = unique_keys & (1 << index) != 0;
+        let key = if is_unique { format!("key {index}") } else { "repeated".to_owned() };
+        log.append(&keyed(&[(&key, Some("value"))]));
+    }
+
+    log.roll();
+    log.flush();
+    log.clean(5000);
+    log
+}
+
+/// Recovers a sole replica once for each offset that an old checkpoint may have as its recovery point.
+fn check_old_recovery_points(build: impl Fn(u32) -> Fixture) {
+    for unique_keys in 0..16 {
+        for recovery_point in 0..=5 {
+            let mut log = build(unique_keys);
+            let before = content(&mut log);
+
+            log.open.on_corruption = OnCorruption::KeepAll;
+            log.open.had_clean_shutdown = false;
+            log.open.recovery_point = Offset(recovery_point);
+            let report = log.reopen().unwrap();
+
+            let case = format!("keys {unique_keys:#b}, recovery point {recovery_point}");
+            assert_eq!(report.corrupt_range_count, 0, "{case}");
+            assert_eq!(content(&mut log), before, "{case}");
+        }
+    }
+}
+
+#[test]
+fn gap_around_an_old_recovery_point_is_not_corruption() {
+    check_old_recovery_points(compacted_with_gaps);
+}
+
+/// The crash also loses the cleaner's checkpoint, so nothing shows that the log was ever compacted.
+#[test]
+fn gap_is_not_corruption_after_the_policy_has_changed() {
+    check_old_recovery_points(|unique_keys| {
+        let mut log = compacted_with_gaps(unique_keys);
+        set_config(&mut log, |config| config.cleanup_policy.compact = false);
+        log
+    });
+}
+
+/// A replica that has copied a compacted log has the gaps in its last segment.
+#[test]
+fn gap_in_the_last_segment_is_not_corruption() {
+    check_old_recovery_points(|unique_keys| {
+        let mut copy = Fixture::new(compacted(10_000));
+        let batches = compacted_with_gaps(unique_keys).batches().concat();
+        copy.append_as_follower(&batches).unwrap();
+        copy.flush();
+        copy
+    });
+}
