@@ -17,6 +17,7 @@
 
 use crate::schemas::SchemaValidator;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -506,6 +507,12 @@ impl Shard {
     /// Returns the status of every replica whose log is open, in no particular order.
     pub fn replica_statuses(&self) -> impl Iterator<Item = ReplicaStatus> + '_ {
         self.replicas.statuses()
+    }
+
+    /// Returns the offsets of every known corrupt range of this shard's open logs.
+    #[must_use]
+    pub fn corrupt_offsets(&self) -> Vec<(PartitionId, Range<Offset>)> {
+        self.replicas.corrupt_offsets()
     }
 
     /// Returns the state of one replica. It opens no log and accesses no file.

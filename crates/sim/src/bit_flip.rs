@@ -117,6 +117,7 @@ impl World {
         bit_flip.corrupt.insert(bit_flip.intact.clone())[byte] ^= 1 << bit;
         disk.flip_bit(&bit_flip.segment, ((bit_flip.position + byte) * 8 + bit) as u64);
         disk.evict();
+        self.checker.record_damage(index, bit_flip.partition, bit_flip.offset);
         sim.log(|| {
             format!(
                 "bit {bit} of byte {byte} of the batch at {} flips in {}",

@@ -37,6 +37,8 @@ pub struct InvariantChecker {
     checked_at: BTreeMap<usize, u64>,
     /// Offset of the last checked image of each node.
     checked_offsets: BTreeMap<usize, Offset>,
+    /// The node, the partition and the base offset of each batch in which a bit has flipped.
+    damaged_batches: BTreeSet<(usize, PartitionId, Offset)>,
 }
 
 #[derive(Clone, Copy)]
@@ -117,7 +119,7 @@ impl InvariantChecker {
         }
     }
 
-    /// Checks the partitions that a node leads, at most once per [`INTERVAL`].
+    /// Checks the replicas of a node, at most once per [`INTERVAL`].
     pub fn check_partitions(&mut self, index: usize, process: &Process, now: u64, history: &mut History) {
         let checked_at = self.checked_at.entry(index).or_default();
         if now < *checked_at + INTERVAL {
@@ -126,6 +128,25 @@ impl InvariantChecker {
         *checked_at = now;
         for status in process.replica_statuses().filter(|status| status.is_leader) {
             self.check_leader(index, process.incarnation(), &status, history);
+        }
+        self.check_corrupt_ranges(index, process, history);
+    }
+
+    /// Records that a fault has damaged the batch at `offset` on the node `index`.
+    pub fn record_damage(&mut self, index: usize, partition: PartitionId, offset: Offset) {
+        self.damaged_batches.insert((index, partition, offset));
+    }
+
+    /// Checks that each range that a node reports as corrupt contains a damaged batch. No client would notice
+    /// a false report that another replica repairs, or one in a log that is not read again.
+    fn check_corrupt_ranges(&self, index: usize, process: &Process, history: &mut History) {
+        for (partition, offsets) in process.corrupt_offsets() {
+            let batches = (index, partition, offsets.start)..(index, partition, offsets.end);
+            if self.damaged_batches.range(batches).next().is_none() {
+                let detail =
+                    format!("{}..{} of {partition} on node {}", offsets.start, offsets.end, index + 1);
+                history.fail("only damaged batches are reported as corrupt", detail);
+            }
         }
     }
 

@@ -40,11 +40,13 @@ pub enum Clients {
     Ordered,
     /// Writers that race with conditional appends.
     Conditions,
+    /// The producer of a compacted topic, in a run with one node.
+    Compacted,
 }
 
 impl Clients {
     /// All kinds.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Producers,
         Self::Pipeline,
         Self::Transactions,
@@ -62,6 +64,7 @@ impl Clients {
         Self::Delays,
         Self::Ordered,
         Self::Conditions,
+        Self::Compacted,
     ];
 }
 

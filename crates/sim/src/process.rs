@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
@@ -20,7 +21,7 @@ use ottla_metadata::image::{ConfigResource, MetadataImage};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::LeaderEpoch;
+use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
 use crate::event::{Event, Work};
 use crate::kernel::{MICRO, Sim};
@@ -176,6 +177,11 @@ impl Process {
     /// Returns the status of each local replica.
     pub fn replica_statuses(&self) -> impl Iterator<Item = ReplicaStatus> + '_ {
         self.shards.iter().flatten().flat_map(Shard::replica_statuses)
+    }
+
+    /// Returns the offsets of every range that the process reports as corrupt.
+    pub fn corrupt_offsets(&self) -> impl Iterator<Item = (PartitionId, Range<Offset>)> + '_ {
+        self.shards.iter().flatten().flat_map(Shard::corrupt_offsets)
     }
 
     /// Returns the image on which a thread's shard relies under the broker's lease, if it has one.

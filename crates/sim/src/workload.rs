@@ -23,6 +23,7 @@ mod auditor;
 mod balancer;
 mod churn;
 mod classic_member;
+mod compacted;
 mod consumer;
 mod consumer_member;
 mod dead_letters;
@@ -228,7 +229,8 @@ fn start_clients(context: &ClientContext, kind: Clients) {
         Clients::Balancer if sim.nodes() > 1 => sim.spawn("balancer", balancer::run(context.clone())),
         // With one node, workers get records before they are synced (docs/decisions/0003).
         Clients::Ordered if sim.nodes() > 1 => sim.spawn("ordered", queues::ordered::run(context.clone())),
-        Clients::Balancer | Clients::Ordered => {}
+        Clients::Compacted if sim.nodes() == 1 => sim.spawn("compacted", compacted::run(context.clone())),
+        Clients::Balancer | Clients::Ordered | Clients::Compacted => {}
         Clients::Delays => sim.spawn("delays", queues::delays::run(context.clone())),
         Clients::Conditions => sim.spawn("conditions", queues::conditions::run(context.clone())),
         Clients::Churn => sim.spawn("churn", churn::run(context.clone())),

@@ -139,8 +139,10 @@ pub async fn fetch_batches(
         }
         error => return Err(error),
     }
-    // No topic that is read here is compacted.
-    if let Some(Ok(first)) = batches(partition.records.as_deref().unwrap_or_default()).next() {
+    // Only compaction leaves gaps in the offsets.
+    if topic_partition.0 != super::compacted::TOPIC
+        && let Some(Ok(first)) = batches(partition.records.as_deref().unwrap_or_default()).next()
+    {
         let base_offset = first.header().base_offset;
         assert!(base_offset.0 <= offset, "a fetch of {topic_partition:?} at {offset} returned {base_offset}");
     }

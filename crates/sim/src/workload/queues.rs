@@ -129,7 +129,7 @@ impl Writer {
 }
 
 /// Appends the committed records of a partition from `next` on to `records`, up to the last stable offset.
-async fn read_rest(
+pub(super) async fn read_rest(
     client: &mut Client,
     topic_partition: &TopicPartition,
     next: &mut i64,

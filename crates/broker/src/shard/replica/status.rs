@@ -1,5 +1,7 @@
 //! A read-only view of a shard's replicas, for observers outside the broker.
 
+use std::ops::Range;
+
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
 use super::ReplicaManager;
@@ -39,5 +41,15 @@ impl ReplicaManager {
                 log_end_offset: log.log_end_offset(),
             })
         })
+    }
+
+    /// Returns the offsets of every known corrupt range of an open log, in no particular order.
+    pub fn corrupt_offsets(&self) -> Vec<(PartitionId, Range<Offset>)> {
+        let mut found = Vec::new();
+        for partition in self.partitions.values() {
+            let LogState::Open(log) = partition.log_state() else { continue };
+            found.extend(log.corrupt_ranges().iter().map(|range| (partition.id(), range.offsets.clone())));
+        }
+        found
     }
 }
