@@ -147,6 +147,12 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/kill9 -m compat"],
     ),
     Suite::new(
+        "power-loss",
+        10,
+        "power losses of ext4 during writes, compaction and moves between disks (needs root)",
+        &["pytest compat/ottla_compat/power_loss -m compat"],
+    ),
+    Suite::new(
         "text-matrix",
         15,
         "seven clients with five codecs",

@@ -21,8 +21,8 @@ import pytest
 from ottla_compat.lib import broker, cluster, messages, netns, paths, wire
 from ottla_compat.power_loss import workloads
 from ottla_compat.power_loss.disks import FILE_SYSTEMS, Disks, write_back
+from ottla_compat.tiers import compat_tier, full_tier
 
-CYCLE_COUNT = 50
 CONTROL_CYCLE_COUNT_MAX = 10
 
 # Small files and short intervals, so that power losses interrupt snapshots, checkpoints and deletions.
@@ -31,7 +31,9 @@ CONFIGS = {
     "log.initial.task.delay.ms": "0",
     "log.retention.check.interval.ms": "300",
     "log.segment.delete.delay.ms": "200",
-    "log.flush.offset.checkpoint.interval.ms": "400",
+    "log.cleaner.backoff.ms": "50",
+    "log.cleaner.min.cleanable.ratio": "0.01",
+    "log.cleaner.dedupe.buffer.size": "4000000",
     "log.flush.start.offset.checkpoint.interval.ms": "700",
     "replica.high.watermark.checkpoint.interval.ms": "300",
     "offsets.topic.num.partitions": "3",
@@ -39,8 +41,11 @@ CONFIGS = {
 }
 # The small journal is trimmed several times per cycle. With the large one, most records need a replay.
 JOURNAL_FILE_SIZES = (64 << 10, 1 << 20)
+# With the long interval, recovery finds a checkpoint that is older than many rolls, compactions and moves.
+CHECKPOINT_INTERVALS_MS = (400, 60_000)
 
-pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
+pytestmark = pytest.mark.ottla_only
+on_every_file_system = pytest.mark.parametrize("file_system", [full_tier(name) for name in FILE_SYSTEMS])
 
 
 class Node(broker.Broker):
@@ -54,6 +59,8 @@ class Node(broker.Broker):
 
     def _ottla_command(self):
         self.configs["ottla.journal.file.bytes"] = str(self.rng.choice(JOURNAL_FILE_SIZES))
+        checkpoint_interval_ms = self.rng.choice(CHECKPOINT_INTERVALS_MS)
+        self.configs["log.flush.offset.checkpoint.interval.ms"] = str(checkpoint_interval_ms)
         command, environment = super()._ottla_command()
         # A broker that outlived a killed pytest would keep the disks mounted.
         return [paths.need("setpriv"), "--pdeathsig=KILL", *command], environment
@@ -73,9 +80,9 @@ class Node(broker.Broker):
         self.power_loss_count += 1
 
 
-@pytest.fixture(params=FILE_SYSTEMS)
-def disks(request, work_dir):
-    with Disks(request.param, work_dir) as mounted:
+@pytest.fixture
+def disks(file_system, work_dir):
+    with Disks(file_system, work_dir) as mounted:
         yield mounted
 
 
@@ -93,6 +100,7 @@ def node(disks, work_dir, options):
                 shutil.copytree(log_dir, os.path.join(work_dir, f"data{index}"))
 
 
+@on_every_file_system
 def test_power_loss_discards_only_unsynced_data(disks):
     synced = b"s" * 10_000
     in_page_cache, in_disk_cache = files = [pathlib.Path(path, "file") for path in disks.mount_points]
@@ -108,6 +116,7 @@ def test_power_loss_discards_only_unsynced_data(disks):
     assert in_disk_cache.read_bytes() == synced
 
 
+@on_every_file_system
 def test_records_acknowledged_without_sync_are_lost(node):
     records = workloads.Records(random.Random(0), node.address, {"ack.durability": "replicated"})
     with node.connect() as connection:
@@ -124,7 +133,11 @@ def test_records_acknowledged_without_sync_are_lost(node):
     print(f"{len(lost)} batches lost after {node.power_loss_count} power losses")
 
 
-def test_acknowledged_writes_survive_power_losses(node, checks):
+@pytest.mark.parametrize(
+    ("file_system", "cycle_count"),
+    [compat_tier("ext4", 12), *(full_tier(name, 50) for name in FILE_SYSTEMS)],
+)
+def test_acknowledged_writes_survive_power_losses(node, checks, cycle_count):
     # Each client runs in a thread, so it needs its own generator.
     def new_rng():
         return random.Random(node.rng.random())
@@ -135,11 +148,13 @@ def test_acknowledged_writes_survive_power_losses(node, checks):
         workloads.CommittedOffsets(new_rng()),
         workloads.LogStartOffsets(new_rng()),
         workloads.Topics(new_rng()),
+        workloads.CompactedKeys(new_rng()),
+        workloads.Moves(new_rng(), node.log_dirs),
     ]
     with node.connect() as connection:
         for client in clients:
             client.set_up(connection)
-    for cycle in range(1, CYCLE_COUNT + 1):
+    for cycle in range(1, cycle_count + 1):
         faults = run_cycle(node, clients)
         with node.connect() as connection:
             problems = [text for client in clients for text in client.check(connection)]

@@ -15,6 +15,7 @@ TIMEOUT_S = 60
 # UNKNOWN_TOPIC_OR_PARTITION, the errors of a leader or coordinator that is loading, CONCURRENT_TRANSACTIONS.
 RETRIABLE = {3, 5, 6, 14, 15, 16, 51}
 TRANSACTIONAL, CONTROL = 0x10, 0x20
+TOPIC_RESOURCE = 2
 # Small segments, so that power losses interrupt rolls.
 SMALL_SEGMENTS = {"internal.segment.bytes": "100000"}
 
@@ -226,6 +227,11 @@ class CommittedOffsets(Registers):
         create_topic(connection, self.TOPIC)
         request(connection, "FindCoordinator", 2, Key="group")
 
+        # Only closed segments are compacted, and by default this log would not roll during the test.
+        config = {"Name": "segment.ms", "Value": "100"}
+        resource = {"ResourceType": TOPIC_RESOURCE, "ResourceName": "__consumer_offsets", "Configs": [config]}
+        request(connection, "IncrementalAlterConfigs", 0, Resources=[resource])
+
     def write(self, connection):
         group, offset = f"group-{self.rng.randrange(8)}", next(self.numbers)
         topics = [{"Name": self.TOPIC, "Partitions": [{"PartitionIndex": 0, "CommittedOffset": offset}]}]
@@ -241,6 +247,49 @@ class CommittedOffsets(Registers):
             return response["Topics"][0]["Partitions"][0]["CommittedOffset"]
 
         return {group: committed(group) for group in self.allowed}
+
+
+class CompactedKeys(Registers):
+    """The latest value of each key of a compacted topic. A key is `(partition, name)`."""
+
+    TOPIC = "compacted"
+    PARTITION_COUNT = 8
+
+    def __init__(self, rng):
+        super().__init__(rng, initial=None)
+        # The number of offsets without a record, as of the last check.
+        self.removed_count = 0
+
+    def set_up(self, connection):
+        configs = {"cleanup.policy": "compact", "segment.ms": "100"}
+        create_topic(connection, self.TOPIC, self.PARTITION_COUNT, configs)
+
+    def write(self, connection):
+        partition = self.rng.randrange(self.PARTITION_COUNT)
+        value = b"%d" % next(self.numbers)
+        # The records with a key of their own survive, so that gaps of many lengths lie between them.
+        name = value if self.rng.random() < 0.2 else b"repeated"
+
+        batch = wire.batch_of(wire.record(0, value, name), 1)
+        self.assign((partition, name), value, lambda: produce(connection, self.TOPIC, {partition: batch}))
+        return 1
+
+    def observe(self, connection):
+        latest = dict.fromkeys(self.allowed)
+        self.removed_count = 0
+        for partition in range(self.PARTITION_COUNT):
+            next_offset = 0
+            for _, offset, name, value in read(connection, self.TOPIC, partition, 0):
+                latest[partition, bytes(name)] = bytes(value)
+                self.removed_count += offset - next_offset
+                next_offset = offset + 1
+        return latest
+
+    def check_all(self, connection):
+        problems = self.check(connection)
+        if self.removed_count == 0:
+            problems.append("no record was compacted")
+        return problems
 
 
 class LogStartOffsets(Registers):
@@ -295,6 +344,46 @@ class Topics(Registers):
             topic: tuple(value for *_, value in read(connection, topic, 0, 0)) if topic in existing else None
             for topic in self.allowed
         }
+
+
+class Moves(Workload):
+    """Moves the replicas of the other workloads between the disks. Their checks cover the records."""
+
+    PAUSE_S = 0.1
+    TOPICS = (
+        Records.TOPIC,
+        Transactions.TOPIC,
+        CompactedKeys.TOPIC,
+        LogStartOffsets.TOPIC,
+        "__consumer_offsets",
+    )
+    # Every one of these topics has at least this many partitions.
+    PARTITION_COUNT = 3
+
+    def __init__(self, rng, log_dirs):
+        super().__init__(rng)
+        self.log_dirs = log_dirs
+        # The directories in which the checks have found each replica.
+        self.locations = collections.defaultdict(set)
+
+    def write(self, connection):
+        partition = self.rng.randrange(self.PARTITION_COUNT)
+        topics = [{"Name": self.rng.choice(self.TOPICS), "Partitions": [partition]}]
+        target = {"Path": self.rng.choice(self.log_dirs), "Topics": topics}
+        request(connection, "AlterReplicaLogDirs", 1, Dirs=[target])
+        return 1
+
+    def check(self, connection):
+        for log_dir in request(connection, "DescribeLogDirs", 1, Topics=None)["Results"]:
+            for topic in log_dir["Topics"]:
+                for replica in topic["Partitions"]:
+                    if not replica["IsFutureKey"]:
+                        self.locations[topic["Name"], replica["PartitionIndex"]].add(log_dir["LogDir"])
+        return []
+
+    def check_all(self, connection):
+        has_moved = any(len(log_dirs) > 1 for log_dirs in self.locations.values())
+        return [] if has_moved else ["no replica has moved"]
 
 
 def retry(description, send):
