@@ -3,5 +3,3 @@
 pub(crate) mod internal_topics;
 pub mod log_levels;
 pub mod source;
-
-pub use internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};

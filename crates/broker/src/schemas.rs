@@ -2,9 +2,8 @@
 
 use std::fmt;
 
-use ottla_metadata::config::schemas::SchemaRules;
+use ottla_metadata::config::schemas::{SchemaRules, Verdict};
 use ottla_protocol::record::RecordView;
-use ottla_protocol::record::validate::RejectedRecord;
 
 /// The schemas that a node has read so far. No method blocks.
 pub trait SchemaValidator: Send + Sync + fmt::Debug {
@@ -27,14 +26,3 @@ pub trait SchemaValidator: Send + Sync + fmt::Debug {
 /// The number of a call to [`SchemaValidator::refresh`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Refresh(pub u64);
-
-/// The result of [`SchemaValidator::check`].
-#[derive(Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// All records pass.
-    Valid,
-    /// This record does not.
-    Invalid(RejectedRecord),
-    /// This record's schema is unknown. Another node may have just registered it.
-    Unknown(RejectedRecord),
-}

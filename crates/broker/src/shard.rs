@@ -39,6 +39,7 @@ use ottla_protocol::messages::create_topics_request::CreateTopicsRequest;
 use ottla_protocol::messages::list_offsets_request::ListOffsetsRequest;
 use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_protocol::messages::write_txn_markers_request::WriteTxnMarkersRequest;
+use ottla_protocol::mirror::{MirrorPosition, MirrorRequest};
 use ottla_protocol::random::{Random, SecretRandom};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
@@ -80,7 +81,6 @@ pub use coordinator::group_pages::{GroupPage, GroupPageCursor};
 pub use log_manager::dirs::LogDirs;
 pub use remote::RemoteStorageSnapshot;
 pub use replica::lag::ReadableRange;
-pub use replica::mirror::{MirrorAction, MirrorPosition, MirrorRequest};
 pub use replica::snapshot::{
     LogDirSnapshot, LogManagerSnapshot, LogSnapshot, OpenTransaction, ReplicaSnapshot, TieringSnapshot,
 };

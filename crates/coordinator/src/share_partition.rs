@@ -42,7 +42,7 @@ pub use acknowledge::{AcknowledgeError, Acknowledgement, WriteOutcome};
 pub use acquire::{Acquire, Acquired, FetchedBatch};
 pub use backoff::Backoff;
 use batch::{InFlightBatch, RecordState, Run};
-pub use dead_letter::{DeadLetterCause, DeadLetterRange};
+pub use dead_letter::DeadLetterRange;
 pub use summaries::{Expiry, RecordSummary, Summaries};
 
 /// The limits from the group's config.

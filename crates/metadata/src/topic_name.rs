@@ -8,8 +8,15 @@ pub const NAME_LENGTH_MAX: usize = 249;
 /// Maximum length of a file name in bytes.
 pub(crate) const FILE_NAME_LENGTH_MAX: usize = 255;
 
+/// Committed offsets and group metadata.
+pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
+/// Transactional ids, their producers and transactions.
+pub const TRANSACTION_STATE: &str = "__transaction_state";
+/// Share groups' delivery state.
+pub const SHARE_GROUP_STATE: &str = "__share_group_state";
+
 /// Names of Kafka's internal topics, to which clients may not produce.
-pub const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
+pub const INTERNAL_TOPICS: [&str; 3] = [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE];
 
 /// The topic with the states of the remote segments. As in Kafka, it is not one of [`INTERNAL_TOPICS`].
 pub const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";

@@ -4,7 +4,7 @@
 //! in [`Operation::prepare`], because that takes long.
 
 use bytes::Bytes;
-use ottla_broker::shard::{MirrorAction, MirrorRequest};
+use ottla_protocol::mirror::{MirrorAction, MirrorRequest};
 use ottla_protocol::record::control::EndTransactionMarker;
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::record::scan::scan_records;

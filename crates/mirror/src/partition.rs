@@ -13,10 +13,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::shard::MirrorPosition;
 use ottla_metadata::config::mirrors::MirrorState;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
+use ottla_protocol::mirror::MirrorPosition;
 use ottla_protocol::record::BatchHeader;
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};

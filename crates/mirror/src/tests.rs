@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::shard::{MirrorAction, MirrorPosition};
 use ottla_metadata::config::mirrors::{MirrorState, SourceId};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{
@@ -11,6 +10,7 @@ use ottla_protocol::messages::{
     offset_commit_response as commit, offset_fetch_response as load,
     offset_for_leader_epoch_response as epochs,
 };
+use ottla_protocol::mirror::{MirrorAction, MirrorPosition};
 use ottla_protocol::record::builder::{BatchBuilder, BatchOptions};
 use ottla_protocol::record::control::producer_reset_batch;
 use ottla_protocol::record::header::{MAGIC_OFFSET, RECORD_BATCH_OVERHEAD};

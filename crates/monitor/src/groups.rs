@@ -18,9 +18,9 @@ mod share_states;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use ottla_broker::config::CONSUMER_OFFSETS;
 use ottla_coordinator::partitioner::partition_for;
 use ottla_metadata::image::MetadataImage;
+use ottla_metadata::topic_name::CONSUMER_OFFSETS;
 use ottla_protocol::types::BrokerId;
 
 pub(crate) use self::findings::{group_word, quote};

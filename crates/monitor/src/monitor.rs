@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
-use ottla_broker::config::CONSUMER_OFFSETS;
 use ottla_broker::message::{NodeRequest, NodeResponse};
 use ottla_broker::request::RequestContext;
 use ottla_broker::request::response::encode_frame;
 use ottla_client::BoxFuture;
+use ottla_metadata::topic_name::CONSUMER_OFFSETS;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::ottla_query_response::OttlaQueryResponse;
 use tokio::sync::Semaphore;

@@ -48,7 +48,7 @@ fn latest<T>(list: &Mutex<Arc<[T]>>) -> Arc<[T]> {
 impl QueueState {
     pub async fn sample(&self, sources: &Sources) {
         let image = sources.image();
-        let has_share_groups = image.topics.by_name(ottla_broker::config::SHARE_GROUP_STATE).is_some();
+        let has_share_groups = image.topics.by_name(ottla_metadata::topic_name::SHARE_GROUP_STATE).is_some();
         let shards =
             sources.data_shards().filter(|_| has_share_groups).map(|shard| read_shard(sources, shard));
         let mut sums = BTreeMap::<_, InFlightReport>::new();

@@ -15,6 +15,7 @@ pub mod key_hash;
 pub mod message;
 #[expect(clippy::too_many_lines, reason = "generated code, with one line per field or API")]
 pub mod messages;
+pub mod mirror;
 pub mod passwords;
 pub mod planted;
 pub mod produce_response;

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_broker::schemas::Verdict;
-use ottla_metadata::config::schemas::{FieldRule, SchemaRules, SubjectStrategy, ValidationLevel};
+use ottla_metadata::config::schemas::{FieldRule, SchemaRules, SubjectStrategy, ValidationLevel, Verdict};
 use ottla_protocol::record::RecordView;
 use ottla_protocol::record::validate::RejectedRecord;
 

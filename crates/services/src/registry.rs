@@ -20,11 +20,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
-use ottla_broker::schemas::{Refresh, SchemaValidator, Verdict};
+use ottla_broker::schemas::{Refresh, SchemaValidator};
 use ottla_client::{BoxFuture, Client};
 use ottla_metadata::authorizer;
 use ottla_metadata::config::BrokerConfig;
-use ottla_metadata::config::schemas::SchemaRules;
+use ottla_metadata::config::schemas::{SchemaRules, Verdict};
 use ottla_monitor::report::RegistryReport;
 use ottla_monitor::{Monitor, Route};
 use ottla_protocol::budget::Reservation;

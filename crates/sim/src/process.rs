@@ -14,12 +14,11 @@ use ottla_broker::request::ordering::RequestClass;
 use ottla_broker::request::response::{Dispatch, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
 use ottla_broker::security::Principal;
-use ottla_broker::shard::{
-    MirrorPosition, MirrorRequest, ReplicaStatus, Shard, ShardEffect, ShardInput, owner_of,
-};
+use ottla_broker::shard::{ReplicaStatus, Shard, ShardEffect, ShardInput, owner_of};
 use ottla_metadata::image::{ConfigResource, MetadataImage};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::mirror::{MirrorPosition, MirrorRequest};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 

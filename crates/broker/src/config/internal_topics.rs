@@ -3,19 +3,14 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use ottla_metadata::config::BrokerConfig;
-use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_metadata::topic_name::{
+    CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SHARE_GROUP_STATE, TRANSACTION_STATE,
+};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
 use crate::request::RequestContext;
 use crate::security::Principal;
-
-/// Committed offsets and group metadata.
-pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
-/// Transactional ids, their producers and transactions.
-pub const TRANSACTION_STATE: &str = "__transaction_state";
-/// Share groups' delivery state.
-pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 
 fn entry(name: &str, value: &impl ToString) -> CreatableTopicConfig {
     CreatableTopicConfig { name: name.to_owned(), value: Some(value.to_string()) }

@@ -10,6 +10,7 @@ use ottla_coordinator::partitioner::partition_for;
 use ottla_coordinator::share_state::SharePartitionKey;
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
+use ottla_metadata::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Response;
@@ -22,7 +23,6 @@ use rustc_hash::FxBuildHasher;
 use topic_creation::TopicCreation;
 
 use crate::budget::BrokerBudgets;
-use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::config::source::ConfigResolver;
 use crate::kraft_level::KRaftLevel;
 use crate::message::Session;

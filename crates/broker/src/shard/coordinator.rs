@@ -22,6 +22,7 @@ use ottla_coordinator::group::{
 use ottla_coordinator::share_state::ShareStateCoordinator;
 use ottla_coordinator::transaction::TransactionCoordinator;
 use ottla_metadata::delta::MetadataChanges;
+use ottla_metadata::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::Compression;
@@ -34,7 +35,6 @@ use producer_ids::ProducerIds;
 use rebalance_log::RebalanceLog;
 
 use crate::budget::fair_queue::FairQueue;
-use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::log_event::{FailedRead, LogEvent};
 use crate::log_throttle::LogThrottle;
 use crate::message::{NodeMessage, ProducerIdBlock};

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::record::queue_headers::DeadLetterCause;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
 
 use super::batch::{InFlightBatch, RecordState, Run, Transition};
-use super::{DeadLetterCause, Limits, SharePartition, Write, WriteToken};
+use super::{Limits, SharePartition, Write, WriteToken};
 use crate::share_state::StateBatch;
 
 /// Time after which the expiry of a lock is written again, if it must be persisted.

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::record::queue_headers::DeadLetterCause;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
 
-use super::{DeadLetterCause, Limits, WriteToken, count};
+use super::{Limits, WriteToken, count};
 use crate::share_state::StateBatch;
 
 /// The delivery state of a record.

@@ -3,33 +3,11 @@
 //! Such records hold back the start offset, so their state survives in the share coordinator until the caller
 //! reports the write. Source: KIP-1191; Kafka `SharePartition.initiateDLQAndArchive`.
 
+use ottla_protocol::record::queue_headers::DeadLetterCause;
 use ottla_protocol::types::Offset;
 
 use super::batch::{InFlightBatch, RecordState};
 use super::{SharePartition, Write, count};
-
-/// The reason why a record becomes a dead letter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DeadLetterCause {
-    /// A member rejected the record.
-    Rejected,
-    /// The record reached `share.delivery.count.limit`.
-    Exhausted,
-    /// The time in its header `ottla-expires-at` has passed.
-    Expired,
-}
-
-impl DeadLetterCause {
-    /// Returns the value of the header `__dlq.errors.message`. Source: Kafka `ShareGroupDLQManager`.
-    #[must_use]
-    pub fn message(self) -> &'static str {
-        match self {
-            Self::Rejected => "Offset rejected by client.",
-            Self::Exhausted => "Offset delivery count exceeded the threshold.",
-            Self::Expired => "Offset expired before delivery.",
-        }
-    }
-}
 
 /// Adjacent records whose dead letters are to be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,12 +8,13 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::record::queue_headers::DeadLetterCause;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
 use super::acquire::throttled_from;
 use super::batch::{InFlightBatch, RecordState, Run};
-use super::{Acquire, Acquired, DeadLetterCause, SharePartition, Write, WriteToken, count};
+use super::{Acquire, Acquired, SharePartition, Write, WriteToken, count};
 
 /// The treatment of an expired record (`ottla.share.expired`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,11 +5,11 @@ use std::time::Duration;
 use Acknowledgement::{Accept, Gap, Reject, Release, Renew};
 use DeadLetterCause::{Exhausted, Rejected};
 use ottla_coordinator::share_partition::{
-    Acknowledgement, Acquire, DeadLetterCause, Expiry, FetchedBatch, Limits, SharePartition, Write,
-    WriteOutcome,
+    Acknowledgement, Acquire, Expiry, FetchedBatch, Limits, SharePartition, Write, WriteOutcome,
 };
 use ottla_coordinator::share_state::{PartitionState, StateBatch};
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::record::queue_headers::DeadLetterCause;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 

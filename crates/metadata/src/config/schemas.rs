@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::record::validate::RejectedRecord;
+
 use super::queues::{DELAY_SOURCE, needs_ottla};
 use super::section::FromValue;
 use super::validate::{Configs, is_true};
@@ -61,6 +63,17 @@ impl FieldRule {
         self.level == ValidationLevel::None
             || (self.level, self.strategy) == (ValidationLevel::Id, SubjectStrategy::Topic)
     }
+}
+
+/// The result of checking the records of a batch against [`SchemaRules`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// All records pass.
+    Valid,
+    /// This record does not.
+    Invalid(RejectedRecord),
+    /// This record's schema is unknown. Another node may have just registered it.
+    Unknown(RejectedRecord),
 }
 
 /// The rules of a topic that validates.

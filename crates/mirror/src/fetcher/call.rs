@@ -3,7 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use ottla_broker::shard::MirrorPosition;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::fetch_response::FetchResponse;
@@ -17,6 +16,7 @@ use ottla_protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use ottla_protocol::messages::offset_fetch_response::OffsetFetchResponse;
 use ottla_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderEpochRequest;
 use ottla_protocol::messages::offset_for_leader_epoch_response::OffsetForLeaderEpochResponse;
+use ottla_protocol::mirror::MirrorPosition;
 
 use crate::batches::Operation;
 

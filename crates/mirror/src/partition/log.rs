@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::shard::{MirrorAction, MirrorPosition, MirrorRequest};
 use ottla_metadata::config::mirrors::MirrorState;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::mirror::{MirrorAction, MirrorPosition, MirrorRequest};
 use ottla_protocol::record::BatchHeader;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::Offset;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::{join_all, try_join_all};
-use ottla_broker::config::SHARE_GROUP_STATE;
 use ottla_broker::shard::owner_of;
 use ottla_client::Connection;
 use ottla_coordinator::share_state::{SharePartitionKey, StateBatch, StateSummary};
 use ottla_metadata::image::MetadataImage;
+use ottla_metadata::topic_name::SHARE_GROUP_STATE;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::read_share_group_state_request as state;
 use ottla_protocol::messages::read_share_group_state_summary_request::{

@@ -10,9 +10,9 @@ use ottla_client::{
     AutoCreate, Client, ConfigResource, Consumer, ConsumerRecord, Error, IsolationLevel, Offset, OffsetSpec,
     Producer, Record, StartOffset, TopicPartition,
 };
-use ottla_coordinator::share_partition::DeadLetterCause::{Exhausted, Expired, Rejected};
 use ottla_metadata::config::DEAD_LETTER_TOPIC;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::record::queue_headers::DeadLetterCause::{Exhausted, Expired, Rejected};
 use ottla_protocol::record::queue_headers::{EXPIRES_AT, is_omitted_from_copy};
 
 /// The topic config that allows a topic's use as a dead-letter topic.

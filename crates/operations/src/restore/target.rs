@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ottla_broker::config::CONSUMER_OFFSETS;
 use ottla_client::{
     Acl, AclFilter, AclOperation, AclPermission, Admin, ApiError, Client, ConfigChange, ConfigResource,
     Error, IsolationLevel, NewTopic, OffsetSpec, PatternType, Producer, Record, ResourceType, TopicPartition,
 };
 use ottla_metadata::restore::RestoredTopic;
-use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_metadata::topic_name::{CONSUMER_OFFSETS, REMOTE_LOG_METADATA};
 use ottla_monitor::format::counted;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{

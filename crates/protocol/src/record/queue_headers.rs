@@ -21,6 +21,29 @@ pub const EXPECTED_OFFSET: &str = "ottla-expected-offset";
 /// The offset at and after which no record may have the same key.
 pub const KEY_UNCHANGED_SINCE: &str = "ottla-key-unchanged-since";
 
+/// The reason why a record becomes a dead letter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeadLetterCause {
+    /// A member rejected the record.
+    Rejected,
+    /// The record reached `share.delivery.count.limit`.
+    Exhausted,
+    /// The time in its header `ottla-expires-at` has passed.
+    Expired,
+}
+
+impl DeadLetterCause {
+    /// Returns the value of the header `__dlq.errors.message`. Source: Kafka `ShareGroupDLQManager`.
+    #[must_use]
+    pub fn message(self) -> &'static str {
+        match self {
+            Self::Rejected => "Offset rejected by client.",
+            Self::Exhausted => "Offset delivery count exceeded the threshold.",
+            Self::Expired => "Offset expired before delivery.",
+        }
+    }
+}
+
 /// The reason why the queue headers of a record are invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use ottla_broker::shard::{MirrorPosition, MirrorRequest, owner_of};
+use ottla_broker::shard::owner_of;
 use ottla_client::{Address, CloseReason, Connection, ConnectionOptions, RequestError};
 use ottla_metadata::config::mirrors::group_id;
 use ottla_mirror::{
@@ -18,6 +18,7 @@ use ottla_monitor::report::{MirrorFailure, MirrorPartition};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
 use ottla_protocol::messages::fetch_request::FetchRequest;
+use ottla_protocol::mirror::{MirrorPosition, MirrorRequest};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 use tokio::sync::Semaphore;

@@ -4,11 +4,10 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use ottla_broker::config::CONSUMER_OFFSETS;
 use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_client::{AutoCreate, Client, NewTopic};
 use ottla_metadata::image::MetadataImage;
-use ottla_metadata::topic_name::SCHEMAS;
+use ottla_metadata::topic_name::{CONSUMER_OFFSETS, SCHEMAS};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;

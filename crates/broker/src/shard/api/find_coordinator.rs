@@ -3,11 +3,11 @@
 //! Source: KIP-699; Kafka `KafkaApis.handleFindCoordinatorRequest`.
 
 use ottla_coordinator::partitioner::partition_for;
+use ottla_metadata::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
-use crate::config::internal_topics;
 use crate::request::RequestContext;
 use crate::shard::context::ShardContext;
 
@@ -56,11 +56,9 @@ pub(crate) fn handle(
 
 fn find(cx: &mut ShardContext, context: &RequestContext, key_type: i8, key: String) -> Coordinator {
     let result = match key_type {
-        GROUP => leader_of(cx, context, internal_topics::CONSUMER_OFFSETS, &key),
-        TRANSACTION => leader_of(cx, context, internal_topics::TRANSACTION_STATE, &key),
-        SHARE if context.api_version >= SHARE_FROM => {
-            leader_of(cx, context, internal_topics::SHARE_GROUP_STATE, &key)
-        }
+        GROUP => leader_of(cx, context, CONSUMER_OFFSETS, &key),
+        TRANSACTION => leader_of(cx, context, TRANSACTION_STATE, &key),
+        SHARE if context.api_version >= SHARE_FROM => leader_of(cx, context, SHARE_GROUP_STATE, &key),
         _ => Err(ErrorCode::INVALID_REQUEST),
     };
     match result {

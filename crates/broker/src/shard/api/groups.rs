@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_coordinator::group::{GroupRequest, GroupResponse, reduce_list_filters};
+use ottla_metadata::topic_name::CONSUMER_OFFSETS;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use ottla_protocol::messages::delete_groups_response::DeleteGroupsResponse;
@@ -25,7 +26,6 @@ use super::share::offsets as share_offsets;
 use super::transactions::offsets::RejectedTxnCommits;
 use super::transactions::{markers, offsets as txn_offsets};
 use super::{Apis, coordinators, decode};
-use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::request::RequestOrigin;
 use crate::request::response::Dispatch;
 use crate::request::route::GroupApi;

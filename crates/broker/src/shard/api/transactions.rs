@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use ottla_coordinator::partitioner::partition_for;
 use ottla_coordinator::transaction::{TransactionRequest, TransactionResponse, TxnPartitions};
+use ottla_metadata::topic_name::CONSUMER_OFFSETS;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use ottla_protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
@@ -21,7 +22,6 @@ use ottla_protocol::wire::DecodeError;
 
 use super::groups::distinct;
 use super::{Apis, coordinators, decode};
-use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::request::RequestOrigin;
 use crate::request::response::Dispatch;
 use crate::request::route::TransactionApi;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_metadata::topic_name;
+use ottla_metadata::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_protocol::budget::{Budget, Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -79,11 +80,11 @@ impl TopicCreation {
     fn log_failure(&mut self, topic: &str, error: ErrorCode, reason: &str, now: Monotonic) {
         let [offsets, transactions, share_states, remote, others] = &mut self.failure_logs;
         let (log, users, key) = match topic {
-            internal_topics::CONSUMER_OFFSETS => (offsets, "groups", "offsets.topic.replication.factor"),
-            internal_topics::TRANSACTION_STATE => {
+            CONSUMER_OFFSETS => (offsets, "groups", "offsets.topic.replication.factor"),
+            TRANSACTION_STATE => {
                 (transactions, "transactional producers", "transaction.state.log.replication.factor")
             }
-            internal_topics::SHARE_GROUP_STATE => {
+            SHARE_GROUP_STATE => {
                 (share_states, "share groups", "share.coordinator.state.topic.replication.factor")
             }
             topic_name::REMOTE_LOG_METADATA => (
@@ -127,9 +128,9 @@ impl ShardContext {
             return;
         }
         let mut topic = match name {
-            internal_topics::CONSUMER_OFFSETS => internal_topics::consumer_offsets(&self.config),
-            internal_topics::TRANSACTION_STATE => internal_topics::transaction_state(&self.config),
-            internal_topics::SHARE_GROUP_STATE => internal_topics::share_group_state(&self.config),
+            CONSUMER_OFFSETS => internal_topics::consumer_offsets(&self.config),
+            TRANSACTION_STATE => internal_topics::transaction_state(&self.config),
+            SHARE_GROUP_STATE => internal_topics::share_group_state(&self.config),
             topic_name::REMOTE_LOG_METADATA => internal_topics::remote_log_metadata(&self.config),
             _ => internal_topics::auto_created(name, &self.config),
         };

@@ -6,6 +6,7 @@ use ottla_coordinator::group::{
     AppendToken, Effect, GroupConfigs, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
     RebalanceEvent, RequestContext, RequestToken,
 };
+use ottla_metadata::topic_name::CONSUMER_OFFSETS;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::Compression;
@@ -18,7 +19,6 @@ use super::producer_ids::ProducerIds;
 use super::{
     Coordinator, CoordinatorEvent, CoordinatorRequestPart, CoordinatorRuntime, CoordinatorTable, batch,
 };
-use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::Partition;

@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use ottla_coordinator::group::{GroupCoordinator, GroupRequest};
+use ottla_metadata::topic_name::CONSUMER_OFFSETS;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -31,7 +32,6 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 
 use super::{Coordinator, CoordinatorRequestPart, CoordinatorRuntime};
-use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;

@@ -8,6 +8,7 @@ use ottla_coordinator::share_state::{
 };
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
+use ottla_metadata::topic_name::SHARE_GROUP_STATE;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::Compression;
 use ottla_protocol::record::control::TransactionResult;
@@ -17,7 +18,6 @@ use ottla_protocol::types::{Offset, PartitionId, ProducerId, TopicId};
 use super::loader::ReplayError;
 use super::producer_ids::ProducerIds;
 use super::{Coordinator, CoordinatorRuntime, CoordinatorTable, batch};
-use crate::config::internal_topics::SHARE_GROUP_STATE;
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::Partition;

@@ -7,6 +7,7 @@ use ottla_coordinator::transaction::{
     RequestToken, TopicPartition, TransactionCoordinator, TransactionRequest, TransactionResponse,
 };
 use ottla_metadata::features::TRANSACTION_VERSION;
+use ottla_metadata::topic_name::TRANSACTION_STATE;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::write_txn_markers_request::{
@@ -20,7 +21,6 @@ use ottla_protocol::types::{BrokerId, Offset, PartitionId, ProducerId, TopicId};
 use super::loader::ReplayError;
 use super::producer_ids::ProducerIds;
 use super::{Coordinator, CoordinatorRuntime, CoordinatorTable, batch};
-use crate::config::internal_topics::TRANSACTION_STATE;
 use crate::peer::{PeerBody, PeerChannel};
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_metadata::config::schemas::Verdict;
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::record::validate::ValidationError;
 use ottla_protocol::record::{BatchView, records};
@@ -12,7 +13,7 @@ use ottla_storage::validation::{self, BatchRejection, BatchRules};
 
 use crate::config::source::EffectiveTopicConfig;
 use crate::request::ConnectionId;
-use crate::schemas::{SchemaValidator, Verdict};
+use crate::schemas::SchemaValidator;
 
 /// Largest decompressed size in bytes that a job handles without a reservation.
 pub(crate) const UNRESERVED_BYTES_MAX: usize = 8 << 20;

@@ -6,14 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_metadata::topic_name::{CONSUMER_OFFSETS, REMOTE_LOG_METADATA};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::remote::RemoteError;
 use ottla_storage::remote::backup::{ClusterBackup, OffsetsBackup, Owner};
 
 use super::{RemoteLogManager, SETUP_INTERVAL, start_write};
-use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::shard::context::ShardContext;
 use crate::shard::job::remote::Write;
 use crate::shard::replica::ReplicaManager;

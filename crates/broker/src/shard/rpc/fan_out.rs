@@ -10,13 +10,13 @@ use bytes::Bytes;
 use ottla_coordinator::group::{self, GroupRequest, GroupResponse};
 use ottla_coordinator::share_state::{ShareStateRequest, ShareStateResponse};
 use ottla_coordinator::transaction::{TransactionRequest, TransactionResponse};
+use ottla_metadata::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::PartitionId;
 
 use super::share::{Acknowledge, AcquiredPartition, CallPart, ShareError, ShareReadRequest};
 use super::{InterShardMessage, Rpc, RpcEvent};
-use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::request::response::ResponseSink;
 use crate::request::{RequestContext, RequestId, ShardId};
 use crate::shard::purgatory::DelayedOperationId;

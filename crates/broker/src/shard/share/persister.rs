@@ -13,13 +13,13 @@ use std::time::Duration;
 use ottla_coordinator::group::{ShareJob, ShareJobToken, ShareOperation};
 use ottla_coordinator::share_partition::{Write, WriteToken};
 use ottla_coordinator::share_state::{Operation, SharePartitionKey, ShareStateRequest, ShareStateResponse};
+use ottla_metadata::topic_name::SHARE_GROUP_STATE;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 
 use super::{Delayed, ShareEvent, SharePartitionManager, inter_broker, partitions, recovery};
-use crate::config::internal_topics::SHARE_GROUP_STATE;
 use crate::peer::{PeerChannel, PeerResponseBody};
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::DelayedOperationId;

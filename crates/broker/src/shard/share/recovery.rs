@@ -10,13 +10,12 @@ use std::time::Duration;
 
 use ottla_coordinator::share_state::{Operation, SharePartitionKey, ShareStateRequest, ShareStateResponse};
 use ottla_metadata::image::ConfigResourceType;
-use ottla_metadata::topic_name::INTERNAL_TOPICS;
+use ottla_metadata::topic_name::{INTERNAL_TOPICS, SHARE_GROUP_STATE};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
 use super::persister::{self, Purpose};
 use super::{SharePartitionManager, partitions};
-use crate::config::internal_topics::SHARE_GROUP_STATE;
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;
 

@@ -8,13 +8,13 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
 
-use ottla_broker::shard::{MirrorAction, MirrorPosition};
 use ottla_metadata::config::{TopicConfig, mirrors};
 use ottla_mirror::{
     Assignment, Call, CallError, Fetcher, Operation, Reply, Settings, ShardError, StreamId, state,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_commit_response::OffsetCommitResponse;
+use ottla_protocol::mirror::{MirrorAction, MirrorPosition};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 
 use super::super::queues::wall_ms;

@@ -8,6 +8,7 @@ use ottla_coordinator::share_state::{
     Operation, PartitionState, SharePartitionKey, ShareStateRequest, ShareStateResponse, StateBatch,
     StateSummary, StateWrite,
 };
+use ottla_metadata::topic_name::SHARE_GROUP_STATE;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{
     delete_share_group_state_request as delete_request, delete_share_group_state_response as delete_response,
@@ -22,7 +23,6 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
 use ottla_protocol::wire::DecodeError;
 
-use crate::config::internal_topics::SHARE_GROUP_STATE;
 use crate::request::RequestOrigin;
 use crate::request::response::Dispatch;
 use crate::request::route::ShareStateApi;

@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 
 use ottla_coordinator::transaction::{TransactionRequest, TransactionResponse, empty_list_response};
+use ottla_metadata::topic_name::TRANSACTION_STATE;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_transactions_request::ListTransactionsRequest;
 use ottla_protocol::messages::list_transactions_response::{ListTransactionsResponse, TransactionState};
 use ottla_protocol::time::Now;
 
 use super::MergeState;
-use crate::config::internal_topics::TRANSACTION_STATE;
 use crate::request::RequestOrigin;
 use crate::security::authorizer::ResourceType;
 use crate::security::operations::AclOperation;

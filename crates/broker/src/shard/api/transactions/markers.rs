@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ottla_coordinator::group::{GroupRequest, GroupResponse, TxnMarker};
+use ottla_metadata::topic_name::CONSUMER_OFFSETS;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WriteTxnMarkersRequest};
 use ottla_protocol::messages::write_txn_markers_response::{
@@ -19,7 +20,6 @@ use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
 
-use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::request::RequestOrigin;
 use crate::shard::api::delayed::DelayedOperation;
 use crate::shard::api::{Apis, coordinators, groups};

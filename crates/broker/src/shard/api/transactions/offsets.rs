@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ottla_coordinator::group::{GroupRequest, GroupResponse};
+use ottla_metadata::topic_name::CONSUMER_OFFSETS;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic,
@@ -19,7 +20,6 @@ use ottla_protocol::record::batch::NO_SEQUENCE;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{PartitionId, ProducerEpoch, ProducerId, TopicId};
 
-use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::request::RequestOrigin;
 use crate::shard::api::groups::MergeState;
 use crate::shard::api::verification::{self, Operation, PendingWrite, Target, VerificationResult, Work};
