@@ -25,10 +25,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("operations", "protocol storage metadata coordinator mirror client monitor"),
     ("registry", "protocol metadata security client monitor"),
     ("console", "protocol client monitor registry"),
-    (
-        "services",
-        "protocol metadata coordinator balancer broker mirror security client monitor registry console",
-    ),
+    ("services", "protocol metadata coordinator balancer broker mirror security client monitor registry"),
     ("server", "CORE broker security migration client config monitor registry console services"),
     (
         "ottla",

@@ -10,7 +10,6 @@
 mod access;
 mod blocking;
 mod clients;
-mod clusters;
 mod diagnosis;
 mod error;
 mod groups;
@@ -26,7 +25,6 @@ pub mod view;
 use axum::Router;
 
 pub use blocking::BLOCKING_THREADS_MAX;
-pub use clusters::Clusters;
 pub use diagnosis::RecentFindings;
 pub use error::HttpError;
 pub use session::Session;

@@ -14,6 +14,7 @@ mod balancer;
 mod budgets;
 mod clients;
 mod cluster;
+mod clusters;
 pub mod control_plane;
 mod counters;
 pub mod diagnosis;
@@ -47,6 +48,7 @@ pub mod usage;
 mod viewer;
 
 pub use self::cluster::{Cluster, FanOut, QueryError, Unavailable, accepts_connections, query_on};
+pub use self::clusters::{Clusters, Unreachable};
 pub use self::host::{Host, ShardReader, ShardRequest};
 pub use self::monitor::Monitor;
 pub use self::route::Route;

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use ottla_broker::security::Principal;
 use ottla_client::BoxFuture;
-use ottla_console::HttpError;
 use ottla_metadata::config::{AuthorizerConfig, BrokerConfig};
 use ottla_monitor::Monitor;
 use ottla_protocol::budget::{Budget, Reservation, Tenant};
@@ -130,9 +129,4 @@ pub trait Listener: Send + Sync {
         monitor: Arc<Monitor>,
         connection_count_max: usize,
     ) -> LocalBoxFuture<'static, anyhow::Result<Infallible>>;
-}
-
-/// Converts an error of the console to one of the APIs, with the HTTP status as its code.
-pub fn to_api(error: HttpError) -> ApiError {
-    ApiError { code: error.status.as_u16().into(), message: error.message }
 }

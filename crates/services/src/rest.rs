@@ -11,9 +11,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use ottla_client::{AutoCreate, BoxFuture, Client, Impersonation, Topic};
-use ottla_console::Clusters;
 use ottla_metadata::image::MetadataImage;
-use ottla_monitor::Monitor;
+use ottla_monitor::{Clusters, Monitor};
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::error::ErrorCode;
 use ottla_registry::Registry;
@@ -24,7 +23,7 @@ use serde_json::{Value, json};
 use super::registry::SharedRegistry;
 use super::turns::Turns;
 use super::{Context, Definition};
-use crate::http::{Api, ApiRequest, RequestMemory, Requester, to_api};
+use crate::http::{Api, ApiRequest, RequestMemory, Requester};
 
 pub(super) const SERVICE: Definition = Definition {
     name: "rest",
@@ -117,16 +116,13 @@ impl Api for Service {
     ) -> BoxFuture<'a, (Response, &'static str)> {
         Box::pin(async move {
             let handling = async {
+                let user = self.impersonation(&request.requester);
+                let connected = self.clusters.get(&self.monitor.sources, user).await;
                 let cluster =
-                    self.clusters.get(&self.monitor.sources, self.impersonation(&request.requester)).await;
-                Call {
-                    service: &self,
-                    request: &request,
-                    reserved,
-                    client: cluster.map_err(to_api)?.client().clone(),
-                }
-                .route()
-                .await
+                    connected.map_err(|error| ApiError { code: 503, message: error.to_string() })?;
+
+                let client = cluster.client().clone();
+                Call { service: &self, request: &request, reserved, client }.route().await
             };
             let timed_out =
                 || unavailable("the cluster did not respond in time; records may still be written");

@@ -23,7 +23,7 @@ use ottla_console::HttpError;
 use ottla_metadata::config::BrokerConfig;
 use ottla_monitor::Monitor;
 use ottla_registry::api::{self, ApiError};
-use ottla_services::http::{Api, ApiRequest, Listener, RequestMemory, Requester, to_api};
+use ottla_services::http::{Api, ApiRequest, Listener, RequestMemory, Requester};
 
 use super::browser::{self, AllowedHosts};
 use super::connections::{Connections, Peer};
@@ -190,4 +190,9 @@ fn to_http(response: api::Response, media_type: &'static str) -> Response {
 
 fn to_console(error: ApiError) -> HttpError {
     HttpError::new(StatusCode::TOO_MANY_REQUESTS, error.message)
+}
+
+/// Converts an error of the console to one of the APIs, with the HTTP status as its code.
+fn to_api(error: HttpError) -> ApiError {
+    ApiError { code: error.status.as_u16().into(), message: error.message }
 }

@@ -16,9 +16,9 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
 use ottla_broker::security::Principal;
 use ottla_client::Impersonation;
-use ottla_console::{Clusters, HttpError, Session, view};
+use ottla_console::{HttpError, RecentFindings, Session, view};
 use ottla_metadata::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
-use ottla_monitor::{Monitor, Sources};
+use ottla_monitor::{Clusters, Monitor, Sources};
 
 use super::browser::{self, AllowedHosts};
 use super::connections::Peer;
@@ -43,7 +43,7 @@ pub(super) struct Gate {
     pub monitor: Arc<Monitor>,
     pub policies: Arc<Policies>,
     pub logins: Logins,
-    pub clusters: Clusters,
+    pub clusters: Clusters<RecentFindings>,
     hosts: AllowedHosts,
     /// `true` if only this machine can reach the listener.
     is_loopback: bool,
@@ -201,8 +201,10 @@ pub(super) async fn add_session(
     let handler = async {
         let (mut parts, body) = request.into_parts();
         let body = read_body(body, size_max, |_| Ok(())).await?;
-        let cluster = gate.clusters.get(sources, impersonation.clone()).await?;
-        let findings = gate.clusters.findings(impersonation.as_ref());
+        let connected = gate.clusters.get(sources, impersonation.clone()).await;
+        let cluster =
+            connected.map_err(|error| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+        let findings = gate.clusters.state(impersonation.as_ref());
         parts.extensions.insert(Session { cluster, user, is_read_only, findings });
         Ok(next.run(Request::from_parts(parts, body.into())).await)
     };

@@ -5,13 +5,11 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use axum::http::StatusCode;
 use ottla_client::{BoxFuture, ClientOptions, Impersonation};
-use ottla_monitor::{Cluster, Route, Sources};
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{HttpError, RecentFindings};
+use crate::{Cluster, Route, Sources};
 
 /// Time after which an unused client is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,24 +22,31 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time for one call of the client, including its retries.
 const API_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Failure to connect to any broker. Its text is meant for the user of an HTTP request.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Unreachable(String);
+
 /// The cached clients, by the user for which they act. A request keeps its client if that is evicted.
-pub struct Clusters {
-    entries: Mutex<BTreeMap<Option<Impersonation>, Entry>>,
+///
+/// `S` is the state that the caller keeps for each user, such as the console's latest diagnosis.
+pub struct Clusters<S = ()> {
+    entries: Mutex<BTreeMap<Option<Impersonation>, Entry<S>>>,
     client_id: &'static str,
     /// Maximum number of clients. Each has up to one connection to every broker.
     count_max: usize,
 }
 
-struct Entry {
+struct Entry<S> {
     /// Empty until a connection attempt succeeds. Concurrent requests share the attempt.
     cluster: Arc<OnceCell<Cluster>>,
-    findings: RecentFindings,
+    state: S,
     route: Route,
     created_at: Instant,
     used_at: Instant,
 }
 
-impl Clusters {
+impl<S: Clone + Default + Send> Clusters<S> {
     /// Creates an empty cache of at most `count_max` clients, which send `client_id`.
     pub fn new(client_id: &'static str, count_max: usize) -> Self {
         Self { entries: Mutex::default(), client_id, count_max }
@@ -54,7 +59,7 @@ impl Clusters {
         &'a self,
         sources: &'a Sources,
         user: Option<Impersonation>,
-    ) -> BoxFuture<'a, Result<Cluster, HttpError>> {
+    ) -> BoxFuture<'a, Result<Cluster, Unreachable>> {
         Box::pin(async move {
             let cell = self.cell(user.clone(), sources.route());
             let connect = || async {
@@ -72,13 +77,13 @@ impl Clusters {
                      of a broker instead"
                 ),
             };
-            Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message))
+            Err(Unreachable(message))
         })
     }
 
-    /// Returns the cached diagnosis of `user`, which lives as long as the client from [`Self::get`].
-    pub fn findings(&self, user: Option<&Impersonation>) -> RecentFindings {
-        self.entries().get(&user.cloned()).map(|entry| entry.findings.clone()).unwrap_or_default()
+    /// Returns the state of `user`, which lives as long as the client from [`Self::get`].
+    pub fn state(&self, user: Option<&Impersonation>) -> S {
+        self.entries().get(&user.cloned()).map(|entry| entry.state.clone()).unwrap_or_default()
     }
 
     /// Closes idle clients, until the future is dropped.
@@ -98,16 +103,15 @@ impl Clusters {
             let oldest = oldest.clone();
             entries.remove(&oldest);
         }
-        let (cluster, findings, created_at) = match current {
-            Some(it) => (it.cluster, it.findings, it.created_at),
-            None => (Arc::default(), RecentFindings::default(), now),
+        let (cluster, state, created_at) = match current {
+            Some(it) => (it.cluster, it.state, it.created_at),
+            None => (Arc::default(), S::default(), now),
         };
-        entries
-            .insert(user, Entry { cluster: Arc::clone(&cluster), findings, route, created_at, used_at: now });
+        entries.insert(user, Entry { cluster: Arc::clone(&cluster), state, route, created_at, used_at: now });
         cluster
     }
 
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<Option<Impersonation>, Entry>> {
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<Option<Impersonation>, Entry<S>>> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -144,7 +148,7 @@ mod tests {
         let configs = BTreeMap::from([("ssl.truststore.location".to_owned(), ca.to_owned())]);
         let [tls, reloaded] = [(); 2].map(|()| ClientTls::from_configs(&configs).unwrap());
         let is_shared = |user_index, port, later_tls| {
-            let clusters = Clusters::new("test", CLIENTS_MAX);
+            let clusters = Clusters::<()>::new("test", CLIENTS_MAX);
             let first = clusters.cell(user(0), route(1, Some(&tls)));
             Arc::ptr_eq(&first, &clusters.cell(user(user_index), route(port, Some(later_tls))))
         };
@@ -154,7 +158,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn clients_are_bounded_and_closed_when_idle() {
-        let clusters = Clusters::new("test", CLIENTS_MAX);
+        let clusters = Clusters::<()>::new("test", CLIENTS_MAX);
         (0..100).for_each(|index| drop(clusters.cell(user(index), route(1, None))));
         let _ = timeout(IDLE_TIMEOUT - Duration::from_secs(1), clusters.close_idle()).await;
         assert_eq!(clusters.entries().len(), CLIENTS_MAX);
