@@ -36,6 +36,7 @@ const READERS: &[&str] = &[
     "crates/config/src/hosts.rs",
     "crates/config/src/remote_storage",
     "crates/config/src/secure_mode.rs",
+    "crates/reports/src",
     "crates/monitor/src",
     "crates/operations/src",
     "crates/services/src",

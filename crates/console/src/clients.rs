@@ -7,7 +7,7 @@ mod subscriptions;
 use axum::Router;
 use axum::routing::get;
 use maud::{Markup, html};
-use ottla_monitor::report::{ClientReport, Throttling};
+use ottla_reports::report::{ClientReport, Throttling};
 
 use crate::view::{Tone, badge, encode, format};
 

@@ -6,8 +6,8 @@ mod recent;
 
 use axum::routing::get;
 use axum::{Json, Router};
-use ottla_monitor::diagnosis::{Diagnosis, Health, diagnose};
-use ottla_monitor::report::Finding;
+use ottla_reports::diagnosis::{Diagnosis, Health, diagnose};
+use ottla_reports::report::Finding;
 use serde::Serialize;
 
 pub(crate) use self::badges::Findings;

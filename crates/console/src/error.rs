@@ -5,8 +5,8 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use ottla_monitor::QueryError;
 use ottla_protocol::error::ErrorCode;
+use ottla_reports::QueryError;
 use serde_json::json;
 
 /// A failed HTTP request. Its response is `{"error": message}`. The error is also an extension of that

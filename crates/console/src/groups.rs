@@ -11,12 +11,11 @@ use std::time::Duration;
 use axum::extract::Query;
 use axum::routing::get;
 use axum::{Json, Router};
+use ottla_reports::Cluster;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 pub(crate) use list::{Groups, load, table};
-
-use ottla_monitor::Cluster;
 
 use crate::error::within;
 use crate::view::{Confirmation, ListParams};

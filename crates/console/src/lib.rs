@@ -1,7 +1,7 @@
 //! The web console and its JSON API.
 //!
 //! The console is a client of its cluster. It reads and changes everything through Kafka's APIs, with the
-//! rights of the logged-in user, and gets what those lack from each node's monitor (`ottla_monitor`). It
+//! rights of the logged-in user, and gets what those lack from each node's monitor (`ottla_reports`). It
 //! therefore shows the same on every node, makes no authorization decisions, and cannot block a shard.
 //!
 //! Each subject has one module, whose functions load a model. The JSON API serializes that model, and the

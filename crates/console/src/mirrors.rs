@@ -3,7 +3,7 @@
 use axum::routing::get;
 use axum::{Json, Router};
 use maud::{Markup, html};
-use ottla_monitor::mirrors::{self, Mirror, Mirrors, Status, Topic};
+use ottla_reports::mirrors::{self, Mirror, Mirrors, Status, Topic};
 
 use crate::view::format::{self, count, duration, optional};
 use crate::view::{self, Icon, ListParams, Page, Section, Table, Tone};
@@ -43,7 +43,7 @@ fn section(mirror: &Mirror, params: &ListParams) -> Result<Markup, HttpError> {
     let lag = mirror.topics.iter().try_fold(0u64, |sum, topic| Some(sum.saturating_add(topic.lag?)));
     let seconds = mirror.topics.iter().try_fold(0.0, |max, topic| Some(topic.lag_seconds?.max(max)));
     let synced_at = mirror.sync.as_ref().and_then(|sync| sync.synced_at);
-    let age = synced_at.map(|at| ((ottla_monitor::format::now() - at).max(0) / 1_000) as f64);
+    let age = synced_at.map(|at| ((ottla_reports::format::now() - at).max(0) / 1_000) as f64);
     let of_brokers = mirror.definition_errors.iter().map(|(node, error)| format!("broker {node}: {error}"));
     let of_sync = mirror.sync.iter().flat_map(|sync| sync.problems.iter().cloned());
     let throttle = mirror

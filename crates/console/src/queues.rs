@@ -8,8 +8,8 @@ use axum::extract::Query;
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use ottla_client::{ConfigChange, ConfigResource};
-use ottla_monitor::queues::{self, DeadLetter, DeadLetterError, DeadLetters, Queue, Queues, Redriven};
-use ottla_monitor::{Cluster, Unavailable};
+use ottla_reports::queues::{self, DeadLetter, DeadLetterError, DeadLetters, Queue, Queues, Redriven};
+use ottla_reports::{Cluster, Unavailable};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use ottla_monitor::Cluster;
 use ottla_registry::Registry;
+use ottla_reports::Cluster;
 
 use crate::{HttpError, RecentFindings};
 

@@ -6,11 +6,11 @@ use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::config::NumberSet;
 use ottla_metadata::image::{ConfigResource, MAINTENANCE_BROKERS, MetadataImage};
 use ottla_protocol::error::ErrorCode;
+use ottla_reports::format::{bytes, duration};
+use ottla_reports::report::{BalancerReport, Finding, Severity, Subject};
 
 use crate::Monitor;
-use crate::format::{bytes, duration};
 use crate::metrics::{Metric, Writer};
-use crate::report::{BalancerReport, Finding, Severity, Subject};
 use crate::viewer::Viewer;
 
 /// Time without progress from which a move is reported, in seconds.

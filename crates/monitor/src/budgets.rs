@@ -3,11 +3,11 @@
 use ottla_broker::budget::NamedBudget;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::budget::Tenant;
+use ottla_reports::format;
+use ottla_reports::format::shell_word;
+use ottla_reports::report::{Finding, Severity, Subject};
 
-use crate::clients::throttling::shell_word;
-use crate::format;
 use crate::metrics::{Metric, Writer};
-use crate::report::{Finding, Severity, Subject};
 use crate::sources::Sources;
 use crate::viewer::Viewer;
 

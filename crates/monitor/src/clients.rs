@@ -14,6 +14,7 @@ use ottla_broker::request::connection::ClientSoftware;
 use ottla_broker::telemetry::TelemetryQueue;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::error::ErrorCode;
+use ottla_reports::report::{ClientDetails, ClientQuery, ClientReport, ClientsQuery, Finding, Listing};
 use tokio::sync::oneshot;
 
 use self::table::{ClientTable, Origin};
@@ -21,7 +22,6 @@ use self::telemetry::PushCounts;
 use crate::Monitor;
 use crate::host::ShardRequest;
 use crate::metrics::{Metric, Writer};
-use crate::report::{ClientDetails, ClientQuery, ClientReport, ClientsQuery, Finding, Listing};
 use crate::sources::Sources;
 use crate::usage::{ConnectionPage, ConnectionSample};
 use crate::viewer::Viewer;

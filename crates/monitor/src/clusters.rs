@@ -6,10 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ottla_client::{BoxFuture, ClientOptions, Impersonation};
+use ottla_reports::Cluster;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{Cluster, Route, Sources};
+use crate::{Route, Sources};
 
 /// Time after which an unused client is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

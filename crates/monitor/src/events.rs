@@ -7,10 +7,10 @@ use ottla_broker::log_event::LogEvent;
 use ottla_broker::node::CLUSTER_EVENT_TARGET;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::error::ErrorCode;
+use ottla_reports::report::{Event, EventsQuery};
 
 use crate::log_line::Line;
 use crate::recent_lines;
-use crate::report::{Event, EventsQuery};
 use crate::viewer::Viewer;
 
 /// The fields that a restricted viewer receives. They hold only numbers, node ids and feature names.

@@ -3,10 +3,10 @@
 use ottla_broker::node::status::EarlyFence;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::time::Monotonic;
+use ottla_reports::format::duration;
+use ottla_reports::report::{Finding, Severity, Subject};
 
 use crate::Sources;
-use crate::format::duration;
-use crate::report::{Finding, Severity, Subject};
 use crate::viewer::Viewer;
 
 /// Number of recent false fences of one broker that are a warning.

@@ -1,6 +1,7 @@
 //! The interface between a monitor and the shell of its node.
 
 use ottla_broker::request::RequestContext;
+use ottla_reports::report::{RegistryQuery, RegistryReport, RegistryResponse};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -10,7 +11,6 @@ use ottla_client::{BoxFuture, ConnectionOptions};
 use ottla_protocol::time::Now;
 use tokio::sync::oneshot;
 
-use crate::report::{RegistryQuery, RegistryReport, RegistryResponse};
 use crate::usage::ConnectionPage;
 
 /// The shell of the node that a monitor samples. No method blocks.

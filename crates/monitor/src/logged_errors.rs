@@ -10,12 +10,12 @@ use ottla_client::Address;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::image::ConfigResource;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::{duration, plural};
+use ottla_reports::report::{Finding, Severity, Subject};
 
-use crate::format::{duration, plural};
 use crate::log_line::{Line, truncated};
 use crate::partitions::replicas::Replicas;
 use crate::recent_lines;
-use crate::report::{Finding, Severity, Subject};
 use crate::viewer::Viewer;
 
 /// Time for which a corrupt read is reported, in seconds. Retention may delete the segment meanwhile.

@@ -8,15 +8,15 @@ use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::config::mirrors::{self, ATTEMPT, MirrorSettings};
 use ottla_metadata::image::ConfigResource;
 use ottla_protocol::error::ErrorCode;
-use tokio::sync::{mpsc, oneshot};
-
-use crate::Monitor;
-use crate::format::{duration, plural};
-use crate::metrics::{Metric, Writer};
-use crate::report::{
+use ottla_reports::format::{duration, plural};
+use ottla_reports::report::{
     Finding, MirrorPartition, MirrorProgress, MirrorReport, MirrorSelection, MirrorTopic, Severity,
     SourceQuery, SourceReply, Subject,
 };
+use tokio::sync::{mpsc, oneshot};
+
+use crate::Monitor;
+use crate::metrics::{Metric, Writer};
 use crate::viewer::Viewer;
 
 /// Lag in seconds from which a mirror topic is reported.
@@ -151,7 +151,7 @@ impl MirrorState {
                 let labels: [&dyn std::fmt::Display; 2] = [&name, &partitions[0].topic];
                 let failed_count = partitions.iter().filter(|it| it.failure.is_some()).count();
                 out.add(Metric::MirrorFailedPartitions, &labels, failed_count);
-                if let Some(lag) = crate::mirrors::lag(partitions.iter()) {
+                if let Some(lag) = ottla_reports::mirrors::lag(partitions.iter()) {
                     out.add(Metric::MirrorLagRecords, &labels, lag);
                 }
                 if let Some(seconds) = lag_seconds(partitions) {
@@ -242,7 +242,7 @@ fn topic_finding(name: &str, state: &str, partitions: &[MirrorPartition]) -> Opt
             Severity::Critical,
             summary,
             evidence,
-            crate::mirrors::remedy(name, topic, is_skippable),
+            ottla_reports::mirrors::remedy(name, topic, is_skippable),
         );
     }
     let errors: Vec<_> =
@@ -264,8 +264,8 @@ fn topic_finding(name: &str, state: &str, partitions: &[MirrorPartition]) -> Opt
             remedy,
         );
     }
-    let lag =
-        crate::mirrors::lag(partitions.iter()).map(|lag| format!("It lacks {}.", plural(lag, "record")));
+    let lag = ottla_reports::mirrors::lag(partitions.iter())
+        .map(|lag| format!("It lacks {}.", plural(lag, "record")));
     finding(
         "mirror_lagging",
         Severity::Warning,

@@ -16,15 +16,15 @@ use ottla_client::BoxFuture;
 use ottla_metadata::topic_name::CONSUMER_OFFSETS;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::ottla_query_response::OttlaQueryResponse;
+use ottla_reports::report::{
+    AnyQuery, BalancerReport, ClientsQuery, EventsQuery, FILTER_SIZE_MAX, GroupsQuery, InternalTopics, Query,
+    TopicsQuery,
+};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::metrics::{self, Writer};
 use crate::queue::QueryReceiver;
-use crate::report::{
-    AnyQuery, BalancerReport, ClientsQuery, EventsQuery, FILTER_SIZE_MAX, GroupsQuery, InternalTopics, Query,
-    TopicsQuery,
-};
 use crate::result_size::{RESULT_SIZE_MAX, to_json};
 use crate::sources::Sources;
 use crate::viewer::Viewer;

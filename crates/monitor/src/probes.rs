@@ -9,11 +9,10 @@ use ottla_broker::node::status::NodeState;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::plural;
+use ottla_reports::health::{self, Downtime, Quorum, QuorumStatus};
+use ottla_reports::report::{Health, Reason, SafeToStopQuery};
 use tokio::sync::oneshot;
-
-use crate::format::plural;
-use crate::health::{self, Downtime, Quorum, QuorumStatus};
-use crate::report::{Health, Reason, SafeToStopQuery};
 
 pub use self::in_sync::catch_up;
 pub use self::quorum::{QuorumState, describe_quorum};

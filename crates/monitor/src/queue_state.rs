@@ -8,11 +8,13 @@ use futures_util::future::join_all;
 use ottla_broker::shard::SharePartitionStatus;
 use ottla_metadata::config::queues;
 use ottla_metadata::image::{ConfigResourceType, MetadataImage};
+use ottla_reports::format::{duration, plural};
+use ottla_reports::report::{
+    DelayReport, Finding, InFlightReport, QueuesQuery, QueuesReport, Severity, Subject,
+};
 
 use crate::Monitor;
-use crate::format::{duration, plural};
 use crate::metrics::{Metric, Writer};
-use crate::report::{DelayReport, Finding, InFlightReport, QueuesQuery, QueuesReport, Severity, Subject};
 use crate::sources::Sources;
 use crate::viewer::Viewer;
 

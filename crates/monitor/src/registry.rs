@@ -3,11 +3,11 @@
 use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::topic_name::SCHEMAS;
+use ottla_reports::format::{bytes, counted};
+use ottla_reports::report::{Finding, Severity, Subject};
 
 use crate::Monitor;
-use crate::format::{bytes, counted};
 use crate::metrics::{Metric, Writer};
-use crate::report::{Finding, Severity, Subject};
 use crate::viewer::Viewer;
 
 pub(crate) fn write_metrics(monitor: &Monitor, out: &mut Writer) {

@@ -9,9 +9,9 @@ use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Timestamp;
+use ottla_reports::report::{HistoryQuery, Latency, NodeReport, Sample};
 
 use crate::counters::{Counters, Reading};
-use crate::report::{HistoryQuery, Latency, NodeReport, Sample};
 use crate::sources::Sources;
 use crate::viewer::Viewer;
 use crate::{Monitor, process};

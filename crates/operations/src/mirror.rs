@@ -12,15 +12,15 @@ use ottla_coordinator::pattern::{JOB_STEPS_MAX, Pattern};
 use ottla_metadata::config::mirrors::{self, MirrorState, group_id};
 use ottla_metadata::image::ConfigResourceType;
 use ottla_mirror::promotion::{self, Obstacle, SourceEnd};
-use ottla_monitor::Cluster;
-use ottla_monitor::format::{counted, list_partitions};
-use ottla_monitor::mirrors::{Mirror, Mirrors, Status, Topic};
-use ottla_monitor::report::{MirrorSync, SourceQuery, SourceReply, SourceTask};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use ottla_protocol::types::BrokerId;
+use ottla_reports::Cluster;
+use ottla_reports::format::{counted, list_partitions};
+use ottla_reports::mirrors::{Mirror, Mirrors, Status, Topic};
+use ottla_reports::report::{MirrorSync, SourceQuery, SourceReply, SourceTask};
 use tokio::time::{Instant, sleep};
 
 /// Maximum number of topics in one request.
@@ -41,7 +41,7 @@ pub struct Control<'a> {
 
 /// Returns all mirrors. Errors: no broker responds, or the user may not describe the cluster.
 pub async fn load(cluster: &Cluster) -> anyhow::Result<Mirrors> {
-    ottla_monitor::mirrors::load(cluster).await.map_err(|error| match error.code() {
+    ottla_reports::mirrors::load(cluster).await.map_err(|error| match error.code() {
         Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             anyhow!("to list the mirrors, the user needs the operation Describe on the cluster")
         }

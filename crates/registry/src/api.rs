@@ -13,7 +13,7 @@ mod settings;
 use std::sync::Arc;
 
 use ottla_metadata::authorizer::{AclOperation, CLUSTER_NAME, ResourceType};
-pub use ottla_monitor::report::{RegistryQuery as Request, RegistryResponse as Response};
+pub use ottla_reports::report::{RegistryQuery as Request, RegistryResponse as Response};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ottla_client::BoxFuture;
-use ottla_monitor::{Cluster, QueryError};
+use ottla_reports::{Cluster, QueryError};
 use ottla_security::http::Endpoint;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::de::DeserializeOwned;

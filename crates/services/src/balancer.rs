@@ -8,11 +8,11 @@ use futures_util::future::join_all;
 use ottla_balancer::{Balancer, Obstacle, Requests, Status};
 use ottla_client::Client;
 use ottla_metadata::config::{ConfigValue, broker_def};
-use ottla_monitor::report::{BalancerReport, MoveReport};
 use ottla_monitor::{Monitor, Sources};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::report::{BalancerReport, MoveReport};
 
 use super::Definition;
 

@@ -12,6 +12,7 @@ mod writer;
 
 use ottla_protocol::record::validate::RejectedRecord;
 use ottla_registry::validation;
+use ottla_reports::report::RegistryReport;
 use rustix::time::{ClockId, clock_gettime};
 use std::convert::Infallible;
 use std::fmt;
@@ -25,7 +26,6 @@ use ottla_client::{BoxFuture, Client};
 use ottla_metadata::authorizer;
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::config::schemas::{SchemaRules, Verdict};
-use ottla_monitor::report::RegistryReport;
 use ottla_monitor::{Monitor, Route};
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::record::RecordView;

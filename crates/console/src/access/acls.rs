@@ -4,8 +4,8 @@ use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
 use ottla_client::{Acl, AclFilter, PatternType};
-use ottla_monitor::json::Acl as Entry;
 use ottla_protocol::error::ErrorCode;
+use ottla_reports::json::Acl as Entry;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use axum::Json;
 use maud::{Markup, html};
 use ottla_client::QuotaEntity;
-use ottla_monitor::json::Quotas;
+use ottla_reports::json::Quotas;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

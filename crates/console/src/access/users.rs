@@ -5,7 +5,7 @@ use axum::extract::Query;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use ottla_client::{AclFilter, Admin, ScramCredential, ScramMechanism};
-use ottla_monitor::json::Credential;
+use ottla_reports::json::Credential;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

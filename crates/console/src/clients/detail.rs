@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
-use ottla_monitor::Unavailable;
-use ottla_monitor::report::{
+use ottla_reports::Unavailable;
+use ottla_reports::report::{
     ClientDetails, ClientQuery, ClientReport, ConnectionReport, TelemetryReport, TelemetrySeries, Throttling,
 };
 use serde::Serialize;

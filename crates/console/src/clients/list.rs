@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
-use ottla_monitor::Unavailable;
-use ottla_monitor::report::{ClientReport, ClientsQuery};
+use ottla_reports::Unavailable;
+use ottla_reports::report::{ClientReport, ClientsQuery};
 use serde::{Deserialize, Serialize};
 
 use super::{badges, merge, subscriptions, url_of};

@@ -7,9 +7,9 @@ use axum::extract::Query;
 use futures_util::future::try_join_all;
 use maud::{Markup, html};
 use ottla_client::{ConfigChange, ConfigResource};
-use ottla_monitor::QueryError;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
+use ottla_reports::QueryError;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use ottla_monitor::report::{Finding, Severity, Subject};
+use ottla_reports::report::{Finding, Severity, Subject};
 
 use super::page::tone;
 use crate::view::{self, Section, format};

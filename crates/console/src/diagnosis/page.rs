@@ -1,7 +1,7 @@
 //! The page of the diagnosis, and the findings on other pages.
 
 use maud::{Markup, Render, html};
-use ottla_monitor::report::{Finding, Severity, Subject};
+use ottla_reports::report::{Finding, Severity, Subject};
 
 use super::{Health, Model, load};
 use crate::view::{self, Icon, ListParams, Page, Section, Tone, prose};

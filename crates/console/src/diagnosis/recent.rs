@@ -10,8 +10,8 @@ use axum::extract::Request;
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
-use ottla_monitor::Cluster;
-use ottla_monitor::diagnosis::{Diagnosis, diagnose};
+use ottla_reports::Cluster;
+use ottla_reports::diagnosis::{Diagnosis, diagnose};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_client::{GroupDescription, GroupMember};
-use ottla_monitor::json::{self, public};
-use ottla_monitor::report::{
+use ottla_reports::json::{self, public};
+use ottla_reports::report::{
     Finding, FindingsQuery, GroupQuery, GroupSummary, LagSample, PartitionLag, Rebalance, Subject,
 };
-use ottla_monitor::{Cluster, Unavailable};
+use ottla_reports::{Cluster, Unavailable};
 use serde::Serialize;
 
 use super::{COORDINATOR_TIMEOUT, check_exists};

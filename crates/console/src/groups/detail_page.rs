@@ -2,7 +2,7 @@
 
 use axum::extract::Query;
 use maud::{Markup, html};
-use ottla_monitor::report::Rebalance;
+use ottla_reports::report::Rebalance;
 use serde::Deserialize;
 
 use super::detail::{Group, Member, Partition, load, member_columns, partition_columns, rebalance_columns};

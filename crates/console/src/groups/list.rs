@@ -3,9 +3,9 @@
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
-use ottla_monitor::Unavailable;
-use ottla_monitor::json::public;
-use ottla_monitor::report::{GroupSummary, GroupsQuery};
+use ottla_reports::Unavailable;
+use ottla_reports::json::public;
+use ottla_reports::report::{GroupSummary, GroupsQuery};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnosis::Findings;

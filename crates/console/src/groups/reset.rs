@@ -5,7 +5,7 @@ use axum::Json;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use ottla_client::{Offset, ResetError, ResetTo, Timestamp, TopicPartition};
-use ottla_monitor::Cluster;
+use ottla_reports::Cluster;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

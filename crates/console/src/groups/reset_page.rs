@@ -2,7 +2,7 @@
 
 use axum::extract::Query;
 use maud::{Markup, html};
-use ottla_monitor::report::GroupQuery;
+use ottla_reports::report::GroupQuery;
 use serde_json::json;
 
 use super::reset::{Change, Options, Plan, preview};

@@ -7,12 +7,12 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use ottla_client::{ConfigResource, ConfigSource};
-use ottla_monitor::json::{Config, public};
-use ottla_monitor::report::{
+use ottla_protocol::types::BrokerId;
+use ottla_reports::json::{Config, public};
+use ottla_reports::report::{
     BrokerReport, ClusterQuery, DiskReport, DisksQuery, HistoryQuery, NodeQuery, NodeReport, Sample,
 };
-use ottla_monitor::{Cluster, Unavailable};
-use ottla_protocol::types::BrokerId;
+use ottla_reports::{Cluster, Unavailable};
 use serde::Serialize;
 
 use super::traffic;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use maud::{Markup, html};
-use ottla_monitor::Unavailable;
-use ottla_monitor::json::{Quorum, public};
-use ottla_monitor::report::{
+use ottla_reports::Unavailable;
+use ottla_reports::json::{Quorum, public};
+use ottla_reports::report::{
     BrokerReport, ClusterQuery, DiskReport, DisksQuery, NodeQuery, NodeReport, Sample,
 };
 use serde::Serialize;

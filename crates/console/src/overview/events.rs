@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
-use ottla_monitor::Unavailable;
-use ottla_monitor::report::{Event, EventsQuery};
 use ottla_protocol::types::BrokerId;
+use ottla_reports::Unavailable;
+use ottla_reports::report::{Event, EventsQuery};
 use serde::{Deserialize, Serialize};
 
 use crate::view::{self, Icon, ListParams, Page, Paged, Section, Tone, format};

@@ -3,14 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use ottla_monitor::diagnosis::{Health, diagnose};
-use ottla_monitor::json::{Quorum, public};
-use ottla_monitor::report::{
+use ottla_protocol::error::ErrorCode;
+use ottla_reports::diagnosis::{Health, diagnose};
+use ottla_reports::json::{Quorum, public};
+use ottla_reports::report::{
     BalancerReport, ClusterQuery, ClusterReport, DiskReport, DisksQuery, EventsQuery, Finding, GroupSummary,
     HistoryQuery, NodeQuery, NodeReport, Sample,
 };
-use ottla_monitor::{FanOut, QueryError, Unavailable};
-use ottla_protocol::error::ErrorCode;
+use ottla_reports::{FanOut, QueryError, Unavailable};
 use serde::Serialize;
 
 use super::events::{self, ClusterEvent};

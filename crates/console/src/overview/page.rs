@@ -1,9 +1,9 @@
 //! The page of the overview.
 
 use maud::{Markup, html};
-use ottla_monitor::health::ReplicaState;
-use ottla_monitor::json::{Quorum, QuorumReplica};
-use ottla_monitor::report::{BalancerReport, MoveReport, Sample};
+use ottla_reports::health::ReplicaState;
+use ottla_reports::json::{Quorum, QuorumReplica};
+use ottla_reports::report::{BalancerReport, MoveReport, Sample};
 
 use super::model::{Overview, load};
 use super::{brokers, events, traffic};

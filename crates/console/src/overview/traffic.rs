@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use ottla_monitor::report::{Latency, Sample};
+use ottla_reports::report::{Latency, Sample};
 
 use crate::view::{Chart, Unit};
 

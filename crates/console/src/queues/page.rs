@@ -2,7 +2,7 @@
 
 use axum::extract::Query;
 use maud::{Markup, html};
-use ottla_monitor::queues::{DelayTopic, Queue};
+use ottla_reports::queues::{DelayTopic, Queue};
 
 use super::{Detail, GroupId, Letter, Listing, REDRIVE_COUNT_MAX};
 use crate::diagnosis::Findings;

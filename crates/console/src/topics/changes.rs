@@ -1,6 +1,8 @@
 //! Creating and deleting topics, and adding partitions.
 
 use ottla_registry::SCHEMAS;
+use ottla_reports::json::CreatedTopic;
+use ottla_reports::report::TopicSummary;
 use std::collections::BTreeMap;
 
 use axum::Json;
@@ -8,8 +10,6 @@ use axum::extract::Path;
 use axum::http::StatusCode;
 use maud::{Markup, Render, html};
 use ottla_client::NewTopic;
-use ottla_monitor::json::CreatedTopic;
-use ottla_monitor::report::TopicSummary;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::Path;
 use maud::{Markup, html};
 use ottla_client::{ConfigChange, ConfigResource, ConfigSource};
-use ottla_monitor::{Cluster, json};
+use ottla_reports::{Cluster, json};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -6,13 +6,13 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::Path;
 use maud::{Markup, html};
-use ottla_monitor::health::Partition;
-use ottla_monitor::json::public;
-use ottla_monitor::report::{TieringReport, TopicSummary, TopicUsageQuery};
-use ottla_monitor::{Cluster, Unavailable};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::types::BrokerId;
 use ottla_registry::{Registry, subject};
+use ottla_reports::health::Partition;
+use ottla_reports::json::public;
+use ottla_reports::report::{TieringReport, TopicSummary, TopicUsageQuery};
+use ottla_reports::{Cluster, Unavailable};
 use serde::Serialize;
 
 use super::metadata;

@@ -4,8 +4,8 @@
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
-use ottla_monitor::report::{Retention, TopicsQuery};
-use ottla_monitor::{Cluster, Unavailable};
+use ottla_reports::report::{Retention, TopicsQuery};
+use ottla_reports::{Cluster, Unavailable};
 use serde::{Deserialize, Serialize};
 
 use super::changes;

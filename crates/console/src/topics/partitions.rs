@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::Path;
 use maud::{Markup, html};
-use ottla_monitor::json::{self, public};
-use ottla_monitor::report::{ReplicaReport, ReplicasQuery, TieringReport};
-use ottla_monitor::{Cluster, Unavailable};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
+use ottla_reports::json::{self, public};
+use ottla_reports::report::{ReplicaReport, ReplicasQuery, TieringReport};
+use ottla_reports::{Cluster, Unavailable};
 use serde::Serialize;
 
 use super::{detail, frame, metadata};

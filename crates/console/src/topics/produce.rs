@@ -3,6 +3,7 @@
 use ottla_registry::Encoder;
 use ottla_registry::framing::Part;
 use ottla_registry::schema::{Fuel, JsonStyle};
+use ottla_reports::report::TopicSummary;
 use std::time::Duration;
 
 use axum::Json;
@@ -13,7 +14,6 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use maud::{Markup, html};
 use ottla_client::{Client, Timestamp, partition_for_key};
-use ottla_monitor::report::TopicSummary;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};

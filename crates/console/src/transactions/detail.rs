@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
-use ottla_monitor::json::{TopicPartition, Transaction, TransactionListing};
+use ottla_reports::json::{TopicPartition, Transaction, TransactionListing};
 use serde::Deserialize;
 
 use super::{is_open, state_badge};

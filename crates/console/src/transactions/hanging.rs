@@ -12,7 +12,7 @@ use axum::extract::Query;
 use axum::http::StatusCode;
 use maud::{Markup, html};
 use ottla_client::{Admin, HangingTransaction, Offset, TopicPartition};
-use ottla_monitor::json::OpenTransaction;
+use ottla_reports::json::OpenTransaction;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

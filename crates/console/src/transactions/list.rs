@@ -7,13 +7,13 @@ use axum::Json;
 use axum::extract::Query;
 use futures_util::future::join_all;
 use maud::{Markup, html};
-use ottla_monitor::json::TransactionListing;
-use ottla_monitor::{QueryError, Unavailable};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use ottla_protocol::messages::list_transactions_request::ListTransactionsRequest;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::json::TransactionListing;
+use ottla_reports::{QueryError, Unavailable};
 use serde::{Deserialize, Serialize};
 
 use super::{OPEN_STATES, is_open, state_badge, tabs};

@@ -1,7 +1,7 @@
 //! The building blocks of pages.
 
 use maud::{Markup, Render, html};
-use ottla_monitor::Unavailable;
+use ottla_reports::Unavailable;
 
 use super::Icon;
 

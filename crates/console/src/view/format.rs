@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use maud::{Markup, html};
-pub use ottla_monitor::format::*;
+pub use ottla_reports::format::*;
 
 /// Formats a Unix time in milliseconds, in UTC. The script converts it to the browser's time zone.
 #[must_use]

@@ -11,9 +11,9 @@ use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::image::{ClientQuota, ClientQuotaType};
 use ottla_protocol::budget::Budget;
 use ottla_protocol::time::{Monotonic, Now};
+use ottla_reports::report::{ClientDetails, ClientReport, ConnectionReport, Throttling};
 
 use super::telemetry::Instance;
-use crate::report::{ClientDetails, ClientReport, ConnectionReport, Throttling};
 use crate::usage::{ConnectionSample, Usage};
 use crate::viewer::Viewer;
 

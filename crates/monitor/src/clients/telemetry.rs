@@ -8,10 +8,10 @@ use ottla_protocol::budget::{Budget, Reservation};
 use ottla_protocol::record::compression::decompress;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Uuid;
+use ottla_reports::report::{TelemetryReport, TelemetrySeries};
 
 use super::otlp::{self, Metrics, Series};
 use super::table::ClientKey;
-use crate::report::{TelemetryReport, TelemetrySeries};
 use crate::usage::reported_client_id;
 use crate::viewer::Viewer;
 

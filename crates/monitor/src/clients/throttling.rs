@@ -3,10 +3,11 @@
 use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::image::{ClientQuota, ClientQuotaType, EntityMatch};
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format;
+use ottla_reports::format::shell_word;
+use ottla_reports::report::{Finding, Severity, Subject};
 
 use super::table::{ClientKey, ClientView};
-use crate::format;
-use crate::report::{Finding, Severity, Subject};
 use crate::viewer::Viewer;
 
 /// Minimum share of the recent time in which the client was muted.
@@ -88,16 +89,6 @@ fn command(client: &ClientKey, quota_type: ClientQuotaType, quota: ClientQuota) 
         ClientQuotaType::ControllerMutation => "mutations",
     };
     format!("{command} --{option} {}", 2.0 * quota.limit)
-}
-
-/// Returns `name` as one word of a shell, or `None` if it is not safe to paste. Clients choose their ids.
-pub(crate) fn shell_word(name: &str) -> Option<String> {
-    let consists_of = |others: &str| name.chars().all(|it| it.is_ascii_alphanumeric() || others.contains(it));
-    match name {
-        _ if name.is_empty() || name.starts_with('-') => None,
-        _ if consists_of("._-@") => Some(name.to_owned()),
-        _ => consists_of("._-@ ,=:/#").then(|| format!("'{name}'")),
-    }
 }
 
 #[cfg(test)]

@@ -14,15 +14,16 @@ use ottla_coordinator::group::MemberLabel;
 use ottla_metadata::config::is_service_id;
 use ottla_metadata::config::validate::is_true;
 use ottla_metadata::image::ConfigResource;
+use ottla_reports::format;
+use ottla_reports::format::shell_word;
+use ottla_reports::report::{Finding, RecordLocation, Severity, Subject};
 
 use super::Groups;
 use super::group::{Group, TotalLag};
 use super::partition::{Partition, Position};
 use super::queries::visible_partitions;
-use crate::clients::throttling::shell_word;
-use crate::report::{Finding, RecordLocation, Severity, Subject};
+use crate::Monitor;
 use crate::viewer::Viewer;
-use crate::{Monitor, format};
 
 /// Maximum number of findings of one kind. The most severe ones are reported, and then those with most lag.
 const FINDINGS_MAX: usize = 50;

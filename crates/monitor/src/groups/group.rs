@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_coordinator::group::{GroupSnapshot, MemberLabel, RebalanceHistory};
+use ottla_reports::report::LogRange;
 
 use super::history::{History, Limits, Trend};
 use super::leaders::RangeRequest;
 use super::partition::{Partition, Position};
-use crate::report::LogRange;
 
 /// Maximum number of timestamps that one sample reads. Each takes a few reads of a segment and its index.
 const LOOKUPS_MAX: usize = 2_000;

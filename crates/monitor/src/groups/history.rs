@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use ottla_reports::report::LagSample;
+
 use super::group::TotalLag;
-use crate::report::LagSample;
 
 /// Number of samples that a history spans: an hour by default.
 const SPAN_SAMPLES: usize = 720;

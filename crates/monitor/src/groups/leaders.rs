@@ -17,6 +17,7 @@ use ottla_protocol::messages::list_offsets_request::{
 };
 use ottla_protocol::messages::ottla_query_request::OttlaQueryRequest;
 use ottla_protocol::types::{BrokerId, Offset, PartitionId, TopicId};
+use ottla_reports::report::{AnyQuery, LogRange, LogRangesQuery, LogRangesTopic, NextRecord};
 use ottla_storage::log::{self, NextRecordLookup};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
@@ -24,7 +25,6 @@ use tokio::time::timeout;
 use super::peers::Peers;
 use super::{Groups, SHARD_TIMEOUT, blocking};
 use crate::Monitor;
-use crate::report::{AnyQuery, LogRange, LogRangesQuery, LogRangesTopic, NextRecord};
 use crate::sources::Sources;
 use crate::viewer::Viewer;
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use ottla_metadata::image::TopicImage;
 use ottla_protocol::types::PartitionId;
+use ottla_reports::report::{LogRange, NextRecord};
 
 use super::history::BLOCK_SAMPLES;
-use crate::report::{LogRange, NextRecord};
 
 /// Maximum number of samples for which a timestamp is interpolated from an earlier lookup, when a sample has
 /// more lookups than its limit.

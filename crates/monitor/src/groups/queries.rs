@@ -4,11 +4,13 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ottla_coordinator::group::RebalanceEvent;
+use ottla_reports::report::{
+    GroupQuery, GroupReport, GroupSummary, GroupsQuery, Listing, PartitionLag, Rebalance,
+};
 
 use super::Groups;
 use super::group::{Group, TotalLag};
 use super::partition::Partition;
-use crate::report::{GroupQuery, GroupReport, GroupSummary, GroupsQuery, Listing, PartitionLag, Rebalance};
 use crate::result_size;
 use crate::viewer::Viewer;
 

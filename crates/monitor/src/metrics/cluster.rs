@@ -7,12 +7,13 @@ use futures_util::future::join_all;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::Cluster;
+use ottla_reports::report::MetricsQuery;
 
 use super::definition::Scope;
 use super::{Metric, Writer};
-use crate::report::MetricsQuery;
+use crate::Monitor;
 use crate::viewer::Viewer;
-use crate::{Cluster, Monitor};
 
 /// Maximum time to connect to the cluster. The queries have their own timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::plural;
+use ottla_reports::health::SUBJECTS_MAX;
+use ottla_reports::report::{CorruptRangeReport, Finding, Severity, Subject};
 
 use super::Partitions;
-use crate::format::plural;
-use crate::health::SUBJECTS_MAX;
-use crate::report::{CorruptRangeReport, Finding, Severity, Subject};
 use crate::viewer::Viewer;
 
 /// Maximum number of ranges in a result.

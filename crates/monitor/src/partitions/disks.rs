@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex};
 
 use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_protocol::types::TopicId;
+use ottla_reports::health::{Disk, TopicSize};
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::io::{Disk as _, DiskSpace};
 
 use super::forecast::Forecast;
 use super::lock;
 use super::replicas::Replicas;
-use crate::health::{Disk, TopicSize};
 use crate::host::Host;
 use crate::sources::Sources;
 use crate::viewer::Viewer;

@@ -11,12 +11,12 @@ use std::time::Duration;
 use ottla_metadata::authorizer::{AclOperation, ResourceType};
 use ottla_metadata::config::{ConfigValue, broker_def};
 use ottla_metadata::image::MetadataImage;
+use ottla_reports::format::duration;
+use ottla_reports::health::{self, CONFIG_KEYS, Config, Quorum, QuorumStatus, SUBJECTS_MAX};
+use ottla_reports::report::Finding;
 
 use super::Partitions;
 use super::replication::Replication;
-use crate::format::duration;
-use crate::health::{self, CONFIG_KEYS, Config, Quorum, QuorumStatus, SUBJECTS_MAX};
-use crate::report::Finding;
 use crate::viewer::Viewer;
 use crate::{Monitor, Sources};
 

@@ -6,12 +6,12 @@ use ottla_broker::node::status::{NodeState, NodeStatus};
 use ottla_client::Address;
 use ottla_metadata::image::TopicImage;
 use ottla_protocol::time::Monotonic;
+use ottla_reports::health::{Disk, Partition};
 
 use super::Partitions;
 use super::replicas::{Replica, Replicas};
 use super::replication::Replication;
 use crate::Monitor;
-use crate::health::{Disk, Partition};
 use crate::metrics::{Metric, Writer};
 use crate::sources::Sources;
 

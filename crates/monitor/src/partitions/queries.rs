@@ -9,15 +9,15 @@ use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::{BrokerRegistration, TopicImage};
 use ottla_metadata::topic_name::{self, REMOTE_LOG_METADATA};
 use ottla_protocol::error::ErrorCode;
+use ottla_reports::report::{
+    BrokerReport, ClusterReport, DiskReport, Listing, ReplicaReport, ReplicasQuery, Retention, TieringReport,
+    TopicLoad, TopicLoadQuery, TopicSummary, TopicUsage, TopicUsageQuery, TopicsQuery,
+};
 
 use super::Partitions;
 use super::replicas::Replicas;
 use super::replication::Replication;
 use crate::Monitor;
-use crate::report::{
-    BrokerReport, ClusterReport, DiskReport, Listing, ReplicaReport, ReplicasQuery, Retention, TieringReport,
-    TopicLoad, TopicLoadQuery, TopicSummary, TopicUsage, TopicUsageQuery, TopicsQuery,
-};
 use crate::viewer::Viewer;
 
 /// Maximum number of items in a result.

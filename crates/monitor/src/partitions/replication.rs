@@ -4,8 +4,8 @@ use ottla_metadata::image::{
     BrokerRegistration, ConfigResource, LeaderRecoveryState, MetadataImage, TopicImage,
 };
 use ottla_metadata::topic_name;
+use ottla_reports::health::{Broker, BrokerState, MIN_ISR, Partition, Quorum, Snapshot, Topic};
 
-use crate::health::{Broker, BrokerState, MIN_ISR, Partition, Quorum, Snapshot, Topic};
 use crate::sources::Sources;
 
 /// An image, with the default of `min.insync.replicas` that it lacks.

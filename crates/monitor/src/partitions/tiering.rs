@@ -6,10 +6,10 @@ use std::sync::Arc;
 use ottla_broker::shard::LogSnapshot;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::time::Monotonic;
+use ottla_reports::report::TieringReport;
 
 use super::replicas::Replicas;
 use crate::metrics::{Metric, Writer};
-use crate::report::TieringReport;
 
 /// The sample of a tiered partition on its leader.
 #[derive(Debug)]

@@ -1,9 +1,9 @@
 //! The decision whether a node has caught up with its cluster after a start.
 
 use ottla_broker::node::status::QuorumRole;
+use ottla_reports::format::plural;
+use ottla_reports::report::{Health, Reason};
 
-use crate::format::plural;
-use crate::report::{Health, Reason};
 use crate::sources::Sources;
 
 /// Checks that this node is in the ISRs of its partitions, and that it votes if it is to join the voters. It

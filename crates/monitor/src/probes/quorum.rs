@@ -8,10 +8,10 @@ use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{BrokerId, Offset};
+use ottla_reports::format::{duration, plural};
+use ottla_reports::health::{Quorum, QuorumStatus, ReplicaState};
+use ottla_reports::report::{ControlPlaneReport, Reason};
 
-use crate::format::{duration, plural};
-use crate::health::{Quorum, QuorumStatus, ReplicaState};
-use crate::report::{ControlPlaneReport, Reason};
 use crate::sources::Sources;
 use crate::viewer::Viewer;
 

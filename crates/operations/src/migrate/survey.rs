@@ -16,11 +16,11 @@ use std::time::Duration;
 use anyhow::Context;
 use ottla_client::{Address, Client, Connection, ConnectionOptions, TopicPartition};
 use ottla_metadata::topic_name::is_internal;
-use ottla_monitor::health::{
-    Broker, BrokerState, Partition, Quorum, QuorumStatus, ReplicaState, Snapshot, Topic,
-};
 use ottla_protocol::messages::Request;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::health::{
+    Broker, BrokerState, Partition, Quorum, QuorumStatus, ReplicaState, Snapshot, Topic,
+};
 use tokio::task::JoinSet;
 
 pub use self::node::Node;

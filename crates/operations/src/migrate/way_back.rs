@@ -1,6 +1,7 @@
 //! The state of a cluster that limits its return to Apache Kafka.
 
 use ottla_metadata::config::schemas;
+use ottla_reports::report::{AnyQuery, CorruptRangeReport, CorruptRangesQuery, MirrorReport, MirrorsQuery};
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, ensure};
@@ -8,7 +9,6 @@ use ottla_client::ConfigSource;
 use ottla_metadata::config::queues;
 use ottla_metadata::features::METADATA_VERSION;
 use ottla_metadata::image::{PINNED_PARTITIONS, ZOOKEEPER_ROLLBACK_ENABLE};
-use ottla_monitor::report::{AnyQuery, CorruptRangeReport, CorruptRangesQuery, MirrorReport, MirrorsQuery};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use ottla_protocol::messages::ottla_query_request::OttlaQueryRequest;

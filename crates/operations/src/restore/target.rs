@@ -11,13 +11,13 @@ use ottla_client::{
 };
 use ottla_metadata::restore::RestoredTopic;
 use ottla_metadata::topic_name::{CONSUMER_OFFSETS, REMOTE_LOG_METADATA};
-use ottla_monitor::format::counted;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
+use ottla_reports::format::counted;
 use ottla_storage::remote::backup::{AclBackup, CLAIM_ID_CONFIG, Owner};
 use ottla_storage::remote::record::{SegmentEvent, SegmentState, metadata_partition};
 

@@ -287,7 +287,7 @@ impl FromStr for Span {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        ottla_monitor::format::parse_duration(text).map(|duration| Self(duration.as_millis() as i64))
+        ottla_reports::format::parse_duration(text).map(|duration| Self(duration.as_millis() as i64))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use ottla_monitor::format;
+use ottla_reports::format;
 
 /// A position at which `ottla consume` starts or ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

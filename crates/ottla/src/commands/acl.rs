@@ -9,8 +9,8 @@ use std::process::ExitCode;
 use anyhow::{anyhow, ensure};
 use ottla_client::{Acl, AclFilter, AclOperation, AclPermission, Admin, Error, PatternType, ResourceType};
 use ottla_metadata::authorizer;
-use ottla_monitor::json;
 use ottla_protocol::error::ErrorCode;
+use ottla_reports::json;
 use serde_json::json;
 
 use super::output::{or_broken_pipe, print, print_json, print_table, table};

@@ -24,9 +24,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use ottla_client::{Admin, Error, Partition, RequestError, Topic, TopicPartition, UpgradeType};
-use ottla_monitor::health::MIN_ISR;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::health::MIN_ISR;
 
 use super::lookup;
 use crate::cli::{ClusterArgs, ClusterCommand, QuorumCommand, ReassignmentsCommand, TopicPartitions};

@@ -5,10 +5,10 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use anyhow::bail;
-use ottla_monitor::diagnosis::{Diagnosis, diagnose, tiered_topics};
-use ottla_monitor::format::counted;
-use ottla_monitor::report::{Finding, Severity, TieringReport};
-use ottla_monitor::{Cluster, QueryError};
+use ottla_reports::diagnosis::{Diagnosis, diagnose, tiered_topics};
+use ottla_reports::format::counted;
+use ottla_reports::report::{Finding, Severity, TieringReport};
+use ottla_reports::{Cluster, QueryError};
 
 use super::output::{align_right, print_json, print_table, table};
 use super::tiering;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use ottla_broker::doctor::{Diagnosis, DirectoryReport, Finding, Severity};
 use ottla_config::{Environment, Options};
-use ottla_monitor::format::counted;
+use ottla_reports::format::counted;
 use ottla_server::diagnose_directories;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::io::{Disk, DiskLock};

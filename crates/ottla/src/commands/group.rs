@@ -11,8 +11,8 @@ use std::process::ExitCode;
 use ottla_client::{Admin, ApiError, ConfigChange, ConfigResource, EachResult, Error, TopicPartition};
 use ottla_metadata::config::DEAD_LETTER_TOPIC;
 use ottla_metadata::config::queues::BACKOFF_MODE;
-use ottla_monitor::queues::check_dead_letter_topic;
 use ottla_protocol::error::ErrorCode;
+use ottla_reports::queues::check_dead_letter_topic;
 use serde_json::{Value, json};
 
 use super::explain::print_error;
@@ -163,7 +163,7 @@ impl Groups {
         } else {
             confirmation.confirm(&format!(
                 "Delete {} of group {group}?",
-                ottla_monitor::format::counted(partitions.len(), "committed offset")
+                ottla_reports::format::counted(partitions.len(), "committed offset")
             ))?;
             self.admin.delete_group_offsets(group, &partitions).await?
         };

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use ottla_client::Address;
-use ottla_monitor::accepts_connections;
-use ottla_monitor::report::{Health, Reason};
+use ottla_reports::accepts_connections;
+use ottla_reports::report::{Health, Reason};
 use ottla_security::http::Endpoint;
 use ottla_security::tls::ClientTls;
 

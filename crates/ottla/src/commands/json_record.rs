@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use ottla_client::{ConsumerRecord, Header, Record, Timestamp};
-use ottla_monitor::json::Bytes;
+use ottla_reports::json::Bytes;
 use serde_json::{Value, json};
 
 use super::base64;

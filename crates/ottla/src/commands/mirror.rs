@@ -9,11 +9,11 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use ottla_metadata::config::mirrors::validate_name;
-use ottla_monitor::Cluster;
-use ottla_monitor::format::counted;
-use ottla_monitor::mirrors::{Mirror, Status};
 use ottla_operations::mirror::{Control, select};
 use ottla_registry::Registry;
+use ottla_reports::Cluster;
+use ottla_reports::format::counted;
+use ottla_reports::mirrors::{Mirror, Status};
 use serde_json::{Value, json};
 
 use super::lookup;

@@ -5,9 +5,9 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
 
 use comfy_table::{CellAlignment, presets};
-pub use ottla_monitor::format::bytes;
-use ottla_monitor::format::config_in_units;
 use ottla_protocol::error::ErrorCode;
+pub use ottla_reports::format::bytes;
+use ottla_reports::format::config_in_units;
 use serde_json::{Value, json};
 
 use crate::commands::terminal;

@@ -15,11 +15,11 @@ use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use ottla_client::{AutoCreate, Client, Delivery, ProduceError, Producer, ProducerOptions, Record};
-use ottla_monitor::format::counted;
 use ottla_protocol::error::ErrorCode;
 use ottla_registry::Encoder;
 use ottla_registry::framing::Part;
 use ottla_registry::schema::{Fuel, JsonStyle, SchemaType};
+use ottla_reports::format::counted;
 use serde_json::json;
 use tokio::sync::mpsc;
 

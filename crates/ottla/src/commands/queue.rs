@@ -8,13 +8,13 @@ use ottla_client::{Client, ConfigChange, ConfigResource, ConsumerRecord, NewTopi
 use ottla_metadata::config::queues::{
     CONDITIONAL_APPEND, DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_SOURCE, DELAY_TARGET,
 };
-use ottla_monitor::Cluster;
-use ottla_monitor::format::{self, counted};
-use ottla_monitor::queues::{self, DeadLetter, DeadLetters, Queues};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::queue_headers::{
     DELAY_MS, DELIVER_AT, EXPECTED_OFFSET, EXPIRES_AT, KEY_UNCHANGED_SINCE,
 };
+use ottla_reports::Cluster;
+use ottla_reports::format::{self, counted};
+use ottla_reports::queues::{self, DeadLetter, DeadLetters, Queues};
 use serde_json::{Value, json};
 
 use super::output::{align_right, or_broken_pipe, print_json, print_table, table};

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use ottla_client::{Admin, QuotaEntity};
-use ottla_monitor::json;
+use ottla_reports::json;
 use serde_json::{Value, json};
 
 use super::output::{align_right, bytes, or_broken_pipe, print_json, print_table, table};

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use ottla_client::{Client, ConfigResource};
-use ottla_monitor::format::counted;
 use ottla_operations::remote::{Relation, RemoteAdmin, UnknownPartition, UnknownSegment};
+use ottla_reports::format::counted;
 use ottla_server::remote_storage::Cancellation;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;

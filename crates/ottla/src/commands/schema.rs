@@ -5,12 +5,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail};
 use ottla_client::Client;
-use ottla_monitor::Cluster;
-use ottla_monitor::format::counted;
 use ottla_registry::api::Code;
 use ottla_registry::framing::SchemaId;
 use ottla_registry::schema::SchemaType;
 use ottla_registry::{Entry, Registry, RegistryError, encode_segment};
+use ottla_reports::Cluster;
+use ottla_reports::format::counted;
 use serde_json::{Value, json};
 
 use super::lookup;

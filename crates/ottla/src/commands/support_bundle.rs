@@ -18,7 +18,7 @@ use flate2::write::GzEncoder;
 use futures_util::{FutureExt, StreamExt, stream};
 use jiff::Timestamp;
 use ottla_client::Client;
-use ottla_monitor::format::plural;
+use ottla_reports::format::plural;
 use serde::Serialize;
 use serde_json::json;
 

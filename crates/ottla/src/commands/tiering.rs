@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::{Client, ConfigEntry, Topic};
-use ottla_monitor::Cluster;
-use ottla_monitor::report::{ReplicasQuery, TieringReport};
 use ottla_protocol::types::BrokerId;
+use ottla_reports::Cluster;
+use ottla_reports::report::{ReplicasQuery, TieringReport};
 use tokio::task::JoinSet;
 
 use super::output::bytes;

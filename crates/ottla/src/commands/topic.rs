@@ -17,10 +17,10 @@ use ottla_client::{
     TopicPartition,
 };
 use ottla_metadata::topic_name::SCHEMAS;
-use ottla_monitor::format::counted;
-use ottla_monitor::{Cluster, json};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::counted;
+use ottla_reports::{Cluster, json};
 use serde_json::{Value, json};
 
 use super::explain::print_error;

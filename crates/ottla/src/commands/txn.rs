@@ -8,9 +8,9 @@ use anyhow::{anyhow, bail};
 use ottla_client::{
     Admin, Error, HangingTransaction, TopicPartition, TransactionDescription, TransactionFilter,
 };
-use ottla_monitor::format::counted;
-use ottla_monitor::json::{OpenTransaction, Transaction, TransactionListing};
 use ottla_protocol::types::{Offset, ProducerId};
+use ottla_reports::format::counted;
+use ottla_reports::json::{OpenTransaction, Transaction, TransactionListing};
 use serde_json::json;
 
 use super::explain::print_error;
@@ -257,7 +257,7 @@ fn describe_text(transaction: &TransactionDescription) -> std::io::Result<()> {
     writeln!(out, "{} ({})", terminal::printable(&transaction.transactional_id), transaction.state)?;
     writeln!(out, "  producer     {} epoch {}", transaction.producer_id, transaction.producer_epoch)?;
     writeln!(out, "  coordinator  {}", transaction.coordinator)?;
-    writeln!(out, "  timeout      {}", ottla_monitor::format::duration(transaction.timeout.as_secs_f64()))?;
+    writeln!(out, "  timeout      {}", ottla_reports::format::duration(transaction.timeout.as_secs_f64()))?;
     writeln!(out, "  started      {started}")?;
     for partition in &transaction.partitions {
         writeln!(out, "  partition    {partition}")?;

@@ -7,7 +7,7 @@ use anyhow::{bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_client::{AclFilter, Admin, ScramCredential, ScramMechanism};
-use ottla_monitor::json::Credential;
+use ottla_reports::json::Credential;
 use serde_json::json;
 
 use super::output::{align_right, or_broken_pipe, print_json, print_table, table};

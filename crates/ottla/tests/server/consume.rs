@@ -1,6 +1,6 @@
 //! The ranges, filters and formats of `ottla consume`.
 
-use ottla_monitor::format::now;
+use ottla_reports::format::now;
 use serde_json::json;
 
 use crate::admin::{Cluster, node};

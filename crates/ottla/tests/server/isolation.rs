@@ -4,9 +4,6 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use ottla_client::{NewTopic, Producer, Record};
-use ottla_monitor::Cluster;
-use ottla_monitor::diagnosis::diagnose;
-use ottla_monitor::report::Finding;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::message::Message;
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
@@ -15,6 +12,9 @@ use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_protocol::record::{BatchBuilder, BatchOptions};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::wire::Writer;
+use ottla_reports::Cluster;
+use ottla_reports::diagnosis::diagnose;
+use ottla_reports::report::Finding;
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -1,7 +1,7 @@
 //! The queue features through the command line and the console, and their limits for other users.
 
 use ottla_client::{Acks, ProduceError, Producer, Record};
-use ottla_monitor::report::GroupQuery;
+use ottla_reports::report::GroupQuery;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -112,7 +112,7 @@ async fn marker_after_the_last_job_is_not_ready() {
     transaction.send(Record::new("jobs").value("aborted")).await.unwrap().await.unwrap();
     assert_ne!(counts(&cluster.json("queue list"))[0], 0);
     transaction.abort().await.unwrap();
-    let monitor = ottla_monitor::Cluster::new(cluster.admin.client().clone());
+    let monitor = ottla_reports::Cluster::new(cluster.admin.client().clone());
     eventually("the abort is sampled", async || {
         let report = monitor.query_any(&GroupQuery { id: "workers".into() }).await.ok()??;
         report.partitions.iter().any(|it| it.end_offset == Some(4) && it.lag == Some(0)).then_some(())

@@ -145,7 +145,7 @@ async fn bundle_includes_a_node_that_is_only_a_controller() {
     // The controller listener may be less protected than the brokers, and serves no query about their data.
     let options = ottla_client::ConnectionOptions::default();
     let connection = ottla_client::Connection::connect(&address.parse().unwrap(), options).await.unwrap();
-    let query = ottla_monitor::report::ClusterQuery {};
-    let rejected = ottla_monitor::query_on(&connection, &query, std::time::Duration::ZERO).await.unwrap_err();
+    let query = ottla_reports::report::ClusterQuery {};
+    let rejected = ottla_reports::query_on(&connection, &query, std::time::Duration::ZERO).await.unwrap_err();
     assert_eq!(rejected.code(), Some(ottla_protocol::error::ErrorCode::INVALID_REQUEST));
 }

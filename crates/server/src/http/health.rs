@@ -11,8 +11,8 @@ use axum::routing::get;
 use axum::{Json, Router};
 use ottla_broker::node::status::NodeState;
 use ottla_metadata::image::SecurityProtocol;
-use ottla_monitor::report::{Health, Reason};
 use ottla_monitor::{Monitor, probes};
+use ottla_reports::report::{Health, Reason};
 use serde_json::json;
 use tokio::sync::watch;
 

@@ -10,10 +10,10 @@ use ottla_metadata::config::is_service_id;
 use ottla_metadata::config::mirrors::{SOURCE, SourceId, either};
 use ottla_metadata::image::ConfigResource;
 use ottla_metadata::topic_name::SCHEMAS;
-use ottla_monitor::format::{counted, list_partitions};
-use ottla_monitor::report::{CheckedTopic, MirrorSelection, PartitionEnd, SourceCheck};
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use ottla_reports::format::{counted, list_partitions};
+use ottla_reports::report::{CheckedTopic, MirrorSelection, PartitionEnd, SourceCheck};
 
 use super::sync::select;
 use super::{Mirror, describe, topics};

@@ -14,13 +14,13 @@ use ottla_metadata::config::mirrors::group_id;
 use ottla_mirror::{
     Call, CallError, Endpoint, Fetcher, Operation, PartitionStatus, Reply, Settings, ShardError, StreamId,
 };
-use ottla_monitor::report::{MirrorFailure, MirrorPartition};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::mirror::{MirrorPosition, MirrorRequest};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
+use ottla_reports::report::{MirrorFailure, MirrorPartition};
 use tokio::sync::Semaphore;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, ensure};
 use ottla_metadata::config::mirrors::MirrorSettings;
 use ottla_metadata::topic_name::SCHEMAS;
-use ottla_monitor::Cluster;
 use ottla_registry::{Entry, Registry, encode_segment};
+use ottla_reports::Cluster;
 use serde_json::{Value, json};
 
 use super::sync::Round;

@@ -15,7 +15,7 @@ use ottla_metadata::config::mirrors::{MirrorSettings, MirrorState, SOURCE, Sourc
 use ottla_metadata::image::{ConfigResource, MetadataImage};
 use ottla_mirror::promotion;
 use ottla_mirror::state::FailureKind;
-use ottla_monitor::report::MirrorSync;
+use ottla_reports::report::MirrorSync;
 use tokio::time::{Instant, timeout};
 
 use super::definition::Definition;

@@ -10,8 +10,8 @@ use ottla_client::{
     TopicPartition,
 };
 use ottla_mirror::compare::compare;
-use ottla_monitor::report::{Verified, VerifyRange};
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use ottla_reports::report::{Verified, VerifyRange};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Mirror, check};

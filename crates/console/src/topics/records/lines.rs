@@ -1,7 +1,7 @@
 //! One record as a line of an export.
 
-use ottla_monitor::json::Bytes;
 use ottla_registry::filter::FieldPath;
+use ottla_reports::json::Bytes;
 use serde::Serialize;
 
 use super::decoding::Readable;

@@ -1,8 +1,8 @@
 //! The copy of a record that a scan returns, with its fields truncated.
 
-use ottla_monitor::json::Bytes;
 use ottla_protocol::record::records::RecordHeaders;
 use ottla_registry::filter::Fields;
+use ottla_reports::json::Bytes;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 

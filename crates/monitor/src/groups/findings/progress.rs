@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use ottla_coordinator::group::RebalanceCause;
+use ottla_reports::format;
+use ottla_reports::report::{Finding, Severity};
 
 use super::super::group::TotalLag;
 use super::super::history::{BLOCK_SAMPLES, Rates};
 use super::super::partition::{Partition, Position};
 use super::{GroupView, client_of, duration_ms, group_word, list, quote};
-use crate::format;
-use crate::report::{Finding, Severity};
 
 /// Number of samples without progress after which a partition is stalled. By default that is 150 seconds, in
 /// which Kafka Streams commits five times.

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 
 use ottla_coordinator::group::{MemberLabel, RebalanceCause, RebalanceEvent};
+use ottla_reports::report::{Finding, Severity};
 
 use super::super::history::BLOCK_SAMPLES;
 use super::super::partition::{Partition, Position};
 use super::{GroupView, client_of, duration_ms, quote};
-use crate::report::{Finding, Severity};
 
 /// Number of samples in which the repetitions must occur. By default that is 30 minutes, or six times the
 /// default `max.poll.interval.ms`.

@@ -1,10 +1,11 @@
 //! The rules for groups whose unread records retention will delete, or has deleted.
 
+use ottla_reports::format;
+use ottla_reports::report::{Finding, Severity};
+
 use super::super::history::BLOCK_SAMPLES;
 use super::super::partition::Partition;
 use super::{GroupView, duration_ms, group_word, list, topic_word};
-use crate::format;
-use crate::report::{Finding, Severity};
 
 /// Share of `retention.ms` or `retention.bytes` from which unread records are at risk.
 const RISK_SHARE: f64 = 0.8;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use ottla_metadata::image::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
+use ottla_reports::report::{LogRange, NextRecord};
 
 use super::super::history::Limits;
 use super::super::partition::Position;
 use super::*;
-use crate::report::{LogRange, NextRecord};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use ottla_protocol::types::{BrokerId, DirectoryId};
+use ottla_reports::health::affected::Affected;
+use ottla_reports::report::{Finding, Severity, Subject};
 
-use crate::health::affected::Affected;
-use crate::report::{Finding, Severity, Subject};
 use crate::viewer::Viewer;
 
 pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {

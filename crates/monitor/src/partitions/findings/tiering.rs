@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::time::Monotonic;
+use ottla_reports::format::{bytes, duration, plural};
+use ottla_reports::health::affected::Affected;
+use ottla_reports::report::{Finding, Severity, Subject, TieringReport};
 use ottla_storage::remote::RemotePartition;
 
-use crate::format::{bytes, duration, plural};
-use crate::health::affected::Affected;
 use crate::partitions::replicas::Replicas;
 use crate::partitions::tiering::Tiering;
-use crate::report::{Finding, Severity, Subject, TieringReport};
 use crate::viewer::Viewer;
 
 /// Number of samples after which a failure is reported: a minute at the default interval. Single uploads

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::time::Monotonic;
+use ottla_reports::format::{duration, plural};
+use ottla_reports::report::{Finding, Severity, Subject};
 
 use super::SUBJECTS_MAX;
-use crate::format::{duration, plural};
 use crate::partitions::replicas::{Replicas, TrackedTransaction};
-use crate::report::{Finding, Severity, Subject};
 
 /// Number of samples without a record after which an open transaction is reported: at the default interval,
 /// twice the default `transaction.timeout.ms`.

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context;
-use ottla_monitor::health::MIN_ISR;
 use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
+use ottla_reports::health::MIN_ISR;
 
 use crate::migrate::survey::{Survey, Surveyor, TOPIC_RESOURCE, configs_request, resource};
 

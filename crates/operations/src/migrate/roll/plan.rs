@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use anyhow::{bail, ensure};
 use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
-use ottla_monitor::format::{ids, list_partitions};
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::{ids, list_partitions};
 
 use super::limits::Limits;
 use crate::migrate::level_name;

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use ottla_client::TopicPartition;
-use ottla_monitor::format::list_partitions;
-use ottla_monitor::health::{Downtime, stop_reasons};
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::list_partitions;
+use ottla_reports::health::{Downtime, stop_reasons};
 
 use super::limits::Limits;
 use super::plan::Plan;

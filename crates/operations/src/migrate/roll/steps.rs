@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use ottla_client::{AutoCreate, Client, ElectionType};
-use ottla_monitor::format::list_partitions;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::list_partitions;
 
 use super::limits::Limits;
 use super::plan::Plan;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use ottla_client::{Address, QuorumDescription, TopicPartition};
-use ottla_monitor::health::ReplicaState;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::health::ReplicaState;
 
 use super::probe::{BrokerView, Responses};
 use super::{Node, PartitionState, Survey};

@@ -8,7 +8,6 @@ use ottla_client::{
     Address, ApiVersions, ConnectError, ConnectFailure, Connection, ConnectionOptions, QuorumDescription,
     RequestError, TopicPartition,
 };
-use ottla_monitor::report::{AnyQuery, NodeQuery, NodeReport};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -16,6 +15,7 @@ use ottla_protocol::messages::metadata_request::MetadataRequest;
 use ottla_protocol::messages::metadata_response::MetadataResponse;
 use ottla_protocol::messages::ottla_query_request::OttlaQueryRequest;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::report::{AnyQuery, NodeQuery, NodeReport};
 
 use super::PartitionState;
 

@@ -4,8 +4,8 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use ottla_client::{ConfigEntry, ConfigResource, ConfigSource, LogDir};
-use ottla_monitor::json::Config;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::json::Config;
 use serde_json::{Value, json};
 
 use super::status::{self, BrokerStatus, dir_size};

@@ -9,9 +9,9 @@ use ottla_client::{
 };
 use ottla_metadata::config::NumberSet;
 use ottla_metadata::image::MAINTENANCE_BROKERS;
-use ottla_monitor::report::DiskReport;
-use ottla_monitor::{accepts_connections, health};
 use ottla_protocol::types::BrokerId;
+use ottla_reports::report::DiskReport;
+use ottla_reports::{accepts_connections, health};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 

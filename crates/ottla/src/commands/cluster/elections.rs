@@ -7,8 +7,8 @@ use std::sync::Arc;
 use anyhow::bail;
 use ottla_balancer::planner::Move;
 use ottla_client::{Admin, ElectionType, Topic, TopicPartition};
-use ottla_monitor::format::{ids, plural};
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::{ids, plural};
 use serde_json::json;
 
 use super::{ClusterAdmin, find_partition, topic_options, wait_for_metadata};

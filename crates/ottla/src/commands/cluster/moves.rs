@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use ottla_balancer::planner::Move;
 use ottla_client::{Admin, ElectionType, Reassignment, Topic, TopicPartition};
-use ottla_monitor::format::counted;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::counted;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::outcome::Outcome;

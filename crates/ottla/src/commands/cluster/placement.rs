@@ -8,8 +8,8 @@ use ottla_balancer::planner::Move;
 use ottla_client::{ConfigChange, ConfigResource, ElectionType, Error};
 use ottla_metadata::config::NumberSet;
 use ottla_metadata::image::{MAINTENANCE_BROKERS, PINNED_PARTITIONS};
-use ottla_monitor::format::{ids, list_partitions, plural};
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::{ids, list_partitions, plural};
 use serde_json::json;
 
 use super::{ClusterAdmin, elections, wait_for_metadata};

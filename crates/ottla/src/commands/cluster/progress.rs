@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use ottla_balancer::planner::Move;
 use ottla_client::{Admin, TopicPartition};
-use ottla_monitor::format::list_partitions;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::list_partitions;
 
 use crate::commands::output::bytes;
 use crate::commands::terminal;
@@ -97,7 +97,7 @@ impl Progress {
 
     fn line(&self, subject: &str, copied: u64) -> String {
         let (copied, all) = (bytes(copied), bytes(self.total_bytes.max(copied)));
-        let time = ottla_monitor::format::duration(self.started.elapsed().as_secs() as f64);
+        let time = ottla_reports::format::duration(self.started.elapsed().as_secs() as f64);
         format!("{}/{} {subject}  {copied} of {all} in {time}", self.done, self.total)
     }
 }

@@ -4,10 +4,10 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use ottla_client::{Address, QuorumDescription};
-use ottla_monitor::format::{ids, millis};
-use ottla_monitor::health::{ReplicaState, VOTER_REMEDY};
-use ottla_monitor::json;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::{ids, millis};
+use ottla_reports::health::{ReplicaState, VOTER_REMEDY};
+use ottla_reports::json;
 use serde_json::json;
 
 use super::{ClusterAdmin, voters};

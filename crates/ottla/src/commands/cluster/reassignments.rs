@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use ottla_client::Reassignment;
-use ottla_monitor::format::ids;
+use ottla_reports::format::ids;
 use serde_json::{Value, json};
 
 use super::progress::ReplicaSizes;

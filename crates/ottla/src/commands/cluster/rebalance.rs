@@ -8,9 +8,9 @@ use std::sync::Arc;
 use anyhow::{anyhow, bail};
 use ottla_balancer::planner::{self, BrokerInfo, Disk, Move, Tolerance, TooFewBrokers};
 use ottla_client::Topic;
-use ottla_monitor::format::{ids, list_partitions, plural};
-use ottla_monitor::health::MIN_ISR;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::{ids, list_partitions, plural};
+use ottla_reports::health::MIN_ISR;
 
 use super::outcome::Outcome;
 use super::status::loads;

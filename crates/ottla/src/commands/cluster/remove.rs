@@ -7,9 +7,9 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use ottla_client::{BrokerDescription, QuorumDescription};
-use ottla_monitor::format::plural;
-use ottla_monitor::health::FETCH_TIMEOUT;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::plural;
+use ottla_reports::health::FETCH_TIMEOUT;
 use serde_json::json;
 
 use super::super::output::print_json;

@@ -9,12 +9,12 @@ use anyhow::bail;
 use ottla_client::{
     Error, FeatureDescription, QuorumDescription, QuorumReplica, RequestError, Topic, TopicPartition,
 };
-use ottla_monitor::Cluster;
-use ottla_monitor::format::{bytes, ids, list_partitions};
-use ottla_monitor::health::{self, FETCH_TIMEOUT, Quorum, QuorumStatus, Snapshot};
-use ottla_monitor::report::{BalancerReport, Finding};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::Cluster;
+use ottla_reports::format::{bytes, ids, list_partitions};
+use ottla_reports::health::{self, FETCH_TIMEOUT, Quorum, QuorumStatus, Snapshot};
+use ottla_reports::report::{BalancerReport, Finding};
 use serde_json::{Value, json};
 
 use super::features::level_of;

@@ -2,8 +2,8 @@
 
 use anyhow::bail;
 use ottla_client::{QuorumDescription, QuorumReplica};
-use ottla_monitor::health::{FETCH_TIMEOUT, Quorum, ReplicaState, TARGET_VOTER_COUNT};
 use ottla_protocol::types::BrokerId;
+use ottla_reports::health::{FETCH_TIMEOUT, Quorum, ReplicaState, TARGET_VOTER_COUNT};
 /// The error for a change of the voters of a static quorum.
 pub const STATIC_QUORUM: &str = "the quorum is static (controller.quorum.voters)\n  \
     Run `ottla cluster upgrade --feature kraft.version=1` to make it dynamic.";

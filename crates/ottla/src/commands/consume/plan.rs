@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use anyhow::bail;
 use ottla_client::{Client, Consumer, ConsumerRecord, OffsetSpec, StartOffset, Timestamp, TopicPartition};
-use ottla_monitor::format::now;
 use ottla_protocol::types::Offset;
+use ottla_reports::format::now;
 
 use super::offsets;
 use crate::cli::{ConsumeOptions, Start};

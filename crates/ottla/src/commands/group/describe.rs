@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use ottla_client::{ConfigResource, ConfigSource, Error, GroupDescription, GroupMember, TopicPartition};
-use ottla_monitor::format::{self, counted};
-use ottla_monitor::json::Member;
 use ottla_protocol::error::ErrorCode;
+use ottla_reports::format::{self, counted};
+use ottla_reports::json::Member;
 use serde_json::{Value, json};
 
 use super::Groups;

@@ -11,9 +11,9 @@ use ottla_client::{
     Admin, CommittedOffset, Consumer, Error, GroupDescription, OffsetReset, OffsetSpec, ShareGroupOffset,
     StartOffset, TopicPartition,
 };
-use ottla_monitor::Cluster;
-use ottla_monitor::report::GroupQuery;
 use ottla_protocol::types::Offset;
+use ottla_reports::Cluster;
+use ottla_reports::report::GroupQuery;
 
 use crate::commands::connection::CLOSE_TIMEOUT;
 use crate::commands::offsets::OffsetReader;

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use futures_util::{StreamExt, stream};
 use ottla_client::{Error, GroupListing, OffsetSpec};
-use ottla_monitor::format::counted;
+use ottla_reports::format::counted;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 

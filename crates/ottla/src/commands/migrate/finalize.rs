@@ -8,11 +8,11 @@ use anyhow::{Context, bail, ensure};
 use ottla_client::{Admin, ConfigChange, ConfigResource, QuorumReplica, UpgradeType};
 use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 use ottla_metadata::image::ZOOKEEPER_ROLLBACK_ENABLE;
-use ottla_monitor::format::ids;
 use ottla_operations::migrate::level_name;
 use ottla_operations::migrate::program::Program;
 use ottla_operations::migrate::survey::{Survey, Surveyor};
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::ids;
 use serde_json::json;
 
 use super::connection::connect;

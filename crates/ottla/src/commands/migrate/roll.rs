@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
 use ottla_client::{Client, ElectionType};
-use ottla_monitor::format::{counted, ids};
 use ottla_operations::migrate::roll::{Baseline, Limits, POLL_INTERVAL, Plan, Roll, Target, describe};
 use ottla_operations::migrate::survey::{Node, Survey, Surveyor};
 use ottla_operations::migrate::way_back::{WayBack, oldest_release};
 use ottla_protocol::passwords::hide_passwords;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::{counted, ids};
 use serde_json::{Value, json};
 
 use self::operator::CommandLine;
@@ -84,7 +84,7 @@ pub async fn run(options: RollOptions) -> anyhow::Result<ExitCode> {
         count => format!(
             "rolled {} in {}",
             counted(count, "node"),
-            ottla_monitor::format::duration(started.elapsed().as_secs() as f64)
+            ottla_reports::format::duration(started.elapsed().as_secs() as f64)
         ),
     };
     report(&options, &format!("{summary}: {nodes} runs {}", plan.target.title()));

@@ -8,7 +8,7 @@ use anyhow::{Context, bail, ensure};
 use ottla_config::{Configuration, Environment, Options};
 use ottla_migration::ensemble::{Ensemble, EnsembleConfig};
 use ottla_migration::rollback::{self, LocalNode, NodeConfig, NodeReport, Report, Rollback, Step};
-use ottla_monitor::format::counted;
+use ottla_reports::format::counted;
 use ottla_storage::io::posix::PosixDisk;
 
 use crate::cli::Mode;

@@ -3,12 +3,12 @@
 use std::process::ExitCode;
 
 use anyhow::bail;
-use ottla_monitor::format::ids;
 use ottla_operations::migrate::level_name;
 use ottla_operations::migrate::program::Program;
 use ottla_operations::migrate::survey::{Node, Survey, Surveyor};
 use ottla_operations::migrate::way_back::{WayBack, oldest_release};
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::ids;
 use serde_json::{Value, json};
 
 use super::connection::connect;

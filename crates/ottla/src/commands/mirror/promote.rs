@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use ottla_monitor::Cluster;
-use ottla_monitor::format::{self, counted, list_partitions};
-use ottla_monitor::mirrors::{Mirror, Status, Topic};
-use ottla_monitor::report::MirrorSync;
 use ottla_operations::mirror::{Control, Ends, obstacles, select};
+use ottla_reports::Cluster;
+use ottla_reports::format::{self, counted, list_partitions};
+use ottla_reports::mirrors::{Mirror, Status, Topic};
+use ottla_reports::report::MirrorSync;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

@@ -6,10 +6,10 @@ use anyhow::{Context, bail, ensure};
 use futures_util::future::join_all;
 use ottla_client::{ConfigChange, ConfigResource};
 use ottla_metadata::config::mirrors as keys;
-use ottla_monitor::format::{self, counted};
-use ottla_monitor::mirrors::{Mirror, Status};
-use ottla_monitor::report::{MirrorSelection, SourceCheck, SourceReply, SourceTask};
 use ottla_operations::mirror::{Control, select};
+use ottla_reports::format::{self, counted};
+use ottla_reports::mirrors::{Mirror, Status};
+use ottla_reports::report::{MirrorSelection, SourceCheck, SourceReply, SourceTask};
 use tokio::time::{Instant, sleep};
 
 use super::{print_lines, status};

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ottla_monitor::Cluster;
-use ottla_monitor::format::{self, counted, list_partitions};
-use ottla_monitor::mirrors::{Mirror, Status};
+use ottla_reports::Cluster;
+use ottla_reports::format::{self, counted, list_partitions};
+use ottla_reports::mirrors::{Mirror, Status};
 use tokio::time::{Instant, sleep};
 
 use super::print_lines;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::bail;
 use futures_util::stream::{self, StreamExt};
-use ottla_monitor::Cluster;
-use ottla_monitor::format::{self, counted};
-use ottla_monitor::report::{SourceReply, SourceTask, Verified, VerifyRange};
 use ottla_operations::mirror::{Control, select};
 use ottla_protocol::types::BrokerId;
+use ottla_reports::Cluster;
+use ottla_reports::format::{self, counted};
+use ottla_reports::report::{SourceReply, SourceTask, Verified, VerifyRange};
 use serde_json::json;
 use tokio::time::sleep;
 

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 
 use ottla_metadata::restore::RESTORE_ENABLE;
-use ottla_monitor::format::counted;
 use ottla_operations::restore::{Lineage, Plan, TopicPlan};
+use ottla_reports::format::counted;
 use serde_json::{Value, json};
 
 use crate::cli::{Mode, OutputOptions};

@@ -7,15 +7,15 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use jiff::Timestamp;
 use ottla_client::{Address, ApiError, Client, ClusterDescription, ConfigSource, Connection, Topic};
-use ottla_monitor::diagnosis::diagnose;
-use ottla_monitor::report::{
-    ControlPlaneQuery, DisksQuery, Event, EventsQuery, FindingsQuery, GroupsQuery, HistoryQuery,
-    MirrorsQuery, NodeQuery, Query, ScrapeQuery,
-};
-use ottla_monitor::{Cluster, json, query_on};
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use ottla_protocol::passwords::hide_passwords;
+use ottla_reports::diagnosis::diagnose;
+use ottla_reports::report::{
+    ControlPlaneQuery, DisksQuery, Event, EventsQuery, FindingsQuery, GroupsQuery, HistoryQuery,
+    MirrorsQuery, NodeQuery, Query, ScrapeQuery,
+};
+use ottla_reports::{Cluster, json, query_on};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 

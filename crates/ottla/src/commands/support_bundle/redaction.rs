@@ -5,8 +5,8 @@
 
 use std::sync::LazyLock;
 
-use ottla_monitor::report::Event;
 use ottla_protocol::passwords::hide_passwords;
+use ottla_reports::report::Event;
 use regex::Regex;
 use serde_json::Value;
 

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use anyhow::{bail, ensure};
 use ottla_client::{ConfigChange, ConfigResource};
 use ottla_metadata::topic_name;
-use ottla_monitor::format::config_in_units;
-use ottla_monitor::health::MIN_ISR;
+use ottla_reports::format::config_in_units;
+use ottla_reports::health::MIN_ISR;
 use serde_json::json;
 
 use super::Topics;

@@ -7,7 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
 use ottla_client::{IsolationLevel, Offset, OffsetSpec, Timestamp, TopicPartition};
-use ottla_monitor::format::counted;
+use ottla_reports::format::counted;
 use serde_json::{Value, json};
 
 use super::{Topics, error_json};

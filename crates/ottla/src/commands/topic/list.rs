@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use ottla_client::Topic;
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
-use ottla_monitor::format::counted;
+use ottla_reports::format::counted;
 use serde_json::json;
 use tokio::time::timeout;
 

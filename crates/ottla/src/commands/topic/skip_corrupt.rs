@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use ottla_client::{ConfigChange, ConfigResource, TopicPartition};
-use ottla_monitor::Cluster;
-use ottla_monitor::format::{bytes, plural};
-use ottla_monitor::report::{CorruptRangeReport, CorruptRangesQuery};
 use ottla_protocol::types::BrokerId;
+use ottla_reports::Cluster;
+use ottla_reports::format::{bytes, plural};
+use ottla_reports::report::{CorruptRangeReport, CorruptRangesQuery};
 use serde_json::json;
 
 use super::Topics;

@@ -6,8 +6,6 @@ mod transactions;
 use std::time::Duration;
 
 use ottla_client::{Compression, Connection, ConnectionOptions, NewTopic};
-use ottla_monitor::Cluster;
-use ottla_monitor::report::{FindingsQuery, Subject};
 use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
 use ottla_protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
 use ottla_protocol::messages::metadata_request::MetadataRequest;
@@ -16,6 +14,8 @@ use ottla_protocol::messages::push_telemetry_request::PushTelemetryRequest;
 use ottla_protocol::record::compression::compress;
 use ottla_protocol::record::{BatchBuilder, BatchOptions};
 use ottla_protocol::time::Timestamp;
+use ottla_reports::Cluster;
+use ottla_reports::report::{FindingsQuery, Subject};
 use serde_json::{Value, json};
 
 use crate::harness::{Server, TIMEOUT, eventually};

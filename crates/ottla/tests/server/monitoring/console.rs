@@ -7,7 +7,7 @@ use ottla_client::{
     Producer, Record, ResourceType, Timestamp, TopicPartition,
 };
 use ottla_console::view::encode;
-use ottla_monitor::format::now;
+use ottla_reports::format::now;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

@@ -9,12 +9,12 @@ use ottla_client::{
     AcknowledgeType, Acl, AclOperation, AclPermission, NewTopic, Offset, PatternType, Producer, Record,
     ResourceType, ShareConsumer, TopicPartition,
 };
-use ottla_monitor::report::{GroupQuery, GroupReport, GroupsQuery, LogRangesQuery, LogRangesTopic};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::streams_group_heartbeat_request::{
     StreamsGroupHeartbeatRequest, Subtopology, Topology,
 };
 use ottla_protocol::types::BrokerId;
+use ottla_reports::report::{GroupQuery, GroupReport, GroupsQuery, LogRangesQuery, LogRangesTopic};
 use rustix::process::Signal;
 
 use self::fixture::{Fixture, node, now_ms};

@@ -5,10 +5,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use ottla_client::{ConfigChange, ConfigResource, NewTopic, TopicPartition};
-use ottla_monitor::Cluster;
-use ottla_monitor::report::{ClusterQuery, Health, SafeToStopQuery};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::Cluster;
+use ottla_reports::report::{ClusterQuery, Health, SafeToStopQuery};
 use rustix::process::Signal;
 use serde_json::json;
 

@@ -1,11 +1,11 @@
 //! Clients that choose names and parameters to make the console and the monitor use memory or CPU time.
 
 use ottla_client::{Client, NewTopic, Offset, TopicPartition};
-use ottla_monitor::Cluster;
-use ottla_monitor::report::{GroupsQuery, TopicUsageQuery};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use ottla_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
+use ottla_reports::Cluster;
+use ottla_reports::report::{GroupsQuery, TopicUsageQuery};
 use serde_json::json;
 
 use crate::harness::{Server, eventually};

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use ottla_client::{Client, NewTopic, Producer, Record};
-use ottla_monitor::Cluster;
-use ottla_monitor::report::{Event, EventsQuery};
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use ottla_protocol::types::BrokerId;
+use ottla_reports::Cluster;
+use ottla_reports::report::{Event, EventsQuery};
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::io::AsyncReadExt;

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::{Client, IsolationLevel, NewTopic, OffsetSpec, TopicPartition};
-use ottla_monitor::Cluster;
-use ottla_monitor::report::{HistoryQuery, MetricsQuery, NodeQuery};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use ottla_protocol::record::{BatchBuilder, BatchOptions};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, Offset, TopicId};
+use ottla_reports::Cluster;
+use ottla_reports::report::{HistoryQuery, MetricsQuery, NodeQuery};
 use rustix::process::Signal;
 
 use crate::command::Shell;

@@ -4,11 +4,11 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use ottla_client::{Client, Consumer, GroupOptions, NewTopic, OffsetReset, Producer, Record};
-use ottla_monitor::Cluster;
-use ottla_monitor::diagnosis::diagnose;
-use ottla_monitor::report::*;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::Cluster;
+use ottla_reports::diagnosis::diagnose;
+use ottla_reports::report::*;
 use rustix::process::Signal;
 
 use crate::command::Shell;

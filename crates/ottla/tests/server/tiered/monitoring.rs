@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use ottla_client::{Offset, Producer, Record, Timestamp, TopicPartition};
-use ottla_monitor::Cluster;
-use ottla_monitor::diagnosis::diagnose;
-use ottla_monitor::report::{Finding, Severity};
+use ottla_reports::Cluster;
+use ottla_reports::diagnosis::diagnose;
+use ottla_reports::report::{Finding, Severity};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use ottla_metadata::image::ZOOKEEPER_ROLLBACK_ENABLE;
 use ottla_migration::import::Summary;
 use ottla_migration::problem::Problem;
-use ottla_monitor::format::counted;
 use ottla_operations::migrate::program::Program;
 use ottla_operations::migrate::survey::{Node, Survey};
 use ottla_protocol::passwords::hide_passwords;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::format::counted;
 use ottla_server::preflight::{Inspection, LocalNode, Progress, ZooKeeperState};
 
 use super::inventory::Inventory;

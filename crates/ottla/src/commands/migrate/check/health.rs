@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use ottla_migration::problem::Problem;
-use ottla_monitor::format::counted;
 use ottla_operations::migrate::survey::Survey;
+use ottla_reports::format::counted;
 
 use super::abbreviated;
 use super::inventory::Inventory;

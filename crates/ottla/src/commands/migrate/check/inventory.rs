@@ -9,7 +9,6 @@ use ottla_client::{
     Acl, AclFilter, ApiError, Client, ConfigSource, Connection, ConnectionOptions, TopicPartition,
 };
 use ottla_migration::problem::Problem;
-use ottla_monitor::health::MIN_ISR;
 use ottla_operations::migrate::program::{Program, Release};
 use ottla_operations::migrate::survey::{BROKER_RESOURCE, Node, Survey, Surveyor, TOPIC_RESOURCE};
 use ottla_protocol::error::ErrorCode;
@@ -22,6 +21,7 @@ use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsRespons
 use ottla_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use ottla_protocol::messages::list_partition_reassignments_response::ListPartitionReassignmentsResponse;
 use ottla_protocol::types::BrokerId;
+use ottla_reports::health::MIN_ISR;
 use ottla_server::preflight::ReportedValues;
 
 use super::abbreviated;

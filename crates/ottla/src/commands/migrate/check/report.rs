@@ -5,8 +5,8 @@ use std::fmt;
 
 use ottla_migration::import::Summary;
 use ottla_migration::problem::Problem;
-use ottla_monitor::format::counted;
 use ottla_operations::migrate::level_name;
+use ottla_reports::format::counted;
 use serde::Serialize;
 
 use super::plan::Step;

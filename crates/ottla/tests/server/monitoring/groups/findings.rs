@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ottla_client::{ConfigChange, ConfigResource, NewTopic, Offset, TopicPartition};
-use ottla_monitor::report::{Finding, Severity};
+use ottla_reports::report::{Finding, Severity};
 
 use super::fixture::{Fixture, node, now_ms};
 use crate::harness::eventually;

@@ -6,8 +6,6 @@ use ottla_client::{
     Client, Connection, ConnectionOptions, NewTopic, Offset, Producer, Record, Timestamp, Topic,
     TopicPartition,
 };
-use ottla_monitor::Cluster;
-use ottla_monitor::report::{Finding, FindingsQuery, GroupQuery, GroupReport, Subject};
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
@@ -15,6 +13,8 @@ use ottla_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIde
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use ottla_reports::Cluster;
+use ottla_reports::report::{Finding, FindingsQuery, GroupQuery, GroupReport, Subject};
 
 use crate::harness::{Server, eventually};
 

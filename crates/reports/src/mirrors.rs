@@ -180,12 +180,12 @@ fn combine(reports: &[(i32, MirrorReport)]) -> Mirror {
 }
 
 /// Returns the sum of the lags, if all are known.
-pub(crate) fn lag<'a>(mut partitions: impl Iterator<Item = &'a MirrorPartition>) -> Option<u64> {
+pub fn lag<'a>(mut partitions: impl Iterator<Item = &'a MirrorPartition>) -> Option<u64> {
     partitions.try_fold(0u64, |sum, partition| Some(sum.saturating_add(partition.lag()?)))
 }
 
 /// Returns the remedy for the failed `topic` of the mirror `name`.
-pub(crate) fn remedy(name: &str, topic: &str, is_skippable: bool) -> String {
+pub fn remedy(name: &str, topic: &str, is_skippable: bool) -> String {
     let afresh =
         format!("`ottla topic delete {topic}` discards the copy, and the mirror then makes a new one.");
     match is_skippable {

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_protocol::types::BrokerId;
 
 use super::{BrokerState, Partition, SUBJECTS_MAX, Snapshot};
-use crate::clients::throttling::shell_word;
-use crate::format::{count, plural};
+use crate::format::{count, plural, shell_word};
 use crate::health::affected::Affected;
 use crate::report::{Finding, Severity, Subject};
 

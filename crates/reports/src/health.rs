@@ -9,7 +9,7 @@
 //! A source fills in what it knows, and a rule reports nothing about the rest. Rules that need a node's
 //! history, such as those for groups and uploads, are beside their samples.
 
-pub(crate) mod affected;
+pub mod affected;
 pub(crate) mod brokers;
 mod disks;
 mod implicit_topics;
@@ -31,7 +31,7 @@ use crate::report::Finding;
 pub const MIN_ISR: &str = "min.insync.replicas";
 
 /// Maximum number of findings of one kind that are each about one topic or broker.
-pub(crate) const SUBJECTS_MAX: usize = 10;
+pub const SUBJECTS_MAX: usize = 10;
 
 /// Returns the findings about the cluster, most severe first.
 #[must_use]
@@ -57,7 +57,7 @@ pub(crate) fn omit_stale(findings: &mut Vec<Finding>) {
 
 /// Returns the findings that need no right on the cluster, because any client of the visible topics can
 /// observe their effects.
-pub(crate) fn client_findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
+pub fn client_findings(cluster: &Snapshot<'_>) -> Vec<Finding> {
     let mut findings = partition_findings(cluster);
     findings.extend(implicit_topics::no_offsets_topic(cluster));
     findings

@@ -7,7 +7,8 @@ const EXAMPLES_MAX: usize = 5;
 
 /// The number of affected partitions, and the names of the first ones.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Affected {
+pub struct Affected {
+    /// Number of affected partitions, including those that are not named.
     pub count: usize,
     examples: Vec<String>,
 }
@@ -21,6 +22,7 @@ impl Affected {
         }
     }
 
+    /// Returns `true` if no partition is affected.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }

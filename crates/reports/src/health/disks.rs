@@ -5,8 +5,7 @@ use std::cmp::Reverse;
 use ottla_protocol::types::BrokerId;
 
 use super::{Disk, SUBJECTS_MAX, TopicSize};
-use crate::clients::throttling::shell_word;
-use crate::format::{byte_rate, bytes, duration};
+use crate::format::{byte_rate, bytes, duration, shell_word};
 use crate::report::{Finding, Severity, Subject};
 
 /// A disk that will be full within this number of samples gets a warning: 6 hours at the default interval.

@@ -156,6 +156,17 @@ pub fn ids(brokers: &[BrokerId]) -> String {
     brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
+/// Returns `name` as one word of a shell, or `None` if it is not safe to paste. Clients choose their ids.
+#[must_use]
+pub fn shell_word(name: &str) -> Option<String> {
+    let consists_of = |others: &str| name.chars().all(|it| it.is_ascii_alphanumeric() || others.contains(it));
+    match name {
+        _ if name.is_empty() || name.starts_with('-') => None,
+        _ if consists_of("._-@") => Some(name.to_owned()),
+        _ => consists_of("._-@ ,=:/#").then(|| format!("'{name}'")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

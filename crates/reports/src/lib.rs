@@ -1,0 +1,18 @@
+//! The state of a cluster as its clients see it (docs/decisions/0045 and 0054).
+//!
+//! [`report`] has the queries to a node's monitor and their results, and [`Cluster`] sends them to all nodes.
+//! [`health`] and [`diagnosis`] derive findings from the results. [`mod@format`] and [`json`] present them,
+//! so that the console and the command line agree.
+//!
+//! This crate does not depend on the broker.
+
+mod cluster;
+pub mod diagnosis;
+pub mod format;
+pub mod health;
+pub mod json;
+pub mod mirrors;
+pub mod queues;
+pub mod report;
+
+pub use self::cluster::{Cluster, FanOut, QueryError, Unavailable, accepts_connections, query_on};
