@@ -1,9 +1,7 @@
 //! The JSON shapes that `--json` and the console's API share (docs/decisions/0054).
 //!
-//! Either may add fields with `#[serde(flatten)]`. [`Public`] gives the monitor's reports the same names.
+//! Either may add fields with `#[serde(flatten)]`. The types of [`crate::report`] use the same names.
 //! Times are Unix milliseconds.
-
-mod reports;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +13,6 @@ use ottla_protocol::messages::metadata_response::MetadataResponsePartition;
 use ottla_protocol::types::BrokerId;
 use serde::{Deserialize, Serialize};
 
-pub use self::reports::{Public, public};
 use crate::health::ReplicaState;
 
 /// One partition of a topic.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_client::{GroupDescription, GroupMember};
-use ottla_reports::json::{self, public};
+use ottla_reports::json;
 use ottla_reports::report::{
     Finding, FindingsQuery, GroupQuery, GroupSummary, LagSample, PartitionLag, Rebalance, Subject,
 };
@@ -26,13 +26,12 @@ const ASSIGNMENTS_MAX: usize = 10_000;
 /// One group. The filter and the page apply to each of its lists.
 #[derive(Serialize)]
 pub(super) struct Group {
-    #[serde(flatten, serialize_with = "public")]
+    #[serde(flatten)]
     pub summary: GroupSummary,
     pub protocol_type: String,
     pub assignor: String,
     pub coordinator: i32,
     pub findings: Vec<Finding>,
-    #[serde(serialize_with = "public")]
     pub history: Vec<LagSample>,
     pub partitions: Paged<Partition>,
     pub members: Paged<Member>,
@@ -43,7 +42,7 @@ pub(super) struct Group {
 /// The progress in a partition, and the members that read it. Only a share group has several.
 #[derive(Serialize)]
 pub(super) struct Partition {
-    #[serde(flatten, serialize_with = "public")]
+    #[serde(flatten)]
     pub progress: PartitionLag,
     /// The first members.
     pub member_ids: Vec<String>,

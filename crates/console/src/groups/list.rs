@@ -4,7 +4,6 @@ use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
 use ottla_reports::Unavailable;
-use ottla_reports::json::public;
 use ottla_reports::report::{GroupSummary, GroupsQuery};
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +25,7 @@ pub(super) struct Options {
 /// One page of the groups.
 #[derive(Serialize)]
 pub(crate) struct Groups {
-    #[serde(flatten, serialize_with = "public")]
+    #[serde(flatten)]
     pub groups: Paged<GroupSummary>,
     pub unavailable: Vec<Unavailable>,
 }

@@ -8,9 +8,10 @@ use axum::http::StatusCode;
 use maud::{Markup, html};
 use ottla_client::{ConfigResource, ConfigSource};
 use ottla_protocol::types::BrokerId;
-use ottla_reports::json::{Config, public};
+use ottla_reports::json::Config;
 use ottla_reports::report::{
-    BrokerReport, ClusterQuery, DiskReport, DisksQuery, HistoryQuery, NodeQuery, NodeReport, Sample,
+    BrokerReport, ClusterQuery, DiskReport, DisksQuery, HistoryQuery, NodeQuery, NodeReport,
+    RegistrationState, Sample,
 };
 use ottla_reports::{Cluster, Unavailable};
 use serde::Serialize;
@@ -28,12 +29,12 @@ const FORECAST_SECONDS_MAX: f64 = 7.0 * 86_400.0;
 
 #[derive(Serialize)]
 pub(super) struct Broker {
-    #[serde(flatten, serialize_with = "public")]
+    #[serde(flatten)]
     report: BrokerReport,
     /// The process, or `None` if the broker is fenced or did not respond.
     node: Option<NodeReport>,
     history: Vec<Sample>,
-    #[serde(serialize_with = "public", rename = "log_dirs")]
+    #[serde(rename = "log_dirs")]
     disks: Vec<DiskReport>,
     /// The configs that are not defaults, or `None` if they could not be read.
     configs: Option<Vec<Config>>,
@@ -46,7 +47,7 @@ async fn load(cluster: &Cluster, id: i32) -> Result<Broker, HttpError> {
     let report = report.ok_or_else(|| HttpError::not_found(format!("the cluster has no broker {id}")))?;
     let mut broker =
         Broker { report, node: None, history: vec![], disks: vec![], configs: None, unavailable: vec![] };
-    if broker.report.is_fenced {
+    if broker.report.is_fenced() {
         return Ok(broker);
     }
     let (node, history, disks, configs) = tokio::join!(
@@ -97,7 +98,7 @@ pub(super) async fn show(
     });
     let body = html! {
         (view::unavailable(&broker.unavailable))
-        @if report.is_fenced {
+        @if report.is_fenced() {
             (view::notice(Tone::Critical, view::prose(
                 "The controller has fenced this broker, because it is stopped, unreachable or still \
                  starting. Start it, or remove it with `ottla cluster remove`.",
@@ -161,7 +162,7 @@ fn config_table(params: &ListParams, configs: Option<&[Config]>) -> Markup {
 pub(super) fn state(broker: &BrokerReport, is_reporting: bool, findings: &Findings) -> Markup {
     let badges = findings.of_broker(broker.id);
     let state = match broker {
-        BrokerReport { is_fenced: true, .. } => view::badge(Tone::Critical, "Fenced"),
+        BrokerReport { state: RegistrationState::Fenced, .. } => view::badge(Tone::Critical, "Fenced"),
         BrokerReport { is_shutting_down: true, .. } => view::badge(Tone::Warning, "Shutting down"),
         _ if !is_reporting => view::badge(Tone::Warning, "Not reporting"),
         _ if findings.is_stale() => view::badge(Tone::Neutral, "Unknown"),
@@ -182,9 +183,9 @@ pub(super) fn used_ratio(disk: &DiskReport) -> f64 {
 pub(super) fn disk_columns<'a>(first: Table<'a, (i32, &'a DiskReport)>) -> Table<'a, (i32, &'a DiskReport)> {
     first
         .parameter("sort_disks")
-        .ranked("Used", "used", |(_, it)| if it.is_offline { f64::INFINITY } else { used_ratio(it) })
-        .number("Logs", "size_bytes", |(_, it)| Some(it.log_bytes).filter(|_| !it.is_offline))
-        .number("Free", "usable_bytes", |(_, it)| Some(it.free_bytes).filter(|_| !it.is_offline))
+        .ranked("Used", "used", |(_, it)| if it.is_offline() { f64::INFINITY } else { used_ratio(it) })
+        .number("Logs", "size_bytes", |(_, it)| Some(it.log_bytes).filter(|_| !it.is_offline()))
+        .number("Free", "usable_bytes", |(_, it)| Some(it.free_bytes).filter(|_| !it.is_offline()))
 }
 
 /// Returns the cells of a disk's used share, the size of its logs, and its free space.
@@ -196,7 +197,7 @@ pub(super) fn disk_cells(disk: &DiskReport) -> Markup {
         _ => Tone::Info,
     };
     html! {
-        @if disk.is_offline {
+        @if disk.is_offline() {
             td colspan="3" { (view::badge(Tone::Critical, "Offline")) }
         } @else {
             td {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::Json;
 use maud::{Markup, html};
 use ottla_reports::Unavailable;
-use ottla_reports::json::{Quorum, public};
+use ottla_reports::json::Quorum;
 use ottla_reports::report::{
     BrokerReport, ClusterQuery, DiskReport, DisksQuery, NodeQuery, NodeReport, Sample,
 };
@@ -21,13 +21,13 @@ use crate::{HttpError, Session};
 /// One broker of the list.
 #[derive(Serialize)]
 pub(super) struct Row {
-    #[serde(flatten, serialize_with = "public")]
+    #[serde(flatten)]
     report: BrokerReport,
     is_controller: bool,
     #[serde(skip)]
     is_reporting: bool,
     node: Option<NodeReport>,
-    #[serde(serialize_with = "public", rename = "log_dirs")]
+    #[serde(rename = "log_dirs")]
     disks: Vec<DiskReport>,
 }
 
@@ -181,7 +181,7 @@ impl Row {
     /// Returns the rank of the broker's worst problem: that of its findings, or 4 if it is fenced.
     pub fn rank(&self, findings: &Findings) -> u8 {
         let is_impaired = self.report.is_shutting_down || !self.is_reporting;
-        let own = if self.report.is_fenced { 4 } else { 2 * u8::from(is_impaired) };
+        let own = if self.report.is_fenced() { 4 } else { 2 * u8::from(is_impaired) };
         findings.of_broker(self.report.id).rank().max(own)
     }
 
@@ -195,6 +195,6 @@ impl Row {
     }
 
     fn fullest_disk(&self) -> Option<f64> {
-        self.disks.iter().filter(|disk| !disk.is_offline).map(broker::used_ratio).reduce(f64::max)
+        self.disks.iter().filter(|disk| !disk.is_offline()).map(broker::used_ratio).reduce(f64::max)
     }
 }

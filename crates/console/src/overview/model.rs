@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_reports::diagnosis::{Health, diagnose};
-use ottla_reports::json::{Quorum, public};
+use ottla_reports::json::Quorum;
 use ottla_reports::report::{
     BalancerReport, ClusterQuery, ClusterReport, DiskReport, DisksQuery, EventsQuery, Finding, GroupSummary,
     HistoryQuery, NodeQuery, NodeReport, Sample,
@@ -27,7 +27,6 @@ pub(super) struct Overview {
     pub health: Health,
     /// The most severe findings.
     pub findings: Vec<Finding>,
-    #[serde(serialize_with = "public")]
     pub cluster: ClusterReport,
     /// The addresses of some unfenced brokers, for clients. It is empty if `is_restricted`.
     pub bootstrap_servers: String,
@@ -35,10 +34,9 @@ pub(super) struct Overview {
     pub is_restricted: bool,
     pub group_count: usize,
     /// The first groups, by default those with the largest lag.
-    #[serde(serialize_with = "public")]
     pub groups: Vec<GroupSummary>,
     pub nodes: BTreeMap<i32, NodeReport>,
-    #[serde(serialize_with = "public", rename = "log_dirs")]
+    #[serde(rename = "log_dirs")]
     pub disks: BTreeMap<i32, Vec<DiskReport>>,
     /// The quorum, or `None` if its leader did not respond.
     pub quorum: Option<Quorum>,

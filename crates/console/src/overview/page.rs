@@ -135,7 +135,7 @@ fn first_steps(bootstrap: &str, session: &Session) -> Markup {
 
 fn tiles(overview: &Overview) -> Markup {
     let cluster = &overview.cluster;
-    let fenced_count = cluster.brokers.iter().filter(|broker| broker.is_fenced).count();
+    let fenced_count = cluster.brokers.iter().filter(|broker| broker.is_fenced()).count();
     let partition_problems = [
         (cluster.offline_count, "offline", Tone::Critical),
         (cluster.under_min_isr_count, "below min ISR", Tone::Critical),

@@ -10,7 +10,6 @@ use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::types::BrokerId;
 use ottla_registry::{Registry, subject};
 use ottla_reports::health::Partition;
-use ottla_reports::json::public;
 use ottla_reports::report::{TieringReport, TopicSummary, TopicUsageQuery};
 use ottla_reports::{Cluster, Unavailable};
 use serde::Serialize;
@@ -55,7 +54,7 @@ impl Usage {
 /// One topic.
 #[derive(Serialize)]
 pub(super) struct TopicRow {
-    #[serde(flatten, serialize_with = "public")]
+    #[serde(flatten)]
     pub summary: TopicSummary,
     #[serde(flatten)]
     pub usage: Usage,

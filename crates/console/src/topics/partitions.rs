@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::Path;
 use maud::{Markup, html};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
-use ottla_reports::json::{self, public};
+use ottla_reports::json;
 use ottla_reports::report::{ReplicaReport, ReplicasQuery, TieringReport};
 use ottla_reports::{Cluster, Unavailable};
 use serde::Serialize;
@@ -23,7 +23,6 @@ struct Partition {
     #[serde(flatten)]
     state: json::Partition,
     /// The leader's log, or `None` if the leader has not reported it.
-    #[serde(serialize_with = "public")]
     log: Option<ReplicaReport>,
 }
 

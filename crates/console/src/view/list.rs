@@ -4,11 +4,9 @@ use axum::extract::{FromRequestParts, Query};
 use axum::http::Uri;
 use axum::http::request::Parts;
 use maud::{Markup, Render, html};
-use ottla_reports::json::Public;
 use ottla_reports::report::FILTER_SIZE_MAX;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
-use serde_json::{Value, json};
 
 use super::{Icon, format};
 use crate::HttpError;
@@ -210,12 +208,6 @@ pub fn topic_url(name: &str) -> String {
 #[must_use]
 pub fn group_url(id: &str) -> String {
     format!("/groups/view?id={}", encode(id))
-}
-
-impl<T: Public> Public for Paged<T> {
-    fn to_json(&self) -> Value {
-        json!({ "items": self.items.to_json(), "total": self.total, "page": self.page, "limit": self.limit })
-    }
 }
 
 #[cfg(test)]

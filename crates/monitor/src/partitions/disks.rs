@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_protocol::types::TopicId;
 use ottla_reports::health::{Disk, TopicSize};
+use ottla_reports::report::DiskState;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::io::{Disk as _, DiskSpace};
 
@@ -68,7 +69,9 @@ impl Disks {
         let mut states = BTreeMap::<&PathBuf, Disk>::new();
         for (dir, usage) in replicas.shards.iter().flat_map(|it| it.log_manager.dirs.iter().zip(&it.dirs)) {
             let state = states.entry(&dir.path).or_default();
-            state.report.is_offline |= dir.is_offline;
+            if dir.is_offline {
+                state.report.state = DiskState::Offline;
+            }
             state.report.log_bytes = state.report.log_bytes.saturating_add(usage.size);
             state.is_stalled |= dir.is_stalled;
             state.uncleanable_count += usage.uncleanable_count;
@@ -80,7 +83,7 @@ impl Disks {
             state.sample_interval = sources.config.monitor.interval;
             state.warning_percent = u8::try_from(config.monitor.disk_warning_percent).ok();
             state.report.path = path.display().to_string();
-            if let Some(measurements) = disks.get(*path).filter(|_| !state.report.is_offline) {
+            if let Some(measurements) = disks.get(*path).filter(|_| !state.report.is_offline()) {
                 add_space(state, &lock(measurements), config.log_manager.disk_reserve_bytes);
             }
         }

@@ -133,9 +133,9 @@ fn write_sample_totals(sources: &Sources, replicas: &Replicas, now: Monotonic, o
 }
 
 fn write_disks(disks: &[Disk], out: &mut Writer) {
-    out.add(Metric::OfflineLogDirectoryCount, &[], disks.iter().filter(|it| it.report.is_offline).count());
+    out.add(Metric::OfflineLogDirectoryCount, &[], disks.iter().filter(|it| it.report.is_offline()).count());
     for Disk { report, uncleanable_count, .. } in disks {
-        out.add(Metric::LogDirectoryOffline, &[&report.path], u8::from(report.is_offline));
+        out.add(Metric::LogDirectoryOffline, &[&report.path], u8::from(report.is_offline()));
         out.add(Metric::UncleanablePartitionsCount, &[&report.path], uncleanable_count);
         if report.total_bytes > 0 {
             out.add(Metric::DiskSize, &[&report.path], report.total_bytes);

@@ -10,8 +10,9 @@ use ottla_metadata::image::{BrokerRegistration, TopicImage};
 use ottla_metadata::topic_name::{self, REMOTE_LOG_METADATA};
 use ottla_protocol::error::ErrorCode;
 use ottla_reports::report::{
-    BrokerReport, ClusterReport, DiskReport, Listing, ReplicaReport, ReplicasQuery, Retention, TieringReport,
-    TopicLoad, TopicLoadQuery, TopicSummary, TopicUsage, TopicUsageQuery, TopicsQuery,
+    BrokerReport, ClusterReport, DiskReport, Listing, RegistrationState, ReplicaReport, ReplicasQuery,
+    Retention, TieringReport, TopicLoad, TopicLoadQuery, TopicSummary, TopicUsage, TopicUsageQuery,
+    TopicsQuery,
 };
 
 use super::Partitions;
@@ -191,7 +192,7 @@ fn broker(registration: &BrokerRegistration, shows_listeners: bool) -> BrokerRep
         id: registration.id.0,
         rack: registration.rack.as_deref().map(str::to_owned),
         listeners: listeners.collect(),
-        is_fenced: registration.fenced,
+        state: if registration.fenced { RegistrationState::Fenced } else { RegistrationState::Up },
         is_shutting_down: registration.in_controlled_shutdown && !registration.fenced,
         ..BrokerReport::default()
     }

@@ -42,7 +42,7 @@ fn of_disk(id: BrokerId, disk: &Disk) -> Option<Finding> {
         remedy: remedy.to_owned(),
         record: None,
     };
-    if report.is_offline {
+    if report.is_offline() {
         let evidence = "has failed, and its replicas are offline".to_owned();
         let remedy =
             "Find the error in the broker's log, mount, repair or replace the disk, and restart the broker.";

@@ -19,8 +19,10 @@ pub struct GroupsQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupSummary {
     /// The group id.
+    #[serde(rename = "group")]
     pub id: String,
     /// `classic`, `consumer`, `share` or `streams`.
+    #[serde(rename = "type")]
     pub kind: String,
     /// The state, as ListGroups names it.
     pub state: String,
@@ -31,6 +33,7 @@ pub struct GroupSummary {
     /// Number of unread records, or `None` if it is unknown.
     pub lag: Option<u64>,
     /// Age of the oldest unread record, or `None` if it is unknown.
+    #[serde(rename = "behind_seconds")]
     pub lag_seconds: Option<f64>,
     /// Change of the lag in the recent samples. It is negative while the group catches up.
     pub lag_rate: Option<f64>,
@@ -77,14 +80,17 @@ pub struct PartitionLag {
     /// The partition's index.
     pub partition: i32,
     /// The committed offset, or the start offset of a share partition.
+    #[serde(rename = "committed_offset")]
     pub offset: Option<i64>,
     /// The partition's first offset, or `None` if its leader did not respond.
+    #[serde(rename = "earliest_offset")]
     pub log_start_offset: Option<i64>,
     /// The partition's high watermark, or `None` if its leader did not respond.
     pub end_offset: Option<i64>,
     /// Number of unread records.
     pub lag: Option<u64>,
     /// Age of the first unread record.
+    #[serde(rename = "behind_seconds")]
     pub lag_seconds: Option<f64>,
 }
 
@@ -96,6 +102,7 @@ pub struct LagSample {
     /// Number of unread records.
     pub lag: u64,
     /// Age of the oldest unread record, or `None` if it was unknown.
+    #[serde(rename = "behind_seconds")]
     pub lag_seconds: Option<f64>,
 }
 

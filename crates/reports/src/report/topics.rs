@@ -26,6 +26,7 @@ pub struct ClusterReport {
     /// Number of partitions without a leader.
     pub offline_count: usize,
     /// Number of partitions that are being reassigned.
+    #[serde(rename = "moving")]
     pub reassigning_count: usize,
 }
 
@@ -38,14 +39,35 @@ pub struct BrokerReport {
     pub rack: Option<String>,
     /// The advertised listeners, as `NAME://HOST:PORT`.
     pub listeners: Vec<String>,
-    /// `true` if the controller has fenced the broker.
-    pub is_fenced: bool,
+    /// The state of its registration.
+    pub state: RegistrationState,
     /// `true` during a controlled shutdown.
     pub is_shutting_down: bool,
     /// Number of partitions that it leads.
+    #[serde(rename = "leaders")]
     pub leader_count: usize,
     /// Number of its replicas.
+    #[serde(rename = "replicas")]
     pub replica_count: usize,
+}
+
+impl BrokerReport {
+    /// Returns `true` if the controller has fenced the broker.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        self.state == RegistrationState::Fenced
+    }
+}
+
+/// The state of a broker, as the controller has recorded it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RegistrationState {
+    /// The broker may lead partitions.
+    #[default]
+    Up,
+    /// The broker is stopped, is starting, or has missed its heartbeats.
+    Fenced,
 }
 
 /// A query for the node's log directories. It needs `DESCRIBE` on the cluster.
@@ -57,16 +79,37 @@ pub struct DisksQuery {}
 pub struct DiskReport {
     /// The absolute path.
     pub path: String,
-    /// `true` if the directory has failed.
-    pub is_offline: bool,
+    /// The state of the directory.
+    pub state: DiskState,
     /// Size of its logs.
+    #[serde(rename = "size_bytes")]
     pub log_bytes: u64,
     /// Size of its file system.
     pub total_bytes: u64,
     /// Usable space on its file system.
+    #[serde(rename = "usable_bytes")]
     pub free_bytes: u64,
     /// The forecast, or `None` if the free space is not shrinking.
     pub seconds_until_full: Option<f64>,
+}
+
+impl DiskReport {
+    /// Returns `true` if the directory has failed.
+    #[must_use]
+    pub fn is_offline(&self) -> bool {
+        self.state == DiskState::Offline
+    }
+}
+
+/// The state of a log directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DiskState {
+    /// The broker serves the replicas in the directory.
+    #[default]
+    Online,
+    /// The directory has failed.
+    Offline,
 }
 
 /// A query for one page of the topics, by name. Any node can respond.
@@ -86,10 +129,12 @@ pub struct TopicsQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TopicSummary {
     /// The name.
+    #[serde(rename = "topic")]
     pub name: String,
     /// `true` for Kafka's internal topics, and for `__remote_log_metadata`.
     pub is_internal: bool,
     /// Number of partitions.
+    #[serde(rename = "partitions")]
     pub partition_count: usize,
     /// Number of replicas of the first partition.
     pub replication_factor: usize,
@@ -179,10 +224,12 @@ pub struct ReplicaReport {
     /// Size of the log.
     pub size_bytes: u64,
     /// The first offset.
+    #[serde(rename = "earliest_offset")]
     pub log_start_offset: i64,
     /// The offset of the next record.
     pub log_end_offset: i64,
     /// The end of the committed records.
+    #[serde(rename = "latest_offset")]
     pub high_watermark: i64,
     /// The end of the records that `read_committed` may read.
     pub last_stable_offset: i64,

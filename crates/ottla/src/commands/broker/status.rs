@@ -10,7 +10,7 @@ use ottla_client::{
 use ottla_metadata::config::NumberSet;
 use ottla_metadata::image::MAINTENANCE_BROKERS;
 use ottla_protocol::types::BrokerId;
-use ottla_reports::report::DiskReport;
+use ottla_reports::report::{DiskReport, DiskState};
 use ottla_reports::{accepts_connections, health};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -138,7 +138,7 @@ fn disk_report(dir: &LogDir) -> DiskReport {
     let (total_bytes, free_bytes) = dir.total_bytes.zip(dir.usable_bytes).unwrap_or_default();
     DiskReport {
         path: dir.path.clone(),
-        is_offline: dir.error.is_some(),
+        state: if dir.error.is_some() { DiskState::Offline } else { DiskState::Online },
         log_bytes: dir_size(dir).unsigned_abs(),
         total_bytes: total_bytes.max(0).unsigned_abs(),
         free_bytes: free_bytes.max(0).unsigned_abs(),

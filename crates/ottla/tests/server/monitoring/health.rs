@@ -187,8 +187,9 @@ async fn probes_follow_a_frozen_peer_a_controlled_shutdown_and_a_start_without_q
     eventually("the frozen node is safe to stop", async || query(3).await.ok()?.is_ok.then_some(())).await;
     assert_eq!(query(9).await.unwrap_err().code(), Some(ErrorCode::BROKER_ID_NOT_REGISTERED));
 
-    let is_fenced =
-        async || cluster.query(BrokerId(1), &ClusterQuery {}).await.ok()?.brokers[2].is_fenced.then_some(());
+    let is_fenced = async || {
+        cluster.query(BrokerId(1), &ClusterQuery {}).await.ok()?.brokers[2].is_fenced().then_some(())
+    };
     eventually("the frozen node is fenced", is_fenced).await;
     let client = nodes[0].client().await;
     // The new replica cannot catch up while its broker is frozen.
