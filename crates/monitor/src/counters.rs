@@ -126,7 +126,7 @@ impl Slot {
     ) -> Option<R> {
         let reading = async {
             let guard = Arc::clone(&self.reading).lock_owned().await;
-            sources.on_shard(index, move |shard, _| (copy(shard), guard)).await
+            sources.read_shard(index, move |shard, _| (copy(shard), guard)).await
         };
         let (copied, _guard) = tokio::time::timeout(READ_TIMEOUT, reading).await.ok()??;
         Some(store(copied))

@@ -11,6 +11,7 @@ use ottla_client::{BoxFuture, ConnectionOptions};
 use ottla_protocol::time::Now;
 use tokio::sync::oneshot;
 
+use crate::service_requests::ServiceRequest;
 use crate::usage::ConnectionPage;
 
 /// The shell of the node that a monitor samples. No method blocks.
@@ -45,10 +46,12 @@ pub trait Host: Send + Sync {
     fn registry_report(&self) -> RegistryReport;
 }
 
-/// A request of the monitor, which a shard's thread handles between two rounds.
+/// A request that a shard's thread handles between two rounds.
 pub enum ShardRequest {
-    /// Calls the function.
+    /// Calls a function of the monitor, which cannot change the shard.
     Read(Box<ShardReader>),
+    /// Performs the request of a background service.
+    Service(ServiceRequest),
     /// Reports a page of the shard's connections.
     SampleConnections {
         /// `true` to start a new sample, and `false` for the next page of the current one.
@@ -61,4 +64,4 @@ pub enum ShardRequest {
 }
 
 /// The function of [`ShardRequest::Read`].
-pub type ShardReader = dyn FnOnce(&mut Shard, Now) + Send;
+pub type ShardReader = dyn FnOnce(&Shard, Now) + Send;

@@ -119,7 +119,7 @@ async fn read_shard(sources: &Sources, shard: usize) -> Vec<SharePartitionStatus
     let mut all = Vec::<SharePartitionStatus>::new();
     loop {
         let after = all.last().map(|last| last.key.clone());
-        let page = sources.on_shard(shard, move |shard, _| shard.share_partitions(after.as_ref()));
+        let page = sources.read_shard(shard, move |shard, _| shard.share_partitions(after.as_ref()));
         match tokio::time::timeout(SHARD_TIMEOUT, page).await {
             Ok(Some(page)) if !page.is_empty() => all.extend(page),
             _ => return all,

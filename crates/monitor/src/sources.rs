@@ -65,10 +65,10 @@ impl Sources {
     /// stopped.
     ///
     /// `read` must take less than a millisecond, so larger state needs several calls.
-    pub async fn on_shard<T: Send + 'static>(
+    pub(crate) async fn read_shard<T: Send + 'static>(
         &self,
         index: usize,
-        read: impl FnOnce(&mut Shard, Now) -> T + Send + 'static,
+        read: impl FnOnce(&Shard, Now) -> T + Send + 'static,
     ) -> Option<T> {
         let (sender, result) = oneshot::channel();
         self.host

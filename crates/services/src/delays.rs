@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_broker::config::source::EffectiveTopicConfig;
-use ottla_broker::shard::owner_of;
 use ottla_client::Client;
 use ottla_coordinator::delay::{Settings, Target};
 use ottla_metadata::config::BrokerConfig;
@@ -190,29 +189,22 @@ fn size(bytes: i32) -> usize {
     usize::try_from(bytes).unwrap_or(0)
 }
 
-fn shard_of(sources: &Sources, name: &TopicPartition) -> usize {
-    owner_of(&name.topic, name.partition, u16::try_from(sources.shard_count).unwrap_or(u16::MAX)).0.into()
-}
-
 /// Passes the range of each partition to its task, or `None` unless a shard confirms the leadership.
 async fn read_ranges(sources: &Sources, led: &BTreeMap<PartitionId, Led>) {
     let mut by_shard = BTreeMap::<usize, Vec<PartitionId>>::new();
     for (id, partition) in led {
-        by_shard.entry(shard_of(sources, &partition.assignment.name)).or_default().push(*id);
+        let name = &partition.assignment.name;
+        by_shard.entry(sources.shard_of(&name.topic, name.partition)).or_default().push(*id);
     }
     let read = async |(shard, ids): (usize, Vec<PartitionId>)| {
         for page in ids.chunks(PAGE_PARTITIONS_MAX) {
-            let own = page.to_vec();
-            let reading = sources.on_shard(shard, move |shard, now| {
-                let range = |id| {
-                    shard
-                        .readable_range(id, None, now)
-                        .map(|it| LogRange { start: it.log_start_offset, stable_end: it.last_stable_offset })
-                };
-                own.into_iter().map(range).collect::<Vec<_>>()
-            });
+            let reading = sources.shard(shard).readable_ranges(page.to_vec());
             let ranges = timeout(SHARD_TIMEOUT, reading).await.ok().flatten().unwrap_or_default();
-            for (id, range) in page.iter().zip(ranges.into_iter().chain(std::iter::repeat(None))) {
+            for (id, range) in page.iter().zip(ranges.into_iter().chain(std::iter::repeat_with(|| None))) {
+                let range = range.map(|range| LogRange {
+                    start: range.log_start_offset,
+                    stable_end: range.last_stable_offset,
+                });
                 led[id].shared.range.send_if_modified(|known| std::mem::replace(known, range) != range);
             }
         }

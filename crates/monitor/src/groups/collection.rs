@@ -30,7 +30,7 @@ async fn read_shard(sources: &Sources, shard: usize) -> ShardGroups {
     let (mut groups, mut next) = (Vec::<GroupSnapshot>::new(), Some(GroupPageCursor::default()));
     let (mut page_count, mut busy) = (0, Duration::ZERO);
     while let Some(cursor) = next {
-        let page = sources.on_shard(shard, move |shard, now| {
+        let page = sources.read_shard(shard, move |shard, now| {
             let started = Instant::now();
             (shard.group_page(cursor, now), started.elapsed())
         });

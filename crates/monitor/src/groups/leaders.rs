@@ -196,7 +196,7 @@ async fn read_shard(
     let mut ranges = Vec::new();
     for page in requests.chunks(PAGE_PARTITIONS_MAX) {
         let page = page.to_vec();
-        let reading = sources.on_shard(shard, move |shard, now| {
+        let reading = sources.read_shard(shard, move |shard, now| {
             let read = |(index, id, offset)| Some((index, shard.readable_range(id, offset, now)?));
             page.into_iter().filter_map(read).collect::<Vec<_>>()
         });

@@ -96,7 +96,7 @@ async fn local(
     let shard = owner_of(SHARE_GROUP_STATE, index, u16::try_from(sources.shard_count).unwrap_or(u16::MAX));
     let mut positions = Vec::new();
     for page in keys.chunks(PAGE_KEYS_MAX).map(<[_]>::to_vec) {
-        let reading = sources.on_shard(shard.0.into(), move |shard, now| {
+        let reading = sources.read_shard(shard.0.into(), move |shard, now| {
             let read = |key| {
                 let summary = shard.share_summary(&key, now)?;
                 Some((key, position(summary)))

@@ -198,7 +198,7 @@ impl ShardSample {
         read: impl FnOnce(&Shard, Now) -> T + Send + 'static,
     ) -> Option<T> {
         let pending = Arc::clone(&self.pending_reads);
-        let reading = sources.on_shard(shard, move |shard, now| {
+        let reading = sources.read_shard(shard, move |shard, now| {
             drop(pending);
             read(shard, now)
         });

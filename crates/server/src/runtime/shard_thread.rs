@@ -508,7 +508,11 @@ impl ShardHost {
                 ShardMessage::Monitor(ShardRequest::Read(read)) => {
                     let mut shard = self.shard.borrow_mut();
                     shard.metrics_mut().longest_step = self.steps.borrow_mut().longest(now.mono);
-                    self.step("read by the monitor", || read(&mut shard, now));
+                    self.step("read by the monitor", || read(&shard, now));
+                }
+                ShardMessage::Monitor(ShardRequest::Service(request)) => {
+                    let mut shard = self.shard.borrow_mut();
+                    self.step("request of a service", || request.perform(&mut shard, now));
                 }
                 ShardMessage::Monitor(ShardRequest::SampleConnections { is_first, reply }) => {
                     let (mailboxes, mut shard) = (self.mailboxes.borrow(), self.shard.borrow_mut());

@@ -20,7 +20,7 @@ use ottla_client::{
 };
 use ottla_coordinator::delay::{Backlog, Checkpoint, RecordCopy, Release, Scheduler, Settings};
 use ottla_metadata::config::queues::DELAY_ID_PREFIX;
-use ottla_monitor::Monitor;
+use ottla_monitor::{Deletion, Monitor};
 use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
@@ -33,7 +33,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicPartition};
 use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Assignment, shard_of};
+use super::Assignment;
 
 /// Timeout of each request, with its retries.
 pub(super) const API_TIMEOUT: Duration = Duration::from_secs(20);
@@ -409,10 +409,9 @@ impl Task {
             // leader, it would append a producer's retry again.
             sleep(retention).await;
             // The topic or its leader may have changed meanwhile, which a request could not detect.
-            let deletion = sources.on_shard(shard_of(sources, &name), move |shard, now| {
-                shard.delete_records(id, leader_epoch, start, now)
-            });
-            if let Some(Err(error)) = deletion.await {
+            let deletion = Deletion { partition: id, leader_epoch, before: start };
+            let shard = sources.shard(sources.shard_of(&name.topic, name.partition));
+            if let Some(Err(error)) = shard.delete_records(deletion).await {
                 tracing::debug!(partition = %name, %error, "failed to delete released records; retrying");
             }
             sleep(DELETION_INTERVAL).await;

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use ottla_broker::shard::owner_of;
 use ottla_client::{Address, CloseReason, Connection, ConnectionOptions, RequestError};
 use ottla_metadata::config::mirrors::group_id;
 use ottla_mirror::{
@@ -228,27 +227,25 @@ impl Host<'_> {
             false => (self.jobs.acquire().await?, tokio::task::spawn_blocking(prepare).await?).1,
         };
         let (sources, mut results) = (self.mirror.node.sources(), Vec::new());
-        let (image, shard_count) = (sources.image(), u16::try_from(sources.shard_count)?);
+        let image = sources.image();
         let mut by_shard = BTreeMap::<_, Vec<(usize, MirrorRequest)>>::new();
         for request in prepared {
             let rejected = request.map(|request| {
                 if let Some(topic) = image.topics.by_id(request.partition.topic_id) {
-                    let shard = owner_of(&topic.name, request.partition.partition, shard_count);
+                    let shard = sources.shard_of(&topic.name, request.partition.partition);
                     by_shard.entry(shard).or_default().push((results.len(), request));
                 }
                 ShardError::Rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER)
             });
             results.push(Err(rejected.unwrap_or_else(|invalid| invalid)));
         }
-        let calls = by_shard.into_iter().map(|(shard, requests)| {
-            sources.on_shard(shard.0.into(), |shard, now| {
-                requests
-                    .into_iter()
-                    .map(|(index, request)| (index, shard.mirror(request, now)))
-                    .collect::<Vec<_>>()
-            })
+
+        let calls = by_shard.into_iter().map(|(shard, requests)| async move {
+            let (indexes, requests): (Vec<usize>, Vec<MirrorRequest>) = requests.into_iter().unzip();
+            let results = sources.shard(shard).mirror(requests).await.unwrap_or_default();
+            indexes.into_iter().zip(results)
         });
-        for (index, result) in join_all(calls).await.into_iter().flatten().flatten() {
+        for (index, result) in join_all(calls).await.into_iter().flatten() {
             results[index] = result.map_err(ShardError::Rejected);
         }
         Ok(results)
