@@ -2,30 +2,35 @@
 
 use std::time::Duration;
 
+use ottla_protocol::backoff::ExponentialBackoff;
+
 use crate::random::Random;
 
 /// A sequence of delays `min`, `2 * min`, `4 * min`, ... capped at `max`, each with up to 20% jitter. Source:
 /// KIP-580.
 #[derive(Clone, Debug)]
 pub(crate) struct Backoff {
-    min: Duration,
-    max: Duration,
+    delays: ExponentialBackoff,
     attempts: u32,
     random: Random,
 }
 
 impl Backoff {
     pub(crate) fn new(min: Duration, max: Duration) -> Self {
-        Self { min, max: max.max(min), attempts: 0, random: Random::from_entropy() }
+        Self {
+            delays: ExponentialBackoff::new(min, max.max(min)),
+            attempts: 0,
+            random: Random::from_entropy(),
+        }
     }
 
     /// Returns the delay before the next retry. Each call counts as one failed attempt.
     pub(crate) fn next_wait(&mut self) -> Duration {
-        let doubled = self.min.saturating_mul(1u32 << self.attempts.min(20));
+        let delay = self.delays.delay(self.attempts);
         self.attempts = self.attempts.saturating_add(1);
         // 80% to 120%, in steps of 1%.
         let percent = 80 + u32::try_from(self.random.below(41)).unwrap_or(0);
-        (doubled.min(self.max) * percent) / 100
+        delay * percent / 100
     }
 }
 

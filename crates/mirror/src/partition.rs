@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::config::mirrors::MirrorState;
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use ottla_protocol::mirror::MirrorPosition;
@@ -325,7 +326,7 @@ impl Partition {
 
     fn back_off(&mut self, reason: &str, now: Now) {
         let (count, since) = self.errors.take().map_or((0, now.mono), |(count, since, _)| (count, since));
-        self.retry_at = now.mono + (BACKOFF_MIN * (1 << count.min(10))).min(BACKOFF_MAX);
+        self.retry_at = now.mono + ExponentialBackoff::new(BACKOFF_MIN, BACKOFF_MAX).delay(count);
         self.errors = Some((count.saturating_add(1), since, state::bounded(reason)));
     }
 

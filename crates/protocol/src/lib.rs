@@ -4,6 +4,7 @@
 //! available bytes.
 
 pub mod api;
+pub mod backoff;
 pub mod budget;
 pub mod error;
 pub mod fetch_response;

@@ -18,6 +18,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
@@ -573,10 +574,8 @@ impl Lifecycle {
     fn back_off(&mut self, code: ErrorCode, now: Monotonic) {
         self.last_error = code;
         self.is_urgent = false;
-        let wait = BACKOFF_MIN
-            .saturating_mul(1 << self.failures.min(16))
-            .min(BACKOFF_MAX)
-            .min(self.config.session_timeout);
+        let wait_max = BACKOFF_MAX.min(self.config.session_timeout);
+        let wait = ExponentialBackoff::new(BACKOFF_MIN, wait_max).delay(self.failures);
         self.failures = self.failures.saturating_add(1);
         // Add ±20 % jitter, so that the brokers of a cluster do not all retry at once.
         let percent = 80 + u32::try_from(self.random.below(41)).unwrap_or(0);

@@ -23,6 +23,7 @@ use ottla_coordinator::share_state::ShareStateCoordinator;
 use ottla_coordinator::transaction::TransactionCoordinator;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::Compression;
@@ -61,8 +62,8 @@ mod transactions;
 /// Backoff before the first reload of a coordinator whose log could not be read. It doubles with each
 /// failure.
 const RELOAD_BACKOFF: Duration = Duration::from_secs(1);
-/// Maximum number of doublings of [`RELOAD_BACKOFF`], which gives about a minute.
-const RELOAD_DOUBLINGS_MAX: u32 = 6;
+/// Maximum delay before a failed load is retried.
+const RELOAD_BACKOFF_MAX: Duration = Duration::from_secs(64);
 
 /// One kind of coordinator, as the [`CoordinatorRuntime`] sees it.
 trait Coordinator: Sized {
@@ -825,7 +826,7 @@ impl CoordinatorRuntime {
     fn load_failed<C: Coordinator>(&mut self, index: i32, error: &loader::LoadError, now: Now) {
         let table = C::table(self).0;
         let Some(slot) = table.slots.get_mut(&index) else { return };
-        let backoff = RELOAD_BACKOFF * 2_u32.pow(slot.failures.min(RELOAD_DOUBLINGS_MAX));
+        let backoff = ExponentialBackoff::new(RELOAD_BACKOFF, RELOAD_BACKOFF_MAX).delay(slot.failures);
         slot.failures = slot.failures.saturating_add(1);
         let (topic, cause) = (C::TOPIC, error.to_string());
         let read = FailedRead { topic: topic.to_owned(), partition: index, offset: None, cause };

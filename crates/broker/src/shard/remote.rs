@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::delta::MetadataChanges;
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::message::Request;
 use ottla_protocol::time::{ClockWatch, Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
@@ -141,10 +142,10 @@ struct Backoff {
 impl Backoff {
     fn fail(&mut self, cx: &mut ShardContext, now: Now) {
         let config = &cx.config.remote_storage;
-        let delay = config.task_backoff.saturating_mul(1 << self.failure_count.min(20));
+        let delay_max = config.task_backoff_max.min(Duration::from_secs(3600));
+        let delay = ExponentialBackoff::new(config.task_backoff, delay_max).delay(self.failure_count);
         let jitter = config.task_jitter * (cx.random.below(2001) as f64 / 1000.0 - 1.0);
-        self.until = now.mono
-            + delay.min(config.task_backoff_max).min(Duration::from_secs(3600)).mul_f64(1.0 + jitter);
+        self.until = now.mono + delay.mul_f64(1.0 + jitter);
         self.failure_count += 1;
     }
 }

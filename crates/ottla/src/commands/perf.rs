@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use ottla_client::{Address, Client, IsolationLevel, NewTopic, OffsetSpec, Topic, TopicPartition};
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use tokio::task::LocalSet;
@@ -191,15 +192,14 @@ async fn topic(client: &Client, options: &PerfProduceOptions) -> anyhow::Result<
 
 /// Waits until every partition has a leader, which takes a moment after a topic is created.
 async fn wait_for_leaders(client: &Client, topic: &Topic) -> anyhow::Result<Arc<Topic>> {
-    let mut wait = Duration::from_millis(10);
-    for _ in 0..10 {
+    let backoff = ExponentialBackoff::new(Duration::from_millis(10), Duration::from_secs(5));
+    for retry in 0..10 {
         let cluster = client.refresh(&[&topic.name], ottla_client::AutoCreate::Forbidden).await?;
         let topic = cluster.topics.get(&*topic.name).context("the topic was deleted")?;
         if topic.partitions.iter().all(|partition| partition.leader.is_some()) {
             return Ok(Arc::clone(topic));
         }
-        tokio::time::sleep(wait).await;
-        wait *= 2;
+        tokio::time::sleep(backoff.delay(retry)).await;
     }
     bail!("topic `{}` has partitions without a leader", topic.name)
 }

@@ -27,6 +27,7 @@ use ottla_client::{
 };
 use ottla_metadata::config::{BrokerConfig, InterNodeConfig};
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::time::Monotonic;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -76,11 +77,14 @@ impl PeerOptions {
     /// Returns the options of a connection attempt that follows `failures` failed ones. The setup timeout
     /// doubles with each failure (KIP-601).
     fn connection(&self, channel: PeerChannel, listener: &str, failures: u32) -> ConnectionOptions {
-        let doubled = self.config.connection_setup_timeout.saturating_mul(1 << failures.min(16));
+        let timeouts = ExponentialBackoff::new(
+            self.config.connection_setup_timeout,
+            self.config.connection_setup_timeout_max,
+        );
         let is_fetcher = channel == PeerChannel::Fetcher;
         ConnectionOptions {
             client_id: self.client_id.clone(),
-            connect_timeout: doubled.min(self.config.connection_setup_timeout_max),
+            connect_timeout: timeouts.delay(failures),
             resolver: self.resolver.clone(),
             receive_buffer_bytes: self.config.fetcher_receive_buffer_bytes.filter(|_| is_fetcher),
             configure_socket: Some(configure_keepalive),
@@ -370,9 +374,11 @@ impl Channel {
 
     fn connect_failed(&mut self, error: &ConnectError) -> PeerError {
         self.log_failure(&error.failure);
-        let backoff = RETRY_BACKOFF * 2u32.pow(self.failures.min(8));
-        let backoff =
-            if error.failure.is_retriable() { backoff.min(RETRY_BACKOFF_MAX) } else { REJECTED_BACKOFF };
+        let backoff = if error.failure.is_retriable() {
+            ExponentialBackoff::new(RETRY_BACKOFF, RETRY_BACKOFF_MAX).delay(self.failures)
+        } else {
+            REJECTED_BACKOFF
+        };
         self.retry_at = Instant::now() + backoff;
         self.failures = self.failures.saturating_add(1);
         match &error.failure {

@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_metadata::config::ReplicationConfig;
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
@@ -528,7 +529,7 @@ fn partition(
 
 /// Returns the exponential backoff after `failures` earlier failures, which starts at `first`.
 fn exponential_backoff(first: Duration, failures: u32, config: &ReplicationConfig) -> Duration {
-    first.saturating_mul(1 << failures.min(16)).min(backoff(config))
+    ExponentialBackoff::new(first, backoff(config)).delay(failures)
 }
 
 fn backoff(config: &ReplicationConfig) -> Duration {

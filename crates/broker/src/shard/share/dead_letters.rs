@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::share_partition::DeadLetterRange;
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -356,7 +357,7 @@ fn retry(
     reason: &str,
     now: Now,
 ) {
-    let backoff = (BACKOFF * (1 << failures.count.min(16))).min(BACKOFF_MAX);
+    let backoff = ExponentialBackoff::new(BACKOFF, BACKOFF_MAX).delay(failures.count);
     let failures = Failures { count: failures.count.saturating_add(1), ..failures };
     if let Some(entry) = share.share_partitions.entry(&key).filter(|_| failures.count >= FAILURES_LOGGED_FROM)
     {

@@ -14,6 +14,7 @@ use ottla_coordinator::group::{ShareJob, ShareJobToken, ShareOperation};
 use ottla_coordinator::share_partition::{Write, WriteToken};
 use ottla_coordinator::share_state::{Operation, SharePartitionKey, ShareStateRequest, ShareStateResponse};
 use ottla_metadata::topic_name::SHARE_GROUP_STATE;
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Now;
@@ -245,7 +246,7 @@ pub(super) fn finished(
         responses.iter_mut().for_each(|response| drop(response.take_if(|response| is_retriable(response))));
     }
     if responses.iter().any(Option::is_none) {
-        let backoff = (BACKOFF * (1 << call.retries.min(16))).min(BACKOFF_MAX);
+        let backoff = ExponentialBackoff::new(BACKOFF, BACKOFF_MAX).delay(call.retries);
         call.retries += 1;
         share.delayed.park(Delayed::Call(call), now.mono + backoff, None);
         return;
