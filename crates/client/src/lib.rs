@@ -50,6 +50,7 @@ mod connection;
 mod consumer;
 mod dial;
 mod error;
+mod fetch;
 mod partitioner;
 mod producer;
 mod random;
@@ -87,6 +88,7 @@ pub use dial::connect_tcp;
 pub use error::{
     ApiError, AuthenticationError, CloseReason, ConnectError, ConnectFailure, Error, RequestError,
 };
+pub use fetch::TopicFetch;
 pub use ottla_protocol::record::{Compression, TimestampType};
 pub use ottla_protocol::scram::ScramMechanism;
 pub use ottla_protocol::time::Timestamp;

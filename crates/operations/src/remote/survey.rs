@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use ottla_client::{
-    ApiError, Consumer, Error, IsolationLevel, OffsetSpec, Partition, StartOffset, Topic, TopicPartition,
+    ApiError, Consumer, Error, IsolationLevel, OffsetSpec, Partition, StartOffset, Topic, TopicFetch,
+    TopicPartition,
 };
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::record::BatchView;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, Uuid};
 use ottla_storage::remote::record::{SegmentEvent, SegmentState, metadata_partition};
@@ -321,18 +321,13 @@ impl RemoteAdmin<'_> {
     async fn fetch_batch(&self, partition: &RemotePartition, offset: Offset) -> anyhow::Result<Vec<u8>> {
         let (topic, index) = (&*partition.topic, partition.id.partition);
         let failed = || format!("cannot read offset {offset} of {topic}-{index}");
-        let partitions = vec![FetchPartition {
-            partition: index,
-            fetch_offset: offset.0,
-            partition_max_bytes: 1,
-            ..Default::default()
-        }];
-        let topics =
-            vec![FetchTopic { topic: topic.to_owned(), topic_id: partition.id.topic_id.0, partitions }];
-        let request = FetchRequest { max_wait_ms: FETCH_WAIT_MS, min_bytes: 1, topics, ..Default::default() };
-        let mut response = self.client.send_to(self.client.leader(topic, index).await?.id, &request).await?;
-        let data =
-            response.responses.pop().and_then(|mut it| it.partitions.pop()).ok_or(Error::MissingResult)?;
+
+        let leader = self.client.leader(topic, index).await?;
+        let fetch = TopicFetch::new(topic, partition.id.topic_id)
+            .partition(index, offset, 1)
+            .wait_for(1, FETCH_WAIT_MS);
+        let data = self.client.fetch_partition(leader.id, fetch).await?.ok_or(Error::MissingResult)?;
+
         ApiError::check(data.error_code, None).with_context(failed)?;
         let records = data.records.unwrap_or_default();
         Ok(BatchView::first_of(&records).ok().with_context(failed)?.bytes().to_vec())

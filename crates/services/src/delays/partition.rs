@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use ottla_client::{
-    Client, CommittedOffset, GroupMetadata, Header, IsolationLevel, OffsetSpec, Producer, Record,
+    Client, CommittedOffset, GroupMetadata, Header, IsolationLevel, OffsetSpec, Producer, Record, TopicFetch,
     TransactionalProducer,
 };
 use ottla_coordinator::delay::{Backlog, Checkpoint, RecordCopy, Release, Scheduler, Settings};
@@ -23,7 +23,6 @@ use ottla_metadata::config::queues::DELAY_ID_PREFIX;
 use ottla_monitor::{Deletion, Monitor};
 use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -312,30 +311,14 @@ impl Task {
 
     async fn fetch(&self, offset: Offset, size: usize) -> anyhow::Result<PartitionData> {
         let size = i32::try_from(size).unwrap_or(i32::MAX);
-        let partition = FetchPartition {
-            partition: self.id.partition,
-            current_leader_epoch: self.assignment.leader_epoch.0,
-            fetch_offset: offset.0,
-            partition_max_bytes: size,
-            ..Default::default()
-        };
-        let topic = FetchTopic {
-            topic: self.assignment.name.topic.to_string(),
-            topic_id: self.id.topic_id.0,
-            partitions: vec![partition],
-        };
-        let request = FetchRequest {
-            max_bytes: size,
-            isolation_level: 1,
-            session_epoch: -1,
-            topics: vec![topic],
-            ..Default::default()
-        };
-        let response = self.clients.reads.send_to(self.monitor.sources.config.node.id, &request).await?;
-        check(response.error_code, "read the delay topic")?;
+        let fetch = TopicFetch::new(&self.assignment.name.topic, self.id.topic_id)
+            .partition(self.id.partition, offset, size)
+            .current_leader_epoch(self.assignment.leader_epoch)
+            .isolation(IsolationLevel::ReadCommitted);
+        let fetched = self.clients.reads.fetch_partition(self.monitor.sources.config.node.id, fetch).await?;
+
         // The response to a client that exceeds its quota has no partition.
-        let data =
-            response.responses.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();
+        let data = fetched.unwrap_or_default();
         check(data.error_code, "read the delay topic")?;
         Ok(data)
     }

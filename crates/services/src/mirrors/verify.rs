@@ -7,10 +7,11 @@ use bytes::Bytes;
 use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_client::{
     ApiError, AutoCreate, Client, Connection, ConnectionOptions, IsolationLevel, Offset, OffsetSpec,
-    TopicPartition,
+    TopicFetch, TopicPartition,
 };
 use ottla_mirror::compare::compare;
-use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use ottla_protocol::messages::fetch_request::FetchRequest;
+use ottla_protocol::types::TopicId;
 use ottla_reports::report::{Verified, VerifyRange};
 use tokio::time::{Instant, sleep_until};
 
@@ -104,31 +105,15 @@ async fn fetch(
     offset: Offset,
     size: u64,
 ) -> anyhow::Result<Bytes> {
-    let (max_bytes, fetch_offset) = (i32::try_from(size)?, offset.0);
-    let wanted = FetchPartition {
-        partition: partition.partition,
-        fetch_offset,
-        partition_max_bytes: max_bytes,
-        ..Default::default()
-    };
-    let topics = vec![FetchTopic {
-        topic: partition.topic.to_string(),
-        partitions: vec![wanted],
-        ..Default::default()
-    }];
-    let request = FetchRequest {
-        max_wait_ms: 5_000,
-        min_bytes: 1,
-        max_bytes,
-        session_epoch: -1,
-        topics,
-        ..Default::default()
-    };
+    // The `VERSIONS` name the topic, so its id is not needed.
+    let request = TopicFetch::new(&partition.topic, TopicId::ZERO)
+        .partition(partition.partition, offset, i32::try_from(size)?)
+        .wait_for(1, 5_000)
+        .into_request();
     let version = connection.versions().pick_within::<FetchRequest>(VERSIONS.0, VERSIONS.1)?;
     let response =
         connection.enqueue(&request, version, connection.options().request_timeout).await?.response().await?;
-    let data =
-        response.responses.into_iter().flat_map(|topic| topic.partitions).next().context("empty response")?;
+    let data = TopicFetch::first_partition(response)?.context("empty response")?;
     ApiError::check(data.error_code, None)?;
     Ok(data.records.unwrap_or_default())
 }

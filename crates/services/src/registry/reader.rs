@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use ottla_client::{AutoCreate, IsolationLevel, NewTopic, OffsetSpec};
+use ottla_client::{AutoCreate, IsolationLevel, NewTopic, OffsetSpec, TopicFetch};
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::topic_name::SCHEMAS;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::record::BatchView;
 use ottla_protocol::record::legacy::AnyHeader;
@@ -157,31 +156,20 @@ impl Service {
         if !client.cluster().brokers.contains_key(&leader) {
             client.refresh(&[], AutoCreate::Forbidden).await?;
         }
-        let partition = FetchPartition {
-            current_leader_epoch: epoch.0,
-            fetch_offset: replay.snapshot.end.0,
-            last_fetched_epoch: replay.last_epoch.0,
-            partition_max_bytes: FETCH_SIZE,
-            ..Default::default()
-        };
-        let topic =
-            FetchTopic { topic: SCHEMAS.to_owned(), topic_id: topic_id.0, partitions: vec![partition] };
+
         // Refreshes wait for the first response of a new leader.
         let is_following = replay.is_published && replay.snapshot.leader_epoch == epoch;
-        let request = FetchRequest {
-            max_wait_ms: if is_following { FETCH_WAIT_MS } else { 0 },
-            min_bytes: 1,
-            max_bytes: FETCH_SIZE,
-            session_epoch: -1,
-            topics: vec![topic],
-            ..Default::default()
-        };
+        let wait_ms = if is_following { FETCH_WAIT_MS } else { 0 };
+        let fetch = TopicFetch::new(SCHEMAS, topic_id)
+            .partition(0, replay.snapshot.end, FETCH_SIZE)
+            .current_leader_epoch(epoch)
+            .last_fetched_epoch(replay.last_epoch)
+            .wait_for(1, wait_ms);
+
         // An abandoned long poll would hold up the next request on its connection.
         let client = if is_following { client } else { self.renew_poll_client().await? };
-        let response = client.send_to(leader, &request).await?;
-        let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
-        let data = data
-            .with_context(|| format!("the leader returned no data (error code {})", response.error_code))?;
+        let data = client.fetch_partition(leader, fetch).await?.context("the leader returned no data")?;
+
         if data.diverging_epoch.end_offset >= 0
             || ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE
         {

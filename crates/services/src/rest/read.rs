@@ -5,10 +5,12 @@ use std::time::Duration;
 use axum::extract::Query;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ottla_client::{AutoCreate, ConfigResource, IsolationLevel, OffsetSpec, Partition, TopicPartition};
+use ottla_client::{
+    AutoCreate, ConfigResource, IsolationLevel, OffsetSpec, Partition, TopicFetch, TopicPartition,
+};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::record::visit::{StoredRecord, complete_batches, visit_records};
+use ottla_protocol::types::Offset;
 use ottla_registry::api::{ApiError, Code, Response};
 use ottla_registry::framing::Part;
 use ottla_registry::schema::{JsonStyle, compact_json};
@@ -140,31 +142,17 @@ impl Call<'_> {
     ) -> Result<bytes::Bytes, ApiError> {
         let (topic, size) = (self.topic(name).await?, size as i32);
         let leader = self.client.leader(name, index).await.map_err(|error| from_client(&error))?;
-        let partition = FetchPartition {
-            partition: index,
-            fetch_offset: offset,
-            partition_max_bytes: size.max(64 << 10),
-            ..Default::default()
-        };
-        let topics =
-            vec![FetchTopic { topic: name.to_owned(), topic_id: topic.id.0, partitions: vec![partition] }];
-        let request =
-            FetchRequest { max_bytes: size.max(64 << 10), session_epoch: -1, topics, ..Default::default() };
-        let result =
-            self.client.send_to(leader.id, &request).await.map_err(|error| from_client(&error)).and_then(
-                |response| {
-                    let data = response
-                        .responses
-                        .into_iter()
-                        .flat_map(|topic| topic.partitions)
-                        .next()
-                        .unwrap_or_default();
-                    match ErrorCode(data.error_code) {
-                        ErrorCode::NONE => Ok(data.records.unwrap_or_default()),
-                        code => Err(from_code(Some(code), format!("{}: {}", code.name(), code.message()))),
-                    }
-                },
-            );
+
+        let fetch = TopicFetch::new(name, topic.id).partition(index, Offset(offset), size.max(64 << 10));
+        let fetched = self.client.fetch_partition(leader.id, fetch).await;
+        let result = fetched.map_err(|error| from_client(&error)).and_then(|data| {
+            let data = data.unwrap_or_default();
+            match ErrorCode(data.error_code) {
+                ErrorCode::NONE => Ok(data.records.unwrap_or_default()),
+                code => Err(from_code(Some(code), format!("{}: {}", code.name(), code.message()))),
+            }
+        });
+
         if result.as_ref().is_err_and(|error| error.status() == 503) {
             let _ = self.client.refresh(&[name], AutoCreate::Forbidden).await;
         }

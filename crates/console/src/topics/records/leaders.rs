@@ -7,15 +7,14 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use futures_util::future::join_all;
-use ottla_client::Client;
+use ottla_client::{Client, IsolationLevel, TopicFetch};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
-use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use ottla_protocol::types::{BrokerId, Uuid};
+use ottla_protocol::types::{BrokerId, Offset, TopicId, Uuid};
 
 use super::params::Until;
 use crate::topics::metadata::REQUEST_TIMEOUT;
@@ -40,6 +39,13 @@ pub(super) struct Leaders {
 
 /// One result per partition, or the reason why there is none.
 pub(super) type ByPartition<T> = BTreeMap<i32, Result<T, String>>;
+
+/// The part of one partition that a fetch reads.
+pub(super) struct PartitionRead {
+    pub partition: i32,
+    pub offset: Offset,
+    pub max_bytes: i32,
+}
 
 impl Leaders {
     pub fn new(client: &Client, topic: &str, topic_id: Uuid, is_read_committed: bool) -> Self {
@@ -96,18 +102,21 @@ impl Leaders {
     pub async fn fetch(
         &self,
         leader: BrokerId,
-        partitions: Vec<FetchPartition>,
+        partitions: Vec<PartitionRead>,
         deadline: Instant,
     ) -> ByPartition<PartitionData> {
         let indexes: Vec<i32> = partitions.iter().map(|partition| partition.partition).collect();
-        let request = FetchRequest {
-            max_wait_ms: FETCH_WAIT_MS,
-            min_bytes: 1,
-            max_bytes: partitions.iter().map(|partition| partition.partition_max_bytes).sum(),
-            isolation_level: self.is_read_committed.into(),
-            topics: vec![FetchTopic { topic: self.topic.clone(), topic_id: self.topic_id, partitions }],
-            ..Default::default()
+        let isolation = if self.is_read_committed {
+            IsolationLevel::ReadCommitted
+        } else {
+            IsolationLevel::ReadUncommitted
         };
+        let mut fetch = TopicFetch::new(&self.topic, TopicId(self.topic_id));
+        for PartitionRead { partition, offset, max_bytes } in partitions {
+            fetch = fetch.partition(partition, offset, max_bytes);
+        }
+        let request = fetch.isolation(isolation).wait_for(1, FETCH_WAIT_MS).into_request();
+
         let Some(response) = send(&self.own, leader, &request, deadline).await else {
             return BTreeMap::new();
         };

@@ -10,12 +10,11 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use futures_util::future::join_all;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::fetch_request::FetchPartition;
 use ottla_protocol::messages::fetch_response::PartitionData;
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, Offset};
 
 use super::budget::{Budget, Stop};
-use super::leaders::{ByPartition, Leaders, check, size_of_records};
+use super::leaders::{ByPartition, Leaders, PartitionRead, check, size_of_records};
 use super::reader::{Reader, Selection};
 use super::record::Record;
 use crate::HttpError;
@@ -102,21 +101,20 @@ impl Scan {
     }
 
     /// Selects the partitions for one round, starting with those that hold back the merge.
-    fn next_fetches(&self) -> BTreeMap<BrokerId, Vec<FetchPartition>> {
+    fn next_fetches(&self) -> BTreeMap<BrokerId, Vec<PartitionRead>> {
         let mut readers: Vec<&Reader> = self.readers.iter().filter(|reader| reader.needs_fetch()).collect();
         readers.sort_by_key(|reader| self.rank(reader.reached_timestamp));
-        let mut fetches: BTreeMap<BrokerId, Vec<FetchPartition>> = BTreeMap::new();
+        let mut fetches: BTreeMap<BrokerId, Vec<PartitionRead>> = BTreeMap::new();
         let mut size = 0;
         for reader in readers {
             size += reader.fetch_size;
             if size > ROUND_SIZE_MAX {
                 break;
             }
-            fetches.entry(reader.leader).or_default().push(FetchPartition {
+            fetches.entry(reader.leader).or_default().push(PartitionRead {
                 partition: reader.partition,
-                fetch_offset: reader.fetch_offset(&self.selection),
-                partition_max_bytes: reader.fetch_size as i32,
-                ..Default::default()
+                offset: Offset(reader.fetch_offset(&self.selection)),
+                max_bytes: reader.fetch_size as i32,
             });
         }
         fetches

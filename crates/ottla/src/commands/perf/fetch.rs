@@ -11,15 +11,15 @@ use std::time::Instant;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use ottla_client::{Address, ConnectionOptions, IsolationLevel, OffsetSpec, TopicPartition};
+use ottla_client::{Address, ConnectionOptions, IsolationLevel, OffsetSpec, TopicFetch, TopicPartition};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame::decode_response_head;
 use ottla_protocol::messages::Message;
-use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::fetch_response::FetchResponse;
 use ottla_protocol::record::batches;
-use ottla_protocol::types::{Offset, Uuid};
+use ottla_protocol::types::{Offset, TopicId, Uuid};
 use ottla_protocol::wire::Reader;
 use tokio::task::JoinSet;
 
@@ -32,8 +32,6 @@ use crate::cli::PerfConsumeOptions;
 
 /// Maximum time in milliseconds that the broker waits for `min_bytes`.
 const WAIT_MS: i32 = 500;
-/// Epoch of a fetch without a session.
-const SESSIONLESS: i32 = -1;
 
 /// An offset range of one partition.
 #[derive(Clone, Copy, Debug)]
@@ -154,23 +152,10 @@ struct FetchEncoder {
 
 impl FetchEncoder {
     fn frame(&self, partition: i32, offset: Offset) -> anyhow::Result<Bytes> {
-        let request = FetchRequest {
-            max_wait_ms: WAIT_MS,
-            min_bytes: self.options.min_bytes,
-            max_bytes: self.options.max_bytes,
-            session_epoch: SESSIONLESS,
-            topics: vec![FetchTopic {
-                topic: self.topic.to_string(),
-                topic_id: self.topic_id,
-                partitions: vec![FetchPartition {
-                    partition,
-                    fetch_offset: offset.0,
-                    partition_max_bytes: self.options.max_bytes,
-                    ..Default::default()
-                }],
-            }],
-            ..Default::default()
-        };
+        let request = TopicFetch::new(&self.topic, TopicId(self.topic_id))
+            .partition(partition, offset, self.options.max_bytes)
+            .wait_for(self.options.min_bytes, WAIT_MS)
+            .into_request();
         encode(&request, self.version)
     }
 }
