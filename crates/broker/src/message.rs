@@ -7,9 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::Monotonic;
-use ottla_protocol::types::{DirectoryId, Offset, PartitionId, ProducerId};
+use ottla_protocol::types::{DirectoryId, Offset, PartitionId, ProducerId, TopicPartition};
 use ottla_storage::journal::Journal;
-use ottla_storage::layout::TopicPartition;
 
 use crate::request::route::{Quota, route};
 use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};

@@ -22,7 +22,7 @@ pub use coordinator::TransactionCoordinator;
 pub use describe::empty_list_response;
 pub use interface::{
     AbortCause, AbortedTransaction, Effect, Input, MarkerOutcome, MarkerToken, Markers, ProducerIds,
-    TopicPartition, TransactionRequest, TransactionResponse, TxnPartitions, VerifiedPartition,
+    TransactionRequest, TransactionResponse, TxnPartitions, VerifiedPartition,
 };
 pub use record::LoadError;
 

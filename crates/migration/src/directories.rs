@@ -9,12 +9,12 @@ mod conversion;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use ottla_protocol::types::{BrokerId, DirectoryId, TopicId};
+use ottla_protocol::types::{BrokerId, DirectoryId, TopicId, TopicPartition};
 use ottla_storage::StorageError;
 use ottla_storage::io::{Disk, DiskLock, EntryKind};
 use ottla_storage::layout::{
     CLUSTER_METADATA_DIR, LOCK, META_PROPERTIES, REMOTE_LOG_INDEX_CACHE, ReplicaDirKind, ReplicaDirName,
-    SnapshotName, TopicPartition,
+    SnapshotName,
 };
 use ottla_storage::log_dir::MetaProperties;
 use ottla_storage::partition_metadata::{self, PartitionMetadata};

@@ -17,9 +17,8 @@ mod observer;
 mod tests;
 mod writes;
 
-use ottla_protocol::types::{BrokerId, DirectoryId};
+use ottla_protocol::types::{BrokerId, DirectoryId, TopicPartition};
 use ottla_replication::quorum::VoterEndpoint;
-use ottla_storage::layout::TopicPartition;
 
 pub use self::actor::{Actor, NewCluster};
 pub use self::decision::next_step;

@@ -10,24 +10,19 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ottla_client as client;
 use ottla_protocol::messages::metadata_response::MetadataResponsePartition;
-use ottla_protocol::types::BrokerId;
-use serde::{Deserialize, Serialize};
+use ottla_protocol::types::{BrokerId, TopicPartition};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::health::ReplicaState;
 
-/// One partition of a topic.
-#[derive(Debug, Serialize)]
-pub struct TopicPartition {
-    /// The name of the topic.
-    pub topic: String,
-    /// The index.
-    pub partition: i32,
-}
-
-impl From<&client::TopicPartition> for TopicPartition {
-    fn from(partition: &client::TopicPartition) -> Self {
-        Self { topic: partition.topic.to_string(), partition: partition.partition }
-    }
+/// Serializes each partition as `{"topic": "orders", "partition": 0}`.
+fn serialize_partitions<S: Serializer>(
+    partitions: &[TopicPartition],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let to_json =
+        |name: &TopicPartition| serde_json::json!({ "topic": name.topic, "partition": name.partition });
+    serializer.collect_seq(partitions.iter().map(to_json))
 }
 
 /// A topic that has just been created.
@@ -166,6 +161,7 @@ pub struct Member {
     /// The client's address, as the coordinator reports it.
     pub host: String,
     /// The assigned partitions.
+    #[serde(serialize_with = "serialize_partitions")]
     pub assignment: Vec<TopicPartition>,
 }
 
@@ -178,7 +174,7 @@ impl Member {
             instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
             host: member.host.clone(),
-            assignment: member.assignment.iter().take(partitions_max).map(Into::into).collect(),
+            assignment: member.assignment.iter().take(partitions_max).cloned().collect(),
         }
     }
 }
@@ -220,6 +216,7 @@ pub struct Transaction {
     /// The start of the latest transaction.
     pub started: Option<i64>,
     /// The partitions that have no marker yet.
+    #[serde(serialize_with = "serialize_partitions")]
     pub partitions: Vec<TopicPartition>,
 }
 
@@ -235,7 +232,7 @@ impl From<&client::TransactionDescription> for Transaction {
             producer_epoch: described.producer_epoch.0,
             timeout_ms: millis(described.timeout),
             started: described.started.map(|at| at.0),
-            partitions: described.partitions.iter().map(Into::into).collect(),
+            partitions: described.partitions.clone(),
         }
     }
 }

@@ -25,7 +25,7 @@ use ottla_protocol::random::Random;
 use ottla_protocol::record::control::{EndTransactionMarker, TransactionResult};
 use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression, RecordHeader};
 use ottla_protocol::time::{Now, Timestamp};
-use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
 use ottla_storage::append::{AppendContext, AppendOrigin, FollowerContext, LeaderBatch};
 use ottla_storage::checkpoint::{read_offsets, write_offsets};
 use ottla_storage::compaction::{
@@ -35,7 +35,7 @@ use ottla_storage::config::{CleanupPolicy, CompactionConfig, LogConfig};
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::io::{Disk, OpenMode};
-use ottla_storage::layout::{CLEANER_CHECKPOINT, ReplicaDirKind, ReplicaDirName, TopicPartition};
+use ottla_storage::layout::{CLEANER_CHECKPOINT, ReplicaDirKind, ReplicaDirName};
 use ottla_storage::log::{Log, OpenContext};
 use ottla_storage::recovery::OnCorruption;
 
@@ -77,7 +77,7 @@ fn run(words: &[&str]) -> Outcome<()> {
 }
 
 fn topic(seed: u64) -> TopicPartition {
-    TopicPartition::new(&format!("log{seed}"), 0)
+    TopicPartition::new(format!("log{seed}"), 0)
 }
 
 /// The config and workload parameters that vary between the logs.

@@ -13,11 +13,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicPartition};
 
 use crate::error::StorageError;
 use crate::io::{Disk, read_file, replace_file};
-use crate::layout::TopicPartition;
 use crate::leader_epochs::EpochEntry;
 
 /// Maximum size of a checkpoint file in bytes. 200,000 partitions with the longest names take only 60 MB.
@@ -49,7 +48,7 @@ pub fn read_offsets(
     let Some(bytes) = read_file(disk, path, FILE_SIZE_MAX)? else { return Ok(BTreeMap::new()) };
     let entries = parse(&bytes, "a topic, a partition and an offset", |fields| match fields {
         [topic, partition, offset] => {
-            Some((TopicPartition::new(topic, number(partition)?), Offset(number(offset)?)))
+            Some((TopicPartition::new(*topic, number(partition)?), Offset(number(offset)?)))
         }
         _ => None,
     })?;

@@ -18,9 +18,8 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use ottla_protocol::types::{Offset, Uuid};
+use ottla_protocol::types::{Offset, TopicPartition, Uuid};
 
 /// Identity of a log directory and of its cluster.
 pub const META_PROPERTIES: &str = "meta.properties";
@@ -304,29 +303,6 @@ impl fmt::Display for FileName {
     }
 }
 
-/// A topic name and partition index, as used in directory names and checkpoint files.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TopicPartition {
-    /// The topic's name.
-    pub topic: Arc<str>,
-    /// Index of the partition in its topic, from 0.
-    pub partition: i32,
-}
-
-impl TopicPartition {
-    /// Creates the name of partition `partition` of `topic`.
-    #[must_use]
-    pub fn new(topic: &str, partition: i32) -> Self {
-        Self { topic: topic.into(), partition }
-    }
-}
-
-impl fmt::Display for TopicPartition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.topic, self.partition)
-    }
-}
-
 /// Role of a replica's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ReplicaDirKind {
@@ -514,7 +490,7 @@ mod tests {
     #[test]
     fn long_topic_is_truncated_only_in_delete_and_stray_names() {
         let id = Uuid::from_u128(u128::MAX);
-        let name = |kind| ReplicaDirName::suffixed(TopicPartition::new(&"t".repeat(249), 10), kind, id);
+        let name = |kind| ReplicaDirName::suffixed(TopicPartition::new("t".repeat(249), 10), kind, id);
         assert_eq!(name(ReplicaDirKind::Delete).as_str().len(), 255);
         assert_eq!(name(ReplicaDirKind::Stray).as_str().len(), 255);
         assert!(

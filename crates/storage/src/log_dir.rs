@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{Offset, TopicPartition};
 
 use crate::checkpoint::{self, CheckpointError};
 use crate::clean_shutdown;
@@ -14,7 +14,7 @@ use crate::io::{Disk, DiskLock, DiskSpace, EntryKind};
 use crate::journal;
 use crate::layout::{
     CLEANER_CHECKPOINT, CLUSTER_METADATA_DIR, HIGH_WATERMARK_CHECKPOINT, LOCK, LOG_START_OFFSET_CHECKPOINT,
-    META_PROPERTIES, RECOVERY_POINT_CHECKPOINT, REMOTE_LOG_INDEX_CACHE, ReplicaDirName, TopicPartition,
+    META_PROPERTIES, RECOVERY_POINT_CHECKPOINT, REMOTE_LOG_INDEX_CACHE, ReplicaDirName,
 };
 pub use crate::meta_properties::{MetaProperties, MetaPropertiesError};
 

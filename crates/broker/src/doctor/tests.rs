@@ -4,12 +4,11 @@ use std::io::IoSlice;
 
 use ottla_protocol::record::{BatchBuilder, BatchOptions};
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{Offset, TopicId, Uuid};
+use ottla_protocol::types::{Offset, TopicId, TopicPartition, Uuid};
 use ottla_storage::config::LogConfig;
 use ottla_storage::io::OpenMode;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::journal::{Journal, JournalContents};
-use ottla_storage::layout::TopicPartition;
 use ottla_storage::log::Log;
 use ottla_storage::log_dir::{CheckpointKind, LogDir, MetaProperties};
 

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use ottla_metadata::config::LogManagerConfig;
 use ottla_protocol::time::Monotonic;
-use ottla_protocol::types::Offset;
-use ottla_storage::layout::TopicPartition;
+use ottla_protocol::types::{Offset, TopicPartition};
 use ottla_storage::log_dir::{CheckpointKind, Checkpoints as StoredCheckpoints, LogDir};
 
 use super::job::{CheckpointFile, Work};

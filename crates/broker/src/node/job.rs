@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{Offset, TopicPartition};
 use ottla_storage::io::Disk;
-use ottla_storage::layout::TopicPartition;
 use ottla_storage::log::FlushTicket;
 use ottla_storage::log_dir::{CheckpointKind, LogDir};
 use ottla_storage::{StorageError, incarnation};

@@ -13,11 +13,11 @@ use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::message::{Request, Response};
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{BrokerId, DirectoryId, Offset, ProducerId, TopicId, Uuid};
+use ottla_protocol::types::{BrokerId, DirectoryId, Offset, ProducerId, TopicId, TopicPartition, Uuid};
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::journal::Journal;
-use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
+use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
 use ottla_storage::remote::RemoteStorage;
 use ottla_storage::remote::simulated::SimulatedStore;
 
@@ -358,7 +358,7 @@ impl BrokerHost {
         }
         let missing = (checkpoints.iter())
             .filter(|it| self.options.is_cluster_mode && !exists(&it.topic, it.partition))
-            .map(|it| (TopicPartition::new(&it.topic, it.partition), it.recovery_point))
+            .map(|it| (TopicPartition::new(&*it.topic, it.partition), it.recovery_point))
             .collect();
         let directory_id = DirectoryId(Uuid::from_u128(self.options.first_directory_id + index as u128));
         let is_offline = self.options.offline_dir == Some(index);

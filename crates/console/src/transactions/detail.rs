@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
-use ottla_reports::json::{TopicPartition, Transaction, TransactionListing};
+use ottla_protocol::types::TopicPartition;
+use ottla_reports::json::{Transaction, TransactionListing};
 use serde::Deserialize;
 
 use super::{is_open, state_badge};
@@ -88,7 +89,7 @@ async fn load(session: &Session, id: &str) -> Result<Transaction, HttpError> {
 fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<&str, Vec<i32>> {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for TopicPartition { topic, partition } in partitions {
-        topics.entry(topic.as_str()).or_default().push(*partition);
+        topics.entry(&**topic).or_default().push(*partition);
     }
     topics
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::types::TopicPartition;
+
 use super::coordinator::{Transaction, TransactionCoordinator};
 use super::error::describe_error;
-use super::interface::TopicPartition;
 use super::state::TransactionState;
 use crate::messages::{
     DescribedTopic, ErrorCode, ListTransactionsRequest, ListTransactionsResponse, ListedTransaction,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
 
 use crate::host::{AppendToken, Record, RequestToken};
 use crate::messages::{
@@ -19,15 +19,6 @@ pub trait ProducerIds {
     /// Errors: the error code for the client if no id is available. Kafka returns
     /// COORDINATOR_LOAD_IN_PROGRESS while it fetches the next block.
     fn next_producer_id(&mut self) -> Result<ProducerId, ErrorCode>;
-}
-
-/// A topic partition, identified by topic name as in the transaction log.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TopicPartition {
-    /// The topic's name.
-    pub topic: String,
-    /// Index of the partition in its topic.
-    pub partition: i32,
 }
 
 /// The partitions to add to or verify in one transaction. They come from one transaction of an

@@ -6,9 +6,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_protocol::types::TopicPartition;
+
 use super::coordinator::{Done, TimerKey, TransactionCoordinator};
 use super::end::result_of;
-use super::interface::{Effect, MarkerOutcome, MarkerToken, Markers, TopicPartition};
+use super::interface::{Effect, MarkerOutcome, MarkerToken, Markers};
 use super::metadata::Metadata;
 use crate::messages::ErrorCode;
 use crate::timers::Entry;

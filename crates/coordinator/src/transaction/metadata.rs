@@ -6,9 +6,8 @@
 use std::collections::BTreeSet;
 
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{ProducerEpoch, ProducerId};
+use ottla_protocol::types::{ProducerEpoch, ProducerId, TopicPartition};
 
-use super::interface::TopicPartition;
 use super::state::TransactionState;
 use crate::messages::ErrorCode;
 

@@ -1,13 +1,13 @@
 //! Encoding of the records of `__transaction_state`. Source: Kafka `TransactionLog`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ottla_protocol::message::{Message, StoredRecord};
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{Offset, ProducerEpoch, ProducerId};
+use ottla_protocol::types::{Offset, ProducerEpoch, ProducerId, TopicPartition};
 use ottla_protocol::wire::{DecodeError, Reader};
 
-use super::interface::TopicPartition;
 use super::metadata::Metadata;
 use super::state::TransactionState;
 use crate::host::Record;
@@ -110,7 +110,8 @@ pub(super) fn decode(
 fn metadata(value: TransactionLogValue, state: TransactionState) -> Metadata {
     let topics = value.transaction_partitions.unwrap_or_default();
     let partitions = topics.into_iter().flat_map(|PartitionsSchema { topic, partition_ids }| {
-        partition_ids.into_iter().map(move |partition| TopicPartition { topic: topic.clone(), partition })
+        let topic = Arc::<str>::from(topic);
+        partition_ids.into_iter().map(move |partition| TopicPartition::new(Arc::clone(&topic), partition))
     });
     Metadata {
         state,

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{Offset, TopicPartition};
 use ottla_storage::StorageError;
 use ottla_storage::checkpoint::{CheckpointError, read_epochs, read_offsets, write_offsets};
 use ottla_storage::io::{Disk, OpenMode};
 use ottla_storage::layout::{
     CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LEADER_EPOCH_CHECKPOINT, LOG_START_OFFSET_CHECKPOINT,
-    RECOVERY_POINT_CHECKPOINT, ReplicaDirKind, TopicPartition, log_start_marker_name, parse_log_start_marker,
+    RECOVERY_POINT_CHECKPOINT, ReplicaDirKind, log_start_marker_name, parse_log_start_marker,
     parse_truncation_marker,
 };
 

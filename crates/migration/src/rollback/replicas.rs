@@ -7,12 +7,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use ottla_protocol::types::TopicId;
+use ottla_protocol::types::{TopicId, TopicPartition};
 use ottla_storage::StorageError;
 use ottla_storage::io::{Disk, Entry, EntryKind, read_file, replace_file};
-use ottla_storage::layout::{
-    CLUSTER_METADATA_DIR, PARTITION_METADATA, ReplicaDirKind, ReplicaDirName, TopicPartition,
-};
+use ottla_storage::layout::{CLUSTER_METADATA_DIR, PARTITION_METADATA, ReplicaDirKind, ReplicaDirName};
 use ottla_storage::partition_metadata::{self, PartitionMetadata};
 
 use super::node::LocalNode;
@@ -89,7 +87,7 @@ impl Placement {
         for (name, topic) in topics.iter() {
             for (&index, _) in topic.replicas.iter().filter(|(_, replicas)| replicas.len() > 1) {
                 if topic.is_assigned(index, node.id)
-                    && !self.kept.contains_key(&TopicPartition::new(name, index))
+                    && !self.kept.contains_key(&TopicPartition::new(name.as_str(), index))
                 {
                     missing.entry(name.clone()).or_default().insert(index);
                 }

@@ -1,7 +1,6 @@
 //! The decision of a node's next step: a pure function of its directories and the znodes.
 
-use ottla_protocol::types::BrokerId;
-use ottla_storage::layout::TopicPartition;
+use ottla_protocol::types::{BrokerId, TopicPartition};
 
 use super::logs::Logs;
 use super::{Admission, Candidate, Step, VOTER_COUNT};

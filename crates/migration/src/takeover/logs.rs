@@ -1,7 +1,6 @@
 //! The comparison of a node's replica directories with the partitions that ZooKeeper assigns to it.
 
-use ottla_protocol::types::{BrokerId, TopicId};
-use ottla_storage::layout::TopicPartition;
+use ottla_protocol::types::{BrokerId, TopicId, TopicPartition};
 
 use crate::directories::{Directories, Replica};
 use crate::import::Import;
@@ -47,7 +46,7 @@ impl Logs<'_> {
         let is_of_kafka = self.dirs.first_of_version(0).is_some();
         for topic in self.import.image.topics.iter() {
             for (index, state) in topic.partitions.iter() {
-                let partition = TopicPartition::new(&topic.name, *index);
+                let partition = TopicPartition::new(&*topic.name, *index);
                 let stored = replicas.get(&partition);
                 let is_own = |id| id == topic.id || is_of_kafka && self.is_id_obsolete(&partition);
                 if !stored.is_some_and(|id| id.is_none_or(is_own)) && self.is_in_sync(&partition) {

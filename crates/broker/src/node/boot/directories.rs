@@ -12,14 +12,13 @@ use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::{Now, Timestamp};
-use ottla_protocol::types::{BrokerId, DirectoryId, Offset, TopicId};
+use ottla_protocol::types::{BrokerId, DirectoryId, Offset, TopicId, TopicPartition};
 use ottla_storage::StorageError;
 use ottla_storage::io::Disk;
 use ottla_storage::io::overlay::OverlayDisk;
 use ottla_storage::journal::Journal;
 use ottla_storage::layout::{
     CLUSTER_METADATA_DIR, FileKind, FileName, PARTITION_METADATA, ReplicaDirKind, ReplicaDirName,
-    TopicPartition,
 };
 use ottla_storage::log_dir::{Checkpoints, CleanShutdown, LogDir, LogDirError, MetaProperties};
 use ottla_storage::meta_properties::check_agreement;
@@ -212,7 +211,7 @@ fn irreplaceable_replica(
     image.topics.iter().find_map(|topic| {
         topic.partitions.iter().find_map(|(index, partition)| {
             let id = partition.directory(node_id).unwrap_or(DirectoryId::MIGRATING);
-            let name = TopicPartition::new(&topic.name, *index);
+            let name = TopicPartition::new(&*topic.name, *index);
             let is_irreplaceable = partition.depends_on(node_id)
                 && !(present.contains(&name) || present_ids.contains(&id))
                 && !given_up.contains(&id.to_string());

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use ottla_metadata::image::{MetadataImage, PartitionRegistration};
-use ottla_protocol::types::{BrokerId, TopicId};
+use ottla_protocol::types::{BrokerId, TopicId, TopicPartition};
 use ottla_storage::StorageError;
 use ottla_storage::io::{Disk, replace_file};
-use ottla_storage::layout::{PARTITION_METADATA, ReplicaDirKind, ReplicaDirName, TopicPartition};
+use ottla_storage::layout::{PARTITION_METADATA, ReplicaDirKind, ReplicaDirName};
 use ottla_storage::log_dir::{CheckpointKind, Checkpoints, LogDir};
 use ottla_storage::partition_metadata::{self, PartitionMetadata};
 

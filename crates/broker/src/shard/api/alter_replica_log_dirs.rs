@@ -11,8 +11,8 @@ use ottla_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
 };
 use ottla_protocol::time::Now;
-use ottla_protocol::types::{PartitionId, Uuid};
-use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
+use ottla_protocol::types::{PartitionId, TopicPartition, Uuid};
+use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
 
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;

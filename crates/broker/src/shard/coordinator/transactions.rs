@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_coordinator::transaction::{
     AbortCause, AbortedTransaction, AppendToken, Effect, Input, MarkerOutcome, MarkerToken, Markers,
-    RequestToken, TopicPartition, TransactionCoordinator, TransactionRequest, TransactionResponse,
+    RequestToken, TransactionCoordinator, TransactionRequest, TransactionResponse,
 };
 use ottla_metadata::features::TRANSACTION_VERSION;
 use ottla_metadata::topic_name::TRANSACTION_STATE;
@@ -16,7 +16,7 @@ use ottla_protocol::messages::write_txn_markers_request::{
 use ottla_protocol::messages::write_txn_markers_response::WriteTxnMarkersResponse;
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{BrokerId, Offset, PartitionId, ProducerId, TopicId};
+use ottla_protocol::types::{BrokerId, Offset, PartitionId, ProducerId, TopicId, TopicPartition};
 
 use super::loader::ReplayError;
 use super::producer_ids::ProducerIds;

@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{Offset, PartitionId, Uuid};
+use ottla_protocol::types::{Offset, PartitionId, TopicPartition, Uuid};
 use ottla_storage::io::StorageError;
-use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
+use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
 use ottla_storage::log::{CachedRead, Log, OpenContext, ReadError, ReadRequest, Unlink};
 use ottla_storage::recovery::OnCorruption;
 
@@ -186,7 +186,7 @@ impl ReplicaManager {
         else {
             return;
         };
-        let name = TopicPartition::new(partition.topic(), id.partition);
+        let name = TopicPartition::new(Arc::clone(partition.topic()), id.partition);
         let name = ReplicaDirName::suffixed(name, ReplicaDirKind::Future, unique_id);
         let partition_dir = self.logs.dirs().get(log_dir).path.join(name.as_str());
         let config = Arc::clone(&partition.topic_config().log);
@@ -753,7 +753,7 @@ impl ReplicaManager {
     /// later records, so it must not become the replica again automatically.
     fn mark_stray(&self, id: PartitionId, mut original: Log, unique_id: Uuid) {
         let Some(partition) = self.partitions.get(&id) else { return };
-        let name = TopicPartition::new(partition.topic(), id.partition);
+        let name = TopicPartition::new(Arc::clone(partition.topic()), id.partition);
         let name = ReplicaDirName::suffixed(name, ReplicaDirKind::Stray, unique_id);
         let stray = original.dir().with_file_name(name.as_str());
         match original.rename_dir(&stray) {

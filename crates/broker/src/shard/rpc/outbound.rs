@@ -7,11 +7,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_coordinator::transaction::{MarkerToken, TopicPartition};
+use ottla_coordinator::transaction::MarkerToken;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame::{self, FRAME_LENGTH_SIZE};
 use ottla_protocol::message::Request;
-use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, ProducerId};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, ProducerId, TopicPartition};
 use ottla_protocol::wire::Reader;
 
 use super::share::{CallPart, SharePartitionId};

@@ -7,7 +7,7 @@
 //! the same; and to 0, and `nil` did. Then the ids expired.
 
 use ottla_coordinator::transaction::{
-    Effect, Input, MarkerOutcome, ProducerIds, Record, RequestToken, TopicPartition, TransactionCoordinator,
+    Effect, Input, MarkerOutcome, ProducerIds, Record, RequestToken, TransactionCoordinator,
     TransactionRequest, TransactionResponse, TxnPartitions,
 };
 use ottla_metadata::config::TransactionConfig;
@@ -19,7 +19,7 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::record::{batches, records};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
-use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
 
 const LOG: &[u8] = include_bytes!("../../fixtures/transaction_state_4_3_1.log");
 
@@ -139,7 +139,7 @@ impl Twin {
             transactional_id: id.to_owned(),
             producer_id: ProducerId(producer_id),
             producer_epoch: ProducerEpoch(epoch),
-            partitions: vec![TopicPartition { topic: topic.to_owned(), partition }],
+            partitions: vec![TopicPartition::new(topic, partition)],
         };
         let client_transaction_version = if level == 2 { 2 } else { 0 };
         let request = TransactionRequest::AddPartitions { partitions, client_transaction_version };

@@ -22,8 +22,8 @@ use std::collections::VecDeque;
 
 use ottla_coordinator::group::BatchContents;
 use ottla_coordinator::transaction::{
-    Effect, Input, MarkerOutcome, MarkerToken, Markers, Record, RequestToken, TopicPartition,
-    TransactionCoordinator, TransactionRequest, TransactionResponse, TxnPartitions,
+    Effect, Input, MarkerOutcome, MarkerToken, Markers, Record, RequestToken, TransactionCoordinator,
+    TransactionRequest, TransactionResponse, TxnPartitions,
 };
 use ottla_metadata::config::TransactionConfig;
 use ottla_protocol::error::ErrorCode;
@@ -34,7 +34,7 @@ use ottla_protocol::messages::list_transactions_request::ListTransactionsRequest
 use ottla_protocol::messages::transaction_log_key::TransactionLogKey;
 use ottla_protocol::messages::transaction_log_value::TransactionLogValue;
 use ottla_protocol::record::control::TransactionResult;
-use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
 
 use crate::host::{EPOCH_MS, Host, Ids, Output, Transactions, records_of};
 use crate::script::{Words, compare, error_of, log_command, millis, words};
@@ -302,7 +302,7 @@ fn partitions(words: &Words<'_>) -> TxnPartitions {
         partitions: words
             .partitions()
             .into_iter()
-            .map(|(topic, partition)| TopicPartition { topic, partition })
+            .map(|(topic, partition)| TopicPartition::new(topic, partition))
             .collect(),
     }
 }

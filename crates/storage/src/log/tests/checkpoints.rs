@@ -5,11 +5,10 @@ use std::path::Path;
 
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{Offset, TopicPartition};
 
 use crate::checkpoint::{read_offsets, write_offsets};
 use crate::io::Disk;
-use crate::layout::TopicPartition;
 use crate::testing::*;
 
 const CHECKPOINT: &str = "/data/checkpoint";

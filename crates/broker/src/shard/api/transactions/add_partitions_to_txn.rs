@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_coordinator::transaction::{
-    TopicPartition, TransactionRequest, TransactionResponse, TxnPartitions, VerifiedPartition,
+    TransactionRequest, TransactionResponse, TxnPartitions, VerifiedPartition,
 };
 use ottla_metadata::topic_name::is_internal;
 use ottla_protocol::error::ErrorCode;
@@ -15,7 +15,7 @@ use ottla_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnTopicResult,
 };
 use ottla_protocol::time::Now;
-use ottla_protocol::types::{ProducerEpoch, ProducerId};
+use ottla_protocol::types::{ProducerEpoch, ProducerId, TopicPartition};
 
 use super::MergeState;
 use crate::request::RequestOrigin;
@@ -37,7 +37,7 @@ pub(crate) enum TransactionEntry {
 }
 
 pub(super) fn partition(topic: &str, partition: i32) -> TopicPartition {
-    TopicPartition { topic: topic.to_owned(), partition }
+    TopicPartition::new(topic, partition)
 }
 
 pub(super) fn add_partitions(

@@ -16,9 +16,9 @@ use std::time::Duration;
 use ottla_metadata::topic_name::is_internal;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::TopicId;
+use ottla_protocol::types::{TopicId, TopicPartition};
 use ottla_storage::io::Disk;
-use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
+use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
 use ottla_storage::log::{Log, LogFence, OpenContext, Patch};
 use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
 
@@ -218,7 +218,7 @@ impl Partition {
     /// Renames the directory of a deleted topic that has the new log's name, and creates the log.
     fn replace_stray_dir(&mut self, disk: &Arc<dyn Disk>, found: TopicId, now: Now) {
         let Some(task) = self.open_task(now) else { return };
-        let name = TopicPartition::new(&self.topic, self.id.partition);
+        let name = TopicPartition::new(&*self.topic, self.id.partition);
         let stray = ReplicaDirName::suffixed(name, ReplicaDirKind::Stray, found.0);
         tracing::warn!(partition = self.name(), %stray, "renaming a directory that belongs to another topic id");
         let renamed = disk.rename(&task.partition_dir, &task.partition_dir.with_file_name(stray.as_str()));
