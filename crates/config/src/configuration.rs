@@ -8,7 +8,6 @@ use anyhow::{Context, ensure};
 use ottla_client::Address;
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, StaticConfig};
 use ottla_metadata::features::MetadataVersion;
-use ottla_migration::ensemble::EnsembleConfig;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_protocol::scram::ScramMechanism;
 use ottla_security::jvm;
@@ -25,6 +24,7 @@ use super::{
 };
 use crate::ephemeral::{self, TemporaryDirectory};
 use crate::secure_mode::{SecureMode, SecureOptions};
+use crate::zookeeper::ZooKeeperSettings;
 
 /// The defaults of a partial configuration, besides [`REPLICATION_DEFAULTS`]: a combined broker and
 /// controller.
@@ -61,7 +61,7 @@ pub struct Configuration {
     /// The addresses of `--join`.
     pub seeds: Option<Vec<Address>>,
     /// The connection settings of a ZooKeeper configuration.
-    pub(crate) zookeeper: Option<EnsembleConfig>,
+    pub(crate) zookeeper: Option<ZooKeeperSettings>,
     pub(super) has_default_controller_port: bool,
     /// The listener whose security the added controller listener of a ZooKeeper configuration has.
     pub(super) controller_model: Option<String>,
@@ -81,17 +81,18 @@ pub struct Configuration {
 
 impl Configuration {
     /// Merges the layers, resolves the placeholders and validates each value. Nothing is written or logged.
+    /// A node also has settings from its takeover, which `load_configuration` of `ottla_migration` adds.
     ///
     /// Errors: a file cannot be read or parsed, a placeholder cannot be resolved, a value is invalid or
     /// unsupported, or the options contradict each other.
-    pub fn load(options: &Options) -> anyhow::Result<Self> {
+    pub fn parse(options: &Options) -> anyhow::Result<Self> {
         let mut rejected = Vec::new();
-        let loaded = Self::load_without_rejected(options, &mut rejected);
-        rejected.into_iter().next().map_or(loaded, |first| Err(first.error))
+        let parsed = Self::parse_without_rejected(options, &mut rejected);
+        rejected.into_iter().next().map_or(parsed, |first| Err(first.error))
     }
 
-    /// Like [`Self::load`], but moves each setting that is invalid by itself to `rejected`, and continues.
-    pub fn load_without_rejected(options: &Options, rejected: &mut Vec<Rejected>) -> anyhow::Result<Self> {
+    /// Like [`Self::parse`], but moves each setting that is invalid by itself to `rejected`, and continues.
+    pub fn parse_without_rejected(options: &Options, rejected: &mut Vec<Rejected>) -> anyhow::Result<Self> {
         let (options, topics) = ephemeral::complete(options)?;
         let options = &*options;
         let (environment, flags) = (&options.environment, Flags::parse(options)?);
@@ -150,13 +151,13 @@ impl Configuration {
             }
             _ => None,
         };
-        let zookeeper = has_zookeeper.then(|| zookeeper::ensemble(environment, &settings, &jvm_properties));
+        let zookeeper = has_zookeeper.then(|| ZooKeeperSettings::new(environment, &settings));
         review::review(&mut settings, has_zookeeper, &mut warnings, rejected);
 
         let declared_topics = declared_topics::parse(environment, &mut warnings);
         let default_cluster_id = flags::variable(environment, "OTTLA_DEFAULT_CLUSTER_ID");
         default_cluster_id.iter().try_for_each(flags::check_cluster_id)?;
-        let mut configuration = Self {
+        Ok(Self {
             settings,
             warnings,
             is_kafka_configuration,
@@ -175,10 +176,7 @@ impl Configuration {
             declared_topics,
             jvm_properties,
             environment: environment.clone(),
-        };
-        configuration.adopt_node_state();
-        configuration.adopt_listener_configs()?;
-        Ok(configuration)
+        })
     }
 
     /// Returns the keys and values of all layers.

@@ -8,7 +8,7 @@
 //! | `KAFKA_*`, then the variables of flags | `variables`, `confluent`, `bitnami`, `flags` |
 //! | flags | `flags`, `listeners` |
 //! | `--set` | `configuration` |
-//! | the listeners' dynamic configs from ZooKeeper | `imported` |
+//! | the listeners' dynamic configs from ZooKeeper | `ottla_migration::configuration` |
 //!
 //! A configuration whose file or environment sets `process.roles` is a *Kafka configuration*: it gets Kafka's
 //! defaults, and its directories are formatted only with a cluster id. Any other is *partial*: it keeps the
@@ -40,16 +40,16 @@ mod ephemeral;
 mod flags;
 mod formatting;
 pub mod hosts;
-mod imported;
 mod jvm_options;
 mod listeners;
 pub mod mounts;
-mod node_state;
+pub mod problem;
 mod providers;
 pub mod remote_storage;
 pub mod review;
 mod secure_mode;
 mod settings;
+pub mod translation;
 mod values;
 mod variable_names;
 mod variables;
@@ -57,19 +57,16 @@ mod zookeeper;
 
 use std::path::PathBuf;
 
-use ottla_metadata::config::StaticConfig;
-
 pub use self::check::check_addresses;
 pub use self::configuration::Configuration;
 pub use self::environment::Environment;
 pub use self::ephemeral::TemporaryDirectory;
 pub use self::formatting::{InitialController, directories, is_writable};
-pub use self::imported::StoreCheck;
-pub use self::node_state::directory_paths;
 pub use self::review::Warning;
 pub use self::secure_mode::SecureMode;
 pub use self::settings::Source;
 pub use self::values::EffectiveValue;
+pub use self::zookeeper::ZooKeeperSettings;
 
 /// The startup options of a broker, which correspond to the flags of `ottla serve`.
 ///
@@ -121,15 +118,4 @@ pub struct Options {
     /// The environment variables to read. It is empty by default, so that an embedded broker does not depend
     /// on the variables of its process.
     pub environment: Environment,
-}
-
-impl Options {
-    /// Returns the static configuration, and logs its warnings.
-    ///
-    /// Errors: those of [`Configuration::load`].
-    pub fn into_config(self) -> anyhow::Result<StaticConfig> {
-        let configuration = Configuration::load(&self)?;
-        configuration.log_warnings();
-        Ok(configuration.static_config())
-    }
 }

@@ -9,13 +9,13 @@ use ottla_metadata::config::{
     validate,
 };
 use ottla_metadata::image::ConfigResourceType;
-use ottla_migration::settings::old_key;
 use ottla_protocol::passwords::hide_passwords;
 
 use super::listeners;
 use super::settings::{Setting, Settings, Source};
 use crate::remote_storage::plugin::PluginKeys;
 use crate::remote_storage::{URL_KEY, check_url};
+use crate::translation::old_key;
 
 const NO_EFFECT: &str = "configuration key has no effect";
 

@@ -1,10 +1,10 @@
 //! The effective values of a configuration, as `ottla config check` prints them.
 
 use ottla_metadata::config::{ConfigDef, broker_defs};
-use ottla_migration::settings::{OldKey, old_key};
 use ottla_protocol::passwords::hide_passwords;
 
 use crate::remote_storage::plugin::PluginKeys;
+use crate::translation::{OldKey, old_key};
 use crate::{Configuration, Source, review};
 
 /// The value that a key has at startup. A dynamic config of the cluster may override it.

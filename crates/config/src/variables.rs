@@ -2,13 +2,13 @@
 
 use anyhow::anyhow;
 use ottla_metadata::config::{broker_def, parse_properties};
-use ottla_migration::settings::old_key;
 
 use super::review::{self, Warning};
 use super::settings::{Settings, Source, is_continued};
 use super::variable_names::{is_irrelevant, is_service_variable, key_of, variable_of};
 use super::{Environment, bitnami, confluent, declared_topics, flags, listeners};
 use crate::remote_storage::plugin::{PREFIXES, PluginKeys};
+use crate::translation::old_key;
 
 const PREFIX: &str = "KAFKA_";
 const BITNAMI_PREFIX: &str = "KAFKA_CFG_";

@@ -4,20 +4,21 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::{Context, anyhow, bail, ensure};
-use ottla_migration::ensemble::EnsembleConfig;
-use ottla_migration::problem::Problem;
-use ottla_migration::settings::{KRAFT_MIGRATION_ENABLE, Translation, translate};
+use anyhow::{Context, Error, anyhow, bail, ensure};
 use ottla_protocol::types::BrokerId;
+use ottla_security::kerberos::EnvironmentError;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::layout::META_PROPERTIES;
 use ottla_storage::meta_properties::MetaProperties;
 
+use super::configuration::{REPLICATION_DEFAULTS, inherit_min_isr};
 use super::flags::Flags;
 use super::review::{Rejected, Warning};
 use super::settings::{Settings, Source};
 use super::variables::NO_EFFECT;
 use super::{Configuration, Environment, bitnami, controller_listener};
+use crate::problem::Problem;
+use crate::translation::{KRAFT_MIGRATION_ENABLE, Translation, translate};
 
 pub(super) const CONNECT: &str = "zookeeper.connect";
 const DEFAULT: Source = Source::Default("default with zookeeper.connect");
@@ -26,12 +27,30 @@ const STORED_ID: Source = Source::Default("id in meta.properties");
 const COMMAND_VARIABLES: [&str; 4] =
     ["BROKER_ID_COMMAND", "HOSTNAME_COMMAND", "PORT_COMMAND", "RACK_COMMAND"];
 
+/// The settings of the connection to ZooKeeper, as text. They hold secrets, so there is no `Debug`.
+#[derive(Clone)]
+pub struct ZooKeeperSettings {
+    /// The values of all keys, of which those with the prefix `zookeeper.` apply.
+    pub values: BTreeMap<String, String>,
+    /// The user name and the password from the variables of Bitnami's image, which replace a JAAS file.
+    pub login: Option<(String, String)>,
+}
+
+impl ZooKeeperSettings {
+    /// Errors: the variables of the login are incomplete, or name an unreadable file.
+    pub(super) fn new(environment: &Environment, settings: &Settings) -> anyhow::Result<Self> {
+        let values = settings.iter().map(|(key, setting)| (key.to_owned(), setting.value.clone())).collect();
+        let login = bitnami::zookeeper_user(environment)?.map(|user| (user.name, user.password));
+        Ok(Self { values, login })
+    }
+}
+
 impl Configuration {
     /// Returns the connection settings if this is a ZooKeeper configuration. [`Self::static_config`] then
     /// keeps the keys that a takeover reads, such as `password.encoder.*` and
     /// `inter.broker.protocol.version`.
     #[must_use]
-    pub fn zookeeper(&self) -> Option<&EnsembleConfig> {
+    pub fn zookeeper(&self) -> Option<&ZooKeeperSettings> {
         self.zookeeper.as_ref()
     }
 
@@ -66,6 +85,57 @@ impl Configuration {
         if self.has_default_controller_port {
             controller_listener::set_port(&mut self.settings, port);
         }
+    }
+
+    /// Sets the defaults with which a KRaft node behaves like a broker in ZooKeeper mode.
+    pub fn set_zookeeper_mode_defaults(&mut self) {
+        // A broker in ZooKeeper mode waits for a controller without a limit, so nodes may start days apart.
+        self.settings.set("initial.broker.registration.timeout.ms", i32::MAX.to_string(), &DEFAULT);
+        // Such a broker also needs only ClusterAction, where a KRaft node must be a super user.
+        self.settings.set("ottla.authorizer.node.acls.enable", "true", &DEFAULT);
+    }
+
+    /// Sets the defaults with which the replication factor follows the number of nodes.
+    pub fn set_replication_defaults(&mut self) {
+        for (key, value) in REPLICATION_DEFAULTS {
+            self.settings.set(key, value, &Source::Default("default of a new cluster"));
+        }
+        inherit_min_isr(&mut self.settings);
+    }
+
+    /// Removes the defaults of [`Self::set_replication_defaults`], so that Kafka's apply.
+    pub fn remove_replication_defaults(&mut self) {
+        for (key, _) in REPLICATION_DEFAULTS {
+            if matches!(self.settings.source(key), Some(Source::Default(_))) {
+                self.settings.remove(key);
+            }
+        }
+    }
+
+    /// Overrides a listener's config with the value from the broker's znode.
+    pub fn set_imported(&mut self, key: &str, value: String) {
+        self.settings.set(key, value, &Source::Imported);
+        controller_listener::inherit(&mut self.settings, self.controller_model.as_deref(), key);
+    }
+
+    /// Converts a problem with a key into an error that names the origin of the key's value.
+    #[must_use]
+    pub fn explain_problem(&self, problem: &Problem) -> Error {
+        describe(&self.settings, problem)
+    }
+
+    /// Adds the imported keys to an error of the listeners' security, because the file does not show them.
+    pub fn explain_security_error(&self, error: Error) -> Error {
+        let imported = self.settings.iter().filter(|(_, setting)| setting.source == Source::Imported);
+        let keys = imported.map(|(key, _)| key).collect::<Vec<_>>().join(", ");
+        // The callers execute the process again for this type.
+        if keys.is_empty() || error.is::<EnvironmentError>() {
+            return error;
+        }
+        anyhow!(
+            "{error:#}. These configs are imported from ZooKeeper, and override the file: {keys}. After the \
+             takeover, a new value of such a key in the configuration file replaces the imported one"
+        )
     }
 }
 
@@ -147,23 +217,7 @@ pub(super) fn translate_settings(
     complete_node_id(settings, is_kafka_configuration)
 }
 
-/// Returns the connection settings.
-///
-/// Errors: a `zookeeper.*` key or a JVM property is invalid.
-pub(super) fn ensemble(
-    environment: &Environment,
-    settings: &Settings,
-    jvm_properties: &BTreeMap<String, String>,
-) -> anyhow::Result<EnsembleConfig> {
-    let values = settings.iter().map(|(key, setting)| (key.to_owned(), setting.value.clone())).collect();
-    let mut config = EnsembleConfig::parse(&values, jvm_properties).map_err(|it| describe(settings, &it))?;
-    if let Some(user) = bitnami::zookeeper_user(environment)? {
-        config.set_password(&user.name, &user.password);
-    }
-    Ok(config)
-}
-
-fn describe(settings: &Settings, problem: &Problem) -> anyhow::Error {
+fn describe(settings: &Settings, problem: &Problem) -> Error {
     match settings.source(&problem.subject) {
         Some(source) => anyhow!("{source}: {problem}"),
         None => anyhow!("{problem}"),

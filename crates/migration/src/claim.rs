@@ -9,11 +9,11 @@
 use std::fmt;
 use std::str::FromStr;
 
+use ottla_config::problem::Problem;
 use ottla_protocol::types::{BrokerId, DirectoryId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::problem::Problem;
 use crate::tree::Tree;
 
 /// Parent of all of Ottla's znodes.

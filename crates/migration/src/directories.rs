@@ -9,6 +9,7 @@ mod conversion;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use ottla_config::problem::Problem;
 use ottla_protocol::types::{BrokerId, DirectoryId, TopicId, TopicPartition};
 use ottla_storage::StorageError;
 use ottla_storage::io::{Disk, DiskLock, EntryKind};
@@ -21,7 +22,6 @@ use ottla_storage::partition_metadata::{self, PartitionMetadata};
 
 pub use self::conversion::{Conversion, FirstSnapshot};
 use crate::node_state::NodeState;
-use crate::problem::Problem;
 
 /// The configured directories of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]

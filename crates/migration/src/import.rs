@@ -21,6 +21,7 @@ use std::fmt;
 pub use broker_configs::{is_imported_broker_config, is_listener_config};
 pub(crate) use old_configs::is_old_format;
 pub use old_configs::remove_derived_configs;
+use ottla_config::problem::Problem;
 use ottla_metadata::bootstrap::BootstrapMetadata;
 use ottla_metadata::config::StaticConfig;
 use ottla_metadata::image::{ConfigResource, MetadataImage};
@@ -32,7 +33,6 @@ pub use summary::{BrokerSummary, Summary};
 pub use topics::derived_topic_id;
 
 use crate::passwords::PasswordEncoder;
-use crate::problem::Problem;
 use crate::tree::Tree;
 use crate::znodes::{self, Content};
 

@@ -1,6 +1,7 @@
 //! The takeover of a ZooKeeper-based Kafka cluster in place, and its rollback (docs/decisions/0050).
 
 pub mod claim;
+pub mod configuration;
 pub mod directories;
 pub mod ensemble;
 pub mod export;
@@ -8,10 +9,8 @@ pub mod import;
 pub mod listener_configs;
 pub mod node_state;
 pub mod passwords;
-pub mod problem;
 pub mod review;
 pub mod rollback;
-pub mod settings;
 pub mod takeover;
 pub mod tree;
 pub mod znodes;

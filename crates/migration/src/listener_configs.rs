@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ottla_config::problem::Problem;
 use ottla_metadata::config::{StaticConfig, placeholders};
 use ottla_protocol::types::BrokerId;
 use serde::{Deserialize, Serialize};
@@ -14,7 +15,6 @@ use sha2::{Digest, Sha256};
 
 use crate::import::is_listener_config;
 use crate::passwords::{PasswordEncoder, is_password_key};
-use crate::problem::Problem;
 use crate::tree::Tree;
 use crate::znodes::{self, ConfigZnode, paths};
 

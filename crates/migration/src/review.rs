@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use ottla_config::problem::Problem;
 use ottla_metadata::config::validate::is_true;
 use ottla_metadata::features::{METADATA_VERSION, MetadataVersion, supported_features};
 
 use crate::import::topic_configs;
-use crate::problem::Problem;
 
 /// The reason why a tiered topic blocks the migration of a broker without remote storage.
 pub const NO_REMOTE_STORAGE: &str = "the topic uses tiered storage, but a broker's file configures no remote \

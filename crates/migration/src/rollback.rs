@@ -29,6 +29,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
+use ottla_config::problem::Problem;
 use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
@@ -38,7 +39,6 @@ use self::writer::{Conflict, Writer};
 use crate::claim::CLAIM_PATH;
 use crate::ensemble::Ensemble;
 use crate::export::{KafkaVersion, Operation, batches};
-use crate::problem::Problem;
 use crate::tree::Tree;
 use crate::znodes::paths;
 

@@ -15,13 +15,13 @@ pub use cluster::{
     ProducerIdBlockZnode,
 };
 pub use configs::{ConfigZnode, SCRAM_MECHANISMS, decode_scram_credential, encode_scram_credential};
+use ottla_config::problem::Problem;
 pub use sanitizer::{DEFAULT_ENTITY, desanitize, entity_name, entity_znode_name, sanitize};
 pub use security::{AclEntry, AclsZnode, LITERAL, PREFIXED, TokenZnode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 pub use topics::{PartitionRequest, PartitionRequestsZnode, PartitionStateZnode, TopicZnode};
 
-use crate::problem::Problem;
 use crate::tree::Tree;
 
 /// A znode that cannot be decoded. The message never quotes the content, which may be a secret.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use ottla_broker::doctor::{Diagnosis, Finding, Severity, examine};
 use ottla_broker::node::NodeSetup;
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
+use ottla_migration::configuration::{check_first_start, load_configuration};
 use ottla_storage::io::overlay::OverlayDisk;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::layout::CLUSTER_METADATA_DIR;
@@ -46,7 +47,7 @@ pub fn diagnose_directories(
         let paths: Vec<_> = paths.iter().map(|path| path.to_string_lossy()).collect();
         options.data_dir = Some(paths.join(",").into());
     }
-    let loaded = Configuration::load(&options).and_then(|it| Ok((it.resolve()?, it)));
+    let loaded = load_configuration(&options).and_then(|it| Ok((it.resolve()?, it)));
     let dirs = loaded.as_ref().map_or_else(|_| paths.to_vec(), |(config, _)| directories(config));
     let mut diagnosis = examine(&PosixDisk::shared(), &dirs, depth, Clock::start().now(), progress);
     let is_in_use = diagnosis.directories.iter().any(|dir| dir.is_in_use);
@@ -145,7 +146,7 @@ fn check_startup(
         return Ok(());
     }
     configuration.check_directories(&config)?;
-    if configuration.check_first_start(&config)? {
+    if check_first_start(configuration, &config)? {
         // The metadata with which the node would start is in ZooKeeper or on other nodes.
         let note = Finding::note(metadata_dir, "the node has not started through ZooKeeper yet");
         let at_start = "the broker takes over or joins the cluster; `ottla migrate check` tests a takeover";

@@ -13,8 +13,9 @@ use std::sync::Arc;
 use anyhow::ensure;
 use ottla_broker::node::format;
 use ottla_client::{Address, ConnectionOptions};
+use ottla_config::problem::Problem;
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig, validate};
-use ottla_migration::problem::Problem;
+use ottla_migration::configuration::load_without_rejected;
 use ottla_protocol::types::BrokerId;
 use ottla_security::kerberos::EnvironmentError;
 use ottla_storage::io::posix::PosixDisk;
@@ -64,7 +65,7 @@ pub struct LocalNode {
 #[must_use]
 pub fn inspect(options: &Options) -> Option<Inspection> {
     let mut rejected = Vec::new();
-    let loaded = Configuration::load_without_rejected(options, &mut rejected);
+    let loaded = load_without_rejected(options, &mut rejected);
     if loaded.as_ref().is_ok_and(|it| options.config.is_none() && !it.describes_node()) {
         return None;
     }

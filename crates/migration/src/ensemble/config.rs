@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use ottla_config::problem::Problem;
+
 use super::EnsembleError;
 use super::login::LoginConfig;
 use super::session::Credentials;
 use super::tls::TlsConfig;
-use crate::problem::Problem;
 
 const CONNECT: &str = "zookeeper.connect";
 const DEFAULT_PORT: u16 = 2181;

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use ottla_config::problem::Problem;
 use ottla_security::jaas::{self, KERBEROS_MODULE, LoginModule};
 use ottla_security::jvm;
 use ottla_security::kerberos::{CLIENT_KEYTAB, check_environment};
@@ -12,7 +13,6 @@ use zookeeper_client::SaslOptions;
 
 use super::EnsembleError;
 use super::config::{boolean, text};
-use crate::problem::Problem;
 
 const SECTION: &str = "zookeeper.sasl.clientconfig";
 

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use ottla_config::problem::Problem;
 use ottla_security::tls::ClientTls;
 use ottla_security::{Config, Configs};
 
 use super::EnsembleError;
 use super::config::{boolean, text};
-use crate::problem::Problem;
 
 const HOST_NAME_CHECK: &str = "ssl.endpoint.identification.algorithm";
 const KEY_STORE: &str = "ssl.keystore.location";

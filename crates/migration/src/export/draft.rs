@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use crate::problem::Problem;
+use ottla_config::problem::Problem;
+
 use crate::tree::{Tree, Znode};
 use crate::znodes::{self, Content};
 

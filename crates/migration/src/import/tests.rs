@@ -7,13 +7,13 @@ mod configs;
 mod security;
 mod topics;
 
+use ottla_config::problem::Severity;
 use ottla_metadata::delta::MetadataDelta;
 use ottla_metadata::image::Provenance;
 use ottla_protocol::time::Timestamp;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::problem::Severity;
 use crate::tree::Znode;
 use crate::znodes::{
     AclsZnode, BrokerZnode, ClusterIdZnode, ConfigZnode, ControllerEpochZnode, ControllerZnode,

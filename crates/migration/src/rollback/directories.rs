@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::ensure;
+use ottla_config::problem::Problem;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::Offset;
 use ottla_storage::checkpoint::read_offsets;
@@ -27,7 +28,6 @@ use super::node::LocalNode;
 use super::replicas::Placement;
 use crate::export::Topics;
 use crate::node_state::{META_PROPERTIES_COPY, NODE_STATE_FILE};
-use crate::problem::Problem;
 
 /// Returns the warnings about the directories of `node`.
 pub(super) fn review(node: &LocalNode) -> Result<Vec<Problem>, StorageError> {

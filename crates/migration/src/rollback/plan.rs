@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, bail, ensure};
+use ottla_config::problem::Problem;
 use ottla_metadata::image::Endpoint;
 use ottla_protocol::types::BrokerId;
 use ottla_storage::layout::CLUSTER_METADATA_DIR;
@@ -15,7 +16,6 @@ use crate::claim::{CLAIM_PATH, Claim, NodeRegistration, Origin, ROOT_PATH};
 use crate::export::{self, Draft, KafkaVersion, Operation, TOPIC_IDS_PATH, Target, Topics, operations};
 use crate::import::abbreviated;
 use crate::passwords::PasswordEncoder;
-use crate::problem::Problem;
 use crate::tree::Tree;
 use crate::znodes::{self, ClusterIdZnode, ProducerIdBlockZnode, paths};
 

@@ -1,5 +1,6 @@
 //! The decision of a node's next step: a pure function of its directories and the znodes.
 
+use ottla_config::problem::Problem;
 use ottla_protocol::types::{BrokerId, TopicPartition};
 
 use super::logs::Logs;
@@ -8,7 +9,6 @@ use crate::claim::{CLAIM_PATH, Claim, ClaimState, FENCE_BROKER_ID, NodeRegistrat
 use crate::directories::{Directories, MetadataLogContent};
 use crate::import::{Import, REPLAY_SUBJECT};
 use crate::node_state::Membership;
-use crate::problem::Problem;
 use crate::tree::Tree;
 use crate::znodes::{self, ClusterIdZnode, ConfigZnode, ControllerZnode, paths};
 

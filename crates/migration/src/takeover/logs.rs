@@ -1,10 +1,10 @@
 //! The comparison of a node's replica directories with the partitions that ZooKeeper assigns to it.
 
+use ottla_config::problem::Problem;
 use ottla_protocol::types::{BrokerId, TopicId, TopicPartition};
 
 use crate::directories::{Directories, Replica};
 use crate::import::Import;
-use crate::problem::Problem;
 use crate::tree::Tree;
 use crate::znodes::paths;
 

@@ -3,7 +3,8 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use ottla_config::{Configuration, EffectiveValue, Source, Warning};
+use ottla_config::{EffectiveValue, Source, Warning};
+use ottla_migration::configuration::load_configuration;
 use ottla_server::logging::{self, LogFormat};
 use serde_json::json;
 
@@ -20,7 +21,7 @@ pub fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
     // Loading the credentials reports some problems only through the log.
     logging::init(Some("warn"), LogFormat::Text)?;
     let log_format = options.serve.log_format(&options.serve.environment());
-    let loaded = log_format.and_then(|_| Configuration::load(&options.serve.into_options()));
+    let loaded = log_format.and_then(|_| load_configuration(&options.serve.into_options()));
     let (values, warnings, result) = match loaded {
         Ok(configuration) => {
             let values = if options.all { configuration.all_values() } else { configuration.values() };

@@ -10,7 +10,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_client::Client;
-use ottla_config::{Configuration, Environment, Options};
+use ottla_config::{Environment, Options};
+use ottla_migration::configuration::load_configuration;
 use ottla_operations::restore::{Plan, Progress, Restore, Selection};
 use ottla_protocol::time::Timestamp;
 use ottla_reports::format::{counted, duration};
@@ -56,7 +57,7 @@ pub(super) fn open_storage(
         return remote_storage::open_url(url, &environment, call_timeout);
     }
     let node = Options { config: config.map(Path::to_path_buf), environment, ..Options::default() };
-    let configuration = Configuration::load(&node)?;
+    let configuration = load_configuration(&node)?;
     remote_storage::check_readable(&configuration)?;
     let storage = remote_storage::open(&configuration, cancellation)?;
     storage.context("the configuration has no remote storage; give a broker's file, or the URL")

@@ -17,6 +17,7 @@ use ottla_client::Timestamp;
 use ottla_config::{Configuration, Environment, InitialController, Options};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::features::MetadataVersion;
+use ottla_migration::configuration::{directory_of_kafka, load_configuration};
 use ottla_operations::random_uuid;
 use ottla_protocol::random::SecretRandom;
 use ottla_storage::io::Disk;
@@ -100,7 +101,7 @@ fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
 
 /// Errors: a directory is in ZooKeeper mode, which only the takeover may change.
 fn reject_directory_of_kafka(config: &BrokerConfig) -> anyhow::Result<()> {
-    match Configuration::directory_of_kafka(config) {
+    match directory_of_kafka(config) {
         Some(path) => Err(BootError::BeforeKraft(path).into()),
         None => Ok(()),
     }
@@ -187,7 +188,7 @@ fn info_json(info: &StorageInfo) -> serde_json::Value {
 
 /// Builds the configuration that `ottla serve` would use with the same options and environment.
 fn load(options: Options) -> anyhow::Result<Configuration> {
-    Configuration::load(&Options { environment: Environment::of_process(), ..options })
+    load_configuration(&Options { environment: Environment::of_process(), ..options })
 }
 
 fn level(feature: &KeyValue) -> anyhow::Result<(String, i16)> {

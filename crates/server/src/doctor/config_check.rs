@@ -3,6 +3,7 @@
 use anyhow::{anyhow, ensure};
 use ottla_config::{Configuration, check_addresses, is_writable};
 use ottla_metadata::config::{BrokerConfig, check_startup};
+use ottla_migration::configuration::{check_first_start, ensemble_of, import_listener_configs};
 use ottla_migration::ensemble::{EnsembleConfig, EnsembleError};
 use ottla_security::kerberos::EnvironmentError;
 
@@ -19,13 +20,13 @@ pub fn check_configuration(configuration: &Configuration) -> anyhow::Result<()> 
     check_startup(&configuration.layers())?;
     let config = configuration.resolve()?;
     if let Err(error) = check_security(configuration) {
-        let Some(ensemble) = configuration.zookeeper() else { return Err(error) };
-        if !configuration.check_first_start(&config)? {
+        let Some(ensemble) = ensemble_of(configuration)? else { return Err(error) };
+        if !check_first_start(configuration, &config)? {
             return Err(error);
         }
-        check_credentials(ensemble)?;
+        check_credentials(&ensemble)?;
         let mut imported = configuration.clone();
-        imported.import_listener_configs(config.node.id, NodeTls::is_loadable).map_err(|cause| {
+        import_listener_configs(&mut imported, config.node.id, NodeTls::is_loadable).map_err(|cause| {
             anyhow!("{error:#}. The dynamic configs in ZooKeeper cannot be used instead: {cause:#}")
         })?;
         check_security(&imported)?;
@@ -33,15 +34,15 @@ pub fn check_configuration(configuration: &Configuration) -> anyhow::Result<()> 
     check_addresses(&config)?;
     remote_storage::check_config(configuration)?;
     check_storage(configuration, &config)?;
-    match configuration.zookeeper() {
-        Some(ensemble) if configuration.check_first_start(&config)? => check_credentials(ensemble),
+    match ensemble_of(configuration)? {
+        Some(ensemble) if check_first_start(configuration, &config)? => check_credentials(&ensemble),
         _ => Ok(()),
     }
 }
 
 /// Runs the checks of a start that depend on the directories.
 pub(crate) fn check_storage(configuration: &Configuration, config: &BrokerConfig) -> anyhow::Result<()> {
-    if configuration.check_first_start(config)? {
+    if check_first_start(configuration, config)? {
         let metadata_dir = &config.node.metadata_log_dir;
         ensure!(is_writable(metadata_dir.as_ref()), "{metadata_dir} is not a writable directory");
         return configuration.check_directories(config);

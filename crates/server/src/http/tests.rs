@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::response::{IntoResponse, Response};
 use ottla_metadata::config::{BrokerConfig, ConfigLayers};
+use ottla_migration::configuration::load_configuration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
@@ -27,7 +28,9 @@ fn peer(address: [u8; 4]) -> Peer {
 /// that fails when the handler is dropped.
 fn serve_endless_handler() -> (SocketAddr, mpsc::UnboundedReceiver<oneshot::Receiver<()>>) {
     let options = Options { http_listen: Some("127.0.0.1:0".into()), ..Options::default() };
-    let config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(options.into_config().unwrap())));
+    let config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(
+        load_configuration(&options).unwrap().static_config(),
+    )));
     let listener = HttpListener::bind(&config.unwrap(), &Arc::default()).unwrap().unwrap();
     let HttpServer { endpoint, mut connections, .. } = HttpServer::new(listener).unwrap();
     let (to_test, calls) = mpsc::unbounded_channel();

@@ -11,17 +11,18 @@ use std::collections::BTreeSet;
 use anyhow::{Context, anyhow, ensure};
 use ottla_broker::node::format;
 use ottla_client::Address;
-use ottla_config::{Configuration, directory_paths};
+use ottla_config::Configuration;
+use ottla_config::problem::Problem;
 use ottla_metadata::config::{BrokerConfig, StaticConfig};
 use ottla_metadata::features::MetadataVersion;
 use ottla_migration::claim::{Claim, NodeRegistration, Origin};
+use ottla_migration::configuration::{directory_paths, ensemble_of, import_listener_configs};
 use ottla_migration::directories::{Directories, DirectoryPaths, Locks};
 use ottla_migration::ensemble::{Ensemble, EnsembleConfig, EnsembleError};
 use ottla_migration::import::{self, Import};
 use ottla_migration::listener_configs::ListenerConfigs;
 use ottla_migration::node_state::{Membership, NODE_STATE_FILE};
 use ottla_migration::passwords::PasswordEncoder;
-use ottla_migration::problem::Problem;
 use ottla_migration::takeover::{self, Actor, Admission, Candidate, NewCluster, Observer, Step, VOTER_COUNT};
 use ottla_migration::tree::Tree;
 use ottla_protocol::random::Random;
@@ -55,7 +56,7 @@ impl FirstStart {
         config: &BrokerConfig,
         disk: &dyn Disk,
     ) -> anyhow::Result<Option<Self>> {
-        let Some(ensemble) = configuration.zookeeper().cloned() else { return Ok(None) };
+        let Some(ensemble) = ensemble_of(configuration)? else { return Ok(None) };
         let paths = directory_paths(config);
         if paths.completed_state(disk).map_err(refusal)?.is_some() {
             return Ok(None);
@@ -71,7 +72,7 @@ impl FirstStart {
         }
         // A refusal that does not depend on ZooKeeper should not wait for it.
         Directories::read(disk, &paths).map_err(refusal)?;
-        let listener_configs = configuration.import_listener_configs(config.node.id, NodeTls::is_loadable)?;
+        let listener_configs = import_listener_configs(configuration, config.node.id, NodeTls::is_loadable)?;
         Ok(Some(Self { ensemble, paths, waiter, listener_configs }))
     }
 

@@ -5,15 +5,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_config::problem::Problem;
 use ottla_config::remote_storage::URL_KEY;
 use ottla_config::remote_storage::plugin::{self, PluginKeys};
 use ottla_config::review::{definition, is_known, is_tuning_key, why_ignored, why_unknown};
+use ottla_config::translation::{KRAFT_MIGRATION_ENABLE, old_key, translate};
 use ottla_metadata::config::{ConfigLayers, StaticConfig, broker_def, support, validate};
 use ottla_metadata::image::ConfigResourceType;
 use ottla_migration::import::is_imported_broker_config;
-use ottla_migration::problem::Problem;
 use ottla_migration::review::confluent_tiering;
-use ottla_migration::settings::{KRAFT_MIGRATION_ENABLE, old_key, translate};
 
 use crate::security::{NodeSasl, uses_sasl};
 

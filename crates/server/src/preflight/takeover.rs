@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use anyhow::Context;
 use ottla_client::Address;
-use ottla_config::{Configuration, Source, directory_paths};
+use ottla_config::problem::Problem;
+use ottla_config::{Configuration, Source};
 use ottla_metadata::config::BrokerConfig;
 use ottla_migration::claim::{Claim, ClaimState, Origin};
+use ottla_migration::configuration::{adopt_znodes, directory_paths, ensemble_of};
 use ottla_migration::directories::Directories;
 use ottla_migration::ensemble::{Ensemble, EnsembleConfig, EnsembleError};
 use ottla_migration::import::{self, Import, Summary};
 use ottla_migration::passwords::PasswordEncoder;
-use ottla_migration::problem::Problem;
 use ottla_migration::takeover::{Candidate, Step, next_step};
 use ottla_migration::tree::Tree;
 use ottla_migration::znodes::{self, BrokerZnode, paths};
@@ -68,11 +69,11 @@ pub(super) fn read_znodes(
     problems: &mut Vec<Problem>,
 ) -> anyhow::Result<Option<Tree>> {
     let config = configuration.resolve()?;
-    let ensemble = configuration.zookeeper().filter(|_| !is_complete(&config));
+    let ensemble = if is_complete(&config) { None } else { ensemble_of(configuration)? };
     let tree = ensemble
-        .and_then(|it| read_tree(it).map_err(|error| problems.push(blocker("ZooKeeper", &error))).ok());
+        .and_then(|it| read_tree(&it).map_err(|error| problems.push(blocker("ZooKeeper", &error))).ok());
     if let Some(tree) = tree.as_ref().filter(|_| configuration.is_node_id_known()) {
-        problems.extend(configuration.adopt_znodes(tree, config.node.id, NodeTls::is_loadable).err());
+        problems.extend(adopt_znodes(configuration, tree, config.node.id, NodeTls::is_loadable).err());
     }
     Ok(tree)
 }
@@ -89,7 +90,9 @@ pub(super) fn inspect(
     inter_broker: Option<&Address>,
     problems: &mut Vec<Problem>,
 ) -> Option<ZooKeeperState> {
-    let (ensemble, controller) = (configuration.zookeeper()?, Configuration::controller_endpoint(config));
+    // Invalid settings have already failed the loading of the configuration.
+    let ensemble = ensemble_of(configuration).ok()??;
+    let controller = Configuration::controller_endpoint(config);
     let mut state = ZooKeeperState {
         connect: ensemble.to_string(),
         controller: controller.as_ref().map(|it| Address::new(it.host.clone(), it.port)),

@@ -22,7 +22,7 @@ fn load(settings: &str, variables: &[(&str, &str)]) -> Configuration {
     let complete = |it: &str| it.strip_prefix('/').map_or_else(|| format!("rsm.config.{it}"), str::to_owned);
     let set = settings.split_whitespace().map(complete).collect();
     let environment = Environment::from_iter(variables.iter().copied());
-    Configuration::load(&Options { set, environment, ..Options::default() }).unwrap()
+    Configuration::parse(&Options { set, environment, ..Options::default() }).unwrap()
 }
 
 /// Returns the location and the options of a configuration, which must be valid.

@@ -14,6 +14,7 @@ use ottla_broker::log_event::LogEvent;
 use ottla_broker::node::{Node, NodeInput, NodeSetup};
 use ottla_config::{Configuration, Options, TemporaryDirectory};
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, check_startup};
+use ottla_migration::configuration::{adopt_node_state, load_configuration};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_services::SharedRegistry;
 use ottla_storage::io::Disk;
@@ -85,7 +86,7 @@ impl Supervisor {
         let clock = Clock::start();
         let disk: Arc<dyn Disk> =
             if options.ephemeral { Arc::new(UnsyncedDisk(PosixDisk)) } else { Arc::new(PosixDisk) };
-        let mut configuration = Configuration::load(options)?;
+        let mut configuration = load_configuration(options)?;
         let directory = options.ephemeral.then(|| configuration.create_temporary_directory()).transpose()?;
         configuration.log_warnings();
         check_startup(&configuration.layers())?;
@@ -123,7 +124,7 @@ impl Supervisor {
             join::join(seeds, &mut static_config, &local)?;
         } else if let Some(first_start) = first_start {
             first_start.run(&configuration, &config, &local)?;
-            configuration.adopt_node_state();
+            adopt_node_state(&mut configuration);
             static_config = configuration.static_config();
         }
         wait_reason.send_replace(None);

@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use ottla_config::{Configuration, Options};
+use ottla_config::Options;
+use ottla_migration::configuration::load_configuration;
 
 /// Variables of a combined node that is a Kafka configuration.
 const KRAFT: &str = "
@@ -46,7 +47,7 @@ fn report(input: &str) -> String {
     }
     options.environment = variables.into_iter().collect();
     let mut lines = Vec::new();
-    let checked = Configuration::load(&options).and_then(|configuration| {
+    let checked = load_configuration(&options).and_then(|configuration| {
         for it in configuration.values() {
             lines.push(format!("{}={} # {}", it.key, it.value.as_deref().unwrap_or("[hidden]"), it.source));
         }
@@ -426,7 +427,7 @@ fn only_default_controller_port_is_replaced() {
             [("KAFKA_ZOOKEEPER_CONNECT", "a"), ("KAFKA_ADVERTISED_PORT", "1")].into_iter().collect();
         let controller_listen = controller_listen.map(str::to_owned);
         let options = Options { environment, controller_listen, ..Options::default() };
-        let mut configuration = Configuration::load(&options).unwrap();
+        let mut configuration = load_configuration(&options).unwrap();
         configuration.set_controller_port(5);
         let node = configuration.resolve().unwrap().node;
         assert_eq!((node.listeners[1].port, node.advertised_controller_listeners[0].port), (port, port));

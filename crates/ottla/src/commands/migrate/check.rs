@@ -20,8 +20,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, ensure};
 use ottla_client::{Address, Client, ClientOptions};
+use ottla_config::problem::Problem;
 use ottla_metadata::config::broker_def;
-use ottla_migration::problem::Problem;
 use ottla_operations::migrate::survey::{Survey, Surveyor};
 use ottla_protocol::passwords::hide_passwords;
 use ottla_protocol::types::BrokerId;

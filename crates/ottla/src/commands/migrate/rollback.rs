@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
-use ottla_config::{Configuration, Environment, Options};
+use ottla_config::{Environment, Options};
+use ottla_migration::configuration::{ensemble_of, load_configuration};
 use ottla_migration::ensemble::{Ensemble, EnsembleConfig};
 use ottla_migration::rollback::{self, LocalNode, NodeConfig, NodeReport, Report, Rollback, Step};
 use ottla_reports::format::counted;
@@ -74,7 +75,7 @@ fn read_nodes(options: &RollbackOptions) -> anyhow::Result<(EnsembleConfig, Vec<
             }
             None => "--config is missing".to_owned(),
         };
-        let configuration = Configuration::load(&Options {
+        let configuration = load_configuration(&Options {
             config,
             zookeeper: options.zookeeper.clone(),
             data_dir: options.data_dir.clone(),
@@ -83,13 +84,13 @@ fn read_nodes(options: &RollbackOptions) -> anyhow::Result<(EnsembleConfig, Vec<
             environment: Environment::of_process(),
             ..Options::default()
         })?;
-        let zookeeper = configuration.zookeeper().with_context(|| {
+        let zookeeper = ensemble_of(&configuration)?.with_context(|| {
             format!(
                 "{mistake}\n  Pass the --config with which Kafka will run: it sets zookeeper.connect, and \
                  not process.roles. A KRaft cluster returns with `ottla migrate roll --to kafka`."
             )
         })?;
-        ensemble.get_or_insert_with(|| zookeeper.clone());
+        ensemble.get_or_insert(zookeeper);
         let resolved = configuration.resolve()?;
         let metadata_dir = PathBuf::from(&resolved.node.metadata_log_dir);
         ensure!(!metadata_dirs.contains(&metadata_dir), "two configurations name {}", metadata_dir.display());

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use ottla_config::problem::Problem;
 use ottla_metadata::image::ZOOKEEPER_ROLLBACK_ENABLE;
 use ottla_migration::import::Summary;
-use ottla_migration::problem::Problem;
 use ottla_operations::migrate::program::Program;
 use ottla_operations::migrate::survey::{Node, Survey};
 use ottla_protocol::passwords::hide_passwords;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_migration::problem::Problem;
+use ottla_config::problem::Problem;
 use ottla_operations::migrate::survey::Survey;
 use ottla_reports::format::counted;
 

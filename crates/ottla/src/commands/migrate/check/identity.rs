@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ottla_client::Address;
-use ottla_migration::problem::Problem;
+use ottla_config::problem::Problem;
 use ottla_operations::migrate::program::Program;
 use ottla_operations::migrate::survey::Survey;
 use ottla_server::preflight::{LocalNode, Progress};

@@ -8,7 +8,7 @@ use anyhow::{Context, anyhow, ensure};
 use ottla_client::{
     Acl, AclFilter, ApiError, Client, ConfigSource, Connection, ConnectionOptions, TopicPartition,
 };
-use ottla_migration::problem::Problem;
+use ottla_config::problem::Problem;
 use ottla_operations::migrate::program::{Program, Release};
 use ottla_operations::migrate::survey::{BROKER_RESOURCE, Node, Survey, Surveyor, TOPIC_RESOURCE};
 use ottla_protocol::error::ErrorCode;

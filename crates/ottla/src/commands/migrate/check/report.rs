@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use ottla_config::problem::Problem;
 use ottla_migration::import::Summary;
-use ottla_migration::problem::Problem;
 use ottla_operations::migrate::level_name;
 use ottla_reports::format::counted;
 use serde::Serialize;

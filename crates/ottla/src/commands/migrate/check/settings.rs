@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ottla_config::problem::Problem;
 use ottla_metadata::config::{ConfigType, StaticConfig, Status, broker_def};
-use ottla_migration::problem::Problem;
 use ottla_migration::review;
 use ottla_operations::migrate::program::{Program, Release};
 use ottla_operations::migrate::survey::Survey;
