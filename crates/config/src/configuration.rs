@@ -210,6 +210,12 @@ impl Configuration {
         self.settings.source(key)
     }
 
+    /// Returns the environment variables, which include the credentials of the object store.
+    #[must_use]
+    pub fn environment(&self) -> &Environment {
+        &self.environment
+    }
+
     /// Returns the cluster id that the operator has set.
     #[must_use]
     pub fn cluster_id(&self) -> Option<&str> {

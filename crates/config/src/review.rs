@@ -13,8 +13,7 @@ use ottla_protocol::passwords::hide_passwords;
 
 use super::listeners;
 use super::settings::{Setting, Settings, Source};
-use crate::remote_storage::plugin::PluginKeys;
-use crate::remote_storage::{URL_KEY, check_url};
+use crate::remote_storage::PluginKeys;
 use crate::translation::old_key;
 
 const NO_EFFECT: &str = "configuration key has no effect";
@@ -87,10 +86,6 @@ pub(super) fn review(
         let parsed = alone.check().map(drop);
         if let Err(error) = parsed.and_then(|()| support::check(&ConfigLayers::of_static(alone))) {
             rejected.push(Rejected { key: key.to_owned(), error: anyhow!("{source}: {error}") });
-        } else if key == URL_KEY
-            && let Err(error) = check_url(value)
-        {
-            rejected.push(Rejected { key: key.to_owned(), error: anyhow!("{source}: {error:#}") });
         }
     }
     rejected.iter().for_each(|it| settings.remove(&it.key));

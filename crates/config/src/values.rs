@@ -3,7 +3,7 @@
 use ottla_metadata::config::{ConfigDef, broker_defs};
 use ottla_protocol::passwords::hide_passwords;
 
-use crate::remote_storage::plugin::PluginKeys;
+use crate::remote_storage::PluginKeys;
 use crate::translation::{OldKey, old_key};
 use crate::{Configuration, Source, review};
 

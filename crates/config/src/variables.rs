@@ -7,7 +7,7 @@ use super::review::{self, Warning};
 use super::settings::{Settings, Source, is_continued};
 use super::variable_names::{is_irrelevant, is_service_variable, key_of, variable_of};
 use super::{Environment, bitnami, confluent, declared_topics, flags, listeners};
-use crate::remote_storage::plugin::{PREFIXES, PluginKeys};
+use crate::remote_storage::{PREFIXES, PluginKeys};
 use crate::translation::old_key;
 
 const PREFIX: &str = "KAFKA_";

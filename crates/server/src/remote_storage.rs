@@ -2,29 +2,41 @@
 //!
 //! It is reached through the crate `object_store`.
 //!
+//! ```text
+//! ottla.remote.storage.url ── url ────┐
+//!                                     ├─► StoreConfig ──► Store
+//! rsm.config.* ────────────── plugin ─┘
+//! ```
+//!
 //! Every call to a store blocks its thread, so it must not be made in an async task.
 
 mod backend;
 mod buffers;
 mod calls;
+mod config;
+mod credentials;
 mod errors;
+mod plugin;
 mod start_check;
 mod store;
 #[cfg(test)]
 mod tests;
+mod url;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_config::remote_storage::{StoreConfig, parse_url};
+use ottla_config::{Configuration, Environment};
 use ottla_storage::remote::RemoteStorage;
 
 pub use self::calls::Cancellation;
+use self::config::StoreConfig;
+pub(crate) use self::plugin::check_class;
 pub(crate) use self::start_check::{check_access, check_owner};
 pub use self::start_check::{check_readable, check_url_readable};
-use ottla_config::{Configuration, Environment};
-
 use self::store::Store;
+pub use self::url::check_url;
+use self::url::parse_url;
 use crate::limits::ProcessLimits;
 
 /// Maximum default size of the cache, in bytes.

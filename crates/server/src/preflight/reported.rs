@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_config::problem::Problem;
-use ottla_config::remote_storage::URL_KEY;
-use ottla_config::remote_storage::plugin::{self, PluginKeys};
+use ottla_config::remote_storage::{CLASS_KEY, PluginKeys, URL_KEY};
 use ottla_config::review::{definition, is_known, is_tuning_key, why_ignored, why_unknown};
 use ottla_config::translation::{KRAFT_MIGRATION_ENABLE, old_key, translate};
 use ottla_metadata::config::{ConfigLayers, StaticConfig, broker_def, support, validate};
@@ -15,6 +14,7 @@ use ottla_metadata::image::ConfigResourceType;
 use ottla_migration::import::is_imported_broker_config;
 use ottla_migration::review::confluent_tiering;
 
+use crate::remote_storage::check_class;
 use crate::security::{NodeSasl, uses_sasl};
 
 /// Configs by key. Kafka hides the values of passwords, and of keys that it does not know: they are `None`.
@@ -158,8 +158,8 @@ fn no_effect_warning(key: &str, reason: &str) -> Problem {
 /// Returns a blocker for a plug-in of tiered storage that is not built in. Kafka hides the plug-in's values.
 fn plugin_problem(config: &StaticConfig) -> Option<Problem> {
     let is_enabled = config.get("remote.log.storage.system.enable").is_some_and(validate::is_true);
-    let class = config.get(plugin::CLASS_KEY).filter(|_| is_enabled && config.get(URL_KEY).is_none())?;
-    Some(Problem::blocker(plugin::CLASS_KEY, plugin::check_class(Some(class)).err()?.to_string()))
+    let class = config.get(CLASS_KEY).filter(|_| is_enabled && config.get(URL_KEY).is_none())?;
+    Some(Problem::blocker(CLASS_KEY, check_class(Some(class)).err()?.to_string()))
 }
 
 /// Returns the blockers of the SASL listeners that show without their JAAS entries.

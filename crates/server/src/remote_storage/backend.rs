@@ -20,7 +20,10 @@ use object_store::local::LocalFileSystem;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{Attributes, BackoffConfig, Error, MultipartId, ObjectStore, Result, RetryConfig};
-use ottla_config::remote_storage::{Provider, StoreConfig, is_header_value};
+use ottla_config::remote_storage::Provider;
+
+use super::config::StoreConfig;
+use super::credentials::is_header_value;
 
 /// Maximum number of retries of a request, whatever the deadline is.
 const RETRIES_MAX: usize = 100;

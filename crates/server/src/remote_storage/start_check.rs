@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
-use ottla_config::remote_storage::{Provider, StoreConfig, parse_url};
+use ottla_config::remote_storage::Provider;
 use ottla_config::{Configuration, Environment};
 use ottla_metadata::config::RemoteStorageConfig;
 use ottla_storage::remote::backup::Owner;
 use ottla_storage::remote::{RemoteError, RemoteErrorKind, RemoteStorage};
 
+use super::config::StoreConfig;
 use super::errors;
+use super::url::parse_url;
 use crate::seed::random_seed;
 
 /// Maximum duration of each of the check's calls. The first that fails is the last.

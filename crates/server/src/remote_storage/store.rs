@@ -13,13 +13,13 @@ use object_store::path::Path;
 use object_store::{
     Attribute, Attributes, Error, GetOptions, MultipartId, ObjectStoreExt, PutMode, PutOptions,
 };
-use ottla_config::remote_storage::StoreConfig;
 use ottla_storage::remote::{ObjectInfo, ObjectStore, RemoteError, RemoteErrorKind};
 use tokio::sync::Semaphore;
 
 use super::backend::Backend;
 use super::buffers::Buffers;
 use super::calls::{Calls, Cancellation};
+use super::config::StoreConfig;
 use super::errors;
 
 /// Maximum number of parts of one upload that are in flight.

@@ -1,6 +1,6 @@
 //! Tests of the plug-in's configs, from their keys to the store's client.
 
-use ottla_config::remote_storage::plugin::CLASS_KEY;
+use ottla_config::remote_storage::CLASS_KEY;
 use ottla_config::{Configuration, Environment, Options};
 
 use super::*;

@@ -4,19 +4,29 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
+use ottla_config::Configuration;
+use ottla_config::remote_storage::{Provider, URL_KEY};
 use percent_encoding::percent_decode_str;
 
-use super::config::{Provider, StoreConfig, is_secret};
+use super::config::{StoreConfig, canonical_option, is_secret};
 
-/// The config key of the URL.
-pub const KEY: &str = "ottla.remote.storage.url";
 const NO_SECRETS: &str = "it must not contain credentials, because DescribeConfigs returns it; use the \
                           provider's environment variables, such as AWS_SECRET_ACCESS_KEY";
 
+/// Checks the URL of a configuration, if it has one. Call this before showing the URL.
+///
+/// Errors: the URL is malformed, or contains an unknown option or a secret. The error contains no secret.
+pub fn check_url(configuration: &Configuration) -> anyhow::Result<()> {
+    let Some(source) = configuration.source(URL_KEY) else { return Ok(()) };
+    let settings = configuration.static_config();
+    let url = settings.get(URL_KEY).unwrap_or_default();
+    parse_url(url, Duration::ZERO).map(drop).map_err(|error| anyhow!("{source}: {error:#}"))
+}
+
 /// Errors: the URL is malformed, or contains an unknown option or a secret.
-pub fn parse(url: &str, call_timeout: Duration) -> anyhow::Result<StoreConfig> {
-    parse_parts(url.trim(), call_timeout).with_context(|| format!("invalid {KEY}"))
+pub fn parse_url(url: &str, call_timeout: Duration) -> anyhow::Result<StoreConfig> {
+    parse_parts(url.trim(), call_timeout).with_context(|| format!("invalid {URL_KEY}"))
 }
 
 /// A general URL parser would remove `..` from the path, and so select another prefix.
@@ -41,7 +51,8 @@ fn parse_parts(url: &str, call_timeout: Duration) -> anyhow::Result<StoreConfig>
     };
     for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
         let (given, value) = parameter.split_once('=').context("an option must have the form NAME=VALUE")?;
-        let name = provider.option(given).with_context(|| format!("{scheme}:// has no option `{given}`"))?;
+        let name = canonical_option(provider, given)
+            .with_context(|| format!("{scheme}:// has no option `{given}`"))?;
         let value = decode(value)?;
         let has_password = value.contains("://") && value.contains('@');
         ensure!(!is_secret(&name) && !has_password, NO_SECRETS);
@@ -59,10 +70,10 @@ fn decode(text: &str) -> anyhow::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Environment;
+    use ottla_config::Environment;
 
     fn describe(url: &str, variables: &[(&str, &str)]) -> String {
-        match parse(url, Duration::ZERO) {
+        match parse_url(url, Duration::ZERO) {
             Ok(config) => {
                 let config = config.with_environment(&Environment::from_iter(variables.iter().copied()));
                 format!("{config} {:?}", config.options)

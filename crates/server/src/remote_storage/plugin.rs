@@ -2,32 +2,19 @@
 //!
 //! Source: `docs/configs.rst` of Aiven's `tiered-storage-for-apache-kafka` 1.1.
 
-mod keys;
-
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use ottla_config::remote_storage::{BACKEND, BACKEND_PACKAGE, CLASS_KEY, Provider, URL_KEY};
 use ottla_metadata::config::{RemoteStorageConfig, StaticConfig};
 
-pub use self::keys::{PREFIXES, PluginKeys};
-use super::URL_KEY;
-use super::config::{Provider, StoreConfig};
+use super::config::StoreConfig;
 use super::credentials::CredentialsFile;
 
-/// The config key that selects the plug-in.
-pub const CLASS_KEY: &str = "remote.log.storage.manager.class.name";
 const CLASS: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
-const BACKEND: &str = "storage.backend.class";
-const BACKEND_PACKAGE: &str = "io.aiven.kafka.tieredstorage.storage.";
-const BACKENDS: [(&str, Provider); 4] = [
-    ("s3.S3Storage", Provider::S3),
-    ("gcs.GcsStorage", Provider::Gcs),
-    ("azure.AzureBlobStorage", Provider::Azure),
-    ("filesystem.FileSystemStorage", Provider::Directory),
-];
 const AWS_CREDENTIALS_PACKAGE: &str = "software.amazon.awssdk.auth.credentials.";
 const KEEP_KAFKA: &str = "keep this node on Apache Kafka";
 
@@ -68,8 +55,8 @@ pub(super) fn translate(
 ) -> anyhow::Result<StoreConfig> {
     check_class(config.plugin_class.as_deref())?;
     let values = Values { prefix: &config.plugin_prefix, settings };
-    let provider = provider_of(values.required(BACKEND)?).with_context(|| {
-        let known = BACKENDS.map(|(class, _)| class).join(", ");
+    let provider = Provider::of_backend(values.required(BACKEND)?).with_context(|| {
+        let known = Provider::ALL.map(Provider::backend).join(", ");
         format!("{} is not supported: the backends in {BACKEND_PACKAGE}* are {known}", values.key(BACKEND))
     })?;
     ensure!(
@@ -101,11 +88,6 @@ pub(super) fn translate(
         Provider::Directory => {}
     }
     Ok(store)
-}
-
-fn provider_of(class: &str) -> Option<Provider> {
-    let class = class.trim().strip_prefix(BACKEND_PACKAGE)?;
-    BACKENDS.into_iter().find_map(|(known, provider)| (known == class).then_some(provider))
 }
 
 fn s3(values: &Values<'_>, store: &mut StoreConfig) -> anyhow::Result<()> {

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
+use ottla_config::Environment;
 use ottla_metadata::config::parse_properties;
-
-use crate::Environment;
 
 /// A file with an access key. It is read for each request, so that the key can be rotated.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,9 +6,8 @@ use Effect::{Honored, Ignored, Secret};
 use ottla_metadata::config::StaticConfig;
 use ottla_metadata::config::validate::is_true;
 
-use super::{BACKEND, CLASS_KEY, provider_of};
-use crate::remote_storage::URL_KEY;
-use crate::remote_storage::config::Provider::{self, Azure, Directory, Gcs, S3};
+use super::Provider::{self, Azure, Directory, Gcs, S3};
+use super::{BACKEND, CLASS_KEY, URL_KEY};
 
 #[derive(Clone, Copy)]
 enum Effect {
@@ -125,7 +124,7 @@ impl PluginKeys {
         Self {
             is_enabled: has_url || config.get("remote.log.storage.system.enable").is_some_and(is_true),
             has_url,
-            provider: config.get(&format!("{}{BACKEND}", prefixes[0])).and_then(provider_of),
+            provider: config.get(&format!("{}{BACKEND}", prefixes[0])).and_then(Provider::of_backend),
             prefixes,
         }
     }

@@ -9,56 +9,31 @@ use object_store::aws::AmazonS3ConfigKey;
 use object_store::azure::AzureConfigKey;
 use object_store::gcp::GoogleConfigKey;
 use object_store::path::Path;
+use ottla_config::remote_storage::Provider;
+use ottla_config::{Configuration, Environment};
 
 use super::credentials::CredentialsFile;
 use super::{plugin, url};
-use crate::{Configuration, Environment};
 
 /// Default size in bytes of the parts of an upload. S3 requires at least 5 MiB.
 const PART_SIZE: usize = 8 << 20;
 
-/// The kind of a store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Provider {
-    /// Amazon S3, or a compatible store.
-    S3,
-    /// Google Cloud Storage.
-    Gcs,
-    /// Azure Blob Storage.
-    Azure,
-    /// A directory that all brokers share.
-    Directory,
+/// Returns the canonical name of an option of the crate `object_store`, or `None` if it is unknown.
+pub(super) fn canonical_option(provider: Provider, name: &str) -> Option<String> {
+    match provider {
+        Provider::S3 => Some(name.parse::<AmazonS3ConfigKey>().ok()?.as_ref().to_owned()),
+        Provider::Gcs => Some(name.parse::<GoogleConfigKey>().ok()?.as_ref().to_owned()),
+        Provider::Azure => Some(name.parse::<AzureConfigKey>().ok()?.as_ref().to_owned()),
+        Provider::Directory => None,
+    }
 }
 
-impl Provider {
-    pub(super) const ALL: [Self; 4] = [Self::S3, Self::Gcs, Self::Azure, Self::Directory];
-
-    pub(super) const fn scheme(self) -> &'static str {
-        match self {
-            Self::S3 => "s3",
-            Self::Gcs => "gs",
-            Self::Azure => "az",
-            Self::Directory => "file",
-        }
-    }
-
-    /// Returns the canonical name of an option of the crate `object_store`, or `None` if it is unknown.
-    pub(super) fn option(self, name: &str) -> Option<String> {
-        match self {
-            Self::S3 => Some(name.parse::<AmazonS3ConfigKey>().ok()?.as_ref().to_owned()),
-            Self::Gcs => Some(name.parse::<GoogleConfigKey>().ok()?.as_ref().to_owned()),
-            Self::Azure => Some(name.parse::<AzureConfigKey>().ok()?.as_ref().to_owned()),
-            Self::Directory => None,
-        }
-    }
-
-    fn has_variable(self, name: &str) -> bool {
-        match self {
-            Self::S3 => name.starts_with("AWS_"),
-            Self::Gcs => name.starts_with("GOOGLE_"),
-            Self::Azure => name.starts_with("AZURE_") || name == "IDENTITY_ENDPOINT",
-            Self::Directory => false,
-        }
+fn is_variable_of(provider: Provider, name: &str) -> bool {
+    match provider {
+        Provider::S3 => name.starts_with("AWS_"),
+        Provider::Gcs => name.starts_with("GOOGLE_"),
+        Provider::Azure => name.starts_with("AZURE_") || name == "IDENTITY_ENDPOINT",
+        Provider::Directory => false,
     }
 }
 
@@ -131,6 +106,9 @@ impl StoreConfig {
 
     /// Returns the store of a node, or `None` if it needs none.
     pub fn of_node(configuration: &Configuration) -> anyhow::Result<Option<Self>> {
+        // DescribeConfigs returns the URL even on a node that needs no store.
+        url::check_url(configuration)?;
+
         let (config, settings) = (configuration.resolve()?, configuration.static_config());
         let remote = &config.remote_storage;
         if !remote.is_enabled || !config.node.roles.broker {
@@ -138,7 +116,7 @@ impl StoreConfig {
         }
         plugin::check_supported(remote, &settings)?;
         let store = match &remote.url {
-            Some(url) => url::parse(url, remote.call_timeout)?,
+            Some(url) => url::parse_url(url, remote.call_timeout)?,
             None => plugin::translate(remote, &settings)?,
         };
         let is_inside = |dir: &&String| {
@@ -152,12 +130,12 @@ impl StoreConfig {
                  a directory outside, on storage that all brokers share"
             );
         }
-        Ok(Some(store.with_environment(&configuration.environment)))
+        Ok(Some(store.with_environment(configuration.environment())))
     }
 
     /// Sets an option, given by any of its names. Panics if the provider has no such option.
     pub(super) fn set(&mut self, name: &str, value: impl Into<String>) {
-        self.options.insert(self.provider.option(name).expect("the option exists"), value.into());
+        self.options.insert(canonical_option(self.provider, name).expect("the option exists"), value.into());
     }
 
     /// Adds the provider's environment variables, for the options that are not set.
@@ -168,9 +146,9 @@ impl StoreConfig {
         };
         let has_credentials = self.options.keys().any(|name| is_credential(name));
         let has_endpoint = self.options.contains_key("aws_endpoint");
-        for (variable, _) in environment.iter().filter(|(name, _)| self.provider.has_variable(name)) {
+        for (variable, _) in environment.iter().filter(|(name, _)| is_variable_of(self.provider, name)) {
             // These variables would be combined with the configured values, or take precedence over them.
-            let name = self.provider.option(&variable.to_lowercase()).filter(|name| {
+            let name = canonical_option(self.provider, &variable.to_lowercase()).filter(|name| {
                 !(has_credentials && is_credential(name) || has_endpoint && variable == "AWS_ENDPOINT_URL_S3")
             });
             if let (Some(name), Some(value)) = (name, environment.get(variable)) {
