@@ -1,5 +1,6 @@
 //! The allowed dependencies between the project's crates, checked against `cargo metadata`.
 
+use std::collections::BTreeMap;
 use std::process::Command;
 
 use anyhow::Context;
@@ -46,12 +47,49 @@ const ALLOWED: &[(&str, &str)] = &[
 /// The crates for which `CORE` stands in [`ALLOWED`].
 const CORE: &str = "protocol storage replication metadata coordinator";
 
+/// Crates, and the packages on which they must not depend, not even through another crate of the workspace.
+/// This keeps an addition to [`ALLOWED`] from joining the two trunks of the architecture by accident.
+const SEPARATE: &[(&str, &str)] = &[
+    ("client reports registry mirror balancer console operations", "broker"),
+    ("broker sim", "client"),
+    ("services", "console"),
+    ("config", "migration object_store zookeeper-client"),
+];
+
 /// Development tools, which may depend on any crate.
 const TOOLS: &[&str] = &["xtask", "ottla-fuzz", "ottla-oracle", "ottla-seaweedfs"];
 
+/// The direct dependencies of each package of the workspace, without dev-dependencies.
+type Graph = BTreeMap<String, Vec<String>>;
+
 /// Returns one message for each forbidden dependency and each unknown crate. Errors: `cargo metadata` failed.
 pub fn check() -> anyhow::Result<Vec<String>> {
-    Ok(dependencies()?.iter().flat_map(|(package, used)| violations(package, used)).collect())
+    let graph = dependencies()?;
+    let direct = graph.iter().flat_map(|(package, used)| violations(package, used));
+    Ok(direct.chain(indirect_violations(&graph)).collect())
+}
+
+fn indirect_violations(graph: &Graph) -> Vec<String> {
+    let mut violations = Vec::new();
+    for (crates, forbidden) in SEPARATE {
+        for name in crates.split(' ') {
+            let package = format!("ottla-{name}");
+            for path in forbidden.split(' ').filter_map(|target| path_to(graph, &package, target)) {
+                violations.push(format!("{path} is not allowed: move the shared code below both ends"));
+            }
+        }
+    }
+    violations
+}
+
+/// Returns a chain of dependencies, such as `a -> b -> c`, from `package` to the one whose short name is
+/// `target`. Cargo rejects cycles, so the search ends.
+fn path_to(graph: &Graph, package: &str, target: &str) -> Option<String> {
+    if short_name(package) == target {
+        return Some(package.to_owned());
+    }
+    let rest = graph.get(package)?.iter().find_map(|dependency| path_to(graph, dependency, target))?;
+    Some(format!("{package} -> {rest}"))
 }
 
 fn violations(package: &str, used: &[String]) -> Vec<String> {
@@ -62,6 +100,7 @@ fn violations(package: &str, used: &[String]) -> Vec<String> {
         }
         Some((_, allowed)) => used
             .iter()
+            .filter(|dependency| dependency.starts_with("ottla"))
             .filter(|dependency| {
                 !allowed.replace("CORE", CORE).split(' ').any(|it| it == short_name(dependency))
             })
@@ -74,8 +113,7 @@ fn short_name(package: &str) -> &str {
     package.strip_prefix("ottla-").unwrap_or(package)
 }
 
-/// Returns each workspace package with the project's crates that it depends on, without dev-dependencies.
-fn dependencies() -> anyhow::Result<Vec<(String, Vec<String>)>> {
+fn dependencies() -> anyhow::Result<Graph> {
     let output = Command::new("cargo")
         .args(["metadata", "--no-deps", "--format-version", "1"])
         .current_dir(root())
@@ -91,7 +129,7 @@ fn dependencies() -> anyhow::Result<Vec<(String, Vec<String>)>> {
             let used = used
                 .filter(|dependency| dependency["kind"].is_null())
                 .map(|dependency| text(&dependency["name"]));
-            (text(&package["name"]), used.filter(|name| name.starts_with("ottla")).collect())
+            (text(&package["name"]), used.collect())
         })
         .collect())
 }
@@ -107,5 +145,19 @@ mod tests {
         assert_eq!(violations("xtask", &used), [""; 0]);
         assert!(violations("ottla-storage", &used)[0].contains("must not depend on ottla-broker"));
         assert!(violations("ottla-new", &[])[0].contains("unknown crate"));
+    }
+
+    #[test]
+    fn dependency_through_another_crate_is_rejected() {
+        let edges = [
+            ("ottla-console", "ottla-monitor"),
+            ("ottla-monitor", "ottla-broker"),
+            ("ottla-config", "object_store"),
+        ];
+        let graph = Graph::from(edges.map(|(from, to)| (from.to_owned(), vec![to.to_owned()])));
+
+        let violations = indirect_violations(&graph);
+        let paths: Vec<_> = violations.iter().filter_map(|text| text.split(" is not").next()).collect();
+        assert_eq!(paths, ["ottla-console -> ottla-monitor -> ottla-broker", "ottla-config -> object_store"]);
     }
 }
