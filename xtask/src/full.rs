@@ -1,4 +1,8 @@
-//! `cargo xtask full`: the third test tier, with everything that is too long for CI. Run its suites by name.
+//! `cargo xtask full`: the third test tier, with everything that is too long for CI.
+//!
+//! Select its suites by name, or with `--changed` by the files of a diff.
+
+mod changed;
 
 use crate::compat::BrokerOptions;
 use crate::optimized::Build;
@@ -243,11 +247,35 @@ pub const SUITES: &[Suite] = &[
 pub struct Options {
     #[command(flatten)]
     selection: Selection,
+    /// Run only the suites that cover the changes since this Git revision, such as `main` or `HEAD~3`.
+    /// Uncommitted changes count too. With --list, print each suite with a file that selects it.
+    #[arg(long, value_name = "REV", conflicts_with = "suites")]
+    changed: Option<String>,
     #[command(flatten)]
     broker: BrokerOptions,
 }
 
 /// Runs the selected suites, one at a time. Errors: one of them failed.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    options.selection.of(SUITES)?.map_or(Ok(()), |suites| options.broker.run(Build::FULL_BROKER, &suites, 1))
+    let suites = match &options.changed {
+        Some(revision) => select_changed(&options.selection, revision)?,
+        None => options.selection.of(SUITES)?,
+    };
+    suites.map_or(Ok(()), |suites| options.broker.run(Build::FULL_BROKER, &suites, 1))
+}
+
+/// Prints the suites that cover the changes since `revision`. Returns them, or `None` if nothing is to run.
+fn select_changed(selection: &Selection, revision: &str) -> anyhow::Result<Option<Vec<&'static Suite>>> {
+    let causes = changed::suites_since(revision)?;
+    let mut suites = selection.chosen(SUITES)?;
+    suites.retain(|suite| causes.contains_key(suite.name));
+    if suites.is_empty() {
+        println!("the changes since {revision} select no long suite");
+        return Ok(None);
+    }
+
+    for suite in &suites {
+        println!("{:20} covers {}", suite.name, causes[suite.name]);
+    }
+    Ok(if selection.list { None } else { Some(suites) })
 }

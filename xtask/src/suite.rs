@@ -54,13 +54,23 @@ pub struct Selection {
     except: Vec<String>,
     /// Print the suites and exit.
     #[arg(long)]
-    list: bool,
+    pub list: bool,
 }
 
 impl Selection {
     /// Returns the chosen suites in table order, or `None` after printing them for `--list`. Errors: an
     /// unknown name.
     pub fn of<'a>(&self, tier: &'a [Suite]) -> anyhow::Result<Option<Vec<&'a Suite>>> {
+        let suites = self.chosen(tier)?;
+        if self.list {
+            suites.iter().for_each(|suite| println!("{:20} {}", suite.name, suite.description));
+            return Ok(None);
+        }
+        Ok(Some(suites))
+    }
+
+    /// Returns the chosen suites in table order. Errors: an unknown name.
+    pub fn chosen<'a>(&self, tier: &'a [Suite]) -> anyhow::Result<Vec<&'a Suite>> {
         let names: Vec<&str> = tier.iter().map(|suite| suite.name).collect();
         for name in self.suites.iter().chain(&self.except) {
             ensure!(names.contains(&name.as_str()), "no suite `{name}`; the suites are {}", names.join(", "));
@@ -69,12 +79,7 @@ impl Selection {
             let is_in = |names: &[String]| names.iter().any(|name| name == suite.name);
             (self.suites.is_empty() || is_in(&self.suites)) && !is_in(&self.except)
         };
-        let suites: Vec<&Suite> = tier.iter().filter(is_chosen).collect();
-        if self.list {
-            suites.iter().for_each(|suite| println!("{:20} {}", suite.name, suite.description));
-            return Ok(None);
-        }
-        Ok(Some(suites))
+        Ok(tier.iter().filter(is_chosen).collect())
     }
 }
 

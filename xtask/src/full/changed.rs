@@ -1,0 +1,155 @@
+//! `cargo xtask full --changed REV`: selects the long suites that cover the files of a diff.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+
+use super::SUITES;
+
+/// The suites that use the simulator and find most of its faults.
+const SIMULATIONS: &str = "sim sim-tiering sim-operator sim-mirror";
+
+/// The beginning of a path, and the suites that cover such files. Every matching row applies. `SIMULATIONS`
+/// stands for [`SIMULATIONS`], and `PYTEST` for all suites of `compat/`.
+///
+/// A file in the directory of a suite of `compat/` also selects that suite, and needs no row.
+const COVERAGE: &[(&str, &str)] = &[
+    ("crates/protocol/", "fuzz bad-input text-matrix instructions"),
+    ("crates/storage/", "SIMULATIONS crashes kill9 power-loss compaction directories tiered instructions"),
+    ("crates/replication/", "SIMULATIONS sim-load planted-bugs quorum mixed cluster-faults"),
+    ("crates/metadata/", "SIMULATIONS metadata quorum acls cluster"),
+    ("crates/coordinator/", "sim transactions share streams connect"),
+    (
+        "crates/broker/",
+        "SIMULATIONS fuzz isolation power-loss mixed cluster-faults upgrade instructions soak",
+    ),
+    ("crates/balancer/", "sim sim-operator cluster remedies"),
+    ("crates/mirror/", "sim-mirror planted-bugs mirror"),
+    ("crates/security/", "security kerberos fuzz"),
+    ("crates/client/", "first-programs examples kerberos"),
+    ("crates/reports/", "remedies console helm roll"),
+    ("crates/config/", "image helm zookeeper"),
+    ("crates/migration/", "zookeeper"),
+    ("crates/monitor/", "remedies console helm roll"),
+    ("crates/operations/", "roll zookeeper cluster mirror"),
+    ("crates/registry/", "schemas fuzz"),
+    ("crates/console/", "console"),
+    ("crates/services/", "remedies console mirror schemas"),
+    ("crates/server/", "bad-input isolation security cluster-faults tiered dist instructions soak"),
+    ("crates/ottla/", "remedies cluster guide zookeeper dist"),
+    ("crates/sim/", "SIMULATIONS planted-bugs"),
+    ("fuzz/", "fuzz"),
+    ("compat/conftest.py", "PYTEST"),
+    ("compat/requirements.txt", "PYTEST"),
+    ("compat/ottla_compat/lib/", "PYTEST"),
+    ("compat/clients/", "PYTEST"),
+    ("Cargo.", "instructions dist"),
+    (".cargo/", "instructions dist"),
+    ("rust-toolchain.toml", "instructions dist image"),
+    ("bench/instructions.tsv", "instructions"),
+    ("xtask/src/dist", "dist"),
+    ("xtask/src/example", "examples engines"),
+    ("Dockerfile", "image helm dist"),
+    ("deploy/", "image helm dist"),
+    (".ci/release", "image helm dist"),
+    ("docs/guide/", "guide first-programs"),
+    ("examples/", "guide first-programs examples engines"),
+];
+
+/// Returns the names of the suites that cover the changes since `revision`, each with the first changed file
+/// that selects it. Uncommitted and untracked files count as changes.
+///
+/// Errors: Git is missing, or does not know `revision`.
+pub fn suites_since(revision: &str) -> anyhow::Result<BTreeMap<&'static str, String>> {
+    // The merge base leaves out what others have added to `revision` since this branch began. Without the
+    // detection of renames, a file that has moved counts at both of its paths.
+    let diff =
+        ["diff", "--name-only", "-z", "--no-renames", "--merge-base", "--end-of-options", revision, "--"];
+    let changed = git(&diff).with_context(|| format!("cannot compare the checkout with `{revision}`"))?;
+    let untracked = git(&["ls-files", "-z", "--others", "--exclude-standard"])?;
+
+    let mut selected = BTreeMap::new();
+    for path in changed.split_terminator('\0').chain(untracked.split_terminator('\0')) {
+        for suite in suites_of(path) {
+            selected.entry(suite).or_insert_with(|| path.to_owned());
+        }
+    }
+    Ok(selected)
+}
+
+/// Returns the suites that cover a file, whose path is relative to the root of the checkout.
+fn suites_of(path: &str) -> Vec<&'static str> {
+    let rows = COVERAGE.iter().filter(|(prefix, _)| path.starts_with(prefix));
+    let mut names: Vec<_> = rows.flat_map(|(_, words)| words.split(' ')).flat_map(expand).collect();
+
+    for (name, directory) in pytest_directories() {
+        if path.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/')) {
+            names.push(name);
+        }
+    }
+    names
+}
+
+/// Returns the suites for which a word of [`COVERAGE`] stands.
+fn expand(word: &'static str) -> Vec<&'static str> {
+    match word {
+        "SIMULATIONS" => SIMULATIONS.split(' ').collect(),
+        "PYTEST" => pytest_directories().into_iter().map(|(name, _)| name).collect(),
+        name => vec![name],
+    }
+}
+
+/// Returns the name of each suite that runs pytest, with the directory of its tests.
+fn pytest_directories() -> Vec<(&'static str, &'static str)> {
+    let mut found = Vec::new();
+    for suite in SUITES {
+        for arguments in suite.commands.iter().filter_map(|command| command.strip_prefix("pytest ")) {
+            let directory = arguments.split(' ').next().unwrap_or_default();
+            found.push((suite.name, directory));
+        }
+    }
+    found
+}
+
+fn git(arguments: &[&str]) -> anyhow::Result<String> {
+    let output =
+        Command::new("git").args(arguments).current_dir(crate::root()).output().context("cannot run git")?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn file_selects_the_suites_of_its_row_or_of_its_directory() {
+        assert_eq!(suites_of("crates/migration/src/lib.rs"), ["zookeeper"]);
+        assert_eq!(suites_of("compat/ottla_compat/cluster_faults/a.py"), ["cluster-faults"]);
+        assert_eq!(suites_of("STYLE.md"), [""; 0]);
+        assert!(suites_of("crates/storage/src/log.rs").contains(&"sim-operator"));
+        assert!(suites_of("compat/ottla_compat/lib/wire.py").contains(&"kill9"));
+    }
+
+    #[test]
+    fn every_crate_has_a_row() {
+        for entry in fs::read_dir(crate::root().join("crates")).unwrap() {
+            let path = format!("crates/{}/src/lib.rs", entry.unwrap().file_name().display());
+            assert!(!suites_of(&path).is_empty(), "add a row for {path} to COVERAGE");
+        }
+    }
+
+    /// The suites `sim-long-N` only add seeds to `sim`, and run before a release.
+    #[test]
+    fn rows_name_exactly_the_existing_suites() {
+        let words = COVERAGE.iter().flat_map(|(_, words)| words.split(' '));
+        let named: BTreeSet<_> = words.filter(|word| *word != "PYTEST").flat_map(expand).collect();
+
+        let existing = SUITES.iter().map(|suite| suite.name).filter(|name| !name.starts_with("sim-long-"));
+        assert_eq!(named, existing.collect());
+    }
+}
