@@ -1,53 +1,5 @@
-//! The `ottla` binary: the command line for running a broker, and for administering and using a cluster.
+//! The `ottla` binary. Its code is in the library of the same name.
 
-/// Replaces the standard macro, which panics if the reader of standard error has exited (`2>&1 | head`),
-/// and prints control characters.
-macro_rules! eprintln {
-    ($($argument:tt)*) => {{
-        let line = format!($($argument)*) + "\n";
-        let _ = std::io::Write::write_all(&mut crate::commands::terminal::stderr(), line.as_bytes());
-    }};
-}
-
-mod allocator;
-mod cli;
-mod commands;
-mod tools;
-
-use std::process::ExitCode;
-
-use clap::Parser;
-use ottla_server::logging::{self, LogFormat};
-
-use cli::{Cli, Command, ServeOptions};
-
-fn main() -> ExitCode {
-    let arguments: Vec<_> = std::env::args_os().collect();
-    let result = tools::run(&arguments).unwrap_or_else(|| {
-        match Cli::parse_from(cli::standard_form(arguments)).into_command() {
-            Command::Serve(options) => serve(options),
-            command => commands::run(command),
-        }
-    });
-    result.unwrap_or_else(|error| {
-        eprintln!("error: {}", ottla_protocol::passwords::hide_passwords(&logging::error_message(&error)));
-        ExitCode::FAILURE
-    })
-}
-
-fn serve(options: ServeOptions) -> anyhow::Result<ExitCode> {
-    let environment = options.environment();
-    let format = match options.log_format(&environment)? {
-        cli::LogFormat::Text => LogFormat::Text,
-        cli::LogFormat::Json => LogFormat::Json,
-    };
-    logging::init(options.log_level(&environment).as_deref(), format)?;
-    allocator::start_purging();
-    match ottla_server::run(&options.into_options()) {
-        Err(error) if format == LogFormat::Json => {
-            logging::log_failure(&error);
-            Ok(ExitCode::FAILURE)
-        }
-        result => result.map(|()| ExitCode::SUCCESS),
-    }
+fn main() -> std::process::ExitCode {
+    ottla::run()
 }
