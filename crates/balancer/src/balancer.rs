@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use ottla_metadata::config::{BalancerConfig, NumberSet};
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResponse;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerId, TopicPartition};
@@ -171,7 +172,7 @@ impl Balancer {
         self.usage.brokers.retain(|id, _| cluster.is_active(*id));
         let open =
             cluster.brokers.values().filter(|broker| broker.is_active() && broker.has_uncordoned_dir());
-        let accepting: BTreeSet<_> = open.map(|broker| broker.id).collect();
+        let accepting = open.map(|broker| broker.id).collect_set();
         if accepting != self.accepting {
             // The plan and the history were for another cluster.
             (self.accepting, self.plan, self.next_plan) = (accepting, None, now + step.interval);
@@ -357,7 +358,7 @@ impl Balancer {
         let brokers: Vec<_> = step.image.cluster.brokers.values().map(info).collect();
         let mut queue = match &reason {
             Reason::Dead(dead) => {
-                planner::rebuild(&dead.iter().copied().collect(), &brokers, self.partitions(step))
+                planner::rebuild(&dead.iter().copied().collect_set(), &brokers, self.partitions(step))
             }
             Reason::Uneven => {
                 planner::rebalance(&brokers, self.partitions(step), 0, Tolerance::Steady).ok()?

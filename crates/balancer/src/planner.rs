@@ -13,6 +13,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{BrokerId, TopicPartition};
 
 use self::chain::{Transfer, find_chain};
@@ -291,12 +292,12 @@ impl Planner {
             ((2 * i64::from(step.partition.partition) + 1) << 30) / counts[&step.partition.topic]
         });
         let eligible = brokers.iter().filter(|info| info.accepts_replicas);
-        let mut load: BTreeMap<BrokerId, usize> = eligible.map(|info| (info.id, 0)).collect();
+        let mut load: BTreeMap<BrokerId, usize> = eligible.map(|info| (info.id, 0)).collect_map();
         for broker in partitions.iter().flat_map(|partition| &partition.to) {
             load.entry(*broker).and_modify(|load| *load += 1);
         }
-        let racks = brokers.iter().filter_map(|info| Some((info.id, info.rack.clone()?))).collect();
-        let disks = brokers.iter().map(|info| (info.id, info.disk)).collect();
+        let racks = brokers.iter().filter_map(|info| Some((info.id, info.rack.clone()?))).collect_map();
+        let disks = brokers.iter().map(|info| (info.id, info.disk)).collect_map();
         let weights = Weights::new(Role::Replica, load.keys().copied(), &partitions);
         Self { racks, load, disks, weights, partitions }
     }
@@ -362,7 +363,7 @@ impl Planner {
     /// The brokers without a rack count as one.
     fn rack_count(&self, index: usize, removed: Option<BrokerId>, added: Option<BrokerId>) -> usize {
         let kept = self.partitions[index].to.iter().copied().filter(|id| Some(*id) != removed);
-        kept.chain(added).map(|id| self.racks.get(&id)).collect::<BTreeSet<_>>().len()
+        kept.chain(added).map(|id| self.racks.get(&id)).collect_set().len()
     }
 
     /// Returns the best broker for a new replica, which may replace `removed`. A disk that is not full
@@ -504,7 +505,7 @@ impl Planner {
     fn balance_leaders(&mut self, tolerance: Tolerance) {
         self.weights = Weights::new(Role::Leader, self.load.keys().copied(), &self.partitions);
         self.even_out(Role::Leader);
-        let mut leaders: BTreeMap<BrokerId, usize> = self.load.keys().map(|id| (*id, 0)).collect();
+        let mut leaders: BTreeMap<BrokerId, usize> = self.load.keys().map(|id| (*id, 0)).collect_map();
         for first in self.partitions.iter().filter_map(|partition| partition.to.first()) {
             *leaders.entry(*first).or_default() += 1;
         }

@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use ottla_protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
@@ -238,7 +239,7 @@ impl Client {
         let (mut cluster, errors) = cache.cluster.updated(&response);
         if is_all {
             let names: std::collections::BTreeSet<_> =
-                response.topics.iter().filter_map(|topic| topic.name.as_deref()).collect();
+                response.topics.iter().filter_map(|topic| topic.name.as_deref()).collect_set();
             cluster.topics.retain(|name, _| names.contains(name.as_str()));
         }
         *cache = MetadataCache { cluster: Arc::new(cluster), generation: cache.generation + 1, errors };

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
@@ -120,7 +121,7 @@ impl Cluster {
         let cluster = Self {
             cluster_id: response.cluster_id.clone(),
             controller: some_broker(response.controller_id),
-            brokers: brokers.collect(),
+            brokers: brokers.collect_map(),
             topics,
         };
         (cluster, errors)

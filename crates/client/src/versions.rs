@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
 use ottla_protocol::messages::api_versions_response::ApiVersionsResponse;
@@ -94,17 +95,17 @@ impl From<&ApiVersionsResponse> for ApiVersions {
                 .api_keys
                 .iter()
                 .map(|api| (api.api_key, (api.min_version, api.max_version)))
-                .collect(),
+                .collect_map(),
             features: response
                 .finalized_features
                 .iter()
                 .map(|feature| (feature.name.clone(), feature.max_version_level))
-                .collect(),
+                .collect_map(),
             supported_features: response
                 .supported_features
                 .iter()
                 .map(|feature| (feature.name.clone(), feature.min_version..=feature.max_version))
-                .collect(),
+                .collect_map(),
         }
     }
 }

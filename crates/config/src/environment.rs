@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::Context;
+use ottla_protocol::collect::CollectTree;
 
 /// A set of environment variables. Its `Debug` output omits the values, which may be secrets.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -49,7 +50,7 @@ impl Environment {
 
 impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for Environment {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(variables: I) -> Self {
-        Self(variables.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
+        Self(variables.into_iter().map(|(name, value)| (name.into(), value.into())).collect_map())
     }
 }
 

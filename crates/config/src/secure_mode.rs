@@ -13,7 +13,6 @@ mod admin;
 mod authority;
 mod files;
 
-use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -21,6 +20,7 @@ use anyhow::{Context, bail, ensure};
 use authority::{Authority, NODE_NAME};
 use ottla_metadata::authorizer::STANDARD_AUTHORIZER;
 use ottla_metadata::config::{BrokerConfig, StaticConfig};
+use ottla_protocol::collect::CollectTree;
 use ottla_security::jaas::SCRAM_MODULE;
 use ottla_storage::layout::{CLUSTER_METADATA_DIR, META_PROPERTIES};
 
@@ -180,7 +180,7 @@ impl SecureMode {
         // The seeds of `--join` may name this machine differently than its listeners do.
         let local = [host_name(), "localhost".into(), "127.0.0.1".into(), "::1".into()];
         let console = configured_hosts(config).filter(|host| !matches!(&**host, "" | "*" | "0.0.0.0" | "::"));
-        let names: BTreeSet<_> = hosts.chain(local).chain(console).collect();
+        let names = hosts.chain(local).chain(console).collect_set();
         let certificate = authority.issue_node_certificate(names.into_iter().collect())?;
         files::write(&self.dir.join(JOIN_FILE), &authority.to_pem(), files::OWNER_ONLY)?;
         files::write(&self.dir.join(CA_FILE), authority.certificate(), files::PUBLIC)?;

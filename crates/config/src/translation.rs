@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use ottla_metadata::authorizer::STANDARD_AUTHORIZER;
 use ottla_metadata::config::{ConfigType, StaticConfig, Status, broker_def};
+use ottla_protocol::collect::CollectTree;
 
 pub use self::old_keys::{OldKey, old_key};
 pub use self::protocol_version::ProtocolVersion;
@@ -47,7 +48,7 @@ pub struct Translation {
 /// `node.id`.
 #[must_use]
 pub fn translate(config: &StaticConfig) -> Translation {
-    let values = config.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let values = config.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect_map();
     let mut translator = Translator { values, origins: BTreeMap::new(), problems: Vec::new() };
     let version = translator.check_protocol_version();
     // Only the protocol version shows that Kafka has already ignored the keys that 3.0 removed.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Error, anyhow, bail, ensure};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_security::kerberos::EnvironmentError;
 use ottla_storage::io::posix::PosixDisk;
@@ -39,7 +40,8 @@ pub struct ZooKeeperSettings {
 impl ZooKeeperSettings {
     /// Errors: the variables of the login are incomplete, or name an unreadable file.
     pub(super) fn new(environment: &Environment, settings: &Settings) -> anyhow::Result<Self> {
-        let values = settings.iter().map(|(key, setting)| (key.to_owned(), setting.value.clone())).collect();
+        let values =
+            settings.iter().map(|(key, setting)| (key.to_owned(), setting.value.clone())).collect_map();
         let login = bitnami::zookeeper_user(environment)?.map(|user| (user.name, user.password));
         Ok(Self { values, login })
     }

@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use axum::routing::{get, put};
 use axum::{Json, Router};
 use ottla_client::AutoCreate;
+use ottla_protocol::collect::CollectTree;
 use ottla_registry::schema::SchemaType;
 use ottla_registry::{Entry, Registry, RegistryError, encode_segment, subject};
 use serde::{Deserialize, Serialize};
@@ -104,8 +105,8 @@ async fn load(
         None => None,
     };
     let referenced_by = referrers(&registry, &entry).await.unwrap_or_default();
-    let names: BTreeSet<_> =
-        referenced_by.iter().chain([subject]).filter_map(|it| subject::topic_of(it)).take(100).collect();
+    let names =
+        referenced_by.iter().chain([subject]).filter_map(|it| subject::topic_of(it)).take(100).collect_set();
     let names = Vec::from_iter(names);
     let cluster = session.cluster.client().refresh(&names, AutoCreate::Forbidden).await?;
     let topics =

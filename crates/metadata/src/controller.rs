@@ -45,6 +45,7 @@ use delegation_tokens::DelegationTokens;
 pub use delegation_tokens::{describe_token, reject_token_creation, token_owner};
 pub use features::KRaftFeature;
 use heartbeats::Heartbeats;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::time::{Monotonic, Now};
@@ -172,7 +173,7 @@ impl Controller {
                 .values()
                 .filter(|broker| broker.fenced && broker.is_ottla())
                 .map(|broker| (broker.id, image.provenance.last_contained_offset))
-                .collect(),
+                .collect_map(),
             maintenance: NumberSet::default(),
             tasks: PeriodicTasks::NONE,
             tokens: DelegationTokens::new(tokens, &image.delegation_tokens, now.mono),

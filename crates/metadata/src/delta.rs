@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::types::{BrokerId, TopicId};
 
@@ -96,12 +97,12 @@ impl MetadataChanges {
         let resources = before.configs.iter().chain(after.configs.iter()).map(|(resource, _)| resource);
         let differs =
             |resource: &&ConfigResource| before.configs.get(resource) != after.configs.get(resource);
-        changes.configs = resources.filter(differs).cloned().collect();
+        changes.configs = resources.filter(differs).cloned().collect_set();
         let entities =
             before.client_quotas.iter().chain(after.client_quotas.iter()).map(|(entity, _)| entity);
         let differs =
             |entity: &&ClientQuotaEntity| before.client_quotas.get(entity) != after.client_quotas.get(entity);
-        changes.client_quotas = entities.filter(differs).cloned().collect();
+        changes.client_quotas = entities.filter(differs).cloned().collect_set();
         changes
     }
 }
@@ -111,7 +112,7 @@ fn differing<V: PartialEq>(
     after: &imbl::OrdMap<BrokerId, V>,
 ) -> BTreeSet<BrokerId> {
     let ids = before.keys().chain(after.keys()).copied();
-    ids.filter(|id| before.get(id) != after.get(id)).collect()
+    ids.filter(|id| before.get(id) != after.get(id)).collect_set()
 }
 
 /// An image under construction: a base image plus the records replayed on top of it.

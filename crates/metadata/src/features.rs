@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use ottla_protocol::collect::CollectTree;
+
 /// Name of the feature that determines the format of the metadata log.
 pub const METADATA_VERSION: &str = "metadata.version";
 /// Name of the feature that determines the format of the quorum's control records. It has no
@@ -410,8 +412,10 @@ impl fmt::Display for VersionRange {
 /// broker and controller registrations.
 #[must_use]
 pub fn supported_features() -> BTreeMap<&'static str, VersionRange> {
-    let mut supported: BTreeMap<_, _> =
-        FEATURES.iter().map(|feature| (feature.name, VersionRange { min: 0, max: feature.latest })).collect();
+    let mut supported = FEATURES
+        .iter()
+        .map(|feature| (feature.name, VersionRange { min: 0, max: feature.latest }))
+        .collect_map();
     let (min, max) = (MetadataVersion::MINIMUM.level(), MetadataVersion::LATEST_PRODUCTION.level());
     supported.insert(METADATA_VERSION, VersionRange { min, max });
     supported.insert(KRAFT_VERSION, VersionRange { min: 0, max: KRAFT_VERSION_LATEST });

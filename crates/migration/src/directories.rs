@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use ottla_config::problem::Problem;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{BrokerId, DirectoryId, TopicId, TopicPartition};
 use ottla_storage::StorageError;
 use ottla_storage::io::{Disk, DiskLock, EntryKind};
@@ -245,7 +246,7 @@ impl Directories {
     pub fn current_replicas(&self) -> BTreeMap<&TopicPartition, Option<TopicId>> {
         let replicas = self.all.iter().flat_map(|dir| &dir.replicas);
         let current = replicas.filter(|replica| replica.name.kind == ReplicaDirKind::Current);
-        current.map(|replica| (&replica.name.topic_partition, replica.topic_id)).collect()
+        current.map(|replica| (&replica.name.topic_partition, replica.topic_id)).collect_map()
     }
 
     fn properties(&self) -> impl Iterator<Item = (&Path, &MetaProperties)> {

@@ -9,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ottla_config::problem::Problem;
 use ottla_metadata::config::{StaticConfig, placeholders};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -41,7 +42,7 @@ impl ListenerConfigs {
             let overridden = file.get(&key).map(|in_file| digest(&value, in_file));
             (key, Entry { value, overridden })
         });
-        Ok(Self(entries.collect()))
+        Ok(Self(entries.collect_map()))
     }
 
     /// Removes all but the SASL configs.

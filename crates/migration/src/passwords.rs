@@ -13,6 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cipher::{Algorithms, GCM_TAG_BITS};
 use ottla_metadata::config::StaticConfig;
+use ottla_protocol::collect::CollectTree;
 
 const SALT_SIZE: usize = 256;
 
@@ -92,7 +93,7 @@ impl PasswordEncoder {
     /// Errors: there is no secret, neither secret fits, or `encoded` is malformed or unsupported.
     pub fn decrypt(&self, encoded: &str) -> Result<String, PasswordError> {
         let fields: BTreeMap<&str, &str> =
-            encoded.split(',').filter_map(|field| field.split_once(':')).collect();
+            encoded.split(',').filter_map(|field| field.split_once(':')).collect_map();
         let text = |name: &'static str| fields.get(name).copied().ok_or(PasswordError::Malformed(name));
         let bytes =
             |name: &'static str| STANDARD.decode(text(name)?).map_err(|_| PasswordError::Malformed(name));

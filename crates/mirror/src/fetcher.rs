@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use ottla_metadata::config::mirrors::group_id;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
@@ -368,7 +369,7 @@ impl Fetcher {
             return;
         }
         let target = |id: &PartitionId| (*id, (self.partitions[id].pass(), self.partitions[id].target()));
-        let targets: BTreeMap<_, _> = stream.members.iter().map(target).collect();
+        let targets = stream.members.iter().map(target).collect_map();
         let has_ids = targets.values().all(|(_, target)| target.topic_id != TopicId::ZERO);
         let call = Call::Fetch {
             stream: id.clone(),

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -141,7 +142,7 @@ pub fn loaded(
             (id, (state, it.committed_offset))
         })
     });
-    Ok(states.collect())
+    Ok(states.collect_map())
 }
 
 /// Builds the entry of a [`save_request`].

@@ -1,6 +1,6 @@
 //! The diagnosis rules for errors that leave no state behind. They read the events of the recent log lines.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use ottla_broker::log_event::{FailedRead, ForeignNode, LogEvent};
 use ottla_client::Address;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::image::ConfigResource;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::{duration, plural};
 use ottla_reports::report::{Finding, Severity, Subject};
@@ -183,7 +184,7 @@ fn stray_replica(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Op
         Some(LogEvent::StrayReplica { path, is_divergent }) => Some((!is_divergent, path)),
         _ => None,
     });
-    let strays: BTreeSet<_> = strays.collect();
+    let strays = strays.collect_set();
     let is_divergent = !strays.first()?.0;
     let describe = |(is_unused, path): &(bool, &PathBuf)| match is_unused {
         true => format!("{} belongs to no replica of this broker.", path.display()),
@@ -216,7 +217,7 @@ fn duplicate_node_id(_: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> O
         }
         _ => None,
     });
-    let evidence: BTreeSet<_> = duplicates.collect();
+    let evidence = duplicates.collect_set();
     (!evidence.is_empty()).then(|| Finding {
         kind: "duplicate_node_id".to_owned(),
         severity: Severity::Critical,
@@ -277,7 +278,7 @@ fn cluster_id_mismatch(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>])
             ForeignNode::Controller => Some(format!("The controller belongs to {other}.")),
         }
     };
-    let evidence: BTreeSet<_> = lines.iter().filter_map(describe).collect();
+    let evidence = lines.iter().filter_map(describe).collect_set();
     (!evidence.is_empty()).then(|| Finding {
         kind: "cluster_id_mismatch".to_owned(),
         severity: Severity::Warning,

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use ottla_broker::shard::SharePartitionStatus;
 use ottla_metadata::config::queues;
 use ottla_metadata::image::{ConfigResourceType, MetadataImage};
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::{duration, plural};
 use ottla_reports::report::{
     DelayReport, Finding, InFlightReport, QueuesQuery, QueuesReport, Severity, Subject,
@@ -74,7 +75,7 @@ impl QueueState {
     }
 
     pub fn report(&self, viewer: &Viewer<'_>, query: &QueuesQuery) -> QueuesReport {
-        let groups: BTreeSet<&str> = query.groups.iter().map(String::as_str).collect();
+        let groups: BTreeSet<&str> = query.groups.iter().map(String::as_str).collect_set();
         let is_shown = |it: &&InFlightReport| groups.contains(&*it.group) && sees(viewer, it);
         QueuesReport {
             in_flight: latest(&self.in_flight).iter().filter(is_shown).cloned().collect(),
@@ -173,7 +174,7 @@ fn delay_finding(partitions: &[DelayReport], now: i64) -> Option<Finding> {
     let finding = |kind, summary: String, evidence, remedy: String| {
         Some(Finding::new(kind, Severity::Warning, Subject::Topic(topic.clone()), summary, evidence, remedy))
     };
-    let errors: BTreeSet<_> = partitions.iter().filter_map(|it| it.error.as_deref()).collect();
+    let errors = partitions.iter().filter_map(|it| it.error.as_deref()).collect_set();
     if !errors.is_empty() {
         return finding(
             "delay_blocked",

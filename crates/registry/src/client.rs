@@ -1,12 +1,13 @@
 //! The client of a registry: of a cluster's own through its Kafka connections, or of any through HTTP.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ottla_client::BoxFuture;
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::{Cluster, QueryError};
 use ottla_security::http::Endpoint;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -103,7 +104,7 @@ impl Registry {
                 ("ssl.truststore.location", path.display().to_string()),
             ]
         });
-        let trust: BTreeMap<_, _> = trust.map(|(key, value)| (key.to_owned(), value)).collect();
+        let trust = trust.map(|(key, value)| (key.to_owned(), value)).collect_map();
         let url = url.as_str().trim_end_matches('/').to_owned();
         let remote = Arc::new((Endpoint::new(&url, &trust).map_err(|error| error.to_string())?, url, login));
         Ok(Self::new(move |request| {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ottla_client as client;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::metadata_response::MetadataResponsePartition;
 use ottla_protocol::types::{BrokerId, TopicPartition};
 use serde::{Deserialize, Serialize, Serializer};
@@ -336,7 +337,7 @@ impl Quotas {
     /// Describes the current limits of `entity`.
     #[must_use]
     pub fn new(entity: client::QuotaEntity, limits: BTreeMap<String, f64>) -> Self {
-        Self { entity, quotas: limits.into_iter().map(|(key, limit)| (key, Some(limit))).collect() }
+        Self { entity, quotas: limits.into_iter().map(|(key, limit)| (key, Some(limit))).collect_map() }
     }
 }
 

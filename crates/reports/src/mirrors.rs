@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use serde::Serialize;
 
 use crate::report::{MirrorPartition, MirrorReport, MirrorSelection, MirrorSync, MirrorsQuery};
@@ -175,7 +176,7 @@ fn combine(reports: &[(i32, MirrorReport)]) -> Mirror {
         sync: synchronizer.and_then(|(_, report)| report.progress.sync.clone()),
         imports_schemas: reports.iter().any(|(_, report)| report.progress.imports_schemas),
         synchronizer: synchronizer.map(|(node, _)| *node),
-        definition_errors: errors.collect(),
+        definition_errors: errors.collect_map(),
     }
 }
 

@@ -2,7 +2,7 @@
 
 mod dead_letters;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use ottla_client::{
@@ -10,6 +10,7 @@ use ottla_client::{
 };
 use ottla_metadata::config::DEAD_LETTER_TOPIC;
 use ottla_metadata::config::queues::{BACKOFF_MODE, SHARE_EXPIRED, SHARE_ORDERING};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use serde::Serialize;
 
@@ -76,8 +77,7 @@ pub struct DelayTopic {
 /// Returns the sorted ids of the share groups.
 pub async fn ids(cluster: &Cluster) -> Result<Vec<String>, Error> {
     let groups = cluster.admin().list_groups().await?.into_iter();
-    let ids: BTreeSet<_> =
-        groups.filter(|it| it.group_type.eq_ignore_ascii_case("share")).map(|it| it.id).collect();
+    let ids = groups.filter(|it| it.group_type.eq_ignore_ascii_case("share")).map(|it| it.id).collect_set();
     Ok(ids.into_iter().collect())
 }
 
@@ -131,8 +131,7 @@ async fn total_lag(
         let is_marker = end.saturating_sub(it.offset?) == 1 && offsets.get(&partition)?.lag? == 1;
         is_marker.then_some((partition, Offset(end)))
     };
-    let ends: BTreeMap<_, _> =
-        sample.iter().filter(|it| it.lag == Some(0)).filter_map(end_after_marker).collect();
+    let ends = sample.iter().filter(|it| it.lag == Some(0)).filter_map(end_after_marker).collect_map();
     let wanted: Vec<_> = ends.keys().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
     for (partition, listed) in cluster.admin().list_offsets(&wanted, IsolationLevel::ReadUncommitted).await {
         if listed.is_ok_and(|it| it.offset.as_ref() == ends.get(&partition)) {
@@ -154,7 +153,7 @@ impl Queue {
         let described = admin.describe_group(&self.group).await?;
         let offsets = admin.list_share_group_offsets(&self.group).await?;
         let assigned = described.members.iter().flat_map(|member| &member.assignment);
-        let topics: BTreeSet<_> = offsets.keys().chain(assigned).map(|it| it.topic.to_string()).collect();
+        let topics = offsets.keys().chain(assigned).map(|it| it.topic.to_string()).collect_set();
         let sum =
             |count: fn(&InFlightReport) -> u64| Some(in_flight?.iter().map(|it| count(it)).sum::<u64>());
         let (acquired, backing_off, archiving) =

@@ -16,6 +16,7 @@ use ottla_client::{Address, ConnectionOptions};
 use ottla_config::problem::Problem;
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig, validate};
 use ottla_migration::configuration::load_without_rejected;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_security::kerberos::EnvironmentError;
 use ottla_storage::io::posix::PosixDisk;
@@ -150,7 +151,7 @@ fn inspect_security(
 /// A start takes a data directory offline if it cannot be written. In a migration, that is a mistake.
 fn inspect_directories(configuration: &Configuration, config: &BrokerConfig, problems: &mut Vec<Problem>) {
     let count = problems.len();
-    for dir in directories(config).collect::<BTreeSet<_>>() {
+    for dir in directories(config).collect_set() {
         let reason = match dir.is_dir().then(|| permissions::check(dir, false)).flatten() {
             Some(found) => {
                 let remedy = found.remedy.unwrap_or_default();

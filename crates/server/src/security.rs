@@ -11,6 +11,7 @@ use std::sync::Arc;
 use ottla_client::{ConnectionOptions, Sasl};
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, support};
 use ottla_metadata::image::SecurityProtocol;
+use ottla_protocol::collect::CollectTree;
 
 pub(crate) use sasl::NodeSasl;
 pub(crate) use tls::NodeTls;
@@ -53,7 +54,7 @@ impl NodeSecurity {
     /// Returns the key and the description of each part that Kafka supports further than Ottla does.
     pub(crate) fn differences(&self) -> BTreeSet<(String, String)> {
         let tls = self.tls.differences().into_iter().map(|difference| (difference.key, difference.reason));
-        tls.chain(self.sasl.differences.iter().cloned()).collect()
+        tls.chain(self.sasl.differences.iter().cloned()).collect_set()
     }
 
     /// Like [`Self::new`], but adds the error of each listener, mechanism and login to `errors`, and omits

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_broker::shard::ReplicaStatus;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::record::batches;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
 use ottla_storage::io::Disk;
@@ -331,7 +332,7 @@ impl World {
             .machines
             .iter()
             .filter_map(|machine| machine.process.as_ref())
-            .map(|process| process.replica_statuses().map(|status| (status.partition, status)).collect())
+            .map(|process| process.replica_statuses().map(|status| (status.partition, status)).collect_map())
             .collect();
         let is_selected = |name: &str| topics.iter().any(|(selected, _)| *selected == name);
         for topic in image.topics.iter().filter(|topic| is_selected(&topic.name)) {

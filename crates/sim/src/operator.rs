@@ -8,7 +8,6 @@
 //!
 //! At all times, each acknowledged record must have a copy, unless the operator has removed all of them.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use copies::Copies;
@@ -16,6 +15,7 @@ use disaster::Disaster;
 use mistakes::Mistake;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::elect_leaders_request::{ElectLeadersRequest, TopicPartitions};
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -180,7 +180,7 @@ impl World {
         let objects = self.sim.tiering.as_ref().map(|tiering| tiering.store.objects()).unwrap_or_default();
         let brokers =
             objects.keys().filter_map(|key| Some(key.split_once("/writers/")?.1.split_once('/')?.0));
-        brokers.collect::<BTreeSet<_>>().len()
+        brokers.collect_set().len()
     }
 
     fn prefix_owner(&self) -> Option<Owner> {

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use ottla_broker::peer::{PeerAddress, PeerChannel, PeerError, PeerRequest, PeerResponse, PeerResponseBody};
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::frame;
 use ottla_protocol::message::{Message, Request};
 use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -290,7 +291,7 @@ fn decode_versions(reader: &mut Reader<'_>) -> BTreeMap<i16, (i16, i16)> {
     let response = frame::decode_response_head(reader, ApiKey::ApiVersions, version)
         .and_then(|_| <ApiVersionsRequest as Request>::Response::decode(reader, version));
     let response = response.unwrap_or_else(|error| panic!("a response to ApiVersions: {error}"));
-    response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect()
+    response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect_map()
 }
 
 /// Returns the machine index of an address. Hosts are named `node1`, `node2` and so on.

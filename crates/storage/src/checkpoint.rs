@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicPartition};
 
 use crate::error::StorageError;
@@ -52,7 +53,7 @@ pub fn read_offsets(
         }
         _ => None,
     })?;
-    Ok(entries.into_iter().collect())
+    Ok(entries.into_iter().collect_map())
 }
 
 /// Replaces an offset checkpoint durably. Blocks on disk I/O.

@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::TopicId;
 
 use crate::error::StorageError;
@@ -24,7 +25,7 @@ pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Vec<TopicId>, StorageError> {
 /// Adds ids to the file durably. Blocks on disk I/O.
 pub fn add(disk: &dyn Disk, dir: &Path, added: &[TopicId]) -> Result<(), StorageError> {
     let mut ids = read(disk, dir)?;
-    let known: std::collections::BTreeSet<_> = ids.iter().copied().collect();
+    let known: std::collections::BTreeSet<_> = ids.iter().copied().collect_set();
     let count = ids.len();
     ids.extend(added.iter().filter(|id| !known.contains(id)));
     if ids.len() == count {

@@ -33,6 +33,7 @@ use crate::io::posix::FileSystem;
 use crate::layout::JournalFileName;
 use crate::log::{Flushed, JournalTicket};
 pub(crate) use format::Entry;
+use ottla_protocol::collect::CollectTree;
 pub use recovery::{CorruptCommit, JournalContents, JournaledBatches, remove_files};
 use writer::JournalFile;
 
@@ -112,7 +113,11 @@ impl Journal {
         let state = State {
             next_generation: contents.files.last().map_or(0, |name| name.generation + 1),
             inherited: contents.files,
-            unreplayed: contents.logs.into_iter().map(|(name, batches)| (name, Arc::new(batches))).collect(),
+            unreplayed: contents
+                .logs
+                .into_iter()
+                .map(|(name, batches)| (name, Arc::new(batches)))
+                .collect_map(),
             ..State::default()
         };
         Self {

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{BrokerId, DirectoryId};
 
 use crate::error::StorageError;
@@ -170,7 +171,7 @@ pub fn check_agreement<'a>(
 /// no keys, so it is rejected, as by Kafka.
 fn parse_properties(bytes: &[u8]) -> BTreeMap<String, String> {
     let text: String = bytes.iter().copied().map(char::from).collect();
-    ottla_protocol::properties::parse_properties(&text).unwrap_or_default().into_iter().collect()
+    ottla_protocol::properties::parse_properties(&text).unwrap_or_default().into_iter().collect_map()
 }
 
 fn escape(value: &str) -> String {

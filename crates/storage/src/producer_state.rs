@@ -15,6 +15,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::record::BatchHeader;
 use ottla_protocol::record::batch::NO_SEQUENCE;
@@ -460,7 +461,7 @@ impl ProducerStates {
             let data_offset = entry.last_batch().map(|batch| batch.last_offset);
             (producer_id, LastRecord { data_offset, epoch: entry.epoch })
         };
-        self.entries().map(record).collect()
+        self.entries().map(record).collect_map()
     }
 
     pub(crate) fn summaries(&self) -> Vec<ProducerSummary> {

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 
 use super::Move;
@@ -51,7 +52,7 @@ pub struct Weights {
 
 impl Weights {
     pub fn new(role: Role, brokers: impl Iterator<Item = BrokerId>, partitions: &[Move]) -> Self {
-        let mut weights = Self { scale: [1.0; 2], loads: brokers.map(|id| (id, [0.0; 2])).collect() };
+        let mut weights = Self { scale: [1.0; 2], loads: brokers.map(|id| (id, [0.0; 2])).collect_map() };
         for step in partitions {
             role.holders(step).iter().for_each(|id| weights.transfer(step, None, *id));
         }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::Offset;
 use ottla_storage::StorageError;
@@ -230,7 +231,7 @@ impl DirectoryCheck<'_> {
         findings: &mut Vec<Finding>,
     ) {
         let Some(image) = self.image else { return };
-        let found: BTreeSet<&str> = report.replicas.iter().map(|replica| &*replica.name).collect();
+        let found: BTreeSet<&str> = report.replicas.iter().map(|replica| &*replica.name).collect_set();
         for (partition, offset) in checkpoints.recovery_points.iter().chain(&checkpoints.high_watermarks) {
             let name = partition.to_string();
             let exists = image.topics.by_name(&partition.topic).is_some_and(|topic| {

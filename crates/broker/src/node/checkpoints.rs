@@ -3,11 +3,12 @@
 //!
 //! A file is written only if its content has changed, and at most once per interval.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::config::LogManagerConfig;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{Offset, TopicPartition};
 use ottla_storage::log_dir::{CheckpointKind, Checkpoints as StoredCheckpoints, LogDir};
@@ -143,7 +144,7 @@ impl CheckpointWriter {
     /// report.
     fn has_stale_entries(&self) -> bool {
         let entries = self.by_shard.values().flatten();
-        let reported: BTreeSet<_> = entries.map(|it| (it.log_dir, &*it.topic, it.partition)).collect();
+        let reported = entries.map(|it| (it.log_dir, &*it.topic, it.partition)).collect_set();
         self.directories.iter().any(|directory| {
             let mut stored = directory.files.iter().flat_map(|file| &file.written).flat_map(Entries::keys);
             stored.any(|it| !reported.contains(&(directory.index, &*it.topic, it.partition)))
@@ -236,7 +237,7 @@ impl CheckpointWriter {
         let mut changed = Vec::new();
         for file in self.directories[at].files.iter_mut().filter(|file| select(file)) {
             let entries = self.by_shard.values().flatten().filter(|entry| entry.log_dir == index);
-            let current: Entries = entries.filter_map(|entry| file_entry(file.kind, entry)).collect();
+            let current: Entries = entries.filter_map(|entry| file_entry(file.kind, entry)).collect_map();
             file.is_dirty = false;
             file.due = now + self.intervals.of(file.kind);
             if file.written.as_ref() != Some(&current) {
@@ -259,7 +260,7 @@ fn has_removed_name(before: &[PartitionCheckpoint], after: &[PartitionCheckpoint
     if before.iter().map(name).eq(after.iter().map(name)) {
         return false;
     }
-    let names: BTreeSet<_> = after.iter().map(name).collect();
+    let names = after.iter().map(name).collect_set();
     before.iter().any(|entry| !names.contains(&name(entry)))
 }
 

@@ -18,6 +18,7 @@ use ottla_metadata::bootstrap::{BootstrapError, BootstrapMetadata};
 use ottla_metadata::features::{KRAFT_VERSION, KRAFT_VERSION_LATEST, METADATA_VERSION, MetadataVersion};
 use ottla_metadata::record::MetadataRecord;
 use ottla_metadata::snapshot::{self, Snapshot};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::Timestamp;
@@ -290,7 +291,7 @@ fn bootstrap_metadata(options: &FormatOptions) -> Result<BootstrapMetadata, Form
         return Err(FormatError::MetadataVersionAsFeature);
     }
     let others = options.features.iter().filter(|(name, _)| *name != KRAFT_VERSION);
-    let features = others.map(|(name, level)| (name.clone(), *level)).collect();
+    let features = others.map(|(name, level)| (name.clone(), *level)).collect_map();
     let mut bootstrap = BootstrapMetadata::new(options.metadata_version, &features)?;
     if !options.scram_credentials.is_empty() && !options.metadata_version.is_scram_supported() {
         return Err(FormatError::NoScram);

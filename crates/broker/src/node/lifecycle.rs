@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_protocol::backoff::ExponentialBackoff;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
@@ -371,7 +372,7 @@ impl Lifecycle {
         let Some(broker_epoch) = self.broker_epoch else {
             return Some(LifecycleRequest::Register(self.registration.clone()));
         };
-        self.reported_dirs = self.offline_dirs.keys().copied().collect();
+        self.reported_dirs = self.offline_dirs.keys().copied().collect_set();
         Some(LifecycleRequest::Heartbeat(BrokerHeartbeatRequest {
             broker_id: self.registration.broker_id,
             broker_epoch,

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, ConfigValue, broker_def};
+use ottla_protocol::collect::CollectTree;
 
 const MAX_CONNECTIONS: &str = "max.connections";
 const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
@@ -43,7 +44,7 @@ impl ConnectionLimits {
             broker: count(config.network.connections_max),
             per_ip: count(config.network.connections_per_ip_max),
             per_ip_overrides: overrides(layers, resolve),
-            listeners: listeners.map(|listener| limit(&listener.name)).collect(),
+            listeners: listeners.map(|listener| limit(&listener.name)).collect_map(),
             inter_broker_listener: config.node.inter_broker_listener.clone(),
         }
     }
@@ -181,7 +182,7 @@ fn overrides(layers: &ConfigLayers, resolve: impl Fn(&str) -> Option<IpAddr>) ->
         let ip = host.parse().ok().or_else(|| resolve(host))?;
         Some((ip.to_canonical(), max.trim().parse().ok()?))
     };
-    text.split(',').filter_map(item).collect()
+    text.split(',').filter_map(item).collect_map()
 }
 
 fn count(max: i32) -> u32 {

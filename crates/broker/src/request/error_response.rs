@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use ottla_metadata::controller::{reject_create_acls, reject_delete_acls};
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
 use ottla_protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
@@ -369,7 +370,7 @@ fn alter_user_scram_credentials(
 ) -> AlterUserScramCredentialsResponse {
     let deleted = request.deletions.into_iter().map(|deletion| deletion.name);
     let users: BTreeSet<String> =
-        deleted.chain(request.upsertions.into_iter().map(|upsertion| upsertion.name)).collect();
+        deleted.chain(request.upsertions.into_iter().map(|upsertion| upsertion.name)).collect_set();
     let results = users.into_iter().map(|user| AlterUserScramCredentialsResult {
         user,
         error_code: code.into(),

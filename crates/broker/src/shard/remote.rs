@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use ottla_metadata::delta::MetadataChanges;
 use ottla_protocol::backoff::ExponentialBackoff;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::message::Request;
 use ottla_protocol::time::{ClockWatch, Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
@@ -233,11 +234,11 @@ impl RemoteLogManager {
                     changes.topics.iter().flat_map(|(topic, it)| it.partitions.iter().map(id(*topic)));
                 let deleted =
                     changes.deleted_topics.values().flat_map(|it| it.partitions.keys().map(id(it.id)));
-                changed.chain(deleted).chain(replicas.take_reconfigured()).collect()
+                changed.chain(deleted).chain(replicas.take_reconfigured()).collect_set()
             }
             _ => {
                 let tiered = replicas.partitions().filter(|it| may_have_objects(it)).map(|it| it.id());
-                tiered.chain(self.tasks.keys().copied()).collect()
+                tiered.chain(self.tasks.keys().copied()).collect_set()
             }
         };
         ids.into_iter().for_each(|id| self.reconcile(replicas, id));

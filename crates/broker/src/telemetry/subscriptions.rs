@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ottla_coordinator::pattern::Pattern;
 use ottla_metadata::image::{ConfigMap, ConfigResourceType, MetadataImage};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::record::checksum::crc32c;
 use ottla_protocol::types::Uuid;
 
@@ -108,7 +109,7 @@ impl Subscription {
             name: name.to_owned(),
             metrics: list("metrics").map(str::to_owned).collect(),
             interval_ms: interval_ms.unwrap_or(INTERVAL_MS_DEFAULT),
-            patterns: patterns.collect(),
+            patterns: patterns.collect_map(),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::Request;
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
@@ -283,7 +284,7 @@ impl Admin {
             let results = self.client.send_to_any(&request).await?.results.into_iter();
             Ok(results
                 .filter_map(|it| Some((it.resource_name, it.configs.into_iter().next()?.value?)))
-                .collect())
+                .collect_map())
         })
     }
 

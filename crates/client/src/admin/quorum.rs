@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
 use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
@@ -79,7 +80,7 @@ impl Admin {
             let controllers = response.brokers.into_iter().filter_map(|node| {
                 Some((BrokerId(node.broker_id), Address::new(node.host, u16::try_from(node.port).ok()?)))
             });
-            Ok(controllers.collect())
+            Ok(controllers.collect_map())
         })
     }
 

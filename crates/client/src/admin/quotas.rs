@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::alter_client_quotas_request::{
     AlterClientQuotasRequest, EntityData, EntryData, OpData,
 };
@@ -27,9 +28,12 @@ impl Admin {
                 ApiError::check(response.error_code, response.error_message)?;
                 let entries = response.entries.into_iter().flatten().map(|entry| {
                     let entity = entry.entity.into_iter().map(|part| (part.entity_type, part.entity_name));
-                    (entity.collect(), entry.values.into_iter().map(|it| (it.key, it.value)).collect())
+                    (
+                        entity.collect_map(),
+                        entry.values.into_iter().map(|it| (it.key, it.value)).collect_map(),
+                    )
                 });
-                Ok(entries.collect())
+                Ok(entries.collect_map())
             })
             .await
         })

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{Offset, TopicPartition};
@@ -100,10 +101,10 @@ impl Admin {
             };
             let committed = if is_share_group {
                 let offsets = self.list_share_group_offsets(group).await?;
-                offsets.into_iter().map(|(partition, offset)| (partition, offset.start)).collect()
+                offsets.into_iter().map(|(partition, offset)| (partition, offset.start)).collect_map()
             } else {
                 let offsets = self.list_group_offsets(group).await?;
-                offsets.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect()
+                offsets.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect_map()
             };
             Ok(GroupReset { admin: self.clone(), group: group.into(), is_share_group, committed })
         })

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use ottla_protocol::messages::streams_group_describe_response::{Member, Subtopology};
 use ottla_protocol::types::BrokerId;
@@ -24,7 +25,8 @@ impl Admin {
             .map_err(|error| Error::api(format!("describe group `{group}`"), error))?;
         let subtopologies =
             described.topology.and_then(|topology| topology.subtopologies).unwrap_or_default();
-        let sources = subtopologies.into_iter().map(|it| (it.subtopology_id.clone(), sources(it))).collect();
+        let sources =
+            subtopologies.into_iter().map(|it| (it.subtopology_id.clone(), sources(it))).collect_map();
         let mut budget = ASSIGNED_MAX;
         Ok(GroupDescription {
             id: described.group_id,

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use ottla_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
@@ -258,7 +259,7 @@ impl Admin {
                 return Ok(open);
             }
             let known =
-                self.known_partitions(open.iter().map(|it| it.producer.producer_id).collect()).await?;
+                self.known_partitions(open.iter().map(|it| it.producer.producer_id).collect_set()).await?;
             open.retain(|transaction| {
                 let partitions = known.get(&transaction.producer.producer_id);
                 !partitions.is_some_and(|partitions| partitions.contains(&transaction.partition))
@@ -381,7 +382,7 @@ impl Admin {
                     let mut partitions = topics.flat_map(|topic| topic.partitions);
                     let result = partitions.next().ok_or(Error::MissingResult)?;
                     let checked = ApiError::check(result.error_code, None);
-                    Ok(items.into_iter().map(|(partition, ())| (partition, checked.clone())).collect())
+                    Ok(items.into_iter().map(|(partition, ())| (partition, checked.clone())).collect_map())
                 }
             });
             aborted.await.pop().ok_or(Error::MissingResult)?.1?;

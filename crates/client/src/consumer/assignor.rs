@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::TopicPartition;
 
 /// A group member's subscription, as received by the group leader.
@@ -24,7 +25,7 @@ pub(super) fn assign_ranges(
     partition_counts: &BTreeMap<Arc<str>, i32>,
 ) -> BTreeMap<String, Vec<TopicPartition>> {
     let mut assignments: BTreeMap<String, Vec<TopicPartition>> =
-        subscribers.iter().map(|member| (member.member_id.clone(), Vec::new())).collect();
+        subscribers.iter().map(|member| (member.member_id.clone(), Vec::new())).collect_map();
     let mut ordered: Vec<&Subscriber> = subscribers.iter().collect();
     ordered
         .sort_by_key(|member| (member.instance_id.is_none(), member.instance_id.as_ref(), &member.member_id));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
 use ottla_protocol::messages::fetch_response::{FetchResponse, PartitionData};
@@ -118,9 +119,10 @@ impl Fetcher {
             return;
         }
         broker.is_in_flight = true;
-        let generations: BTreeMap<_, _> =
-            wanted.keys().filter_map(|key| Some((key.clone(), *generations.get(key)?))).collect();
-        broker.names = wanted.iter().map(|(key, params)| (params.topic_id, Arc::clone(&key.topic))).collect();
+        let generations =
+            wanted.keys().filter_map(|key| Some((key.clone(), *generations.get(key)?))).collect_map();
+        broker.names =
+            wanted.iter().map(|(key, params)| (params.topic_id, Arc::clone(&key.topic))).collect_map();
         let have_ids = !broker.names.contains_key(&TopicId(Uuid::ZERO));
         let version_max = if have_ids { i16::MAX } else { TOPIC_IDS_FROM - 1 };
         let request = request(broker.session.next(wanted), &self.options);

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::consumer_protocol_assignment::{self, ConsumerProtocolAssignment};
 use ottla_protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
@@ -409,7 +410,8 @@ impl Membership {
                 topics: subscribed_topics(&member.metadata).unwrap_or_default(),
             });
         }
-        let topics: BTreeSet<&str> = subscribers.iter().flat_map(|s| &s.topics).map(String::as_str).collect();
+        let topics: BTreeSet<&str> =
+            subscribers.iter().flat_map(|s| &s.topics).map(String::as_str).collect_set();
         let names: Vec<&str> = topics.into_iter().collect();
         let counts = self.partition_counts(&names, AutoCreate::Allowed).await?;
         let assignments = assign_ranges(&subscribers, &counts);
@@ -429,7 +431,7 @@ impl Membership {
     ) -> Result<PartitionCounts, Error> {
         let cluster = self.client.refresh(topics, auto_create).await?;
         let topics = topics.iter().filter_map(|&name| cluster.topics.get(name));
-        Ok(topics.map(|topic| (Arc::clone(&topic.name), topic.partition_count())).collect())
+        Ok(topics.map(|topic| (Arc::clone(&topic.name), topic.partition_count())).collect_map())
     }
 
     /// Returns the time of the next partition count check, if this member is the group leader. Source: Kafka

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{Offset, TopicPartition};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -96,7 +97,7 @@ impl Consumer {
         let Some(metadata) = &subscription.metadata else { return Err(ConsumeError::Rebalancing) };
         let generation_id = metadata.generation_id;
         let (reply, result) = oneshot::channel();
-        let positions = offsets.into_iter().collect();
+        let positions = offsets.into_iter().collect_map();
         let command = GroupCommand::Commit { generation_id, positions, reply };
         // The task does not read commands during a rebalance, and the partitions may already belong to
         // another member.
@@ -199,7 +200,7 @@ impl Consumer {
 
     fn positions(&self) -> Positions {
         let position = |partition: &TopicPartition| Some((partition.clone(), self.position(partition)?));
-        self.partitions.keys().filter_map(position).collect()
+        self.partitions.keys().filter_map(position).collect_map()
     }
 
     fn unassign_all(&mut self) {

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
 use ottla_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
@@ -448,7 +449,7 @@ impl Transaction<'_> {
     ) -> BoxFuture<'a, Result<(), TransactionError>> {
         let commit = |offset| CommittedOffset { offset, leader_epoch: LeaderEpoch::UNKNOWN, metadata: None };
         let offsets =
-            offsets.iter().map(|(partition, offset)| (partition.clone(), commit(*offset))).collect();
+            offsets.iter().map(|(partition, offset)| (partition.clone(), commit(*offset))).collect_map();
         Box::pin(async move { self.send_offsets_with_metadata(group, &offsets).await })
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::scram::ScramMechanism;
 use ottla_security::http::Endpoint;
 use ottla_security::jaas::{self, LoginModule};
@@ -194,7 +195,7 @@ fn bearer(
         }
         None => (unsecured(module, origin)?, "unsecuredLoginExtension_"),
     };
-    let extensions = prefixed(module, prefix).map(|(name, value)| (name, value.to_owned())).collect();
+    let extensions = prefixed(module, prefix).map(|(name, value)| (name, value.to_owned())).collect_map();
     Ok(Bearer { source, extensions })
 }
 

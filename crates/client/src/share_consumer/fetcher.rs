@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::share_acknowledge_response::ShareAcknowledgeResponse;
 use ottla_protocol::messages::share_fetch_response::ShareFetchResponse;
@@ -210,8 +211,7 @@ impl Fetcher {
         partitions: &BTreeSet<Origin>,
         response: ShareFetchResponse,
     ) -> Fetched {
-        let origins: BTreeMap<_, _> =
-            partitions.iter().map(|it| ((it.topic_id.0, it.partition.partition), it)).collect();
+        let origins = partitions.iter().map(|it| ((it.topic_id.0, it.partition.partition), it)).collect_map();
         let mut fetched = Fetched::default();
         let mut has_failed = false;
         for topic in response.responses {

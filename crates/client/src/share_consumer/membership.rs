@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use ottla_protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
@@ -117,7 +118,7 @@ impl Membership {
             let topic_id = TopicId(topic.topic_id);
             topic.partitions.into_iter().map(move |partition| PartitionId { topic_id, partition })
         });
-        self.assignment.send_modify(|assignment| *assignment = Ok(partitions.collect()));
+        self.assignment.send_modify(|assignment| *assignment = Ok(partitions.collect_set()));
     }
 
     /// Prepares the next heartbeat after `error`, or returns `error` if it is fatal.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_client::{GroupDescription, GroupMember};
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::json;
 use ottla_reports::report::{
     Finding, FindingsQuery, GroupQuery, GroupSummary, LagSample, PartitionLag, Rebalance, Subject,
@@ -150,7 +151,7 @@ fn partitions(
     let rows =
         lags.into_iter().map(|progress| Partition { progress, member_ids: Vec::new(), member_count: 0 });
     let mut rows: Vec<_> = rows.collect();
-    let mut owners: BTreeMap<_, _> = rows
+    let mut owners = rows
         .iter_mut()
         .map(|row| {
             (
@@ -158,7 +159,7 @@ fn partitions(
                 (&mut row.member_ids, &mut row.member_count),
             )
         })
-        .collect();
+        .collect_map();
     for member in &group.members {
         for assigned in &member.assignment {
             let Some((ids, count)) = owners.get_mut(&(&*assigned.topic, assigned.partition)) else {
@@ -179,7 +180,7 @@ fn members(
     lags: &[PartitionLag],
     params: &ListParams,
 ) -> Result<Paged<Member>, HttpError> {
-    let lags: BTreeMap<_, _> = lags.iter().map(|it| ((it.topic.as_str(), it.partition), it.lag)).collect();
+    let lags = lags.iter().map(|it| ((it.topic.as_str(), it.partition), it.lag)).collect_map();
     let is_match = |it: &&GroupMember| [&it.id, &it.client_id, &it.host].iter().any(|it| params.matches(it));
     let lag = |member: &GroupMember| {
         let known = member.assignment.iter().filter_map(|it| *lags.get(&(&*it.topic, it.partition))?);

@@ -5,6 +5,7 @@ use axum::Json;
 use axum::extract::Query;
 use axum::http::StatusCode;
 use ottla_client::{Offset, ResetError, ResetTo, Timestamp, TopicPartition};
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::Cluster;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -123,7 +124,7 @@ pub(super) async fn preview(cluster: &Cluster, options: &Options) -> Result<Plan
             reset.partitions_of(&options.topic, &indexes).await?
         };
         check_size(partitions.iter().map(|partition| &*partition.topic))?;
-        let targets = partitions.into_iter().map(|partition| (partition, target)).collect();
+        let targets = partitions.into_iter().map(|partition| (partition, target)).collect_map();
         Ok::<_, HttpError>(reset.plan(&targets).await?)
     };
     let offsets = within(COORDINATOR_TIMEOUT, plan).await?.into_iter().map(|planned| Change {

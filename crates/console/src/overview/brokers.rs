@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use maud::{Markup, html};
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::Unavailable;
 use ottla_reports::json::Quorum;
 use ottla_reports::report::{
@@ -162,8 +163,8 @@ async fn load(session: &Session, params: &ListParams) -> Result<Brokers, HttpErr
         cluster.staleness(),
     );
     let (is_restricted, mut unavailable) = (nodes.as_ref().is_err_and(is_forbidden), Vec::new());
-    let nodes = results(nodes, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect();
-    let disks = results(disks, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect();
+    let nodes = results(nodes, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect_map();
+    let disks = results(disks, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect_map();
     unavailable.sort_by_key(|missing| missing.node);
     unavailable.dedup_by_key(|missing| missing.node);
     let quorum = quorum.as_ref().map(Quorum::from);

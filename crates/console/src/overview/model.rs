@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_reports::diagnosis::{Health, diagnose};
 use ottla_reports::json::Quorum;
@@ -69,8 +70,8 @@ pub(super) async fn load(session: &Session, params: &ListParams) -> Result<Overv
     diagnosis.findings.truncate(FINDING_COUNT);
     let is_restricted = nodes.as_ref().is_err_and(is_forbidden);
     let mut unavailable = groups.unavailable;
-    let nodes = results(nodes, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect();
-    let disks = results(disks, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect();
+    let nodes = results(nodes, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect_map();
+    let disks = results(disks, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect_map();
     let history = results(history, &mut unavailable)?.into_iter().map(|(_, it)| it).collect();
     let mut events = events::merge(results(events, &mut unavailable)?);
     events.truncate(EVENT_COUNT);

@@ -7,6 +7,7 @@ use axum::Json;
 use axum::extract::Query;
 use futures_util::future::join_all;
 use maud::{Markup, html};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
@@ -159,8 +160,7 @@ async fn describe(session: &Session, transactions: &mut [Transaction]) {
     let responses =
         join_all(requests.iter().map(|(node, request)| send(session, BrokerId(*node), request))).await;
     let states = responses.iter().flatten().flat_map(|response| &response.transaction_states);
-    let by_id: BTreeMap<_, _> =
-        states.filter(|it| it.error_code == 0).map(|it| (&it.transactional_id, it)).collect();
+    let by_id = states.filter(|it| it.error_code == 0).map(|it| (&it.transactional_id, it)).collect_map();
     for transaction in transactions {
         if let Some(state) = by_id.get(&transaction.listing.transactional_id) {
             transaction.listing.state.clone_from(&state.transaction_state);

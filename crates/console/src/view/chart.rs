@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, Render, html};
+use ottla_protocol::collect::CollectTree;
 use serde_json::json;
 
 use super::format;
@@ -103,7 +104,7 @@ impl Chart {
     /// Adds a line from Unix times in milliseconds and values. A missing sample, or one that is `NaN`, leaves
     /// a gap.
     pub fn series(mut self, label: &str, samples: impl IntoIterator<Item = (i64, f64)>) -> Self {
-        self.series.push((label.into(), samples.into_iter().filter(|sample| sample.0 >= 0).collect()));
+        self.series.push((label.into(), samples.into_iter().filter(|sample| sample.0 >= 0).collect_map()));
         self
     }
 
@@ -138,12 +139,13 @@ impl Chart {
             Unit::Millis => values.iter().copied().fold(0.0, f64::max),
             _ => values.iter().sum::<f64>() / values.len() as f64,
         };
-        buckets.into_iter().map(|(at, values)| (at, reduce(&values))).collect()
+        buckets.into_iter().map(|(at, values)| (at, reduce(&values))).collect_map()
     }
 
     /// Returns the data of the tooltip: for each time, its position from 0 to 1 and each series' value.
     fn hover_data(&self, lines: &[BTreeMap<i64, f64>], axis: &Axis) -> String {
-        let times: std::collections::BTreeSet<i64> = lines.iter().flat_map(BTreeMap::keys).copied().collect();
+        let times: std::collections::BTreeSet<i64> =
+            lines.iter().flat_map(BTreeMap::keys).copied().collect_set();
         let row = |at: i64| {
             let text = |line: &BTreeMap<i64, f64>| format::optional(line.get(&at), |v| self.unit.format(*v));
             json!([at, axis.x(at).round() / SIZE, lines.iter().map(text).collect::<Vec<_>>()])

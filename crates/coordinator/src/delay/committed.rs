@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::record::BatchView;
 use ottla_protocol::record::legacy::AnyHeader;
@@ -39,7 +40,8 @@ pub(super) fn visit_committed(
     visit: &mut dyn FnMut(StoredRecord<'_>),
 ) -> Result<Option<Visited>, CorruptBatch> {
     let aborted = data.aborted_transactions.iter().flatten();
-    let mut upcoming: BTreeSet<(i64, i64)> = aborted.map(|it| (it.first_offset, it.producer_id)).collect();
+    let mut upcoming: BTreeSet<(i64, i64)> =
+        aborted.map(|it| (it.first_offset, it.producer_id)).collect_set();
     let (mut aborting, mut visited, mut size) = (BTreeSet::new(), None, 0);
     for (header, batch) in complete_batches(data.records.as_deref().unwrap_or_default()) {
         if size >= size_max || header.base_offset().is_some_and(|first| first >= range.end) {

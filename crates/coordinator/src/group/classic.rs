@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::budget::Reservation;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::Timestamp;
 
@@ -124,7 +125,7 @@ impl Member {
 
     /// Returns the distinct names of the member's protocols.
     fn protocol_names(&self) -> BTreeSet<&str> {
-        self.protocols.iter().map(|protocol| protocol.name.as_str()).collect()
+        self.protocols.iter().map(|protocol| protocol.name.as_str()).collect_set()
     }
 }
 

@@ -1,10 +1,11 @@
 //! The state machine that coordinates the groups of one partition of `__consumer_offsets`.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::budget::Tenant;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, ProducerId};
 
@@ -351,7 +352,7 @@ impl GroupCoordinator {
             }
             Input::TopicsDeleted { topics } => {
                 self.topics_deleted(&topics);
-                let ids: BTreeSet<_> = topics.iter().map(|(_, id)| *id).collect();
+                let ids = topics.iter().map(|(_, id)| *id).collect_set();
                 self.remove_share_topics(|id| ids.contains(&id));
             }
             Input::Timer => self.timer(),

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
 use ottla_protocol::budget::Reservation;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::TopicId;
 
 use super::config::GroupTimes;
@@ -120,7 +121,7 @@ impl ShareGroup {
 
     /// Returns the union of the members' subscriptions.
     fn subscribed_topics(&self) -> BTreeSet<&str> {
-        self.members.values().flat_map(Member::topics).map(String::as_str).collect()
+        self.members.values().flat_map(Member::topics).map(String::as_str).collect_set()
     }
 
     fn member(&self, member_id: &str) -> Result<(&Arc<str>, &Member), ApiError> {
@@ -135,7 +136,7 @@ impl ShareGroup {
     /// Returns the partitions with initialized state, which may be assigned.
     pub(super) fn initialized(&self) -> Partitions {
         let initialized = self.state_partitions.iter().flat_map(|partitions| &partitions.initialized);
-        initialized.map(|(id, topic)| (*id, topic.partitions.clone())).collect()
+        initialized.map(|(id, topic)| (*id, topic.partitions.clone())).collect_map()
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ottla_metadata::config::ShareCoordinatorConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::budget::{Reservation, Tenant};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
@@ -180,7 +181,7 @@ impl ShareStateCoordinator {
         if self.image.topics.is_empty() {
             return;
         }
-        let topics: BTreeSet<TopicId> = self.states.keys().map(|key| key.topic_id).collect();
+        let topics: BTreeSet<TopicId> = self.states.keys().map(|key| key.topic_id).collect_set();
         let lost: Vec<TopicId> =
             topics.into_iter().filter(|id| self.image.topics.by_id(*id).is_none()).collect();
         self.topics_deleted(&lost);
@@ -512,7 +513,7 @@ impl ShareStateCoordinator {
 
     /// Deletes the state of deleted topics. Source: Kafka `ShareCoordinatorShard.maybeCleanupShareState`.
     fn topics_deleted(&mut self, topics: &[TopicId]) {
-        let topics: BTreeSet<_> = topics.iter().collect();
+        let topics = topics.iter().collect_set();
         let deleted = self.states.keys().filter(|key| topics.contains(&key.topic_id));
         for key in deleted.cloned().collect::<Vec<_>>() {
             self.write(&key, Some(Change::Tombstone), None);

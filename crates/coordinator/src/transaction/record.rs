@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::message::{Message, StoredRecord};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{Offset, ProducerEpoch, ProducerId, TopicPartition};
@@ -121,7 +122,7 @@ fn metadata(value: TransactionLogValue, state: TransactionState) -> Metadata {
         producer_epoch: ProducerEpoch(value.producer_epoch),
         last_producer_epoch: ProducerEpoch::NONE,
         timeout_ms: value.transaction_timeout_ms,
-        partitions: partitions.collect(),
+        partitions: partitions.collect_set(),
         start_timestamp: Timestamp(value.transaction_start_timestamp_ms),
         last_update_timestamp: Timestamp(value.transaction_last_update_timestamp_ms),
         client_transaction_version: value.client_transaction_version,

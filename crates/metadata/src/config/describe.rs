@@ -2,8 +2,9 @@
 //!
 //! Source: Kafka `ConfigHelper`, `ConfigHelperUtils`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::messages::describe_configs_response::{
@@ -197,7 +198,8 @@ pub fn client_metrics(overrides: &ConfigMap) -> Vec<ConfigEntry> {
 /// is set.
 #[must_use]
 pub fn broker(layers: &ConfigLayers) -> Vec<ConfigEntry> {
-    let mut names: BTreeSet<&str> = broker_defs().filter(|def| !def.internal).map(|def| def.name).collect();
+    let mut names: BTreeSet<&str> =
+        broker_defs().filter(|def| !def.internal).map(|def| def.name).collect_set();
     names.extend(layers.static_config().iter().map(|(name, _)| name));
     names.extend(layers.cluster_default().keys().map(|name| &**name));
     names.extend(layers.broker().keys().map(|name| &**name));
@@ -335,7 +337,7 @@ fn entry(
 }
 
 fn sorted(entries: Vec<ConfigEntry>) -> Vec<ConfigEntry> {
-    let by_name: BTreeMap<_, _> = entries.into_iter().map(|entry| (entry.name.clone(), entry)).collect();
+    let by_name = entries.into_iter().map(|entry| (entry.name.clone(), entry)).collect_map();
     by_name.into_values().collect()
 }
 

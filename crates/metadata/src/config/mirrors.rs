@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::TopicId;
 
 use super::queues::{DELAY_SOURCE, DELAY_TARGET, topic_names};
@@ -192,10 +193,12 @@ impl MirrorSettings {
             promoted_topics: text(PROMOTED_TOPICS).unwrap_or_default().to_owned(),
             groups: text(GROUPS).unwrap_or(".*").to_owned(),
             has_acls: text(ACLS).is_some_and(is_true),
-            created_acls: topic_names(text(CREATED_ACLS).unwrap_or_default()).map(str::to_owned).collect(),
+            created_acls: topic_names(text(CREATED_ACLS).unwrap_or_default())
+                .map(str::to_owned)
+                .collect_set(),
             bytes_per_second: text(BYTES_PER_SECOND).and_then(|it| it.parse().ok()).filter(|it| *it > 0),
             replication_factor: text(REPLICATION_FACTOR).and_then(|it| it.parse().ok()).filter(|it| *it > 0),
-            topic_configs: pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+            topic_configs: pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect_map(),
         }
     }
 }

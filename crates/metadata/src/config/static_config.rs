@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
+
 use super::table::DYNAMIC_ONLY_BROKER_CONFIGS;
 use super::{PropertiesError, broker_def, parse_properties};
 
@@ -90,7 +92,7 @@ pub(super) fn listener_scoped(key: &str) -> Option<&str> {
 
 impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for StaticConfig {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
-        Self { values: entries.into_iter().map(|(key, value)| (key.into(), value.into())).collect() }
+        Self { values: entries.into_iter().map(|(key, value)| (key.into(), value.into())).collect_map() }
     }
 }
 

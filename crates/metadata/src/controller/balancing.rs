@@ -1,9 +1,9 @@
 //! The controller's part of balancing: pinned partitions, brokers in maintenance, and brokers with full disks
 //! (docs/decisions/0059).
 
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 
@@ -46,7 +46,7 @@ impl Controller {
         let factor = usize::try_from(factor).unwrap_or(0);
         let spread = |brokers: &[UsableBroker]| {
             let running = || brokers.iter().filter(|broker| !broker.is_fenced);
-            let racks = running().map(|broker| &broker.rack).collect::<BTreeSet<_>>().len();
+            let racks = running().map(|broker| &broker.rack).collect_set().len();
             (brokers.len().min(factor), running().count().min(factor), racks.min(factor))
         };
         let others: Vec<_> = brokers.iter().filter(|broker| !full.contains(broker.id.0)).cloned().collect();

@@ -3,9 +3,10 @@
 //! Source: Kafka `ClusterControlManager`, `BrokerHeartbeatManager`,
 //! `ReplicationControlManager.processBrokerHeartbeat`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
@@ -155,7 +156,7 @@ impl Controller {
         if log_dirs.iter().any(|directory| directory.as_u128() < 100) {
             return reject("Reserved directory ID in request".into());
         }
-        let distinct: BTreeSet<_> = log_dirs.iter().collect();
+        let distinct = log_dirs.iter().collect_set();
         if distinct.len() != log_dirs.len() {
             return reject("Duplicate directory ID in request".into());
         }
@@ -383,9 +384,9 @@ impl Controller {
         else {
             return;
         };
-        let set = |ids: &[Uuid]| ids.iter().copied().collect::<BTreeSet<_>>();
+        let set = |ids: &[Uuid]| ids.iter().copied().collect_set();
         let before = broker.cordoned_log_dirs.as_deref().unwrap_or_default();
-        let before = before.iter().map(|directory| directory.0).collect::<BTreeSet<_>>();
+        let before = before.iter().map(|directory| directory.0).collect_set();
         if set(cordoned) != before || broker.cordoned_log_dirs.is_none() {
             records.push(change(broker, |record| record.cordoned_log_dirs = Some(cordoned.clone())));
         }

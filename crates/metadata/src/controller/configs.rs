@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_configs_request::AlterConfigsRequest;
 use ottla_protocol::messages::alter_configs_response::{
@@ -131,7 +132,7 @@ impl Controller {
                 Err(ApiError::invalid_request("Each resource must appear at most once."))
             } else {
                 resource_of(resource.resource_type, &resource.resource_name)
-                    .and_then(|resource| self.replace_all(&resource, values.collect(), context, &layers))
+                    .and_then(|resource| self.replace_all(&resource, values.collect_map(), context, &layers))
                     .map(|altered| records.extend(altered))
             };
             let (error_code, error_message) = code_and_message(&result);
@@ -219,7 +220,7 @@ impl Controller {
             .keys()
             .filter(|name| !requested.contains_key(&***name) && ***name != *ZOOKEEPER_ROLLBACK_ENABLE)
             .map(|name| (name.to_string(), None));
-        let mut values: NewValues = deleted.collect();
+        let mut values: NewValues = deleted.collect_map();
         values.extend(requested.into_iter().filter(|(name, value)| !unchanged(name, value)));
         self.check(resource, &existing, &values, context, layers)?;
         self.check_exists(resource)?;
@@ -275,7 +276,7 @@ impl Controller {
         };
         let validated = existing.iter().filter(|(name, value)| is_validated(name, value));
         let mut all: validate::Configs =
-            validated.map(|(name, value)| (name.to_string(), value.to_string())).collect();
+            validated.map(|(name, value)| (name.to_string(), value.to_string())).collect_map();
         for (name, value) in values {
             self.check_value(resource, existing, name, value.as_deref(), context.is_forwarded)?;
             if let Some(value) = value.as_deref().filter(|it| queues::needs_ottla(resource.kind, name, it)) {
@@ -463,7 +464,7 @@ impl Controller {
                 MetadataRecord::ClearElr(record) => Some(record.topic_name.as_str()),
                 _ => None,
             })
-            .collect();
+            .collect_set();
         // An empty name means all topics.
         let topics: Vec<_> = if names.contains("") {
             self.latest.topics.iter().collect()
@@ -513,7 +514,7 @@ pub fn check_broker_changes(
     let per_broker = !resource.name.is_empty();
     let existing = if per_broker { layers.broker() } else { layers.cluster_default() };
     let mut all: validate::Configs =
-        existing.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+        existing.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect_map();
     for (name, value) in new_values(&resource, &changes_of(request)?, existing)? {
         match value {
             Some(value) => all.insert(name, value),
@@ -548,7 +549,7 @@ fn changes_of(request: &AlterConfigsResource) -> Result<Vec<ConfigChange>, ApiEr
 
 fn repeated<'a>(keys: impl Iterator<Item = (i8, &'a str)>) -> BTreeSet<(i8, &'a str)> {
     let mut seen = BTreeSet::new();
-    keys.filter(|key| !seen.insert(*key)).collect()
+    keys.filter(|key| !seen.insert(*key)).collect_set()
 }
 
 fn resource_of(resource_type: i8, name: &str) -> Result<ConfigResource, ApiError> {
@@ -617,8 +618,9 @@ fn altered_list(
 
 /// Returns `true` if the list `new` is a subset of the list `current`.
 fn is_subset(current: Option<&str>, new: Option<&str>) -> bool {
-    let items =
-        |text: &str| -> BTreeSet<String> { text.split(',').map(|item| item.trim().to_string()).collect() };
+    let items = |text: &str| -> BTreeSet<String> {
+        text.split(',').map(|item| item.trim().to_string()).collect_set()
+    };
     match new.map(str::trim) {
         None | Some("") => true,
         Some(new) => items(new).is_subset(&current.map(items).unwrap_or_default()),

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
 use ottla_protocol::messages::create_delegation_token_response::CreateDelegationTokenResponse;
@@ -61,7 +62,7 @@ impl DelegationTokens {
 
     /// Rebuilds the index of HMACs.
     pub(super) fn index(&mut self, image: &DelegationTokensImage) {
-        self.ids = image.by_id.keys().filter_map(|id| Some((self.key(id)?, Arc::clone(id)))).collect();
+        self.ids = image.by_id.keys().filter_map(|id| Some((self.key(id)?, Arc::clone(id)))).collect_map();
     }
 
     /// Updates the index of HMACs.

@@ -3,6 +3,7 @@
 //! A mirror topic that became writable without its reset batch would drop records as duplicates. So only the
 //! nodes create mirror topics and end them, and a promotion cannot be taken back.
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 
 use super::configs::NewValues;
@@ -80,7 +81,7 @@ impl Controller {
             return Err(violation(format!("Only the nodes set {STOPPED}, at the end of a promotion.")));
         }
         let keys = TOPIC_KEYS.into_iter().filter(|key| existing.contains_key(*key));
-        Ok(Some(keys.map(|key| (key.to_owned(), None)).collect()))
+        Ok(Some(keys.map(|key| (key.to_owned(), None)).collect_map()))
     }
 
     /// Checks that partitions may be added to the topic `name`. A promotion waits only for those that exist

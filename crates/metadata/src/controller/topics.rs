@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use ottla_protocol::messages::create_topics_response::{
@@ -60,7 +61,7 @@ impl Controller {
                 && context.access.may_create(&topic.name)
         };
         let accepted: Vec<&CreatableTopic> = request.topics.iter().filter(is_accepted).collect();
-        let accepted_names: BTreeSet<&str> = accepted.iter().map(|topic| topic.name.as_str()).collect();
+        let accepted_names: BTreeSet<&str> = accepted.iter().map(|topic| topic.name.as_str()).collect_set();
         let mut topics = match creation.create_all(&accepted, context) {
             Ok(topics) => topics,
             Err(error) => {
@@ -261,8 +262,11 @@ impl Creation<'_> {
             let reason = format!("Null value not supported for topic configs: {}", nulls.join(","));
             return Err(ApiError::invalid_config(reason));
         }
-        let mut values: BTreeMap<&str, &str> =
-            topic.configs.iter().map(|c| (c.name.as_str(), c.value.as_deref().unwrap_or_default())).collect();
+        let mut values: BTreeMap<&str, &str> = topic
+            .configs
+            .iter()
+            .map(|c| (c.name.as_str(), c.value.as_deref().unwrap_or_default()))
+            .collect_map();
         let is_restored = values.remove(RestoredTopic::KEY).is_some();
         let overrides = values.iter().map(|(name, value)| (Arc::from(*name), Arc::from(*value))).collect();
         let changes: Vec<_> = values

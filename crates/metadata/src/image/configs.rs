@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 
 use crate::config::NumberSet;
@@ -173,7 +174,7 @@ impl ConfigsImage {
             groups.map_while(|(it, configs)| Some((it.name.strip_prefix(MIRROR_ID_PREFIX)?, configs)));
         let started =
             started.filter(|(_, configs)| configs.contains_key(mirrors::TOPICS)).map(|(name, _)| name);
-        started.chain(self.mirror_topics.values().map(|name| &**name)).collect()
+        started.chain(self.mirror_topics.values().map(|name| &**name)).collect_set()
     }
 
     /// Returns every resource that has configs, sorted by type and name.

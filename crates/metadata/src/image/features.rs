@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use ottla_protocol::collect::CollectTree;
 
 use crate::features::{ELIGIBLE_LEADER_REPLICAS_VERSION, METADATA_VERSION, MetadataVersion};
 
@@ -41,8 +42,7 @@ impl FeaturesImage {
     /// Returns every finalized level, including `metadata.version`, as reported by ApiVersions.
     #[must_use]
     pub fn finalized(&self) -> BTreeMap<String, i16> {
-        let mut levels: BTreeMap<_, _> =
-            self.levels.iter().map(|(name, level)| (name.to_string(), *level)).collect();
+        let mut levels = self.levels.iter().map(|(name, level)| (name.to_string(), *level)).collect_map();
         if let Some(version) = self.metadata_version {
             levels.insert(METADATA_VERSION.to_string(), version.level());
         }

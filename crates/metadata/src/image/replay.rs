@@ -7,6 +7,7 @@ mod security;
 
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
 use ottla_protocol::messages::client_quota_record::ClientQuotaRecord;
 use ottla_protocol::messages::config_record::ConfigRecord;
@@ -138,7 +139,7 @@ impl MetadataImage {
                     let (min, max) = (feature.min_supported_version, feature.max_supported_version);
                     (feature.name.clone(), VersionRange { min, max })
                 })
-                .collect(),
+                .collect_map(),
             rack: record.rack.as_deref().map(Arc::from),
             fenced: record.fenced,
             in_controlled_shutdown: record.in_controlled_shutdown,
@@ -227,7 +228,7 @@ impl MetadataImage {
                     let (min, max) = (feature.min_supported_version, feature.max_supported_version);
                     (feature.name.clone(), VersionRange { min, max })
                 })
-                .collect(),
+                .collect_map(),
         };
         changes.controllers.insert(controller.id);
         self.cluster.controllers.insert(controller.id, Arc::new(controller));
@@ -362,8 +363,11 @@ impl MetadataImage {
     }
 
     fn set_quota(&mut self, record: &ClientQuotaRecord, changes: &mut MetadataChanges) {
-        let entries =
-            record.entity.iter().map(|data| (data.entity_type.clone(), data.entity_name.clone())).collect();
+        let entries = record
+            .entity
+            .iter()
+            .map(|data| (data.entity_type.clone(), data.entity_name.clone()))
+            .collect_map();
         let entity = ClientQuotaEntity { entries };
         self.client_quotas.set(entity.clone(), &record.key, (!record.remove).then_some(record.value));
         changes.client_quotas.insert(entity);

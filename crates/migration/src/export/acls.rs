@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_metadata::authorizer::{AclOperation, ResourceType};
 use ottla_metadata::config::validate::is_true;
 use ottla_metadata::image::{MetadataImage, StandardAcl};
+use ottla_protocol::collect::CollectTree;
 
 use super::draft::is_znode_name;
 use super::{Draft, KafkaVersion, Target};
@@ -30,7 +31,7 @@ pub(super) fn export(draft: &mut Draft, image: &MetadataImage, target: Target<'_
     let mut exported = BTreeSet::new();
     for (path, acls) in by_path {
         let before: BTreeSet<AclEntry> =
-            draft.read::<AclsZnode>(&path).unwrap_or_default().acls.into_iter().collect();
+            draft.read::<AclsZnode>(&path).unwrap_or_default().acls.into_iter().collect_set();
         let entries = entries(draft, &path, &acls, &before, target);
         if !entries.is_empty() {
             if entries != before {

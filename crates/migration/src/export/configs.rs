@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_metadata::config::placeholders;
 use ottla_metadata::config::validate::is_true;
 use ottla_metadata::image::{ConfigResource, ConfigResourceType, MetadataImage, ZOOKEEPER_ROLLBACK_ENABLE};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 
 use super::{Draft, KafkaVersion, Target};
@@ -50,7 +51,7 @@ const PEM_SINCE: KafkaVersion = KafkaVersion(2, 7);
 
 pub(super) fn export(draft: &mut Draft, image: &MetadataImage, target: Target<'_>) {
     export_topics(draft, image, target);
-    let mut brokers: BTreeSet<String> = draft.names(paths::BROKER_CONFIGS).into_iter().collect();
+    let mut brokers: BTreeSet<String> = draft.names(paths::BROKER_CONFIGS).into_iter().collect_set();
     for (resource, _) in image.configs.iter() {
         let reason = "its configs are lost, because ZooKeeper cannot hold them";
         match resource.kind {
@@ -223,7 +224,7 @@ fn configs_of(image: &MetadataImage, resource: &ConfigResource) -> Configs {
         .get_or_empty(resource)
         .iter()
         .map(|(key, value)| (key.to_string(), value.to_string()))
-        .collect()
+        .collect_map()
 }
 
 /// Returns the configs in a znode, which are empty if it is absent.

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{BrokerId, TopicId};
 use serde::{Deserialize, Serialize};
 
@@ -69,7 +70,7 @@ impl Topics {
             let topic = Topic { id, original_id, is_id_stored: topic_id.is_some(), replicas: partitions };
             Some((name.to_owned(), topic))
         });
-        Self(topics.collect())
+        Self(topics.collect_map())
     }
 
     /// Returns the topic with this name.

@@ -5,6 +5,7 @@
 
 use ottla_metadata::config::validate::is_true;
 use ottla_metadata::image::{ConfigResource, MetadataImage, PartitionRegistration, TopicImage};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{BrokerId, DirectoryId};
 
 use super::{Draft, Target, Topics, topic_ids};
@@ -74,7 +75,7 @@ fn assignment(topic: &TopicImage, target: Target<'_>) -> TopicZnode {
     let by_partition = |select: fn(&PartitionRegistration) -> &[BrokerId]| {
         let lists = topic.partitions.iter().map(|(index, partition)| (*index, select(partition)));
         let lists = lists.filter(|(_, ids)| !ids.is_empty());
-        lists.map(|(index, ids)| (index, ids.iter().map(|id| id.0).collect())).collect()
+        lists.map(|(index, ids)| (index, ids.iter().map(|id| id.0).collect())).collect_map()
     };
     TopicZnode {
         topic_id: target.has_topic_ids.then_some(topic.id),

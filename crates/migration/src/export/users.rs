@@ -1,8 +1,9 @@
 //! The export of client quotas, SCRAM credentials and delegation tokens.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ottla_metadata::image::{ClientQuotaEntity, MetadataImage};
+use ottla_protocol::collect::CollectTree;
 
 use super::configs::{put_if_changed, stored};
 use super::draft::is_znode_name;
@@ -39,9 +40,8 @@ pub(super) fn export_quotas_and_credentials(draft: &mut Draft, image: &MetadataI
         configs.insert(path.clone(), config);
     }
     // The release may be newer than it appears to be, and knows the keys that it has written.
-    let keys_in_use: BTreeSet<_> =
-        existing.iter().flat_map(|(_, path)| stored(draft, path).into_keys()).collect();
-    let existing: BTreeMap<_, _> = existing.into_iter().collect();
+    let keys_in_use = existing.iter().flat_map(|(_, path)| stored(draft, path).into_keys()).collect_set();
+    let existing = existing.into_iter().collect_map();
     let path_of = |draft: &mut Draft, entity: &ClientQuotaEntity| {
         let path = existing.get(entity).cloned().or_else(|| new_path(entity));
         if path.is_none() {

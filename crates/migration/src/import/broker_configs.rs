@@ -13,6 +13,7 @@ use ottla_metadata::config::{
 use ottla_metadata::image::{
     ConfigMap, ConfigResource, ConfigResourceType, SecurityProtocol, ZOOKEEPER_ROLLBACK_ENABLE,
 };
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 
 use super::{Importer, old_configs};
@@ -239,7 +240,7 @@ fn listener_of(key: &str) -> Option<String> {
 
 /// Returns the items of a list in upper case, because the case of listener and host names does not matter.
 fn items(list: &str) -> BTreeSet<String> {
-    list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_uppercase).collect()
+    list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_uppercase).collect_set()
 }
 
 /// Returns the `<key>` in `listener.name.<listener>.<key>`.

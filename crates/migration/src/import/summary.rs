@@ -1,8 +1,9 @@
 //! The counts of an import, for reports and logs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ottla_metadata::image::ConfigResourceType;
+use ottla_protocol::collect::CollectTree;
 use serde::Serialize;
 
 use super::Import;
@@ -57,7 +58,7 @@ impl Summary {
             let resources = image.configs.iter().filter(|(resource, _)| resource.kind == kind);
             resources.map(|(_, configs)| configs.len()).sum()
         };
-        let users: BTreeSet<_> = image.scram.credentials.keys().map(|(_, user)| user).collect();
+        let users = image.scram.credentials.keys().map(|(_, user)| user).collect_set();
         let mut summary = Self {
             topic_count: image.topics.len(),
             deleted_topic_count: import.topics.values().filter(|topic| topic.is_deleted).count(),

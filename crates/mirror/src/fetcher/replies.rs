@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_response::FetchResponse;
 use ottla_protocol::messages::metadata_response::MetadataResponse;
@@ -56,7 +57,7 @@ impl Fetcher {
                         .iter()
                         .map(|it| ((TopicId(topic.topic_id), it.partition_index), it.error_code))
                 });
-                let codes: BTreeMap<_, _> = topics.collect();
+                let codes = topics.collect_map();
                 self.each_instance(members, |id, partition| {
                     partition.on_saved(
                         ErrorCode(codes.get(&(id.topic_id, id.partition)).copied().unwrap_or(-1)),
@@ -85,7 +86,7 @@ impl Fetcher {
                     .flat_map(|topic| topic.partitions.iter().map(|it| ((&*topic.topic, it.partition), it)));
                 self.on_checked(
                     members,
-                    &ends.collect(),
+                    &ends.collect_map(),
                     |it| it.error_code,
                     now,
                     |partition, end| {
@@ -99,7 +100,7 @@ impl Fetcher {
                 });
                 self.on_checked(
                     members,
-                    &starts.collect(),
+                    &starts.collect_map(),
                     |it| it.error_code,
                     now,
                     |partition, start| {
@@ -167,13 +168,12 @@ impl Fetcher {
                 Endpoint { id: it.node_id, host: it.host.as_str().into(), port: it.port.try_into().ok()? },
             ))
         });
-        let brokers: BTreeMap<_, _> = brokers.collect();
-        let topics: BTreeMap<_, _> =
-            response.topics.iter().filter_map(|it| Some((it.name.as_deref()?, it))).collect();
+        let brokers = brokers.collect_map();
+        let topics = response.topics.iter().filter_map(|it| Some((it.name.as_deref()?, it))).collect_map();
         let partitions = topics.iter().flat_map(|(name, topic)| {
             topic.partitions.iter().map(move |partition| ((*name, partition.partition_index), partition))
         });
-        let partitions: BTreeMap<_, _> = partitions.collect();
+        let partitions = partitions.collect_map();
         let stream_count =
             if brokers.len() * STREAMS_PER_BROKER > SHARED_STREAMS_MAX { 1 } else { STREAMS_PER_BROKER };
         if brokers.len().max(self.streams.len()) > BROKERS_MAX {
@@ -229,7 +229,7 @@ impl Fetcher {
                 .iter()
                 .map(|data| ((&*topic.topic, TopicId(topic.topic_id), data.partition_index), data))
         });
-        let fetched: BTreeMap<_, _> = fetched.collect();
+        let fetched = fetched.collect_map();
         let size: usize = fetched.values().filter_map(|data| Some(data.records.as_ref()?.len())).sum();
         stream.is_busy = false;
         stream.on_response(response.session_id);

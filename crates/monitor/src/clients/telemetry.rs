@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use ottla_broker::telemetry::{TelemetryPush, TelemetryQueue};
 use ottla_protocol::budget::{Budget, Reservation};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::record::compression::decompress;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Uuid;
@@ -91,7 +92,7 @@ impl Instance {
         let visible = self.metrics.series.iter().filter(|series| is_visible(series, viewer));
         let series = visible.map(|Series { name, labels, value, is_delta }| TelemetrySeries {
             name: name.to_string(),
-            labels: labels.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
+            labels: labels.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect_map(),
             value: *value,
             is_delta: *is_delta,
         });

@@ -1,10 +1,10 @@
 //! One group in a sample, and the steps that complete its partitions.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_coordinator::group::{GroupSnapshot, MemberLabel, RebalanceHistory};
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::report::LogRange;
 
 use super::history::{History, Limits, Trend};
@@ -137,7 +137,7 @@ impl Group {
 
 /// Returns the requests for the ranges of all partitions of `groups`, sorted and without duplicates.
 pub(super) fn partitions_of(groups: &[Group]) -> Vec<RangeRequest> {
-    let ids: BTreeSet<_> = groups.iter().flat_map(|group| &group.partitions).map(Partition::id).collect();
+    let ids = groups.iter().flat_map(|group| &group.partitions).map(Partition::id).collect_set();
     ids.into_iter().map(|id| (id, None)).collect()
 }
 
@@ -159,7 +159,7 @@ pub(super) fn lookups_of(groups: &[Group]) -> Vec<RangeRequest> {
         .collect();
     needed.sort_unstable();
     needed.dedup_by_key(|(_, request)| *request);
-    let requests: BTreeSet<_> = needed.into_iter().take(LOOKUPS_MAX).map(|(_, request)| request).collect();
+    let requests = needed.into_iter().take(LOOKUPS_MAX).map(|(_, request)| request).collect_set();
     requests.into_iter().collect()
 }
 

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ottla_coordinator::group::RebalanceEvent;
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::report::{
     GroupQuery, GroupReport, GroupSummary, GroupsQuery, Listing, PartitionLag, Rebalance,
 };
@@ -81,7 +82,7 @@ impl Groups {
         viewer: &Viewer<'_>,
         topics: impl Iterator<Item = &'a str>,
     ) -> BTreeMap<&'a str, (usize, Vec<String>)> {
-        let mut readers: BTreeMap<_, _> = topics.map(|topic| (topic, (0, Vec::new()))).collect();
+        let mut readers = topics.map(|topic| (topic, (0, Vec::new()))).collect_map();
         let Some(sample) = self.latest() else { return readers };
         for group in &sample.groups {
             let is_visible = || sample.is_coordinator(&viewer.image, group) && viewer.sees_group(&group.id);

@@ -9,6 +9,7 @@ use ottla_client::Connection;
 use ottla_coordinator::share_state::{SharePartitionKey, StateBatch, StateSummary};
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::topic_name::SHARE_GROUP_STATE;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::read_share_group_state_request as state;
 use ottla_protocol::messages::read_share_group_state_summary_request::{
@@ -62,7 +63,7 @@ pub(super) async fn read(sources: &Sources, peers: &Peers, image: &MetadataImage
         }
         positions
     };
-    join_all(keys.into_iter().map(read)).await.into_iter().flatten().collect()
+    join_all(keys.into_iter().map(read)).await.into_iter().flatten().collect_map()
 }
 
 pub(super) fn apply(groups: &mut [Group], positions: &Positions) {

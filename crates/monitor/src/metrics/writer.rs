@@ -6,6 +6,7 @@ use std::fmt::{self, Display, Write as _};
 use std::time::Duration;
 
 use ottla_broker::metrics::Histogram;
+use ottla_protocol::collect::CollectTree;
 use sha2::{Digest, Sha256};
 
 use super::definition::{Definition, Kind};
@@ -128,7 +129,7 @@ impl Writer {
     pub fn into_lines(self) -> BTreeMap<String, String> {
         let families = DEFINITIONS.iter().zip(self.families);
         let lines = families.filter_map(|(row, family)| Some((row.name.to_owned(), family?.lines)));
-        lines.chain([(omitted_name().to_owned(), self.omitted_count.to_string())]).collect()
+        lines.chain([(omitted_name().to_owned(), self.omitted_count.to_string())]).collect_map()
     }
 
     /// Adds the series from other nodes' [`Self::into_lines`]. While a leadership moves, two nodes may have

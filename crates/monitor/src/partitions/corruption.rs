@@ -1,7 +1,6 @@
 //! The corrupt ranges of this node's logs: their query and their finding.
 
-use std::collections::BTreeSet;
-
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::plural;
 use ottla_reports::health::SUBJECTS_MAX;
@@ -34,8 +33,7 @@ impl Partitions {
 
     pub(super) fn corruption_finding(&self, node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
         let ranges = self.corrupt_ranges(viewer);
-        let partitions: BTreeSet<_> =
-            ranges.iter().map(|it| format!("{}:{}", it.topic, it.partition)).collect();
+        let partitions = ranges.iter().map(|it| format!("{}:{}", it.topic, it.partition)).collect_set();
         let named: Vec<_> = partitions.iter().map(String::as_str).take(SUBJECTS_MAX).collect();
         (!ranges.is_empty()).then(|| {
             Finding::new(

@@ -11,6 +11,7 @@ use std::time::Duration;
 use ottla_metadata::authorizer::{AclOperation, ResourceType};
 use ottla_metadata::config::{ConfigValue, broker_def};
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::duration;
 use ottla_reports::health::{self, CONFIG_KEYS, Config, Quorum, QuorumStatus, SUBJECTS_MAX};
 use ottla_reports::report::Finding;
@@ -84,5 +85,5 @@ fn own_configs(sources: &Sources, image: &MetadataImage) -> BTreeMap<&'static st
         };
         Some((key, Config { value, is_default: layers.set_in(key).next().is_none() }))
     };
-    CONFIG_KEYS.into_iter().filter_map(config).collect()
+    CONFIG_KEYS.into_iter().filter_map(config).collect_map()
 }

@@ -8,6 +8,7 @@ use ottla_metadata::authorizer::{AclOperation, ResourceType};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::{BrokerRegistration, TopicImage};
 use ottla_metadata::topic_name::{self, REMOTE_LOG_METADATA};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_reports::report::{
     BrokerReport, ClusterReport, DiskReport, Listing, RegistrationState, ReplicaReport, ReplicasQuery,
@@ -32,7 +33,7 @@ impl Partitions {
         // Metadata reveals only the addresses of the client's own listener.
         let shows_listeners = viewer.check_cluster(AclOperation::Describe).is_ok();
         let registered = viewer.image.cluster.brokers.values();
-        let mut brokers: BTreeMap<_, _> = registered.map(|it| (it.id, broker(it, shows_listeners))).collect();
+        let mut brokers = registered.map(|it| (it.id, broker(it, shows_listeners))).collect_map();
         let mut report =
             ClusterReport { cluster_id: monitor.sources.cluster_id.clone(), ..Default::default() };
         for topic in viewer.image.topics.iter().filter(|topic| viewer.sees_topic(&topic.name)) {
@@ -154,7 +155,7 @@ impl Partitions {
     pub fn tiered_topics(&self, viewer: &Viewer<'_>) -> BTreeMap<String, TieringReport> {
         let topics = super::tiering::by_topic(&viewer.image, &self.latest()).into_iter();
         let visible = topics.filter(|(name, _)| viewer.sees_topic(name)).take(ITEMS_MAX);
-        visible.map(|(name, report)| (name.to_owned(), report)).collect()
+        visible.map(|(name, report)| (name.to_owned(), report)).collect_map()
     }
 
     pub fn load(&self, viewer: &Viewer<'_>, query: &TopicLoadQuery) -> Vec<TopicLoad> {

@@ -4,6 +4,7 @@ use ottla_metadata::image::{
     BrokerRegistration, ConfigResource, LeaderRecoveryState, MetadataImage, TopicImage,
 };
 use ottla_metadata::topic_name;
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::health::{Broker, BrokerState, MIN_ISR, Partition, Quorum, Snapshot, Topic};
 
 use crate::sources::Sources;
@@ -60,7 +61,7 @@ impl<'a> Replication<'a> {
             partitions: self.partitions(topic).collect(),
         };
         Snapshot {
-            brokers: self.image.cluster.brokers.values().map(|it| (it.id, broker(it))).collect(),
+            brokers: self.image.cluster.brokers.values().map(|it| (it.id, broker(it))).collect_map(),
             quorum,
             topics: self.image.topics.iter().map(|it| topic(it)).collect(),
             has_share_groups: self.image.features.level("share.version") > 0,

@@ -6,6 +6,7 @@ use ottla_broker::node::status::{NodeState, QuorumRole};
 use ottla_client::{Address, Connection, ConnectionOptions, QuorumDescription};
 use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_reports::format::{duration, plural};
@@ -129,7 +130,7 @@ pub(crate) fn control_plane_report(
         high_watermark: quorum.high_watermark.map(|offset| offset.0),
         log_end_offset: quorum.log_end_offset.0,
         voters: voters.clone().map(|id| id.0).collect(),
-        controllers: voters.chain(image.cluster.controllers.keys().copied()).map(address).collect(),
+        controllers: voters.chain(image.cluster.controllers.keys().copied()).map(address).collect_map(),
         staleness: staleness(sources),
     })
 }

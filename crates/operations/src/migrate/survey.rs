@@ -16,6 +16,7 @@ use std::time::Duration;
 use anyhow::Context;
 use ottla_client::{Address, Client, Connection, ConnectionOptions, TopicPartition};
 use ottla_metadata::topic_name::is_internal;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::Request;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::health::{
@@ -74,7 +75,7 @@ impl Survey {
 
     /// Returns the names of the topics.
     pub fn topics(&self) -> BTreeSet<&str> {
-        self.partitions.keys().map(|partition| &*partition.topic).collect()
+        self.partitions.keys().map(|partition| &*partition.topic).collect_set()
     }
 
     /// Returns the input of the health rules. `min_isr` returns `min.insync.replicas` of a topic.
@@ -94,7 +95,7 @@ impl Survey {
         let status = match &self.quorum_error {
             Some(error) => QuorumStatus::NoLeader(error.clone()),
             None if self.is_zookeeper_mode => QuorumStatus::NotChecked,
-            None => QuorumStatus::Described(self.nodes.values().map(replica).collect()),
+            None => QuorumStatus::Described(self.nodes.values().map(replica).collect_map()),
         };
         let mut topics: Vec<Topic<'_>> = Vec::new();
         for (TopicPartition { topic: name, partition: index }, state) in &self.partitions {
@@ -114,7 +115,7 @@ impl Survey {
             }
         }
         Snapshot {
-            brokers: self.nodes.values().filter(|node| node.is_broker).map(broker).collect(),
+            brokers: self.nodes.values().filter(|node| node.is_broker).map(broker).collect_map(),
             quorum: Quorum { voters: self.ids(|node| node.is_voter), status },
             topics,
             has_share_groups: self.features.get("share.version").is_some_and(|level| *level > 0),
@@ -147,10 +148,13 @@ impl Surveyor {
     pub async fn survey(&mut self) -> Survey {
         let cluster_id = self.client.cluster().cluster_id.clone();
         let mut responses = Responses::new();
-        self.probe_brokers(self.nodes.values().filter_map(|it| it.address.clone()).collect(), &mut responses)
-            .await;
+        self.probe_brokers(
+            self.nodes.values().filter_map(|it| it.address.clone()).collect_set(),
+            &mut responses,
+        )
+        .await;
         let views = responses.values().flatten().filter(|view| view.cluster_id == cluster_id);
-        let listed = views.flat_map(|view| view.registered.values().cloned()).collect();
+        let listed = views.flat_map(|view| view.registered.values().cloned()).collect_set();
         self.probe_brokers(listed, &mut responses).await;
         let mut survey = merge::merge(&self.nodes, cluster_id.as_deref(), &responses);
         self.find_observers(&mut survey).await;

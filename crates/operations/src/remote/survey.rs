@@ -11,6 +11,7 @@ use ottla_client::{
     TopicPartition,
 };
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::BatchView;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, Uuid};
@@ -146,7 +147,7 @@ impl RemoteAdmin<'_> {
             let state = |id: Uuid| records.get(&id).map(|(_, state)| *state);
             let is_served =
                 |id| matches!(state(id), Some(SegmentState::CopyFinished | SegmentState::DeleteStarted));
-            let listed_ids: BTreeSet<_> = listed.segments.iter().map(|it| it.id).collect();
+            let listed_ids = listed.segments.iter().map(|it| it.id).collect_set();
             let missing = records.values().filter(|(it, state)| {
                 *state == SegmentState::CopyFinished
                     && !listed_ids.contains(&it.id)
@@ -195,7 +196,7 @@ impl RemoteAdmin<'_> {
         &self,
         listing: &[(RemotePartition, ListedPartition)],
     ) -> anyhow::Result<Topics> {
-        let names: BTreeSet<&str> = listing.iter().map(|(partition, _)| &*partition.topic).collect();
+        let names: BTreeSet<&str> = listing.iter().map(|(partition, _)| &*partition.topic).collect_set();
         if names.is_empty() {
             return Ok(Topics::new());
         }

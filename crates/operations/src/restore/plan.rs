@@ -9,6 +9,7 @@ use ottla_client::TopicPartition;
 use ottla_coordinator::partitioner::partition_for;
 use ottla_metadata::config::validate::is_true;
 use ottla_metadata::restore::RestoredTopic;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicId, Uuid};
 use ottla_storage::remote::backup::{ClusterBackup, OffsetsBackup, Owner, Series, TopicBackup};
@@ -361,7 +362,7 @@ impl Plan {
             (name.clone(), backup)
         };
         let backup = ClusterBackup {
-            topics: self.topics.iter().map(topic).collect(),
+            topics: self.topics.iter().map(topic).collect_map(),
             next_producer_id: self.next_producer_id().0,
             timestamp_ms: now.0,
             ..self.backup.clone()
@@ -447,7 +448,7 @@ pub(crate) fn map_in_parallel<T: Send, R: Send>(
         let join = |thread: std::thread::ScopedJoinHandle<'_, _>| {
             thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         };
-        threads.into_iter().flat_map::<Vec<_>, _>(join).collect()
+        threads.into_iter().flat_map::<Vec<_>, _>(join).collect_map()
     });
     results.into_values().collect()
 }

@@ -11,6 +11,7 @@ use ottla_client::{
 };
 use ottla_metadata::restore::RestoredTopic;
 use ottla_metadata::topic_name::{CONSUMER_OFFSETS, REMOTE_LOG_METADATA};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -56,7 +57,7 @@ impl Target {
 
     /// Checks that the cluster accepts `plan`, and returns the topics that no earlier run has created.
     pub async fn check(&self, plan: &Plan) -> anyhow::Result<BTreeSet<String>> {
-        let mut missing: BTreeSet<String> = plan.topics.keys().cloned().collect();
+        let mut missing: BTreeSet<String> = plan.topics.keys().cloned().collect_set();
         let mut conflicting = Vec::new();
         for topic in self.admin.list_topics().await? {
             if missing.remove(&*topic.name) && plan.topics[&*topic.name].id != topic.id {
@@ -343,7 +344,7 @@ async fn topic_defaults(client: &Client) -> anyhow::Result<BTreeMap<String, Stri
         bail!("only a super user may restore a cluster");
     }
     ApiError::check(result.error_code, result.error_message).context("cannot restore into this cluster")?;
-    Ok(result.configs.into_iter().flatten().filter_map(|it| Some((it.name, it.value?))).collect())
+    Ok(result.configs.into_iter().flatten().filter_map(|it| Some((it.name, it.value?))).collect_map())
 }
 
 fn acl(acl: &AclBackup) -> Acl {

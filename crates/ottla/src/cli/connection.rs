@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
+use ottla_protocol::collect::CollectTree;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{KeyValue, Seconds};
@@ -89,7 +90,7 @@ impl std::fmt::Debug for ConnectionSettings {
 }
 
 fn serialize_table<S: Serializer>(properties: &[KeyValue], serializer: S) -> Result<S::Ok, S::Error> {
-    properties.iter().map(|it| (&it.key, &it.value)).collect::<BTreeMap<_, _>>().serialize(serializer)
+    properties.iter().map(|it| (&it.key, &it.value)).collect_map().serialize(serializer)
 }
 
 fn deserialize_table<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<KeyValue>, D::Error> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
+use ottla_protocol::collect::CollectTree;
 
 use super::{ConsumeOptions, Escaped, KeyValue, ProduceOptions};
 
@@ -59,7 +60,8 @@ struct Properties<'a>(BTreeMap<&'a str, &'a str>);
 
 impl<'a> Properties<'a> {
     fn new(list: &'a [KeyValue]) -> Option<Self> {
-        (!list.is_empty()).then(|| Self(list.iter().map(|it| (it.key.as_str(), it.value.as_str())).collect()))
+        (!list.is_empty())
+            .then(|| Self(list.iter().map(|it| (it.key.as_str(), it.value.as_str())).collect_map()))
     }
 
     fn take(&mut self, key: &str) -> Option<&'a str> {

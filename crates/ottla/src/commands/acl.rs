@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use anyhow::{anyhow, ensure};
 use ottla_client::{Acl, AclFilter, AclOperation, AclPermission, Admin, Error, PatternType, ResourceType};
 use ottla_metadata::authorizer;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_reports::json;
 use serde_json::json;
@@ -167,7 +168,7 @@ fn selected_operations(access: &AccessOptions, kind: ResourceType) -> anyhow::Re
         (access.consumer, ResourceType::GROUP, &[Op::READ]),
     ];
     let of_roles = roles.iter().filter(|role| role.0 && role.1 == kind).flat_map(|role| role.2);
-    let selected: BTreeSet<_> = of_roles.chain(&access.operation).copied().collect();
+    let selected = of_roles.chain(&access.operation).copied().collect_set();
     ensure!(!selected.is_empty(), "no operation is selected for {kind}: use --operation");
     let valid = operations_of(kind);
     for operation in &selected {

@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use ottla_client::{Admin, Error, Partition, RequestError, Topic, TopicPartition, UpgradeType};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::health::MIN_ISR;
@@ -111,7 +112,7 @@ impl ClusterAdmin {
     async fn min_isrs(&self, topics: &[Arc<Topic>]) -> Result<BTreeMap<String, usize>, Error> {
         let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
         let values = self.admin.describe_topic_config(&names, MIN_ISR).await?;
-        Ok(values.into_iter().filter_map(|(topic, value)| Some((topic, value.parse().ok()?))).collect())
+        Ok(values.into_iter().filter_map(|(topic, value)| Some((topic, value.parse().ok()?))).collect_map())
     }
 }
 
@@ -154,7 +155,7 @@ fn find_partition<'a>(topics: &'a [Arc<Topic>], partition: &TopicPartition) -> O
 /// Returns the `--topic` options that select the topics of `partitions`.
 fn topic_options<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> String {
     let options: BTreeSet<String> =
-        partitions.map(|partition| format!("--topic {}", partition.topic)).collect();
+        partitions.map(|partition| format!("--topic {}", partition.topic)).collect_set();
     Vec::from_iter(options).join(" ")
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use ottla_client::{AutoCreate, Client, Error, IsolationLevel, Offset, OffsetSpec, TopicPartition};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use tokio::task::JoinSet;
 
@@ -84,7 +85,7 @@ impl OffsetReader {
         &mut self,
         partitions: Vec<TopicPartition>,
     ) -> BTreeMap<BrokerId, Vec<TopicPartition>> {
-        let names: BTreeSet<&str> = partitions.iter().map(|partition| &*partition.topic).collect();
+        let names: BTreeSet<&str> = partitions.iter().map(|partition| &*partition.topic).collect_set();
         let mut cluster = Ok(self.client.cluster());
         if !names.iter().all(|&name| self.client.cluster().topics.contains_key(name)) {
             cluster = self.client.refresh(&Vec::from_iter(names), AutoCreate::Forbidden).await;

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use ottla_client::{Admin, QuotaEntity};
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::json;
 use serde_json::{Value, json};
 
@@ -77,7 +78,7 @@ impl Quotas {
         mode: Mode,
     ) -> std::io::Result<()> {
         if self.is_json {
-            let quotas = changes.iter().map(|&(key, value)| (key.to_owned(), value)).collect();
+            let quotas = changes.iter().map(|&(key, value)| (key.to_owned(), value)).collect_map();
             return print_json(&json!(json::Quotas { entity: entity.clone(), quotas }));
         }
         let (mut out, entity) = (terminal::stdout(), describe(entity));
@@ -115,7 +116,7 @@ fn to_entity(options: EntityOptions) -> QuotaEntity {
         ("ip", options.ip, options.default_ip),
     ];
     let given = parts.into_iter().filter(|(_, name, is_default)| name.is_some() || *is_default);
-    given.map(|(kind, name, _)| (kind.to_owned(), name)).collect()
+    given.map(|(kind, name, _)| (kind.to_owned(), name)).collect_map()
 }
 
 /// Formats an entity with the user first, such as ``user `alice`, default client-id``.

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use anyhow::{Context, bail};
 use ottla_client::{Client, ConfigResource};
 use ottla_operations::remote::{Relation, RemoteAdmin, UnknownPartition, UnknownSegment};
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::counted;
 use ottla_server::remote_storage::Cancellation;
 use serde_json::{Value, json};
@@ -190,7 +191,7 @@ impl Remote<'_> {
         }
         align_right(&mut table, &[1, 2, 3, 4]);
         print_table(&table)?;
-        let relations: std::collections::BTreeSet<_> = segments(found).map(|it| it.relation).collect();
+        let relations: std::collections::BTreeSet<_> = segments(found).map(|it| it.relation).collect_set();
         let mut out = terminal::stdout();
         writeln!(out)?;
         Ok(relations.into_iter().try_for_each(|it| writeln!(out, "{}: {}", name(it), advice(it)))?)

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::{Client, ConfigEntry, Topic};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::Cluster;
 use ottla_reports::report::{ReplicasQuery, TieringReport};
@@ -46,7 +47,7 @@ impl TieringReader {
                 first_partition: page[0].index,
                 limit: page.len(),
             };
-            let leaders: BTreeSet<_> = page.iter().filter_map(|partition| partition.leader).collect();
+            let leaders = page.iter().filter_map(|partition| partition.leader).collect_set();
             let mut queries = JoinSet::new();
             for &leader in leaders.difference(&self.unavailable) {
                 let (cluster, query) = (self.cluster.clone(), query.clone());

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use anyhow::ensure;
 use clap::{ArgGroup, Args};
 use ottla_client::{Acl, AclFilter, AclOperation, AclPermission, Admin, PatternType, ResourceType};
+use ottla_protocol::collect::CollectTree;
 
 use super::connection::Brokers;
 use super::{java, join};
@@ -266,7 +267,7 @@ impl Options {
             (!self.producer && !self.consumer, resource_type, &self.operation),
         ];
         let selected = roles.into_iter().filter(|(is_selected, it, _)| *is_selected && *it == resource_type);
-        selected.flat_map(|(.., operations)| operations).copied().collect()
+        selected.flat_map(|(.., operations)| operations).copied().collect_set()
     }
 
     /// Returns the ACLs that the options describe for one of the [resources](Self::resources).

@@ -9,6 +9,7 @@ use clap::{ArgGroup, Args};
 use ottla_client::{
     Admin, ConfigChange, ConfigResource, ConfigSource, QuotaEntity, ScramCredential, ScramMechanism,
 };
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use ottla_protocol::properties::{parse_properties, properties_text};
 use ottla_protocol::types::BrokerId;
@@ -165,13 +166,13 @@ async fn names(admin: &Admin, kind: &str) -> anyhow::Result<Vec<String>> {
     let with_configs = async |resource_type| {
         let request = ListConfigResourcesRequest { resource_types: vec![resource_type] };
         let resources = admin.client().send_to_any(&request).await?.config_resources;
-        anyhow::Ok(resources.into_iter().map(|it| it.resource_name).collect::<BTreeSet<_>>())
+        anyhow::Ok(resources.into_iter().map(|it| it.resource_name).collect_set())
     };
     let names = match kind {
-        "topics" => admin.list_topics().await?.iter().map(|topic| topic.name.to_string()).collect(),
+        "topics" => admin.list_topics().await?.iter().map(|topic| topic.name.to_string()).collect_set(),
         "groups" => {
             let groups = admin.list_groups().await?.into_iter().map(|group| group.id);
-            groups.chain(with_configs(GROUP).await?).collect()
+            groups.chain(with_configs(GROUP).await?).collect_set()
         }
         "client-metrics" => with_configs(CLIENT_METRICS).await?,
         _ => {
@@ -223,7 +224,7 @@ async fn describe(admin: &Admin, kind: &str, name: Option<&str>, is_all: bool) -
 /// Returns the names in `entities` by their type in the protocol.
 fn by_quota_type<'a>(entities: &[Entity<'a>]) -> BTreeMap<&'static str, Option<&'a str>> {
     let find = |(kind, own, _)| Some((own, entities.iter().find(|entity| entity.0 == kind)?.1));
-    QUOTA_TYPES.into_iter().filter_map(find).collect()
+    QUOTA_TYPES.into_iter().filter_map(find).collect_map()
 }
 
 async fn describe_quotas(admin: &Admin, entities: &[Entity<'_>]) -> anyhow::Result<()> {
@@ -284,7 +285,7 @@ async fn alter_quotas(
     }
     let name = |name: Option<&str>| name.filter(|name| !name.is_empty()).map(str::to_owned);
     let entity: QuotaEntity =
-        by_quota_type(entities).into_iter().map(|(kind, it)| (kind.to_owned(), name(it))).collect();
+        by_quota_type(entities).into_iter().map(|(kind, it)| (kind.to_owned(), name(it))).collect_map();
     let mut quotas = Vec::new();
     for (key, value) in changes {
         if value.is_none() {
@@ -344,8 +345,7 @@ impl Options {
 
     /// Returns the new values by key. `None` deletes a config.
     fn changes(&self) -> anyhow::Result<BTreeMap<String, Option<String>>> {
-        let mut changes: BTreeMap<_, _> =
-            self.delete_config.iter().map(|key| (key.trim().to_owned(), None)).collect();
+        let mut changes = self.delete_config.iter().map(|key| (key.trim().to_owned(), None)).collect_map();
         if let Some(path) = &self.add_config_file {
             let text = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
             changes.extend(

@@ -15,6 +15,7 @@ use ottla_client::{
     OffsetReset, StartOffset, TimestampType, TopicPartition,
 };
 use ottla_metadata::topic_name;
+use ottla_protocol::collect::CollectTree;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, timeout};
 
@@ -191,7 +192,7 @@ impl<'a> Session<'a> {
                 records => records?,
             };
             let positions = consumer.assignment().filter_map(|it| Some((it.clone(), consumer.position(it)?)));
-            let mut positions: BTreeMap<_, _> = positions.collect();
+            let mut positions = positions.collect_map();
             let wanted_count =
                 usize::try_from(count_max - self.count).unwrap_or(usize::MAX).min(records.len());
             let (wanted, surplus) = records.split_at(wanted_count);
@@ -227,11 +228,11 @@ impl<'a> Session<'a> {
 /// Returns the topics to subscribe to, or `None` if they are unknown now.
 async fn topics(client: &Client, options: &Options) -> anyhow::Result<Option<BTreeSet<String>>> {
     let Some(pattern) = options.include.as_deref().map(topic_pattern).transpose()? else {
-        return Ok(Some(options.topic.iter().cloned().collect()));
+        return Ok(Some(options.topic.iter().cloned().collect_set()));
     };
     let Ok(all) = client.admin().list_topics().await else { return Ok(None) };
     let matching = all.iter().filter(|topic| !topic.is_internal && pattern.is_match(&topic.name));
-    Ok(Some(matching.map(|topic| topic.name.to_string()).collect()))
+    Ok(Some(matching.map(|topic| topic.name.to_string()).collect_set()))
 }
 
 /// Converts a key, a value or the value of a header to text. Returns `None` if it has the wrong size.

@@ -3,12 +3,12 @@
 mod describe;
 mod reset;
 
-use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::ensure;
 use clap::{ArgGroup, Args};
 use ottla_client::{Admin, Error, GroupListing, TopicPartition};
+use ottla_protocol::collect::CollectTree;
 
 use super::connection::{Brokers, connect};
 use super::{java, join};
@@ -81,8 +81,8 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         let mut listed =
             if options.list || options.all_groups { admin.list_groups().await? } else { Vec::new() };
         listed.retain(|it| ["", "consumer"].contains(&&*it.protocol_type) && kinds.contains(&kind(it)));
-        let groups: BTreeSet<_> =
-            options.group.iter().chain(listed.iter().map(|it| &it.id)).map(String::as_str).collect();
+        let groups =
+            options.group.iter().chain(listed.iter().map(|it| &it.id)).map(String::as_str).collect_set();
         let groups = Vec::from_iter(groups);
         match &options {
             Options { list: true, .. } => {

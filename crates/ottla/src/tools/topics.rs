@@ -1,12 +1,13 @@
 //! `kafka-topics`. Source: Kafka `TopicCommand`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{bail, ensure};
 use clap::{ArgGroup, Args};
 use ottla_client::{Admin, Client, ConfigResource, ConfigSource, NewTopic, Partition, Reassignment, Topic};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_topic_partitions_request::{
     Cursor, DescribeTopicPartitionsRequest, TopicRequest,
@@ -124,7 +125,7 @@ async fn create(admin: &Admin, name: &str, options: &Options) -> anyhow::Result<
         options.config.iter().fold(NewTopic::new(name), |it, config| it.config(&config.key, &config.value));
     for (index, brokers) in (0..).zip(options.replica_assignment.iter().flat_map(|it| &it.0)) {
         let repeated = brokers.iter().filter(|id| brokers.iter().filter(|other| other == id).count() > 1);
-        let repeated = join(repeated.collect::<BTreeSet<_>>(), ",");
+        let repeated = join(repeated.collect_set(), ",");
         ensure!(repeated.is_empty(), "Partition replica lists may not contain duplicate entries: {repeated}");
         topic = topic.assign(index, brokers.iter().copied().map(BrokerId));
     }

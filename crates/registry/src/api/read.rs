@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ottla_metadata::authorizer::AclOperation::Describe;
+use ottla_protocol::collect::CollectTree;
 use serde_json::{Value, json};
 
 use super::{ApiError, Call, Code, LIST_SIZE_MAX};
@@ -12,12 +13,12 @@ use crate::subject::{self, DEFAULT_CONTEXT};
 
 impl<'a> Call<'a> {
     pub(super) fn list_contexts(&self) -> Value {
-        let used: BTreeSet<_> = self
+        let used = self
             .state
             .all()
             .filter(|it| it.context() != DEFAULT_CONTEXT && self.caller.sees(it))
             .map(Version::context)
-            .collect();
+            .collect_set();
         self.target
             .page(self.state.contexts().filter(|it| *it == DEFAULT_CONTEXT || used.contains(it)))
             .collect()

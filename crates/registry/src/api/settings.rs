@@ -1,6 +1,7 @@
 //! Configs and modes. Those of a subject override those of its context, and these the global ones.
 
 use ottla_metadata::authorizer::AclOperation;
+use ottla_protocol::collect::CollectTree;
 use serde_json::{Map, Value, json};
 
 use super::{ApiError, Call, Code};
@@ -93,7 +94,7 @@ fn merge(base: Value, over: Value) -> Value {
         }
         (Value::Array(mut base), Value::Array(over)) => {
             let name = |item: &Value| item.get("name").unwrap_or(item).to_string();
-            let replaced: std::collections::BTreeSet<_> = over.iter().map(name).collect();
+            let replaced: std::collections::BTreeSet<_> = over.iter().map(name).collect_set();
             base.retain(|item| !replaced.contains(&name(item)));
             base.into_iter().chain(over).collect()
         }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::vote_request::{PartitionData, TopicData, VoteRequest};
 use ottla_protocol::messages::vote_response::VoteResponse;
 use ottla_protocol::time::{Monotonic, Now};
@@ -25,7 +26,7 @@ pub(super) struct Tally {
 impl Tally {
     fn new(voters: &VoterSet, local: BrokerId) -> Self {
         let unknown = voters.voters().map(|voter| (voter.key.id, (voter.key, None)));
-        let mut tally = Self { votes: unknown.collect() };
+        let mut tally = Self { votes: unknown.collect_map() };
         tally.record(local, true);
         tally
     }

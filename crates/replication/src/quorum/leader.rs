@@ -13,6 +13,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::begin_quorum_epoch_request::{
     BeginQuorumEpochRequest, LeaderEndpoint, PartitionData, TopicData,
 };
@@ -118,7 +119,7 @@ impl Leader {
             local,
             epoch_start_offset,
             election_sequence: 0,
-            voters: voters.collect(),
+            voters: voters.collect_map(),
             observers: BTreeMap::new(),
             high_watermark: None,
             fetched: BTreeSet::new(),

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
@@ -124,7 +125,7 @@ impl Quorum {
     fn start_as_former_leader(&mut self, now: Now) {
         planted_bug_hook!(self.faulty_start_as_former_leader(now));
         let local = self.config.local.key.id;
-        let others = self.membership.voters().ids().filter(|id| *id != local).collect();
+        let others = self.membership.voters().ids().filter(|id| *id != local).collect_set();
         let deadline = self.random_election_deadline(now);
         self.state = State::Resigned(Resigned::new(others, Vec::new(), deadline));
     }
@@ -242,7 +243,7 @@ impl Quorum {
     pub(super) fn become_resigned(&mut self, successors: Vec<ReplicaKey>, now: Now) {
         assert!(self.is_leader(), "only a leader resigns");
         let local = self.config.local.key.id;
-        let others = self.membership.voters().ids().filter(|id| *id != local).collect();
+        let others = self.membership.voters().ids().filter(|id| *id != local).collect_set();
         // The Resigned role needs a deadline even if this replica is no longer a voter.
         let deadline = self.random_election_deadline(now);
         self.transition(self.election.clone(), State::Resigned(Resigned::new(others, successors, deadline)));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::kraft_version_record::KRaftVersionRecord;
 use ottla_protocol::messages::voters_record::{
     Endpoint, KRaftVersionFeature, Voter as RecordVoter, VotersRecord,
@@ -137,7 +138,7 @@ pub struct VoterSet {
 
 impl FromIterator<Voter> for VoterSet {
     fn from_iter<I: IntoIterator<Item = Voter>>(voters: I) -> Self {
-        Self { voters: voters.into_iter().map(|voter| (voter.key.id, voter)).collect() }
+        Self { voters: voters.into_iter().map(|voter| (voter.key.id, voter)).collect_map() }
     }
 }
 

@@ -3,7 +3,9 @@
 //! The partitions of a topic are on several nodes, so this rule runs in the console. It first collects the
 //! topics with each node's busiest partitions, and then every node's load of those topics.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+use ottla_protocol::collect::CollectTree;
 
 use crate::cluster::Cluster;
 use crate::format::{percent, plural, rate};
@@ -20,7 +22,7 @@ const FINDINGS_MAX: usize = 10;
 /// caller's own queries report.
 pub(super) async fn findings(cluster: &Cluster) -> Vec<Finding> {
     let busiest = loads(cluster, Vec::new()).await.into_iter().filter(|it| it.busiest_rate >= RATE_MIN);
-    let topics: BTreeSet<_> = busiest.filter(|it| it.partition_count > 1).map(|it| it.topic).collect();
+    let topics = busiest.filter(|it| it.partition_count > 1).map(|it| it.topic).collect_set();
     if topics.is_empty() { Vec::new() } else { skewed(loads(cluster, Vec::from_iter(topics)).await) }
 }
 

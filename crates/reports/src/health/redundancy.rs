@@ -1,7 +1,7 @@
 //! The rules for partitions that cannot survive one failure. That may be intended, except in an internal
 //! topic.
 
-use std::collections::BTreeSet;
+use ottla_protocol::collect::CollectTree;
 
 use super::affected::Affected;
 use super::{MIN_ISR, Partition, Snapshot, Topic};
@@ -94,7 +94,7 @@ fn no_spare_replica(cluster: &Snapshot<'_>) -> Option<Finding> {
 }
 
 fn single_rack(cluster: &Snapshot<'_>) -> Option<Finding> {
-    let racks: BTreeSet<_> = cluster.brokers.values().filter_map(|it| it.rack.as_deref()).collect();
+    let racks = cluster.brokers.values().filter_map(|it| it.rack.as_deref()).collect_set();
     let affected = assigned(cluster, &|_| true, &|it| racks.len() > 1 && is_in_one_rack(cluster, it))?;
     Some(Finding::new(
         "single_rack",

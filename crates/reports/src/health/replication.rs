@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 
 use super::{BrokerState, Partition, SUBJECTS_MAX, Snapshot};
@@ -62,7 +63,7 @@ pub(super) fn unbalanced_leaders(cluster: &Snapshot<'_>) -> Option<Finding> {
     let is_in_service =
         |it: &super::Broker| it.state == BrokerState::Up && !it.is_cordoned && !it.is_in_maintenance;
     cluster.brokers.values().all(is_in_service).then_some(())?;
-    let mut actual: BTreeMap<BrokerId, usize> = cluster.brokers.keys().map(|id| (*id, 0)).collect();
+    let mut actual: BTreeMap<BrokerId, usize> = cluster.brokers.keys().map(|id| (*id, 0)).collect_map();
     let mut preferred = actual.clone();
     for partition in cluster.topics.iter().flat_map(|topic| &topic.partitions) {
         if partition.is_under_replicated() || partition.is_reassigning {

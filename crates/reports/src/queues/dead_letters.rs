@@ -2,7 +2,7 @@
 //!
 //! Nothing is deleted. The consumer group `GROUP.redrive` has the offsets up to which they were sent back.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use ottla_client::{
     Producer, Record, StartOffset, TopicPartition,
 };
 use ottla_metadata::config::DEAD_LETTER_TOPIC;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::queue_headers::DeadLetterCause::{Exhausted, Expired, Rejected};
 use ottla_protocol::record::queue_headers::{EXPIRES_AT, is_omitted_from_copy};
@@ -206,7 +207,7 @@ impl DeadLetters {
     ) -> Result<Redriven, DeadLetterError> {
         // A producer to the dead-letter topic must not make this user write to any other topic.
         let read = self.client.admin().list_share_group_offsets(&self.group).await?;
-        let topics: BTreeSet<_> = read.into_keys().map(|partition| partition.topic).collect();
+        let topics = read.into_keys().map(|partition| partition.topic).collect_set();
         let producer =
             Producer::builder(&self.client).request_size_max(100 << 20).buffer_memory(128 << 20).start();
         let mut done = Redriven::default();

@@ -9,6 +9,7 @@ use axum::response::Response;
 use ottla_config::hosts::{configured_hosts, host_name, host_of};
 use ottla_console::HttpError;
 use ottla_metadata::config::BrokerConfig;
+use ottla_protocol::collect::CollectTree;
 
 use super::login_pages::LOGIN_PATH;
 
@@ -41,7 +42,7 @@ impl AllowedHosts {
         let listeners = [&node.listeners, &node.advertised_listeners, &node.advertised_controller_listeners];
         let machine = [host_name(), rustix::system::uname().nodename().to_string_lossy().into_owned()];
         let own = listeners.into_iter().flatten().map(|listener| &listener.host).chain(&machine);
-        Self(own.map(|name| name.to_lowercase()).chain(configured_hosts(config)).collect())
+        Self(own.map(|name| name.to_lowercase()).chain(configured_hosts(config)).collect_set())
     }
 
     /// Errors: the request names another host.

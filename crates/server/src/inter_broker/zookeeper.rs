@@ -6,8 +6,6 @@ mod leaders;
 mod passwords;
 mod waiter;
 
-use std::collections::BTreeSet;
-
 use anyhow::{Context, anyhow, ensure};
 use ottla_broker::node::format;
 use ottla_client::Address;
@@ -25,6 +23,7 @@ use ottla_migration::node_state::{Membership, NODE_STATE_FILE};
 use ottla_migration::passwords::PasswordEncoder;
 use ottla_migration::takeover::{self, Actor, Admission, Candidate, NewCluster, Observer, Step, VOTER_COUNT};
 use ottla_migration::tree::Tree;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::random::Random;
 use ottla_protocol::types::BrokerId;
 use ottla_replication::quorum::VoterEndpoint;
@@ -243,7 +242,7 @@ impl Driver<'_> {
         let registered = NodeRegistration::read_all(tree).map_err(refusal)?;
         // A broker that has not started since the takeover is not registered with the controller.
         let imported = import.summary.brokers.keys().map(|id| BrokerId(*id));
-        let reserved_ids: BTreeSet<_> = imported.chain(registered.iter().map(|(id, _)| *id)).collect();
+        let reserved_ids = imported.chain(registered.iter().map(|(id, _)| *id)).collect_set();
         let local = LocalNode { cluster_id: Some(&admission.cluster_id), reserved_ids, ..self.local.clone() };
         let mut joined = self.static_config.clone();
         join::join(&seeds, &mut joined, &local)?;

@@ -1,6 +1,5 @@
 //! AWS credentials in a file, which the crate `object_store` does not read.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -9,6 +8,7 @@ use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
 use ottla_config::Environment;
 use ottla_metadata::config::parse_properties;
+use ottla_protocol::collect::CollectTree;
 
 /// A file with an access key. It is read for each request, so that the key can be rotated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl CredentialsFile {
         let normalized = |(key, value): (String, String)| {
             (key.trim_start_matches("rsm.config.storage.").replace('.', "_"), value.trim().to_owned())
         };
-        let mut values: BTreeMap<_, _> = properties.into_iter().map(normalized).collect();
+        let mut values = properties.into_iter().map(normalized).collect_map();
         let [key_id, secret_key, token] =
             ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"].map(|key| values.remove(key));
         ensure!(key_id.iter().chain(&token).all(|it| is_header_value(it)), "{described} is malformed");

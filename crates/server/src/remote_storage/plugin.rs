@@ -2,7 +2,6 @@
 //!
 //! Source: `docs/configs.rst` of Aiven's `tiered-storage-for-apache-kafka` 1.1.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -10,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use ottla_config::remote_storage::{BACKEND, BACKEND_PACKAGE, CLASS_KEY, Provider, URL_KEY};
 use ottla_metadata::config::{RemoteStorageConfig, StaticConfig};
+use ottla_protocol::collect::CollectTree;
 
 use super::config::StoreConfig;
 use super::credentials::CredentialsFile;
@@ -172,7 +172,7 @@ fn azure(values: &Values<'_>, store: &mut StoreConfig) -> anyhow::Result<()> {
         ("storage.azure.endpoint.url", "BlobEndpoint", "endpoint"),
     ];
     let connection = values.get(CONNECTION).unwrap_or_default().split(';');
-    let mut fields: BTreeMap<_, _> = connection.filter_map(|field| field.trim().split_once('=')).collect();
+    let mut fields = connection.filter_map(|field| field.trim().split_once('=')).collect_map();
     for (key, field, option) in FIELDS {
         values.at_most_one(&[CONNECTION, key])?;
         fields.extend(values.get(key).map(|value| (field, value)));

@@ -7,6 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, broker_defs, support};
 use ottla_metadata::image::SecurityProtocol;
+use ottla_protocol::collect::CollectTree;
 use ottla_security::tls::{
     ClientAuth, ClientTls, ServerTls, Stores, TlsConfigError, check_handshake, check_replacement,
     differences, store_files,
@@ -210,5 +211,5 @@ fn listener_values(
         let inherits = key != CLIENT_AUTH || protocol != SecurityProtocol::SASL_SSL;
         Some((key, own.or_else(|| lookup(key).filter(|_| inherits))?))
     };
-    broker_defs().map(|def| def.name).filter(|key| key.starts_with("ssl.")).filter_map(value).collect()
+    broker_defs().map(|def| def.name).filter(|key| key.starts_with("ssl.")).filter_map(value).collect_map()
 }

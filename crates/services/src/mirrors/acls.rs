@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_client::{Acl, AclFilter, AclPermission, ConfigChange, ConfigResource, PatternType, ResourceType};
 use ottla_metadata::config::mirrors::{CREATED_ACLS, group_id};
+use ottla_protocol::collect::CollectTree;
 use sha2::{Digest, Sha256};
 
 use super::sync::Round;
@@ -98,5 +99,5 @@ fn fingerprint(acl: &Acl) -> String {
 }
 
 fn fingerprints<'a>(acls: impl Iterator<Item = &'a Acl>) -> BTreeSet<String> {
-    acls.map(fingerprint).collect()
+    acls.map(fingerprint).collect_set()
 }

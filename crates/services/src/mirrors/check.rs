@@ -1,6 +1,6 @@
 //! The queries about a source that change nothing: `ottla mirror check`, and the ends for a promotion.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
@@ -10,6 +10,7 @@ use ottla_metadata::config::is_service_id;
 use ottla_metadata::config::mirrors::{SOURCE, SourceId, either};
 use ottla_metadata::image::ConfigResource;
 use ottla_metadata::topic_name::SCHEMAS;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use ottla_reports::format::{counted, list_partitions};
@@ -87,7 +88,7 @@ pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyho
             "no topic matches; the source shows {count}, which are those that its user may read"
         ));
     }
-    let other_keys: BTreeSet<_> = configs.values().flatten().flat_map(|it| it.others.clone()).collect();
+    let other_keys = configs.values().flatten().flat_map(|it| it.others.clone()).collect_set();
     if !other_keys.is_empty() {
         let keys = other_keys.into_iter().take(20).collect::<Vec<_>>().join(", ");
         notes.push(format!("these topic configs do not follow; `--config` sets them: {keys}"));

@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, bail, ensure};
 use ottla_client::{Address, BootstrapList, ClientOptions, ConnectionOptions};
 use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::properties::{parse_properties, properties_text};
 use ottla_registry::Registry;
 use ottla_security::{Config, Configs};
@@ -87,8 +88,7 @@ impl Definition {
         );
         let path = std::path::absolute(Path::new(dir).join(format!("{name}.properties")))?;
         let read = || {
-            let values: BTreeMap<_, _> =
-                parse_properties(&properties_text(std::fs::read(&path)?))?.into_iter().collect();
+            let values = parse_properties(&properties_text(std::fs::read(&path)?))?.into_iter().collect_map();
             let modified = |key| std::fs::metadata(values.get(key)?.trim()).and_then(|it| it.modified()).ok();
             let times = FILE_KEYS.map(modified);
             let version = (values, times);

@@ -13,6 +13,7 @@ use ottla_metadata::config::mirrors::group_id;
 use ottla_mirror::{
     Call, CallError, Endpoint, Fetcher, Operation, PartitionStatus, Reply, Settings, ShardError, StreamId,
 };
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
 use ottla_protocol::messages::fetch_request::FetchRequest;
@@ -86,7 +87,7 @@ pub(super) async fn run(mirror: Rc<Mirror>) {
                 fetcher.start_over();
             }
             _ = reports.tick() => {
-                let streams: BTreeSet<_> = fetcher.streams().collect();
+                let streams = fetcher.streams().collect_set();
                 host.streams.borrow_mut().retain(|id, _| streams.contains(id));
                 report(&mirror, &fetcher, &mut failed, mirror.node.sources().host.now());
             }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt};
 use ottla_client::{CommittedOffset, GroupListing, IsolationLevel, Offset, OffsetSpec, TopicPartition};
 use ottla_metadata::config::is_service_id;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::LeaderEpoch;
 use tokio::time::Instant;
@@ -147,7 +148,10 @@ async fn synchronize_group(
         return Ok(Outcome::Unrelated);
     }
     let offsets = |wanted: &BTreeMap<_, CommittedOffset>| -> Offsets {
-        wanted.iter().map(|(partition, it): (&TopicPartition, _)| (partition.clone(), it.offset)).collect()
+        wanted
+            .iter()
+            .map(|(partition, it): (&TopicPartition, _)| (partition.clone(), it.offset))
+            .collect_map()
     };
     let (local, count) = (read(&round.local, group).await?, wanted.len());
     *has_other_topics = local.keys().any(|partition| round.state_of(&partition.topic).is_none());
@@ -193,7 +197,7 @@ async fn read(
     let committed = |offset| CommittedOffset { offset, leader_epoch: LeaderEpoch::UNKNOWN, metadata: None };
     let result = match is_share_group(group) {
         true => (client.admin().list_share_group_offsets(&group.id).await).map(|offsets| {
-            offsets.into_iter().map(|(partition, it)| (partition, committed(it.start))).collect()
+            offsets.into_iter().map(|(partition, it)| (partition, committed(it.start))).collect_map()
         }),
         false => client.admin().list_group_offsets(&group.id).await,
     };

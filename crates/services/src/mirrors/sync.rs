@@ -3,7 +3,6 @@
 //! A round compares both clusters, and changes what differs. The controller and the coordinators refuse a
 //! late change of a topic that is promoted by then.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +14,7 @@ use ottla_metadata::config::mirrors::{MirrorSettings, MirrorState, SOURCE, Sourc
 use ottla_metadata::image::{ConfigResource, MetadataImage};
 use ottla_mirror::promotion;
 use ottla_mirror::state::FailureKind;
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::report::MirrorSync;
 use tokio::time::{Instant, timeout};
 
@@ -147,8 +147,7 @@ async fn begin(mirror: &Mirror) -> anyhow::Result<Round<'_>> {
         super::promotion::load_states(&mirror.node, &mirror.name, &promotion::partitions(&copies)).await?;
     let failures = states.iter().filter_map(|(id, (state, _))| Some((id, state.failure.as_ref()?.kind)));
     let foreign = failures.filter(|(_, kind)| matches!(kind, FailureKind::Replaced | FailureKind::Diverged));
-    let foreign: BTreeSet<_> =
-        foreign.filter_map(|(id, _)| Some(&image.topics.by_id(id.topic_id)?.name)).collect();
+    let foreign = foreign.filter_map(|(id, _)| Some(&image.topics.by_id(id.topic_id)?.name)).collect_set();
     topics.retain(|topic| !foreign.contains(&topic.name));
     let (definition, settings) = (mirror.definition()?, MirrorSettings::of(&image.configs, &mirror.name));
     Ok(Round { mirror, definition, settings, image, source, local, topics, report: MirrorSync::default() })

@@ -11,6 +11,7 @@ use ottla_metadata::config::mirrors::{
 use ottla_metadata::config::queues::{DELAY_SOURCE, DELAY_TARGET};
 use ottla_metadata::config::topic_def;
 use ottla_metadata::image::{self, ConfigResourceType};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 
@@ -186,7 +187,7 @@ fn wanted_configs(
                 "the configs of {name} do not follow: the source's user needs DescribeConfigs"
             ));
             let unknown = UNKNOWN_CONFIGS.into_iter().filter(|_| is_new);
-            unknown.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+            unknown.map(|(key, value)| (key.to_owned(), value.to_owned())).collect_map()
         }
         Err(code) => bail!("the source responds with {}", code.name()),
     };

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_protocol::collect::CollectTree;
+
 use super::{Audited, Guarantee, History, Logs, TopicPartition, TransactionOutcome, Value};
 use crate::workload::{INVOICES, ORDERS, PIPELINE_GROUP};
 
@@ -57,9 +59,9 @@ impl History {
         committed: &[Audited],
     ) {
         let committed: BTreeSet<(i64, Value)> =
-            committed.iter().map(|(offset, value, _)| (*offset, *value)).collect();
+            committed.iter().map(|(offset, value, _)| (*offset, *value)).collect_set();
         let everything: BTreeSet<(i64, Value)> =
-            everything.iter().map(|(offset, value, _)| (*offset, *value)).collect();
+            everything.iter().map(|(offset, value, _)| (*offset, *value)).collect_set();
         if let Some(extra) = committed.difference(&everything).next() {
             self.fail(
                 "both isolation levels read one log",
@@ -84,7 +86,7 @@ impl History {
         for (topic_partition, offsets) in &self.acknowledged {
             let Some([records, _]) = logs.get(topic_partition) else { continue };
             let found: BTreeMap<i64, Value> =
-                records.iter().map(|(offset, value, _)| (*offset, *value)).collect();
+                records.iter().map(|(offset, value, _)| (*offset, *value)).collect_map();
             for (offset, value) in offsets.range(self.audited_start(topic_partition)..) {
                 if found.get(offset) != Some(value) {
                     let there = found.get(offset).map_or_else(|| "nothing".to_owned(), Value::to_string);
@@ -93,7 +95,7 @@ impl History {
             }
         }
         let present: BTreeSet<Value> =
-            logs.values().flat_map(|[records, _]| records.iter().map(|(_, value, _)| *value)).collect();
+            logs.values().flat_map(|[records, _]| records.iter().map(|(_, value, _)| *value)).collect_set();
         let mut missing = self.sent.iter().filter(|(value, sent)| {
             let is_audited = logs.contains_key(&sent.topic_partition) && !self.is_expired(sent);
             sent.is_acknowledged && is_audited && !present.contains(value)
@@ -107,7 +109,7 @@ impl History {
     /// Checks that each transaction is atomic and has the outcome that its client received.
     fn check_transactions(&mut self, logs: &Logs) {
         let visible: BTreeSet<Value> =
-            logs.values().flat_map(|[_, records]| records.iter().map(|(_, value, _)| *value)).collect();
+            logs.values().flat_map(|[_, records]| records.iter().map(|(_, value, _)| *value)).collect_set();
         let mut parts: BTreeMap<usize, (Vec<Value>, Vec<Value>)> = BTreeMap::new();
         for (value, sent) in &self.sent {
             if let Some(number) = sent.transaction.filter(|_| sent.is_acknowledged && !self.is_expired(sent))

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_protocol::collect::CollectTree;
+
 use super::{History, Logs, TopicPartition, Value};
 
 /// The shortest `share.record.lock.duration.ms` of any run, in nanoseconds.
@@ -100,7 +102,7 @@ impl History {
             group_config,
             partitions: topic_partitions
                 .map(|topic_partition| (topic_partition, PartitionHistory::default()))
-                .collect(),
+                .collect_map(),
         };
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
+
 use super::{History, Logs, TopicPartition, Value};
 
 /// Values by their offsets.
@@ -24,7 +26,7 @@ impl History {
         for (topic_partition, values) in &self.witnessed {
             let Some([records, _]) = logs.get(topic_partition) else { continue };
             let found: BTreeMap<i64, Value> =
-                records.iter().map(|(offset, value, _)| (*offset, *value)).collect();
+                records.iter().map(|(offset, value, _)| (*offset, *value)).collect_map();
             let mut kept = values.range(self.audited_start(topic_partition)..);
             let lost = kept.find(|(offset, value)| found.get(offset) != Some(value));
             gone = gone

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bytes::Bytes;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::record::batches;
 use ottla_storage::checkpoint::read_offsets;
 use ottla_storage::layout::{HIGH_WATERMARK_CHECKPOINT, ReplicaDirKind, ReplicaDirName};
@@ -103,7 +104,9 @@ impl World {
             TOPICS.iter().flat_map(|(topic, count)| (0..*count).map(|it| ((*topic).to_owned(), it)));
         let acknowledged =
             partitions.flat_map(|partition| history.acknowledged(&partition).collect::<Vec<_>>());
-        acknowledged.filter(|record| !found.contains(record) && !copies.removed.contains(record)).collect()
+        acknowledged
+            .filter(|record| !found.contains(record) && !copies.removed.contains(record))
+            .collect_set()
     }
 
     /// Excuses the records that the operator has just removed from all disks.

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use ottla_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use ottla_protocol::record::batches;
@@ -272,7 +273,7 @@ impl World {
             let names = leader.disk.names(&dir).into_iter().filter(|name| name.ends_with(".log"));
             let local =
                 names.flat_map(|name| checksums(&leader.disk.contents(&dir.join(name)).unwrap_or_default()));
-            let local: BTreeMap<_, _> = local.collect();
+            let local = local.collect_map();
             let is_same =
                 |(offset, checksum): (Offset, u32)| local.get(&offset).is_none_or(|it| *it == checksum);
             let complete = listed.segments.iter().filter(|it| it.is_complete());

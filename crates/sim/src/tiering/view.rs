@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use ottla_broker::shard::ReplicaStatus;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::record::{BatchHeader, batches};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::remote::RemotePartition;
@@ -72,7 +73,7 @@ impl View<'_> {
                         let offset = Offset(name.strip_suffix(suffix)?.parse().ok()?);
                         Some((offset, machine.disk.contents(&dir.join(name))?))
                     };
-                    names.iter().filter_map(file).collect()
+                    names.iter().filter_map(file).collect_map()
                 };
                 let (segments, snapshots) = (files(".log"), files(".snapshot"));
                 replicas.push(Replica { machine: index, partition, status, dir, segments, snapshots });

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::consumer_group_heartbeat_request::{
@@ -119,7 +120,7 @@ async fn run_membership<H: Heartbeat>(context: &ClientContext, client: &mut Clie
                     context.history().renew(H::GROUP, member_id, until);
                     let Some(indexes) = indexes else { continue };
                     let target: BTreeSet<TopicPartition> =
-                        indexes.into_iter().map(|index| (EVENTS.to_owned(), index)).collect();
+                        indexes.into_iter().map(|index| (EVENTS.to_owned(), index)).collect_set();
                     sim.log(|| format!("{} is assigned {target:?} in epoch {epoch}", client.name));
                     if reconcile(context, client, &mut consumer, &membership, &target, since).await {
                         next_heartbeat = sim.now();
@@ -153,7 +154,7 @@ async fn reconcile(
     target: &BTreeSet<TopicPartition>,
     since: u64,
 ) -> bool {
-    let owned: BTreeSet<TopicPartition> = consumer.topic_partitions().cloned().collect();
+    let owned: BTreeSet<TopicPartition> = consumer.topic_partitions().cloned().collect_set();
     if owned == *target {
         return false;
     }

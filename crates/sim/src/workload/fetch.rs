@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
@@ -153,7 +154,7 @@ pub async fn fetch_batches(
 pub fn values(batches: Bytes) -> BTreeMap<i64, Value> {
     let partition = PartitionData { records: Some(batches), ..Default::default() };
     let Fetched { records, .. } = read(&partition, 0, Isolation::Uncommitted);
-    records.into_iter().map(|read| (read.offset, read.value)).collect()
+    records.into_iter().map(|read| (read.offset, read.value)).collect_map()
 }
 
 fn read(partition: &PartitionData, from: i64, isolation: Isolation) -> Fetched {

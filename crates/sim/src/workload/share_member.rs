@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -220,7 +221,7 @@ impl Member {
                 let topics = assignment.topic_partitions.iter();
                 let ids =
                     topics.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)));
-                self.assigned = ids.map(|id| (id, self.subscribed[&id].clone())).collect();
+                self.assigned = ids.map(|id| (id, self.subscribed[&id].clone())).collect_map();
                 self.context
                     .sim
                     .log(|| format!("{} is assigned {:?}", self.client.name, self.assigned.values()));

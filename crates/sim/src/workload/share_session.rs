@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::share_acknowledge_request::{
     self, AcknowledgePartition, AcknowledgeTopic, ShareAcknowledgeRequest,
@@ -87,8 +88,11 @@ impl Session {
         let durable_end = |topic_partition| {
             if sim.nodes() > 1 { i64::MAX } else { self.context.history().durable_end(topic_partition) }
         };
-        let durable: BTreeMap<Id, i64> =
-            self.partitions.iter().map(|(id, topic_partition)| (*id, durable_end(topic_partition))).collect();
+        let durable: BTreeMap<Id, i64> = self
+            .partitions
+            .iter()
+            .map(|(id, topic_partition)| (*id, durable_end(topic_partition)))
+            .collect_map();
         let acks = self.take_acknowledgements();
         let (request, sent_at) = (self.fetch_request(wanted, &acks), sim.now());
         let response = client.call(self.node, &request).await.ok();

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use file::{Content, OverlayFile};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::Timestamp;
 
 use super::{
@@ -206,7 +207,7 @@ impl Disk for OverlayDisk {
         };
         let below = shown.map(|at| self.below.list(&at)).transpose()?.unwrap_or_default();
         let mut entries: BTreeMap<String, EntryKind> =
-            below.into_iter().map(|entry| (entry.name, entry.kind)).collect();
+            below.into_iter().map(|entry| (entry.name, entry.kind)).collect_map();
         for (path, node) in differences.iter().filter(|(path, _)| path.parent() == Some(dir)) {
             let Some(name) = path.file_name().and_then(|name| name.to_str()) else { continue };
             match node {

@@ -17,6 +17,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::record::BatchHeader;
 use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
 use ottla_protocol::types::Offset;
@@ -84,7 +85,7 @@ pub(super) struct KeptRanges {
 
 impl KeptRanges {
     pub(super) fn load(entries: &[Entry]) -> Self {
-        let markers = entries.iter().filter_map(|entry| CorruptionMarker::parse(&entry.name)).collect();
+        let markers = entries.iter().filter_map(|entry| CorruptionMarker::parse(&entry.name)).collect_set();
         Self { markers, ..Self::default() }
     }
 
@@ -252,7 +253,7 @@ impl Log {
 
     /// Removes the markers that no range needs, at the end of an open.
     pub(super) fn remove_obsolete_markers(&mut self) -> Result<(), StorageError> {
-        let needed: BTreeSet<_> = self.corrupt.ranges.iter().map(KeptRange::marker).collect();
+        let needed = self.corrupt.ranges.iter().map(KeptRange::marker).collect_set();
         let obsolete: Vec<_> = self.corrupt.markers.difference(&needed).copied().collect();
         if obsolete.iter().any(|marker| marker.is_unreplayed) {
             // No later recovery would derive the state again.

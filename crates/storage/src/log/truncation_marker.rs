@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::Offset;
 
 use crate::error::StorageError;
@@ -42,7 +43,7 @@ impl TruncationMarkers {
     /// value.
     pub(super) fn load(entries: &[Entry], recovery_point: Offset) -> Self {
         let offsets: BTreeSet<Offset> =
-            entries.iter().filter_map(|entry| parse_truncation_marker(&entry.name)).collect();
+            entries.iter().filter_map(|entry| parse_truncation_marker(&entry.name)).collect_set();
         let markers = Markers { offsets, checkpoint_max: recovery_point, generation: 0 };
         Self((!markers.offsets.is_empty()).then(|| Arc::new(Mutex::new(markers))))
     }

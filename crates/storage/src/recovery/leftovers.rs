@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::Offset;
 
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault};
@@ -30,7 +31,7 @@ pub(crate) fn clean_up_dir(
     entries: &[Entry],
 ) -> Result<SegmentFiles, StorageError> {
     let files = entries.iter().filter(|entry| entry.kind == EntryKind::File);
-    let mut names: BTreeSet<FileName> = files.filter_map(|entry| FileName::parse(&entry.name)).collect();
+    let mut names: BTreeSet<FileName> = files.filter_map(|entry| FileName::parse(&entry.name)).collect_set();
     let before = names.len();
     // Unfinished compaction has changed nothing yet. A split writes all its parts as `.cleaned` and then
     // renames them from last to first, so `.swap` files at or after a `.cleaned` one belong to an unfinished
@@ -67,7 +68,7 @@ pub(crate) fn clean_up_dir(
     }
     // Remove index files without a segment.
     let logs: BTreeSet<Offset> =
-        names.iter().filter(|name| name.kind == FileKind::Log).map(|name| name.offset).collect();
+        names.iter().filter(|name| name.kind == FileKind::Log).map(|name| name.offset).collect_set();
     remove(&mut names, &|name| name.kind != FileKind::ProducerSnapshot && !logs.contains(&name.offset))?;
     let mut files = SegmentFiles { removed: before - names.len(), ..SegmentFiles::default() };
     for name in names {

@@ -13,9 +13,10 @@
 //! one. Each partition's directory also has an object that is named after its log start offset, and holds
 //! the leader epoch of its writer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::record::{BatchBuilder, BatchHeader, BatchOptions};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, Uuid};
@@ -256,7 +257,7 @@ impl RemoteStorage {
             (name.strip_suffix(".json")?.parse::<i64>().ok()? > 0).then_some(id)
         });
         let mut writers = BTreeMap::new();
-        for id in ids.collect::<BTreeSet<_>>() {
+        for id in ids.collect_set() {
             let writer = Owner { metadata_topic_id: id.to_owned(), ..Owner::default() };
             writers.insert(self.cluster_backup(&writer)?.map(|backup| backup.timestamp_ms), writer);
         }
@@ -270,7 +271,7 @@ impl RemoteStorage {
         objects.sort_unstable();
         let partition = |key: &str| key.strip_prefix(&dir)?.split_once('/')?.0.parse().ok();
         let newest = objects.into_iter().filter_map(|object| Some((partition(&object.key)?, object.key)));
-        let newest: BTreeMap<i32, String> = newest.collect();
+        let newest: BTreeMap<i32, String> = newest.collect_map();
         newest.into_iter().map(|(partition, key)| Ok((partition, self.get_json(&key)?))).collect()
     }
 

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::record::Compression;
 use ottla_protocol::record::checksum::crc32c;
 use ottla_protocol::record::compression::decompress;
@@ -173,7 +174,11 @@ pub(super) fn encode(
             max_timestamp_ms: segment.max_timestamp.0,
             broker_id: broker.0,
             event_timestamp_ms: now.0,
-            segment_leader_epochs: segment.epochs.iter().map(|it| (it.epoch.0, it.start_offset.0)).collect(),
+            segment_leader_epochs: segment
+                .epochs
+                .iter()
+                .map(|it| (it.epoch.0, it.start_offset.0))
+                .collect_map(),
         }),
     };
     (joined.into(), serde_json::to_vec(&manifest).expect("a manifest is valid JSON").into())

@@ -14,6 +14,7 @@ use ottla_metadata::config::{ConfigLayers, validate};
 use ottla_metadata::controller::{Controller, Outcome, RequestContext, check_broker_changes};
 use ottla_metadata::image::ConfigResourceType;
 use ottla_protocol::api::Listener;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::alter_configs_request::{
     AlterConfigsRequest, AlterConfigsResource as LegacyResource,
 };
@@ -209,7 +210,7 @@ impl Local {
 
 /// Returns the values of an AlterConfigs resource, without the null values, which the controller rejects.
 fn legacy_values(resource: &LegacyResource) -> validate::Configs {
-    resource.configs.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?))).collect()
+    resource.configs.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?))).collect_map()
 }
 
 /// Decides an IncrementalAlterConfigs request. Logger levels change at once and are not persisted.

@@ -8,6 +8,7 @@ use ottla_metadata::config::DelegationTokenConfig;
 use ottla_metadata::controller::{describe_token, reject_token_creation, token_owner};
 use ottla_metadata::image::DelegationToken;
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Message;
 use ottla_protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
@@ -93,7 +94,7 @@ impl Node {
                 owners
                     .iter()
                     .map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name))
-                    .collect()
+                    .collect_set()
             });
             let is_requested = |token: &DelegationToken| {
                 owners

@@ -3,13 +3,13 @@
 //! Source for the checks: Kafka `MetaPropertiesEnsemble.verify`, `KafkaRaftServer.initializeLogDirs`,
 //! `LogManager.loadLogs`.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_metadata::config::{BrokerConfig, ConfigLayers};
 use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, TopicId, TopicPartition};
@@ -207,7 +207,7 @@ fn irreplaceable_replica(
 ) -> Option<(TopicPartition, DirectoryId)> {
     let present_ids: Vec<_> = dirs.iter().filter_map(|dir| dir.meta_properties()?.directory_id).collect();
     let replicas = dirs.iter().filter_map(|dir| dir.replicas().ok()).flat_map(|replicas| replicas.dirs);
-    let present: BTreeSet<_> = replicas.map(|(name, _)| name.topic_partition).collect();
+    let present = replicas.map(|(name, _)| name.topic_partition).collect_set();
     image.topics.iter().find_map(|topic| {
         topic.partitions.iter().find_map(|(index, partition)| {
             let id = partition.directory(node_id).unwrap_or(DirectoryId::MIGRATING);

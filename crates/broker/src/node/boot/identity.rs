@@ -1,9 +1,9 @@
 //! Repair of checkpoint entries and topic ids that a crash or a corrupt file has left ambiguous.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use ottla_metadata::image::{MetadataImage, PartitionRegistration};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{BrokerId, TopicId, TopicPartition};
 use ottla_storage::StorageError;
 use ottla_storage::io::{Disk, replace_file};
@@ -53,8 +53,12 @@ pub(super) fn forget_absent(
 ) -> Result<(), StorageError> {
     let is_live =
         |name: &&ReplicaDirName| matches!(name.kind, ReplicaDirKind::Current | ReplicaDirKind::Future);
-    let present: BTreeSet<_> =
-        replica_dirs.iter().map(|(name, _)| name).filter(is_live).map(|name| &name.topic_partition).collect();
+    let present = replica_dirs
+        .iter()
+        .map(|(name, _)| name)
+        .filter(is_live)
+        .map(|name| &name.topic_partition)
+        .collect_set();
     ignore_transient(forget(dir, checkpoints, |partition| !present.contains(partition)))
 }
 

@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{BrokerId, DirectoryId};
 use ottla_storage::StorageError;
 use ottla_storage::io::Disk;
@@ -31,7 +32,7 @@ pub fn recover_interrupted_moves(
 ) -> Result<Vec<PathBuf>, StorageError> {
     let has_offline = dirs.iter().any(|dir| dir.is_offline);
     let key = |replica: &ReplicaDir| (replica.topic.clone(), replica.partition);
-    let mut present: BTreeSet<_> = dirs.iter().flat_map(|dir| dir.replicas.iter().map(key)).collect();
+    let mut present = dirs.iter().flat_map(|dir| dir.replicas.iter().map(key)).collect_set();
     let (mut copied, mut to_remove) = (BTreeSet::new(), Vec::new());
     let known: Vec<_> = dirs.iter().map(|dir| dir.directory_id).collect();
     let is_gone = |id| {

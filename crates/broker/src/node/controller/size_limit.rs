@@ -13,6 +13,7 @@ use ottla_metadata::image::{
 };
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::budget::{Budget, Reservation, Tenant};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{TopicId, Uuid};
 
@@ -74,7 +75,7 @@ impl MetadataSizeLimit {
         let Some(item) = additions.find_map(|record| Item::of(record, image)) else { return true };
         if self.items.is_none() {
             self.items = Some(BTreeMap::new());
-            self.measure(Item::all(image).collect(), &Tenant::Unknown, image);
+            self.measure(Item::all(image).collect_set(), &Tenant::Unknown, image);
         }
         let is_allowed = self.budget.of(item.owner(sender)).admits(1, self.bytes_max);
         if !is_allowed && let Some(suppressed) = self.log.allow(now) {
@@ -97,7 +98,11 @@ impl MetadataSizeLimit {
         records: &[MetadataRecord],
         image: &MetadataImage,
     ) -> BTreeSet<Item> {
-        records.iter().filter(|_| self.items.is_some()).filter_map(|record| Item::of(record, image)).collect()
+        records
+            .iter()
+            .filter(|_| self.items.is_some())
+            .filter_map(|record| Item::of(record, image))
+            .collect_set()
     }
 
     /// Updates the sizes of the `changed` items, and charges their growth to `sender`.
@@ -146,7 +151,7 @@ impl Item {
             MetadataRecord::RemoveAccessControlEntry(it) => Self::Acl(it.id),
             MetadataRecord::ClientQuota(it) => {
                 let entries = it.entity.iter().map(|it| (it.entity_type.clone(), it.entity_name.clone()));
-                Self::Quotas(ClientQuotaEntity { entries: entries.collect() })
+                Self::Quotas(ClientQuotaEntity { entries: entries.collect_map() })
             }
             MetadataRecord::UserScramCredential(it) => credential(it.mechanism, &it.name),
             MetadataRecord::RemoveUserScramCredential(it) => credential(it.mechanism, &it.name),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::record::MetadataRecord;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::fetch_response::{FetchResponse, PartitionData};
@@ -55,7 +56,7 @@ impl Registrations {
             _ => None,
         });
         Self {
-            epochs: image.cluster.brokers.values().map(|it| (it.id, it.epoch.0)).chain(later).collect(),
+            epochs: image.cluster.brokers.values().map(|it| (it.id, it.epoch.0)).chain(later).collect_map(),
             committed,
         }
     }

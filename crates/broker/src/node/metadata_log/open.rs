@@ -9,6 +9,7 @@ use ottla_metadata::config::MetadataLogConfig;
 use ottla_metadata::image::{MetadataImage, Provenance};
 use ottla_metadata::record::MetadataRecord;
 use ottla_metadata::snapshot::{Snapshot, image_of};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::record::{BatchView, batches};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
@@ -412,7 +413,7 @@ fn log_state(log: &Log, snapshots: &Snapshots) -> LogState {
     let epochs = log.leader_epochs().iter();
     let epochs = epochs.map(|entry| EpochStart { epoch: entry.epoch, start_offset: entry.start_offset });
     let snapshots = snapshots.iter().map(|(name, file)| (offset_and_epoch(name), file.size));
-    LogState::new((log.log_start_offset(), log.log_end_offset()), epochs.collect(), snapshots.collect())
+    LogState::new((log.log_start_offset(), log.log_end_offset()), epochs.collect(), snapshots.collect_map())
 }
 
 /// Returns the election state in `quorum-state`, and the voters that it lists for a static quorum.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
@@ -15,7 +16,12 @@ pub struct PlainUsers(BTreeMap<String, [u8; 32]>);
 
 impl<'a> FromIterator<(&'a str, &'a str)> for PlainUsers {
     fn from_iter<I: IntoIterator<Item = (&'a str, &'a str)>>(users: I) -> Self {
-        Self(users.into_iter().map(|(name, password)| (name.to_owned(), hash(password.as_bytes()))).collect())
+        Self(
+            users
+                .into_iter()
+                .map(|(name, password)| (name.to_owned(), hash(password.as_bytes())))
+                .collect_map(),
+        )
     }
 }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
 use ottla_protocol::messages::alter_replica_log_dirs_response::{
@@ -41,7 +42,7 @@ pub(crate) fn handle(
         let error = alter(cx, replicas, &topic, partition, path, now).err().unwrap_or(ErrorCode::NONE);
         ((topic, partition), error)
     });
-    response(results.collect())
+    response(results.collect_map())
 }
 
 /// Builds the response, with topics sorted by name and partitions by index.

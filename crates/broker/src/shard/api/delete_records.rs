@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_metadata::topic_name;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use ottla_protocol::messages::delete_records_response::{
@@ -54,7 +55,7 @@ pub(crate) fn handle(
         let topic_id = apis.cx.image.topics.by_name(&topic.name).map(|topic| topic.id);
         // If a partition is listed twice, the last offset wins.
         let requested: BTreeMap<i32, i64> =
-            topic.partitions.iter().map(|p| (p.partition_index, p.offset)).collect();
+            topic.partitions.iter().map(|p| (p.partition_index, p.offset)).collect_map();
         let mut partitions = Vec::with_capacity(requested.len());
         for (partition, offset) in requested {
             let id = PartitionId { topic_id: topic_id.unwrap_or_default(), partition };

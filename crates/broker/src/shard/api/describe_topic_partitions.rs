@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_metadata::topic_name;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use ottla_protocol::messages::describe_topic_partitions_response::{
@@ -36,7 +37,7 @@ pub(crate) fn handle(
 
 /// Returns the distinct topic names of a request.
 fn distinct(request: &DescribeTopicPartitionsRequest) -> BTreeSet<&str> {
-    request.topics.iter().map(|topic| topic.name.as_str()).collect()
+    request.topics.iter().map(|topic| topic.name.as_str()).collect_set()
 }
 
 fn page(

@@ -5,6 +5,7 @@
 //! `Partition.fetchOffsetForTimestamp`.
 
 use ottla_metadata::topic_name::SCHEMAS;
+use ottla_protocol::collect::CollectTree;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -109,7 +110,7 @@ pub(crate) fn handle(
     if searches.is_empty() {
         return Some(response);
     }
-    let waiting = searches.iter().map(|(index, _, bound)| (*index, *bound)).collect();
+    let waiting = searches.iter().map(|(index, _, bound)| (*index, *bound)).collect_map();
     let connection = origin.request.connection;
     let delayed = Box::new(DelayedListOffsets { origin, response, waiting });
     let is_remote = searches.iter().any(|(_, search, _)| matches!(search, Found::SearchTiers(..)));
@@ -175,7 +176,7 @@ fn duplicates(request: &ListOffsetsRequest) -> BTreeSet<(&str, i32)> {
     let all = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (topic.name.as_str(), partition.partition_index))
     });
-    all.filter(|partition| !seen.insert(*partition)).collect()
+    all.filter(|partition| !seen.insert(*partition)).collect_set()
 }
 
 fn find(

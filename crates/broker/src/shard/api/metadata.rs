@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ottla_metadata::image::{BrokerRegistration, MetadataImage, PartitionRegistration, TopicImage};
 use ottla_metadata::topic_name;
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use ottla_protocol::messages::metadata_response::{
@@ -93,7 +94,7 @@ fn requested_topics(version: i16, topics: Option<Vec<MetadataRequestTopic>>) -> 
         Some(topics) if topics.is_empty() && version == 0 => RequestedTopics::All,
         Some(topics) if topics.iter().any(|topic| !topic.topic_id.is_zero()) => {
             let ids = topics.into_iter().filter(|topic| !topic.topic_id.is_zero());
-            RequestedTopics::Ids(ids.map(|topic| TopicId(topic.topic_id)).collect())
+            RequestedTopics::Ids(ids.map(|topic| TopicId(topic.topic_id)).collect_set())
         }
         Some(topics) => {
             let mut names: Vec<String> = topics.into_iter().filter_map(|topic| topic.name).collect();

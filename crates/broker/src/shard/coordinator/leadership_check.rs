@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use ottla_coordinator::group::{GroupCoordinator, GroupRequest};
 use ottla_metadata::topic_name::CONSUMER_OFFSETS;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -196,7 +197,7 @@ impl CoordinatorRuntime {
         let eligible = cx.image.topics.partition(id).into_iter().flat_map(|partition| &partition.elr);
         let eligible =
             eligible.filter(|broker| **broker != cx.identity.node_id).map(|broker| (*broker, false));
-        eligible.chain(leader.electable_replicas().map(|broker| (broker, true))).collect()
+        eligible.chain(leader.electable_replicas().map(|broker| (broker, true))).collect_map()
     }
 
     /// Begins a round with the `electable` replicas, of which there is at least one.

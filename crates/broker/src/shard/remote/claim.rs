@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_storage::remote::backup::Owner;
 use ottla_storage::remote::writers::{NEVER_WRITTEN, Renewal, Writer};
@@ -136,7 +137,7 @@ impl RemoteLogManager {
         let writer = |cx: &mut ShardContext| Writer {
             broker: own.id,
             incarnation: own.incarnation_id,
-            registered: image.cluster.brokers.values().map(|it| (it.id, it.incarnation_id)).collect(),
+            registered: image.cluster.brokers.values().map(|it| (it.id, it.incarnation_id)).collect_map(),
             probe: cx.config.remote_storage.probe_id.clone(),
             token: cx.random.uuid(),
             disk: Arc::clone(&cx.disk),

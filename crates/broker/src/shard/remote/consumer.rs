@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::messages::fetch_response::EpochEndOffset;
@@ -234,7 +235,7 @@ impl MetadataConsumer {
         for (leader, mut partitions) in fetches {
             // The first partitions would otherwise fill every response.
             cx.random.shuffle(&mut partitions);
-            let positions = partitions.iter().map(|it| (it.partition, Offset(it.fetch_offset))).collect();
+            let positions = partitions.iter().map(|it| (it.partition, Offset(it.fetch_offset))).collect_map();
             self.fetches.insert(leader, (topic.id, positions));
             let request = FetchRequest {
                 max_wait_ms: POLL_WAIT.as_millis() as i32,
@@ -248,7 +249,7 @@ impl MetadataConsumer {
         }
         for (leader, partitions) in listings {
             let barrier = |it: &ListOffsetsPartition| (it.timestamp == LATEST).then_some(self.last_barrier);
-            let barriers = partitions.iter().map(|it| (it.partition_index, barrier(it))).collect();
+            let barriers = partitions.iter().map(|it| (it.partition_index, barrier(it))).collect_map();
             self.listings.insert(leader, (topic.id, barriers));
             let topics = vec![ListOffsetsTopic { name: topic.name.to_string(), partitions }];
             let request = ListOffsetsRequest { replica_id: -1, topics, ..ListOffsetsRequest::default() };

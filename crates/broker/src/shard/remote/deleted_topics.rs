@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{PartitionId, TopicId};
 use ottla_storage::remote::RemotePartition;
@@ -157,7 +158,7 @@ impl RemoteLogManager {
         let missing: Vec<_> = missing.cloned().collect();
         let state = &mut self.deleted_topics;
         let since = |id| (id, state.missing.get(&id).copied().unwrap_or(now.mono));
-        state.missing = missing.iter().map(|partition| since(partition.id.topic_id)).collect();
+        state.missing = missing.iter().map(|partition| since(partition.id.topic_id)).collect_map();
         state.confirmed.retain(|id| state.missing.contains_key(id));
         state.purged.retain(|id, _| state.missing.contains_key(&id.topic_id));
         if state.confirmed.len() < state.missing.len() && state.next_load <= now.mono {

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData, TopicData};
 use ottla_protocol::time::{Monotonic, Now};
@@ -47,7 +48,7 @@ impl RemoteLogManager {
         let mut topics = Vec::<TopicData>::new();
         for id in std::mem::take(&mut state.waiting) {
             let Some(task) = self.tasks.get(&id).filter(|task| !task.is_tiered) else { continue };
-            let segments = self.segments.of(id).map(|(segment, state)| (segment.id, state)).collect();
+            let segments = self.segments.of(id).map(|(segment, state)| (segment.id, state)).collect_map();
             state.probed.insert(id, (task.leader_epoch, segments));
             let partition = PartitionData {
                 partition_index: id.partition,

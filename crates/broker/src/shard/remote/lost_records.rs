@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{PartitionId, Uuid};
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
 
@@ -43,7 +44,8 @@ impl RemoteLogManager {
         for id in self.segments.partitions().map(|partition| partition.id) {
             if self.consumer.partition_of(id) == Some(index) {
                 let finished = self.segments.of(id).filter(|(_, state)| *state == SegmentState::CopyFinished);
-                let needed = finished.map(|(segment, _)| (segment.id, SegmentState::CopyStarted)).collect();
+                let needed =
+                    finished.map(|(segment, _)| (segment.id, SegmentState::CopyStarted)).collect_map();
                 self.lost_records.0.insert(id, Unconfirmed { barrier: self.consumer.barrier(id), needed });
             }
         }

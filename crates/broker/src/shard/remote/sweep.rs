@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, Uuid};
@@ -116,7 +117,7 @@ impl RemoteLogManager {
         let (id, sweep) = (task.partition.id, &mut task.sweep);
         listed.segments.retain(|segment| self.segments.state(id, segment.id).is_none());
         let complete = listed.segments.iter().filter(|it| !it.is_leftover());
-        let complete: BTreeSet<_> = complete.map(|segment| segment.id).collect();
+        let complete = complete.map(|segment| segment.id).collect_set();
         let (remote, copied_end) = (partition.remote_log(), partition.copied_end());
         let log = partition.log_if_open()?;
         let gap =

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use ottla_metadata::config::ReplicationConfig;
 use ottla_protocol::backoff::ExponentialBackoff;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
@@ -383,7 +384,7 @@ impl Fetcher {
             .iter()
             .filter(|(_, readiness)| *readiness == Some(Readiness::Flushing))
             .map(|(id, _)| *id)
-            .collect();
+            .collect_set();
         let wait_max = Duration::from_millis(u64::try_from(config.fetch_wait_ms_max).unwrap_or(0));
         let deadline = self.flush_deadline.take().unwrap_or(now + wait_max);
         if self.flushing.is_empty() || deadline <= now {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_partition_request::{
     AlterPartitionRequest, BrokerState, PartitionData, TopicData,
@@ -176,7 +177,7 @@ impl ReplicaManager {
         let node_id = cx.identity.node_id;
         let own_epoch = cx.image.cluster.broker(node_id).map_or(BrokerEpoch::UNKNOWN, |broker| broker.epoch);
         // The response to a resignation is not needed: the metadata log brings the new leader.
-        let mut changes: BTreeMap<_, _> = self.take_resignations(cx, now.mono).into_iter().collect();
+        let mut changes = self.take_resignations(cx, now.mono).into_iter().collect_map();
         let (mut topics, mut sent) = (Vec::<TopicData>::new(), Vec::new());
         for id in std::mem::take(&mut self.isr_changes.pending) {
             let replicas = self.partitions.get_mut(&id).and_then(|partition| partition.replicas_mut());

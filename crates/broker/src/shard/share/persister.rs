@@ -16,6 +16,7 @@ use ottla_coordinator::share_state::{Operation, SharePartitionKey, ShareStateReq
 use ottla_metadata::topic_name::SHARE_GROUP_STATE;
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::budget::Tenant;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
@@ -278,7 +279,7 @@ pub(super) fn finished(
                 };
                 ((request.key.topic_id, request.key.partition), error)
             });
-            let outcomes = outcomes.collect::<BTreeMap<_, _>>();
+            let outcomes = outcomes.collect_map();
             share.events.push_back(ShareEvent::JobDone { partition: coordinator, job, outcomes });
         }
         Purpose::Recovery => recovery::on_summaries(share, cx, replicas, responses, now),

@@ -11,6 +11,7 @@ use std::time::Duration;
 use ottla_coordinator::share_state::{Operation, SharePartitionKey, ShareStateRequest, ShareStateResponse};
 use ottla_metadata::image::ConfigResourceType;
 use ottla_metadata::topic_name::{INTERNAL_TOPICS, SHARE_GROUP_STATE};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
@@ -85,7 +86,7 @@ pub(super) fn scan(
     if !groups.is_empty() && cx.image.topics.by_name(SHARE_GROUP_STATE).is_some() {
         let led =
             replicas.partitions().filter(|it| it.is_leader() && !INTERNAL_TOPICS.contains(&&**it.topic()));
-        let led: BTreeMap<_, _> = led.map(|partition| (partition.id(), partition.leader_epoch())).collect();
+        let led = led.map(|partition| (partition.id(), partition.leader_epoch())).collect_map();
         let new = led.iter().filter(|(id, epoch)| recovery.scanned.get(id) != Some(epoch));
         let new: Arc<[PartitionId]> = new.map(|(id, _)| *id).collect();
         recovery.scanned = led;

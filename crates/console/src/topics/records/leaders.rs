@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use futures_util::future::join_all;
 use ottla_client::{Client, IsolationLevel, TopicFetch};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
 use ottla_protocol::messages::fetch_response::PartitionData;
@@ -62,12 +63,12 @@ impl Leaders {
     ) -> ByPartition<i64> {
         let bounds = match until {
             Until::End => return ends,
-            Until::Offset(offset) => ends.keys().map(|index| (*index, Ok(offset))).collect(),
+            Until::Offset(offset) => ends.keys().map(|index| (*index, Ok(offset))).collect_map(),
             Until::Time(time) => self.list_offsets(partitions, time).await,
         };
         let limit =
             |index, end: i64| offset_of(&bounds, index).map(|it| if it < 0 { end } else { end.min(it) });
-        ends.into_iter().map(|(index, end)| (index, end.and_then(|end| limit(index, end)))).collect()
+        ends.into_iter().map(|(index, end)| (index, end.and_then(|end| limit(index, end)))).collect_map()
     }
 
     /// Returns the offset for `timestamp` in each of `partitions`, or -1 if no record is that new.
@@ -94,7 +95,7 @@ impl Leaders {
                 Err(reason) => indexes.into_iter().map(|index| (index, Err(reason.clone()))).collect(),
             }
         });
-        join_all(requests).await.into_iter().flatten().collect()
+        join_all(requests).await.into_iter().flatten().collect_map()
     }
 
     /// Fetches `partitions` from `leader`. The result is empty if the deadline passes, or if the broker
@@ -126,9 +127,9 @@ impl Leaders {
                 (response.responses.into_iter().flat_map(|topic| topic.partitions))
                     .filter(|data| !is_throttled || data.error_code != 0 || size_of_records(data) > 0)
                     .map(|data| (data.partition_index, Ok(data)))
-                    .collect()
+                    .collect_map()
             }
-            Err(reason) => indexes.into_iter().map(|index| (index, Err(reason.clone()))).collect(),
+            Err(reason) => indexes.into_iter().map(|index| (index, Err(reason.clone()))).collect_map(),
         }
     }
 }

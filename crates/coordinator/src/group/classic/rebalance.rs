@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
+
 use super::super::coordinator::{Shared, TimerKey};
 use super::super::error::join_protocol_name;
 use super::super::rebalances::RebalanceCause;
@@ -255,7 +257,7 @@ impl ClassicGroup {
             return Some(BTreeSet::new());
         }
         let protocol_name = self.protocol_name.as_deref()?;
-        let subscriptions: BTreeSet<_> = self.members.values().map(|it| it.metadata(protocol_name)).collect();
+        let subscriptions = self.members.values().map(|it| it.metadata(protocol_name)).collect_set();
         let (mut topics, mut count) = (BTreeSet::new(), 0);
         for subscription in subscriptions {
             let names = super::record::subscribed_topics(&subscription)?;

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
+
 use super::super::coordinator::{Done, GroupCoordinator, Shared};
 use super::super::error::{from_append, join_error, join_protocol_name};
 use super::super::rebalances::{RebalanceCause, RebalanceEvent};
@@ -110,7 +112,7 @@ impl ClassicGroup {
 
     /// Returns the current assignment of every member.
     pub(super) fn assignments(&self) -> BTreeMap<Arc<str>, bytes::Bytes> {
-        self.members.iter().map(|(id, member)| (Arc::clone(id), member.assignment.clone())).collect()
+        self.members.iter().map(|(id, member)| (Arc::clone(id), member.assignment.clone())).collect_map()
     }
 
     fn static_replaced(&mut self, shared: &mut Shared, replacement: &StaticReplacement) {

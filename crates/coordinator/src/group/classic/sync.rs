@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_protocol::collect::CollectTree;
 
 use super::super::consumer::ConsumerGroup;
 use super::super::coordinator::{Done, GroupCoordinator, Shared};
@@ -135,8 +136,7 @@ impl ClassicGroup {
     /// Returns the leader's assignment for each member. Omitted members get an empty one, and unknown members
     /// are dropped.
     fn assignments_from(&self, request: &SyncGroupRequest) -> BTreeMap<Arc<str>, Bytes> {
-        let mut by_member: BTreeMap<_, _> =
-            self.members.keys().map(|id| (Arc::clone(id), Bytes::new())).collect();
+        let mut by_member = self.members.keys().map(|id| (Arc::clone(id), Bytes::new())).collect_map();
         for assignment in &request.assignments {
             if let Some(assigned) = by_member.get_mut(assignment.member_id.as_str()) {
                 *assigned = assignment.assignment.clone();

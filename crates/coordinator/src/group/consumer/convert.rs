@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::message::Message;
 use ottla_protocol::wire::Reader;
 
@@ -193,7 +194,7 @@ fn upgraded_member(
             let assigned = assigned.filter_map(|assigned| {
                 Some((topics.topic(&assigned.topic)?.id, assigned.partitions.into_iter().collect()))
             });
-            assigned.collect()
+            assigned.collect_map()
         }
     };
     let with_epoch = |partitions: &BTreeSet<i32>| -> BTreeMap<i32, i32> {
@@ -203,7 +204,7 @@ fn upgraded_member(
         member_epoch: generation,
         previous_member_epoch: generation,
         state: MemberState::Stable,
-        assigned: target.iter().map(|(topic, partitions)| (*topic, with_epoch(partitions))).collect(),
+        assigned: target.iter().map(|(topic, partitions)| (*topic, with_epoch(partitions))).collect_map(),
         pending_revocation: BTreeMap::new(),
     };
     let protocols = member
@@ -291,7 +292,7 @@ impl ConsumerGroup {
 
     /// Converts the remaining members, with their target assignments.
     fn downgraded_members(&self, leaving: &[Arc<str>], topics: &TopicsView) -> Vec<ConvertedMember> {
-        let leaving: BTreeSet<_> = leaving.iter().collect();
+        let leaving = leaving.iter().collect_set();
         let staying = self.members.iter().filter(|(id, _)| !leaving.contains(id));
         let members = staying.filter_map(|(id, member)| {
             let (metadata, classic) = (member.metadata(), member.classic()?);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_metadata::config::ConsumerGroupConfig;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::TopicId;
 
 use super::super::coordinator::GroupCoordinator;
@@ -97,7 +98,7 @@ fn assignment(partitions: &Partitions, topics: &TopicsView) -> DescribeAssignmen
     let by_name: BTreeMap<&str, (&TopicId, _)> = partitions
         .iter()
         .filter_map(|(id, partitions)| Some((&*topics.image().topics.by_id(*id)?.name, (id, partitions))))
-        .collect();
+        .collect_map();
     let topic_partitions = by_name.into_iter().map(|(name, (id, partitions))| DescribeTopicPartitions {
         topic_id: id.0,
         topic_name: name.to_owned(),

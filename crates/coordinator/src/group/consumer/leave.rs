@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_protocol::collect::CollectTree;
 
 use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::interface::{GroupResponse, RequestContext};
@@ -110,7 +111,7 @@ fn static_leave_assignment(member: &Member) -> CurrentAssignment {
         .assigned
         .iter()
         .map(|(topic, partitions)| (*topic, partitions.keys().map(|partition| (*partition, 0)).collect()))
-        .collect();
+        .collect_map();
     CurrentAssignment {
         member_epoch: LEAVE_STATIC_EPOCH,
         assigned,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::TopicId;
 
 use super::super::modern::{self, GroupMember, JOIN_EPOCH};
@@ -154,5 +155,5 @@ pub(super) fn owns_any(owned: Option<&[HeartbeatTopicPartitions]>, held: &HeldPa
 
 /// Returns the partitions without their assignment epochs.
 pub(super) fn without_epochs(held: &HeldPartitions) -> Partitions {
-    held.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect()
+    held.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect_map()
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::TopicId;
 
 use super::super::modern::{self, Admission};
@@ -48,7 +49,7 @@ fn held(member: &Member) -> BTreeMap<(TopicId, i32), i32> {
         flat.collect()
     };
     let current = member.current();
-    let mut all: BTreeMap<_, _> = flat(&current.pending_revocation).into_iter().collect();
+    let mut all = flat(&current.pending_revocation).into_iter().collect_map();
     all.extend(flat(&current.assigned));
     all
 }

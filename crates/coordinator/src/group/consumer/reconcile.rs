@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::TopicId;
 
@@ -158,7 +159,7 @@ impl Reconciliation<'_> {
         let mut split = Split::default();
         let nothing = (BTreeSet::new(), BTreeMap::new());
         let topics: BTreeSet<TopicId> =
-            self.target.keys().chain(self.current.assigned.keys()).copied().collect();
+            self.target.keys().chain(self.current.assigned.keys()).copied().collect_set();
         for topic in topics {
             let target = self.target.get(&topic).filter(|_| self.subscribed.contains(&topic));
             let target = target.unwrap_or(&nothing.0);

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::message::StoredRecord;
 use ottla_protocol::types::TopicId;
 use ottla_protocol::wire::Reader;
@@ -155,7 +156,7 @@ pub(in super::super) fn decode(
 
 fn target_from_value(value: ConsumerGroupTargetAssignmentMemberValue) -> Partitions {
     let topics = value.topic_partitions.into_iter().filter(|topic| !topic.partitions.is_empty());
-    topics.map(|topic| (TopicId(topic.topic_id), topic.partitions.into_iter().collect())).collect()
+    topics.map(|topic| (TopicId(topic.topic_id), topic.partitions.into_iter().collect())).collect_map()
 }
 
 fn current_from_value(value: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment {
@@ -185,7 +186,7 @@ fn held_from_value(topics: Vec<CurrentTopicPartitions>, member_epoch: i32) -> He
 
 fn regex_from_value(value: ConsumerGroupRegularExpressionValue) -> ResolvedRegex {
     ResolvedRegex {
-        topics: value.topics.into_iter().collect(),
+        topics: value.topics.into_iter().collect_set(),
         version: value.version,
         timestamp_ms: value.timestamp,
     }

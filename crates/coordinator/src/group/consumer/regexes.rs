@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::collect::CollectTree;
 
 use super::super::coordinator::{GroupCoordinator, Shared};
 use super::super::interface::{Effect, RequestContext, Requester};
@@ -75,7 +76,7 @@ impl RegexJob {
             let topics = topics.unwrap_or_default();
             (Arc::clone(regex), Arc::new(ResolvedRegex { topics, version, timestamp_ms: self.started_ms }))
         });
-        let resolved = resolved.collect();
+        let resolved = resolved.collect_map();
         ResolvedRegexes { group: self.group, resolved, is_incomplete }
     }
 

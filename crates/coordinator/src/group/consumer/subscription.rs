@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::TopicId;
 
 use super::super::rebalances::RebalanceCause;
@@ -36,7 +37,7 @@ impl ConsumerGroup {
         // An expression that is not resolved yet matches nothing.
         let resolved = member.regex().and_then(|regex| self.regexes.get(regex));
         let matched = resolved.iter().flat_map(|resolved| &resolved.topics);
-        named.chain(matched).filter_map(|name| Some(topics.topic(name)?.id)).collect()
+        named.chain(matched).filter_map(|name| Some(topics.topic(name)?.id)).collect_set()
     }
 
     /// Returns the metadata hash of the subscribed topics.

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::TopicId;
 
 use super::Partitions;
@@ -35,7 +36,7 @@ pub(super) fn assign(assignable: &Partitions, members: &[AssignedMember<'_>]) ->
         distribute(&partitions, &(0..members.len()).collect::<Vec<_>>(), members, &mut assigned);
         return assigned;
     }
-    let topics: BTreeSet<TopicId> = members.iter().flat_map(|member| &member.topics).copied().collect();
+    let topics: BTreeSet<TopicId> = members.iter().flat_map(|member| &member.topics).copied().collect_set();
     for topic in topics {
         let subscribed = members.iter().enumerate().filter(|(_, member)| member.topics.contains(&topic));
         let subscribed: Vec<usize> = subscribed.map(|(index, _)| index).collect();
@@ -61,7 +62,7 @@ fn distribute(
         (all * (position + 1)).div_ceil(readers.len()) - (all * position).div_ceil(readers.len())
     };
     let mut read_by: BTreeMap<Partition, usize> =
-        partitions.iter().map(|partition| (*partition, 0)).collect();
+        partitions.iter().map(|partition| (*partition, 0)).collect_map();
     let mut has: Vec<BTreeSet<Partition>> = Vec::with_capacity(readers.len());
     for (position, reader) in readers.iter().enumerate() {
         let mut kept = BTreeSet::new();

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
+
 use super::super::coordinator::GroupCoordinator;
 use super::super::interface::RequestContext;
 use super::change::{Change, StatePartitions};
@@ -77,7 +79,7 @@ impl GroupCoordinator {
                 let known = known.map(|topic| topic.name.clone());
                 known.or_else(|| names.deleting.get(topic).cloned()).unwrap_or_default()
             };
-            let deleting = partitions.keys().map(|topic| (*topic, name(topic))).collect();
+            let deleting = partitions.keys().map(|topic| (*topic, name(topic))).collect_map();
             let state = StatePartitions { deleting, ..StatePartitions::default() };
             let mut decision = Decision::new(group);
             decision.apply(Change::StatePartitions(Some(Arc::new(state))));
@@ -122,7 +124,7 @@ impl GroupCoordinator {
     pub(super) fn fail_deletion(&mut self, deletion: u64, error: ErrorCode) {
         if let Some(done) = self.share.deletions.pending.remove(&deletion) {
             let error = super::super::error::from_append(error);
-            let errors = done.groups.iter().map(|group| (group.clone(), error)).collect();
+            let errors = done.groups.iter().map(|group| (group.clone(), error)).collect_map();
             self.delete_groups_now(done.token, &done.context, &done.groups, &errors);
         }
     }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::message::StoredRecord;
 use ottla_protocol::types::TopicId;
 use ottla_protocol::wire::Reader;
@@ -166,7 +167,7 @@ pub(in super::super) fn decode(
 
 fn partitions(topics: impl Iterator<Item = (TopicId, Vec<i32>)>) -> Partitions {
     let topics = topics.filter(|(_, partitions)| !partitions.is_empty());
-    topics.map(|(topic_id, partitions)| (topic_id, partitions.into_iter().collect())).collect()
+    topics.map(|(topic_id, partitions)| (topic_id, partitions.into_iter().collect())).collect_map()
 }
 
 fn state_from_value(value: ShareGroupStatePartitionMetadataValue) -> StatePartitions {
@@ -175,13 +176,13 @@ fn state_from_value(value: ShareGroupStatePartitionMetadataValue) -> StatePartit
             let partitions = topic.partitions.into_iter().collect();
             (TopicId(topic.topic_id), StateTopic { name: topic.topic_name, partitions, since_ms: 0 })
         });
-        topics.collect()
+        topics.collect_map()
     };
     let deleting = value.deleting_topics.into_iter();
     StatePartitions {
         initializing: topics(value.initializing_topics),
         initialized: topics(value.initialized_topics),
-        deleting: deleting.map(|topic| (TopicId(topic.topic_id), topic.topic_name)).collect(),
+        deleting: deleting.map(|topic| (TopicId(topic.topic_id), topic.topic_name)).collect_map(),
     }
 }
 

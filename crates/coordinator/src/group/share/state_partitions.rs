@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{Offset, TopicId};
 
 use super::super::coordinator::{GroupCoordinator, Reply};
@@ -95,7 +96,7 @@ impl Decision<'_> {
         let partitions = missing.iter().map(|(id, topic)| {
             (*id, topic.partitions.iter().map(|partition| (*partition, Offset::UNKNOWN)).collect())
         });
-        let partitions = partitions.collect();
+        let partitions = partitions.collect_map();
         self.begin_initializing(missing);
         Some(ShareOperation::Initialize { state_epoch: self.group.group_epoch, partitions })
     }

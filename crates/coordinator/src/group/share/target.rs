@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::TopicId;
 
@@ -33,7 +34,7 @@ impl ShareGroup {
 impl Member {
     /// Returns the ids of the existing topics that the member subscribes to.
     fn topic_ids(&self, topics: &TopicsView) -> BTreeSet<TopicId> {
-        self.topics().iter().filter_map(|name| Some(topics.topic(name)?.id)).collect()
+        self.topics().iter().filter_map(|name| Some(topics.topic(name)?.id)).collect_set()
     }
 }
 
@@ -97,7 +98,7 @@ impl Decision<'_> {
         let subscribed = member.topic_ids(topics);
         let target =
             self.group.target.members.get(member_id).map(|target| (**target).clone()).unwrap_or_default();
-        let assigned = target.into_iter().filter(|(topic, _)| subscribed.contains(topic)).collect();
+        let assigned = target.into_iter().filter(|(topic, _)| subscribed.contains(topic)).collect_map();
         let next = if is_behind {
             CurrentAssignment {
                 member_epoch: target_epoch,

@@ -10,6 +10,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_protocol::collect::CollectTree;
+
 use super::tasks::{ByKind, Tasks};
 
 /// A subtopology, as input to the assignor.
@@ -62,8 +64,11 @@ struct Previous {
 
 impl Previous {
     fn new(subtopologies: &[AssignedSubtopology<'_>], members: &[AssignedMember<'_>]) -> Self {
-        let indexes: BTreeMap<&str, usize> =
-            subtopologies.iter().enumerate().map(|(index, subtopology)| (subtopology.id, index)).collect();
+        let indexes: BTreeMap<&str, usize> = subtopologies
+            .iter()
+            .enumerate()
+            .map(|(index, subtopology)| (subtopology.id, index))
+            .collect_map();
         let mut previous = Self { active: BTreeMap::new(), standby: BTreeMap::new() };
         let flat = |tasks: &Tasks| -> Vec<TaskId> {
             let known =
@@ -155,7 +160,7 @@ impl Load {
             loads.push(MemberLoad { process, ..MemberLoad::default() });
         }
         Self {
-            by_load: (0..processes.len()).map(|process| (0, process)).collect(),
+            by_load: (0..processes.len()).map(|process| (0, process)).collect_set(),
             members: loads,
             processes,
             active_quota: Quota::new(active_count, members.len()),
@@ -258,7 +263,7 @@ impl Load {
             by_index
                 .into_iter()
                 .map(|(index, partitions)| (subtopologies[index].id.to_owned(), partitions))
-                .collect()
+                .collect_map()
         };
         let members = self.members.into_iter();
         members

@@ -11,6 +11,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_protocol::collect::CollectTree;
+
 use super::topology::sources;
 use crate::messages::StreamsSubtopology;
 use crate::partitioner::java_string_hash;
@@ -64,7 +66,7 @@ fn in_java_order(subtopologies: &[StreamsSubtopology]) -> Result<Vec<&StreamsSub
         let hash = java_string_hash(&subtopology.subtopology_id).cast_unsigned();
         (hash ^ (hash >> 16)) as usize & (capacity - 1)
     };
-    let ids: BTreeSet<&str> = subtopologies.iter().map(|s| s.subtopology_id.as_str()).collect();
+    let ids: BTreeSet<&str> = subtopologies.iter().map(|s| s.subtopology_id.as_str()).collect_set();
     if ids.len() < subtopologies.len() {
         return Err(CountError::Malformed);
     }
@@ -151,8 +153,8 @@ fn copartition<'a>(
 ) -> Result<(), CountError> {
     let repartition = || ordered.iter().flat_map(|s| &s.repartition_source_topics);
     let fixed: BTreeSet<&str> =
-        repartition().filter(|topic| topic.partitions != 0).map(|topic| topic.name.as_str()).collect();
-    let internal: BTreeSet<&str> = repartition().map(|topic| topic.name.as_str()).collect();
+        repartition().filter(|topic| topic.partitions != 0).map(|topic| topic.name.as_str()).collect_set();
+    let internal: BTreeSet<&str> = repartition().map(|topic| topic.name.as_str()).collect_set();
     // `equalize` never changes the count of a fixed topic, so the distinct counts are collected once for all
     // groups.
     let fixed_counts: BTreeSet<i32> =

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_protocol::collect::CollectTree;
 
 use super::super::coordinator::Shared;
 use super::Decision;
@@ -116,7 +117,7 @@ impl Reconciliation<'_> {
     fn split(&self, kind: TaskKind, target: &Tasks, has: &HeldTasks, split: &mut Split) {
         let epoch = if kind == TaskKind::Active { self.group.target.epoch } else { 0 };
         let nothing = (BTreeSet::new(), BTreeMap::new());
-        let subtopologies: BTreeSet<&String> = target.keys().chain(has.keys()).collect();
+        let subtopologies: BTreeSet<&String> = target.keys().chain(has.keys()).collect_set();
         for subtopology in subtopologies {
             let target = target.get(subtopology).unwrap_or(&nothing.0);
             let has = has.get(subtopology).unwrap_or(&nothing.1);

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::message::StoredRecord;
 use ottla_protocol::wire::Reader;
 
@@ -63,7 +64,7 @@ fn target_value(tasks: &ByKind<Tasks>) -> StreamsGroupTargetAssignmentMemberValu
 fn target_tasks(value: StreamsGroupTargetAssignmentMemberValue) -> ByKind<Tasks> {
     let tasks_of = |tasks: Vec<StreamsTargetTasks>| {
         let tasks = tasks.into_iter().filter(|tasks| !tasks.partitions.is_empty());
-        tasks.map(|tasks| (tasks.subtopology_id, tasks.partitions.into_iter().collect())).collect()
+        tasks.map(|tasks| (tasks.subtopology_id, tasks.partitions.into_iter().collect())).collect_map()
     };
     ByKind {
         active: tasks_of(value.active_tasks),
@@ -107,13 +108,13 @@ fn current_assignment(value: StreamsGroupCurrentMemberAssignmentValue) -> Curren
             let epochs = epochs.into_iter().chain(std::iter::repeat(value.member_epoch));
             (tasks.subtopology_id, tasks.partitions.into_iter().zip(epochs).collect())
         });
-        held.collect()
+        held.collect_map()
     };
     let passive = |tasks: Vec<StreamsCurrentTasks>| -> HeldTasks {
         let held = tasks.into_iter().filter(|tasks| !tasks.partitions.is_empty()).map(|tasks| {
             (tasks.subtopology_id, tasks.partitions.into_iter().map(|partition| (partition, 0)).collect())
         });
-        held.collect()
+        held.collect_map()
     };
     CurrentAssignment {
         member_epoch: value.member_epoch,

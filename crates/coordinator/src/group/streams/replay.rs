@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::budget::Reservation;
+use ottla_protocol::collect::CollectTree;
 
 use super::super::config::GroupConfigs;
 use super::super::coordinator::{Done, Shared};
@@ -73,7 +74,8 @@ impl ModernGroup for StreamsGroup {
             }
             Change::Topology(value) => {
                 let subtopologies = value.iter().flat_map(|topology| &topology.subtopologies);
-                self.source_topics = subtopologies.flat_map(topology::sources).map(str::to_owned).collect();
+                self.source_topics =
+                    subtopologies.flat_map(topology::sources).map(str::to_owned).collect_set();
                 Change::Topology(std::mem::replace(&mut self.topology, value))
             }
             Change::Member(id, metadata) => {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_metadata::api_error::ApiError;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
 use super::super::topics::TopicsView;
@@ -98,7 +99,7 @@ pub(super) fn configure(
         Some(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX))
     };
     let source_topics: BTreeSet<&str> =
-        topology.subtopologies.iter().flat_map(|s| s.source_topics.iter().map(String::as_str)).collect();
+        topology.subtopologies.iter().flat_map(|s| s.source_topics.iter().map(String::as_str)).collect_set();
     let missing: Vec<&str> = source_topics.into_iter().filter(|name| existing(name).is_none()).collect();
     if !missing.is_empty() {
         let detail = format!("Source topics {} are missing.", summary(&missing));
@@ -120,7 +121,7 @@ pub(super) fn configure(
         .subtopologies
         .iter()
         .map(|s| (s.subtopology_id.clone(), sources(s).map(count).max().unwrap_or(0)))
-        .collect();
+        .collect_map();
     let mut internal = BTreeMap::<&str, (&StreamsTopicInfo, i32)>::new();
     for subtopology in &topology.subtopologies {
         for topic in subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics) {
@@ -159,7 +160,7 @@ pub(super) fn configure(
         StatusCode::MissingInternalTopics.with(format!("Internal topics are missing: {}", summary(&names)))
     });
     let partition_counts =
-        internal.into_iter().map(|(name, (_, partitions))| (name.to_owned(), partitions)).collect();
+        internal.into_iter().map(|(name, (_, partitions))| (name.to_owned(), partitions)).collect_map();
     Ok(ConfiguredTopology { task_counts, partition_counts, missing_topics, problem })
 }
 

@@ -1,8 +1,7 @@
 //! The rules for groups that make no progress, or too little.
 
-use std::collections::BTreeSet;
-
 use ottla_coordinator::group::RebalanceCause;
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::format;
 use ottla_reports::report::{Finding, Severity};
 
@@ -171,7 +170,7 @@ pub(super) fn slow(view: &GroupView<'_>) -> Option<Finding> {
 fn scaling_advice(view: &GroupView<'_>, worst: &Partition, lag: u64, rates: Rates) -> String {
     const FASTER: &str = "make the processing of each record faster";
     let group = view.group;
-    let owners: BTreeSet<_> = group.partitions.iter().filter_map(|partition| partition.owner).collect();
+    let owners = group.partitions.iter().filter_map(|partition| partition.owner).collect_set();
     let working_count = if group.kind == "share" { group.members.len() } else { owners.len() };
     if working_count == 0 {
         return format!("Spread the partitions over more consumers, or {FASTER}.");

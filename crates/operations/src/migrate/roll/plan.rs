@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{bail, ensure};
 use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::{ids, list_partitions};
 
@@ -73,8 +74,8 @@ impl Plan {
             None => self.rolled.contains(&node.id),
         };
         let partitions = survey.partitions.values();
-        let lagging: BTreeSet<_> =
-            partitions.flat_map(|it| it.replicas.iter().filter(|id| !it.isr.contains(id))).collect();
+        let lagging =
+            partitions.flat_map(|it| it.replicas.iter().filter(|id| !it.isr.contains(id))).collect_set();
         let mut nodes: Vec<_> =
             survey.nodes.values().filter(|it| self.includes(it.id) && !is_done(it)).collect();
         nodes.sort_by_key(|node| {
@@ -174,7 +175,7 @@ impl Plan {
     /// Returns the downtime that no waiting avoids, one sentence for each kind.
     pub fn downtime(&self, survey: &Survey, limits: &Limits) -> Vec<String> {
         let to_stop = self.remaining(survey).into_iter().filter(|node| node.is_running());
-        let to_stop: BTreeSet<_> = to_stop.map(|node| node.id).collect();
+        let to_stop = to_stop.map(|node| node.id).collect_set();
         let cluster = survey.snapshot(&|topic| limits.min_isr(topic));
         let is_stopped = |replicas: &[BrokerId]| replicas.iter().any(|id| to_stop.contains(id));
         let offline = cluster.names(&|it| is_stopped(it.replicas) && it.has_single_replica());

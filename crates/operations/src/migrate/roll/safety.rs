@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use ottla_client::TopicPartition;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::list_partitions;
 use ottla_reports::health::{Downtime, stop_reasons};
@@ -37,10 +38,11 @@ pub struct Trouble {
 impl Baseline {
     /// Returns the baseline of a roll that starts from `survey`.
     pub fn new(plan: &Plan, survey: &Survey) -> Self {
-        let excused = survey.ids(|node| !node.is_running() && !plan.includes(node.id)).into_iter().collect();
+        let excused =
+            survey.ids(|node| !node.is_running() && !plan.includes(node.id)).into_iter().collect_set();
         let offline = survey.partitions.iter().filter(|(_, state)| state.leaders.is_empty());
-        let offline = offline.map(|(partition, _)| partition.clone()).collect();
-        Self { excused, watched: survey.ids(Node::is_up).into_iter().collect(), offline }
+        let offline = offline.map(|(partition, _)| partition.clone()).collect_set();
+        Self { excused, watched: survey.ids(Node::is_up).into_iter().collect_set(), offline }
     }
 
     /// Records that the node `id` is stopped on purpose, which takes the partitions offline that it alone

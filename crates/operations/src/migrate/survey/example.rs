@@ -2,6 +2,7 @@
 
 use ottla_client::{Address, TopicPartition};
 use ottla_metadata::features::MetadataVersion;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 
 use super::{Node, PartitionState, Survey};
@@ -26,7 +27,7 @@ pub fn cluster(programs: &str) -> Survey {
         ..Node::new(BrokerId(id))
     };
     let mut survey = Survey {
-        nodes: (1..).zip(programs.chars()).map(node).map(|node| (node.id, node)).collect(),
+        nodes: (1..).zip(programs.chars()).map(node).map(|node| (node.id, node)).collect_map(),
         active_controller: Some(BrokerId(1)),
         features: [("metadata.version".to_owned(), 21)].into(),
         ..Survey::default()
@@ -39,13 +40,13 @@ pub fn cluster(programs: &str) -> Survey {
 /// Returns a cluster of Ottla with the feature levels of a new one.
 pub fn finalized() -> Survey {
     let levels = MetadataVersion::DEFAULT.default_levels().map(|(name, level)| (name.to_owned(), level));
-    Survey { features: levels.collect(), ..cluster("ooo") }
+    Survey { features: levels.collect_map(), ..cluster("ooo") }
 }
 
 /// Sets partition 0 of `topic`. The first replica in `isr` leads it.
 pub fn set_partition(survey: &mut Survey, topic: &str, replicas: &[i32], isr: &[i32]) {
     let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
-    let leaders = ids(isr).into_iter().take(1).collect();
+    let leaders = ids(isr).into_iter().take(1).collect_set();
     let state = PartitionState { replicas: ids(replicas), isr: ids(isr), leaders };
     survey.partitions.insert(TopicPartition::new(topic, 0), state);
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use ottla_client::{Address, QuorumDescription, TopicPartition};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::health::ReplicaState;
 
@@ -19,7 +20,7 @@ pub fn merge(known: &Nodes, cluster_id: Option<&str>, responses: &Responses) -> 
     let quorums = || views.iter().filter_map(|(_, view)| view.quorum.as_ref());
     // A leader that was deposed may still respond for a moment.
     let quorum = quorums().flatten().max_by_key(|quorum| (quorum.leader_epoch, quorum.high_watermark));
-    let mut nodes: Nodes = known.iter().map(|(&id, node)| (id, lasting_part(node))).collect();
+    let mut nodes: Nodes = known.iter().map(|(&id, node)| (id, lasting_part(node))).collect_map();
     for (_, view) in &views {
         add_listed_nodes(&mut nodes, view, quorum.is_some());
     }

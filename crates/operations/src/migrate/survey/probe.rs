@@ -9,6 +9,7 @@ use ottla_client::{
     RequestError, TopicPartition,
 };
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use ottla_protocol::messages::metadata_request::MetadataRequest;
@@ -131,7 +132,7 @@ fn endpoint(id: i32, host: String, port: i32) -> Option<(BrokerId, Address)> {
 
 fn view_of(metadata: MetadataResponse) -> BrokerView {
     let brokers = metadata.brokers.into_iter().filter_map(|it| endpoint(it.node_id, it.host, it.port));
-    let unfenced: BTreeMap<_, _> = brokers.collect();
+    let unfenced = brokers.collect_map();
     let ids = |ids: Vec<i32>| ids.into_iter().map(BrokerId).collect();
     let mut partitions = BTreeMap::new();
     for topic in metadata.topics {
@@ -141,7 +142,7 @@ fn view_of(metadata: MetadataResponse) -> BrokerView {
             let state = PartitionState {
                 replicas: ids(partition.replica_nodes),
                 isr: ids(partition.isr_nodes),
-                leaders: leaders.into_iter().collect(),
+                leaders: leaders.into_iter().collect_set(),
             };
             partitions.insert(TopicPartition::new(Arc::clone(&name), partition.partition_index), state);
         }

@@ -8,6 +8,7 @@ use ottla_client::{Acl, AclFilter, AclOperation, ConfigResource, ConfigSource};
 use ottla_metadata::authorizer::{self, Requester, Rule};
 use ottla_metadata::config::AuthorizerConfig;
 use ottla_metadata::image::{AclsImage, StandardAcl};
+use ottla_protocol::collect::CollectTree;
 use serde_json::{Value, json};
 
 use super::{Acls, covering, operations_of, selected_operations, to_resources};
@@ -102,7 +103,7 @@ impl Acls {
         };
         let principals = value(SUPER_USERS).unwrap_or_default().split(';');
         config.super_users =
-            principals.filter_map(|it| it.trim().strip_prefix("User:")).map(Into::into).collect();
+            principals.filter_map(|it| it.trim().strip_prefix("User:")).map(Into::into).collect_set();
         config.allows_if_no_acl_found =
             value(ALLOW_EVERYONE).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
         (config, unknown)

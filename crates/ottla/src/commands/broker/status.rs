@@ -9,6 +9,7 @@ use ottla_client::{
 };
 use ottla_metadata::config::NumberSet;
 use ottla_metadata::image::MAINTENANCE_BROKERS;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::report::{DiskReport, DiskState};
 use ottla_reports::{accepts_connections, health};
@@ -213,7 +214,7 @@ impl BrokerStatus {
             is_in_maintenance: self.is_in_maintenance(),
             rack: self.rack.clone(),
             disks: self.dirs.iter().flatten().map(disk).collect(),
-            configs: health::CONFIG_KEYS.into_iter().filter_map(config).collect(),
+            configs: health::CONFIG_KEYS.into_iter().filter_map(config).collect_map(),
         }
     }
 

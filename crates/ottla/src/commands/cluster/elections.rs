@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::bail;
 use ottla_balancer::planner::Move;
 use ottla_client::{Admin, ElectionType, Topic, TopicPartition};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::{ids, plural};
 use serde_json::json;
@@ -42,7 +43,7 @@ impl ClusterAdmin {
             confirm_unclean(&plan, options)?;
         }
         let predict = |step: &Move| (step.partition.clone(), predict(election_type, step, &topics));
-        let mut results: Elected = plan.iter().map(predict).collect();
+        let mut results: Elected = plan.iter().map(predict).collect_map();
         if !mode.is_dry_run {
             let possible = results.iter().filter(|(_, result)| result.is_ok());
             let possible: Vec<_> = possible.map(|(partition, _)| partition.clone()).collect();
@@ -111,7 +112,7 @@ pub async fn elect(
         return Ok(Elected::new());
     }
     let results = admin.elect_leaders(election_type, partitions).await?;
-    let errors: BTreeMap<_, _> = results.into_iter().filter_map(|(key, it)| Some((key, it.err()?))).collect();
+    let errors = results.into_iter().filter_map(|(key, it)| Some((key, it.err()?))).collect_map();
     let leader = |topics: &[Arc<Topic>], partition: &TopicPartition| {
         let found = find_partition(topics, partition)?;
         found.leader.filter(|_| is_elected(election_type, found.leader, &found.replicas))
@@ -128,7 +129,7 @@ pub async fn elect(
         };
         Err(format!("{reason}\n  Check its brokers with `ottla cluster`, and retry."))
     };
-    Ok(partitions.iter().map(|partition| (partition.clone(), result(partition))).collect())
+    Ok(partitions.iter().map(|partition| (partition.clone(), result(partition))).collect_map())
 }
 
 /// Returns `true` if a partition needs no election of this type.

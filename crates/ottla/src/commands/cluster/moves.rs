@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use ottla_balancer::planner::Move;
 use ottla_client::{Admin, ElectionType, Reassignment, Topic, TopicPartition};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::counted;
 use tokio::signal::unix::{SignalKind, signal};
@@ -88,7 +89,7 @@ impl DownBrokers {
         let stuck = ongoing.iter().filter(|moving| !self.uncancelable.contains(&moving.partition));
         let stuck =
             stuck.filter_map(|moving| Some((&moving.partition, *moving.adding.iter().find(is_lost)?)));
-        let stuck: BTreeMap<_, _> = stuck.collect();
+        let stuck = stuck.collect_map();
         let targets: Vec<_> = stuck.keys().map(|partition| ((*partition).clone(), None)).collect();
         if targets.is_empty() {
             return Ok(Vec::new());
@@ -240,7 +241,7 @@ async fn verify_and_elect(
     for step in &undone {
         eprintln!("error: the reassignment of {} was canceled or replaced", step.partition);
     }
-    let planned: BTreeSet<_> = moved.iter().copied().chain(elections).map(|step| &step.partition).collect();
+    let planned = moved.iter().copied().chain(elections).map(|step| &step.partition).collect_set();
     let possible = elections::not_preferred(&topics).filter(elections::can_elect_preferred);
     let partitions: Vec<_> = possible.map(|step| step.partition).filter(|it| planned.contains(it)).collect();
     let results = elections::elect(admin, ElectionType::Preferred, &partitions).await?;

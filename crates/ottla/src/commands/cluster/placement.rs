@@ -8,6 +8,7 @@ use ottla_balancer::planner::Move;
 use ottla_client::{ConfigChange, ConfigResource, ElectionType, Error};
 use ottla_metadata::config::NumberSet;
 use ottla_metadata::image::{MAINTENANCE_BROKERS, PINNED_PARTITIONS};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::{ids, list_partitions, plural};
 use serde_json::json;
@@ -130,7 +131,7 @@ impl ClusterAdmin {
         topics: &[&str],
     ) -> Result<BTreeMap<String, NumberSet>, Error> {
         let values = self.admin.describe_topic_config(topics, PINNED_PARTITIONS).await?;
-        Ok(values.into_iter().map(|(topic, list)| (topic, NumberSet::parse(list.split(',')))).collect())
+        Ok(values.into_iter().map(|(topic, list)| (topic, NumberSet::parse(list.split(',')))).collect_map())
     }
 
     pub(super) async fn maintenance(

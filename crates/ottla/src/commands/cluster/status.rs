@@ -9,6 +9,7 @@ use anyhow::bail;
 use ottla_client::{
     Error, FeatureDescription, QuorumDescription, QuorumReplica, RequestError, Topic, TopicPartition,
 };
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::Cluster;
@@ -96,7 +97,7 @@ impl ClusterAdmin {
             Err(Error::TimedOut { .. }) => Some("no controller responded".to_owned()),
             _ => staleness,
         };
-        let adding = moves.into_iter().flatten().map(|it| (it.partition, it.adding)).collect();
+        let adding = moves.into_iter().flatten().map(|it| (it.partition, it.adding)).collect_map();
         let (min_isrs, features) = (min_isrs.unwrap_or_default(), features.ok());
         Ok(Status {
             cluster_id: cluster.cluster_id,
@@ -129,7 +130,7 @@ pub fn loads(topics: &[Arc<Topic>]) -> BTreeMap<BrokerId, Load> {
 impl Status {
     /// Returns the input of the health rules.
     fn snapshot(&self) -> Snapshot<'_> {
-        let mut brokers: BTreeMap<_, _> = self.brokers.iter().map(|it| (it.id, it.health())).collect();
+        let mut brokers = self.brokers.iter().map(|it| (it.id, it.health())).collect_map();
         // Kafka 3 does not list a fenced broker.
         for id in loads(&self.topics).into_keys() {
             let state = health::BrokerState::Fenced { has_shut_down: None };

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::properties::{parse_properties, properties_text};
 use ottla_security::{Config, Configs};
 
@@ -44,7 +45,7 @@ impl Properties {
     fn read(path: &Path) -> anyhow::Result<Self> {
         let context = || format!("cannot read --command-config {}", path.display());
         let text = std::fs::read(path).map(properties_text).with_context(context)?;
-        let values: BTreeMap<_, _> = parse_properties(&text).with_context(context)?.into_iter().collect();
+        let values = parse_properties(&text).with_context(context)?.into_iter().collect_map();
         // An unresolved placeholder would be sent as the password.
         ensure!(
             !values.contains_key("config.providers"),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::bail;
 use ottla_client::{Client, Consumer, ConsumerRecord, OffsetSpec, StartOffset, Timestamp, TopicPartition};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::Offset;
 use ottla_reports::format::now;
 
@@ -93,7 +94,7 @@ impl Plan {
             starts: partitions.iter().map(|it| (it.clone(), start_of(it))).collect(),
             is_waiting,
             first_offset: if let Start::Offset(offset) = from { Offset(offset) } else { Offset::ZERO },
-            ends: partitions.iter().map(|it| (it.clone(), end_of(it))).collect(),
+            ends: partitions.iter().map(|it| (it.clone(), end_of(it))).collect_map(),
             pending_time: None,
         };
         match options.until {
@@ -168,5 +169,5 @@ async fn lookup(
     spec: OffsetSpec,
 ) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
     let listed = offsets(client, options, partitions, spec).await?;
-    Ok(listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.offset?))).collect())
+    Ok(listed.into_iter().filter_map(|(partition, listed)| Some((partition, listed.offset?))).collect_map())
 }

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use ottla_client::{ConfigResource, ConfigSource, Error, GroupDescription, GroupMember, TopicPartition};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_reports::format::{self, counted};
 use ottla_reports::json::Member;
@@ -114,14 +115,16 @@ impl Groups {
             result => result?,
         };
         let overrides = configs.into_iter().filter(|config| config.source == ConfigSource::Group);
-        Ok(overrides.map(|config| (config.name, config.value)).collect())
+        Ok(overrides.map(|config| (config.name, config.value)).collect_map())
     }
 }
 
 /// Returns the member that each partition is assigned to.
 fn owners(group: &GroupDescription) -> BTreeMap<&TopicPartition, &GroupMember> {
     let members = group.members.iter();
-    members.flat_map(|member| member.assignment.iter().map(move |partition| (partition, member))).collect()
+    members
+        .flat_map(|member| member.assignment.iter().map(move |partition| (partition, member)))
+        .collect_map()
 }
 
 fn describe_json(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>) -> Value {

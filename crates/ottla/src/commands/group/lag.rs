@@ -11,6 +11,7 @@ use ottla_client::{
     Admin, CommittedOffset, Consumer, Error, GroupDescription, OffsetReset, OffsetSpec, ShareGroupOffset,
     StartOffset, TopicPartition,
 };
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::Offset;
 use ottla_reports::Cluster;
 use ottla_reports::report::GroupQuery;
@@ -67,7 +68,7 @@ pub async fn find(
 ) -> Result<BTreeMap<TopicPartition, Lag>, Error> {
     let assigned = group.members.iter().flat_map(|member| &member.assignment);
     let mut lags: BTreeMap<TopicPartition, Lag> =
-        assigned.map(|partition| (partition.clone(), Lag::default())).collect();
+        assigned.map(|partition| (partition.clone(), Lag::default())).collect_map();
     lags.extend(positions(admin, &group.id, &group.group_type).await?);
     let ends = offset_reader.read(lags.keys().cloned().collect(), OffsetSpec::Latest).await;
     for (partition, lag) in &mut lags {
@@ -105,8 +106,8 @@ async fn next_offsets(
     lags: &BTreeMap<TopicPartition, Lag>,
 ) -> BTreeMap<TopicPartition, Offset> {
     let lagging = lags.iter().filter(|(_, lag)| lag.records().is_some_and(|records| records > 0));
-    let mut offsets: BTreeMap<_, _> =
-        lagging.filter_map(|(partition, lag)| Some((partition.clone(), lag.committed?))).collect();
+    let mut offsets =
+        lagging.filter_map(|(partition, lag)| Some((partition.clone(), lag.committed?))).collect_map();
     if group.group_type != "share" || offsets.is_empty() {
         return offsets;
     }

@@ -1,11 +1,11 @@
 //! `ottla group list`: the groups, with their lag in records.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use futures_util::{StreamExt, stream};
 use ottla_client::{Error, GroupListing, OffsetSpec};
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::counted;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
@@ -80,7 +80,7 @@ impl Groups {
             timeout_at(deadline, positions).await.unwrap_or(Err(Error::NoResponse))
         });
         let positions: Vec<_> = stream::iter(requests).buffered(IN_FLIGHT_MAX).collect().await;
-        let partitions: BTreeSet<_> = positions.iter().flatten().flatten().map(|(it, _)| it).collect();
+        let partitions = positions.iter().flatten().flatten().map(|(it, _)| it).collect_set();
         let mut reader = OffsetReader::with_timeout(self.admin.client(), wait);
         let ends = reader.read(partitions.into_iter().cloned().collect(), OffsetSpec::Latest).await;
         for (row, positions) in rows.iter_mut().zip(positions) {

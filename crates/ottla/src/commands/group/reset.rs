@@ -8,6 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, bail, ensure};
 use ottla_client::{Client, EachResult, GroupReset, PlannedOffset, ResetTo, Timestamp, TopicPartition};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::Offset;
 use serde_json::json;
 
@@ -85,7 +86,7 @@ impl Groups {
         plan: &[PlannedOffset],
         results: &EachResult<TopicPartition, ()>,
     ) -> anyhow::Result<ExitCode> {
-        let results: BTreeMap<_, _> = results.iter().map(|(partition, result)| (partition, result)).collect();
+        let results = results.iter().map(|(partition, result)| (partition, result)).collect_map();
         let mut exit = ExitCode::SUCCESS;
         let (mut list, mut done) = (Vec::new(), Vec::new());
         for planned @ PlannedOffset { partition, old, new: offset, .. } in plan {
@@ -140,7 +141,7 @@ async fn targets(
             lookup::partitions(client, &partition.topic, &[partition.partition]).await?;
         }
         let offsets = offsets.into_iter();
-        return Ok(offsets.map(|(partition, offset)| (partition, ResetTo::Offset(offset))).collect());
+        return Ok(offsets.map(|(partition, offset)| (partition, ResetTo::Offset(offset))).collect_map());
     }
     let mut partitions = Vec::new();
     if scope.all_topics {
@@ -151,7 +152,7 @@ async fn targets(
         partitions.extend(reset.partitions_of(topic, indexes).await?);
     }
     let to = position(target)?;
-    Ok(partitions.into_iter().map(|partition| (partition, to)).collect())
+    Ok(partitions.into_iter().map(|partition| (partition, to)).collect_map())
 }
 
 /// Returns the position that the options select. Errors: they select none.

@@ -11,6 +11,7 @@ use ottla_metadata::image::ZOOKEEPER_ROLLBACK_ENABLE;
 use ottla_operations::migrate::level_name;
 use ottla_operations::migrate::program::Program;
 use ottla_operations::migrate::survey::{Survey, Surveyor};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::ids;
 use serde_json::json;
@@ -164,7 +165,7 @@ async fn give_up_rollback(admin: &Admin) -> anyhow::Result<()> {
 async fn nodes_behind(admin: &Admin) -> anyhow::Result<Vec<BrokerId>> {
     let quorum = admin.describe_quorum().await?;
     let committed = quorum.high_watermark;
-    let mut nodes: BTreeSet<BrokerId> = quorum.voters.iter().map(|voter| voter.id).collect();
+    let mut nodes: BTreeSet<BrokerId> = quorum.voters.iter().map(|voter| voter.id).collect_set();
     nodes.extend(admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id));
     for topic in admin.list_topics().await? {
         nodes.extend(topic.partitions.iter().flat_map(|partition| partition.replicas.iter().copied()));

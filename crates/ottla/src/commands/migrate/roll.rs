@@ -10,6 +10,7 @@ use ottla_client::{Client, ElectionType};
 use ottla_operations::migrate::roll::{Baseline, Limits, POLL_INTERVAL, Plan, Roll, Target, describe};
 use ottla_operations::migrate::survey::{Node, Survey, Surveyor};
 use ottla_operations::migrate::way_back::{WayBack, oldest_release};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::passwords::hide_passwords;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::{counted, ids};
@@ -33,7 +34,7 @@ pub async fn run(options: RollOptions) -> anyhow::Result<ExitCode> {
     let client = connect(&options.cluster).await?;
     let plan = Plan {
         target: options.to.into(),
-        selected: options.node.iter().copied().map(BrokerId).collect(),
+        selected: options.node.iter().copied().map(BrokerId).collect_set(),
         accepts_downtime: options.accept_downtime,
         rolled: Vec::new(),
     };

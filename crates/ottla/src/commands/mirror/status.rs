@@ -1,8 +1,9 @@
 //! `ottla mirror status`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::Cluster;
 use ottla_reports::format::{self, counted, list_partitions};
 use ottla_reports::mirrors::{Mirror, Status};
@@ -163,7 +164,7 @@ fn problems(mirror: &Mirror) -> Vec<String> {
                 .extend(indexes.iter().map(|index| format!("{}-{index}", topic.name)));
         }
     }
-    let of_files: BTreeSet<_> = mirror.definition_errors.values().collect();
+    let of_files = mirror.definition_errors.values().collect_set();
     by_reason.retain(|reason, _| {
         !of_files.iter().any(|error| reason.contains(&error[..error.floor_char_boundary(100)]))
     });

@@ -1,12 +1,13 @@
 //! `ottla topic delete-records`: advances the log start offsets of partitions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
 use ottla_client::{IsolationLevel, Offset, OffsetSpec, Timestamp, TopicPartition};
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::counted;
 use serde_json::{Value, json};
 
@@ -43,8 +44,10 @@ impl Topics {
             confirmation.confirm("Delete these records forever?")?;
         }
         let results = if mode.is_dry_run { Vec::new() } else { self.admin.delete_records(&targets).await };
-        let errors: BTreeMap<_, _> =
-            results.into_iter().filter_map(|(partition, result)| Some((partition, result.err()?))).collect();
+        let errors = results
+            .into_iter()
+            .filter_map(|(partition, result)| Some((partition, result.err()?)))
+            .collect_map();
         errors.values().cloned().for_each(explain::print_error);
         if self.is_json {
             let row = |deletion: &Deletion| {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use ottla_client::{ConfigChange, ConfigResource, TopicPartition};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::Cluster;
 use ottla_reports::format::{bytes, plural};
@@ -63,7 +64,7 @@ impl Topics {
         }
         confirmation.confirm("Give up these records forever?")?;
         if !mode.is_dry_run {
-            let names: BTreeSet<_> = ranges.iter().map(|(_, range)| name_of(range)).collect();
+            let names = ranges.iter().map(|(_, range)| name_of(range)).collect_set();
             let (name, value) = (KEY.to_owned(), Vec::from_iter(names.iter().cloned()).join(","));
             let resource = ConfigResource::BrokerDefault;
             let request = ConfigChange::Append { name: name.clone(), value: value.clone() };

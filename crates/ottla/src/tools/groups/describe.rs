@@ -1,8 +1,7 @@
 //! `kafka-consumer-groups --describe`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use ottla_client::{Admin, GroupDescription, GroupMember, IsolationLevel, OffsetSpec};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 
 use super::{Failure, HIDDEN, Options, print_table};
@@ -46,11 +45,10 @@ async fn print_offsets(admin: &Admin, group: &GroupDescription, is_verbose: bool
     let committed = admin.list_group_offsets(&group.id).await?;
     let assigned =
         group.members.iter().flat_map(|member| member.assignment.iter().map(move |it| (it, member)));
-    let owners: BTreeMap<_, _> = assigned.collect();
-    let partitions: BTreeSet<_> = owners.keys().copied().chain(committed.keys()).collect();
+    let owners = assigned.collect_map();
+    let partitions = owners.keys().copied().chain(committed.keys()).collect_set();
     let queries: Vec<_> = partitions.into_iter().map(|it| (it.clone(), OffsetSpec::Latest)).collect();
-    let ends: BTreeMap<_, _> =
-        admin.list_offsets(&queries, IsolationLevel::ReadUncommitted).await.into_iter().collect();
+    let ends = admin.list_offsets(&queries, IsolationLevel::ReadUncommitted).await.into_iter().collect_map();
     let rows = ends.into_iter().map(|(partition, end)| {
         let (own, owner) = (committed.get(&partition), owners.get(&partition));
         let (offset, end) = (own.map(|it| it.offset.0), end.ok().and_then(|it| it.offset).map(|it| it.0));

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use clap::{ArgGroup, Args};
 use ottla_client::{Admin, Offset, PlannedOffset, ResetError, ResetTo, TopicPartition};
+use ottla_protocol::collect::CollectTree;
 
 use super::{Failure, print_table};
 use crate::cli::{Instant, ResetTarget, Span, TopicPartitions};
@@ -160,7 +161,7 @@ async fn reset(
                 by_duration,
             };
             let to = position(&target)?;
-            partitions.into_iter().map(|partition| (partition, to)).collect()
+            partitions.into_iter().map(|partition| (partition, to)).collect_map()
         }
     };
     let plan = reset.plan(&targets).await?.into_iter();

@@ -1,6 +1,8 @@
 //! Schema resolution of Avro. Source: Java `SchemaCompatibility`, whose verdicts this must equal.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+use ottla_protocol::collect::CollectTree;
 
 use super::{Avro, Field, Name, Node, NodeId, split_name};
 use crate::schema::{Fault, Fuel, MESSAGE_COUNT_MAX};
@@ -96,7 +98,7 @@ impl Comparison<'_> {
                 .then(|| format!("the reader's size is {size}, but the writer's is {written}")),
             (Node::Enum { symbols, has_default, .. }, Node::Enum { symbols: written, .. }) => {
                 self.fuel.spend(symbols.len() + written.len())?;
-                let known: BTreeSet<_> = symbols.iter().collect();
+                let known = symbols.iter().collect_set();
                 let missing = written.iter().find(|symbol| !has_default && !known.contains(symbol));
                 missing
                     .map(|it| format!("the reader's enum has neither the writer's symbol {it} nor a default"))
@@ -113,7 +115,7 @@ impl Comparison<'_> {
         depth: usize,
     ) -> Result<Vec<Fault>, Fault> {
         self.fuel.spend(written.len())?;
-        let written: BTreeMap<_, _> = written.iter().map(|field| (&field.name, field.node)).collect();
+        let written = written.iter().map(|field| (&field.name, field.node)).collect_map();
         let mut problems = Vec::new();
         for field in fields {
             self.fuel.spend(1 + field.aliases.len())?;

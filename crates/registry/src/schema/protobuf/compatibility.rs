@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_protocol::collect::CollectTree;
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::{Protobuf, all_messages};
@@ -46,8 +47,7 @@ struct Comparison {
 
 impl Comparison {
     fn compare(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
-        let oneofs =
-            |it: &MessageDescriptor| it.fields().filter_map(|it| oneof_of(&it)).collect::<BTreeSet<_>>();
+        let oneofs = |it: &MessageDescriptor| it.fields().filter_map(|it| oneof_of(&it)).collect_set();
         let (own_oneofs, written_oneofs) = (oneofs(reader), oneofs(writer));
         for written in writer.fields() {
             let field = reader.get_field(written.number());

@@ -6,6 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
 
+use ottla_protocol::collect::CollectTree;
 use prost_reflect::prost_types::FieldDescriptorProto;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::{EnumDescriptor, ExtensionDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax};
@@ -310,7 +311,7 @@ fn declared(
     fields: impl Iterator<Item = (bool, Kind)>,
 ) -> VecDeque<MessageDescriptor> {
     let kinds = fields.filter_map(|(is_hidden, kind)| kind.as_message().filter(|_| is_hidden).cloned());
-    let hidden: BTreeSet<_> = kinds.map(|it| it.full_name().to_owned()).collect();
+    let hidden = kinds.map(|it| it.full_name().to_owned()).collect_set();
     messages.filter(|it| !hidden.contains(it.full_name())).collect()
 }
 

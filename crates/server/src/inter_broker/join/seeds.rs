@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use ottla_client::{Address, Connection, ConnectionOptions, Resolver};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
@@ -80,7 +81,7 @@ pub(super) enum Decision<'a> {
 /// seed may belong to a cluster.
 pub(super) fn decide(states: &SeedStates) -> Decision<'_> {
     let members = || states.iter().filter_map(|(seed, state)| Some((seed, state.as_ref()?.cluster_id()?)));
-    if members().map(|(_, cluster_id)| cluster_id).collect::<BTreeSet<_>>().len() > 1 {
+    if members().map(|(_, cluster_id)| cluster_id).collect_set().len() > 1 {
         let members: Vec<_> =
             members().map(|(seed, id)| format!("{seed} belongs to the cluster {id}")).collect();
         return Decision::Conflict(members.join(", "));
@@ -111,7 +112,7 @@ pub(super) fn decide(states: &SeedStates) -> Decision<'_> {
                 Some(SeedState::New(identity)) => Some(identity.token),
                 _ => None,
             });
-            Decision::Bootstrap(1 + others.collect::<BTreeSet<_>>().len())
+            Decision::Bootstrap(1 + others.collect_set().len())
         }
         _ => Decision::Wait(format!("{first} has not formed the cluster yet")),
     }
@@ -134,7 +135,7 @@ impl Prober {
         local_token: u64,
         timeout: Duration,
     ) -> Self {
-        let states: SeedStates = seeds.iter().map(|seed| (seed.clone(), None)).collect();
+        let states: SeedStates = seeds.iter().map(|seed| (seed.clone(), None)).collect_map();
         let (sender, results) = mpsc::channel(states.len());
         let options = ConnectionOptions { client_id: CLIENT_ID.to_owned(), ..options.clone() };
         let probe = Probe { options, local_token, timeout, is_only_seed: states.len() == 1 };
@@ -303,8 +304,8 @@ async fn describe_quorum(
         source_addr,
         controllers,
         active_controller: active_controller.context("the active controller has no listener")?,
-        voters: partition.current_voters.iter().map(|voter| BrokerId(voter.replica_id)).collect(),
-        used_ids: replicas.chain(brokers).map(BrokerId).collect(),
+        voters: partition.current_voters.iter().map(|voter| BrokerId(voter.replica_id)).collect_set(),
+        used_ids: replicas.chain(brokers).map(BrokerId).collect_set(),
         brokers: cluster.brokers,
     })
 }

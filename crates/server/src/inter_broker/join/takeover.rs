@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use ottla_client::{Connection, ConnectionOptions};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::describe_topic_partitions_request::{Cursor, DescribeTopicPartitionsRequest};
 use ottla_protocol::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition;
 use ottla_protocol::messages::metadata_request::MetadataRequest;
@@ -58,7 +59,7 @@ pub(super) async fn in_sync_ids(
         Connection::connect(&running.source, seeds::pinned(options, running.source_addr)).await?;
     let response = connection.send(&MetadataRequest { topics: None, ..Default::default() }).await?;
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-    Ok(partitions.flat_map(|partition| &partition.isr_nodes).map(|id| BrokerId(*id)).collect())
+    Ok(partitions.flat_map(|partition| &partition.isr_nodes).map(|id| BrokerId(*id)).collect_set())
 }
 
 fn check_partition(

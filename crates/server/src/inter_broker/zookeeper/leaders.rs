@@ -12,6 +12,7 @@ use anyhow::Context;
 use futures_util::future::select_ok;
 use ottla_client::{Address, Connection, ConnectionOptions};
 use ottla_migration::takeover::Admission;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::messages::describe_topic_partitions_request::{
@@ -72,8 +73,8 @@ async fn check(
     if cluster.brokers.iter().any(|broker| broker.broker_id == node_id.0) {
         return Ok(Some(format!("the session of another process with the id {node_id} has not expired")));
     }
-    let missing: BTreeSet<_> = admission.missing.iter().map(|it| (&*it.topic, it.partition)).collect();
-    let names: BTreeSet<&str> = missing.iter().map(|(topic, _)| *topic).collect();
+    let missing = admission.missing.iter().map(|it| (&*it.topic, it.partition)).collect_set();
+    let names: BTreeSet<&str> = missing.iter().map(|(topic, _)| *topic).collect_set();
     // A request without names describes all topics.
     let topics = names.into_iter().map(|name| TopicRequest { name: name.to_owned() }).collect();
     let mut request = DescribeTopicPartitionsRequest { topics, ..Default::default() };

@@ -9,6 +9,7 @@ use anyhow::{Context, bail};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_broker::security::sasl::{Jwt, JwtError, JwtValidator};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::Timestamp;
 use ottla_security::Configs;
 use serde_json::{Map, Value};
@@ -221,7 +222,7 @@ impl<'a> Token<'a> {
     /// Returns the scopes. Errors: one is blank or repeated.
     fn scopes(&self, claim: &str) -> Result<BTreeSet<&str>, JwtError> {
         let listed = self.claims.get(claim).and_then(strings).unwrap_or_default();
-        let scopes: BTreeSet<_> = listed.iter().map(|scope| scope.trim()).collect();
+        let scopes = listed.iter().map(|scope| scope.trim()).collect_set();
         require(scopes.len() == listed.len() && !scopes.contains(""), "a scope is blank or repeated")?;
         Ok(scopes)
     }

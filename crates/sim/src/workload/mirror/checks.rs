@@ -1,10 +1,10 @@
 //! The checks of a promoted partition: it is a prefix of its source, and new producers lose nothing in it.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use ottla_mirror::compare::compare;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
@@ -59,7 +59,7 @@ pub async fn run(mirror: Rc<Mirror>, partition: TopicPartition, promise: Promise
     }
     client.disconnect_all();
     let ids = batches(&own).flatten().map(|it| *it.header()).filter(|it| it.has_producer_id());
-    let ids: BTreeMap<_, _> = ids.map(|it| (it.producer_id.0, it.producer_epoch.0)).collect();
+    let ids = ids.map(|it| (it.producer_id.0, it.producer_epoch.0)).collect_map();
     let mut acknowledged = Vec::new();
     for (producer_id, producer_epoch) in ids.into_iter().take(2) {
         let mut writer = Writer::start(&mirror.target, "promoted-writer".to_owned()).await;

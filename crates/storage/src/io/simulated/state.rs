@@ -5,6 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::Timestamp;
 
@@ -428,7 +429,7 @@ impl State {
         let file = self.file(inode);
         let pages =
             (0..=file.current.len() / PAGE).filter(|page| file.cached.holds(page * PAGE, page * PAGE + 1));
-        file.cached = Cached::Only(pages.filter(|page| *page as u64 != position / PAGE as u64).collect());
+        file.cached = Cached::Only(pages.filter(|page| *page as u64 != position / PAGE as u64).collect_set());
     }
 
     pub(super) fn corrupt(&mut self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
@@ -446,7 +447,7 @@ impl State {
     pub(super) fn synced_files(&self, dir: &Path) -> BTreeMap<String, Vec<u8>> {
         let entries = self.find(dir).and_then(|inode| self.durable.get(&inode)).into_iter().flatten();
         let files = entries.filter_map(|(name, inode)| Some((name.clone(), self.files.get(inode)?)));
-        files.map(|(name, file)| (name, file.durable.clone())).collect()
+        files.map(|(name, file)| (name, file.durable.clone())).collect_map()
     }
 
     pub(super) fn used(&self) -> u64 {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use ottla_coordinator::group::{GroupRequest, GroupResponse};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{
     consumer_group_describe_response, share_group_describe_response, streams_group_describe_response,
@@ -80,7 +81,7 @@ pub(super) fn groups<G: Described>(
     include_operations: bool,
     parts: Vec<GroupResponse>,
 ) -> Vec<G> {
-    let mut described: BTreeMap<String, G> = parts.into_iter().flat_map(G::of_part).collect();
+    let mut described: BTreeMap<String, G> = parts.into_iter().flat_map(G::of_part).collect_map();
     let groups = order.iter().map(|id| {
         let group = described.remove(id);
         let group = group.unwrap_or_else(|| G::failed(id.clone(), ErrorCode::INVALID_GROUP_ID));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_coordinator::group::{GroupRequest, GroupResponse, OffsetFetch};
 use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
 use ottla_metadata::image::TopicImage;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
 use ottla_protocol::messages::offset_commit_response::{
@@ -116,7 +117,7 @@ pub(super) fn finish_commit(
         }
     }
     let known = response.topics.iter().enumerate();
-    let known: BTreeMap<_, _> = known.map(|(at, topic)| ((topic.name.clone(), topic.topic_id), at)).collect();
+    let known = known.map(|(at, topic)| ((topic.name.clone(), topic.topic_id), at)).collect_map();
     for topic in rejected {
         match known.get(&(topic.name.clone(), topic.topic_id)) {
             Some(at) => response.topics[*at].partitions.extend(topic.partitions),
@@ -320,7 +321,7 @@ pub(super) fn finish_delete(
     }
     let rejected = if response.error_code == 0 { rejected } else { Vec::new() };
     let known = response.topics.iter().enumerate();
-    let known: BTreeMap<_, _> = known.map(|(at, topic)| (topic.name.clone(), at)).collect();
+    let known = known.map(|(at, topic)| (topic.name.clone(), at)).collect_map();
     for topic in rejected {
         match known.get(&topic.name) {
             Some(at) => response.topics[*at].partitions.extend(topic.partitions),

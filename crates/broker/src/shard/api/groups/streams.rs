@@ -8,6 +8,7 @@ use std::time::Duration;
 use ottla_coordinator::group::{GroupRequest, StreamsHeartbeat};
 use ottla_metadata::features::STREAMS_VERSION;
 use ottla_metadata::topic_name;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use ottla_protocol::messages::streams_group_describe_response::{
@@ -72,7 +73,7 @@ pub(crate) fn topics_of(topology: &Topology) -> impl Iterator<Item = &str> {
 
 /// Returns an error message if a topology uses internal or invalid topic names.
 pub(crate) fn forbidden_topics(topology: &Topology) -> Option<String> {
-    let names: BTreeSet<&str> = topics_of(topology).collect();
+    let names: BTreeSet<&str> = topics_of(topology).collect_set();
     let those = |is_meant: fn(&str) -> bool| -> Vec<&str> {
         names.iter().copied().filter(|name| is_meant(name)).collect()
     };

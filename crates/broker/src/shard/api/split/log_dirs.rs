@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_metadata::topic_name::NAME_LENGTH_MAX;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
@@ -22,7 +23,7 @@ impl Split for DescribeLogDirsRequest {
         let mut topics = self.topics.as_ref().map(|topics| topics::split(topics, shards));
         let mut part =
             |shard| Self { topics: topics.as_mut().map(|all| all.remove(&shard).unwrap_or_default()) };
-        shards.all().map(|shard| (shard, part(shard))).collect()
+        shards.all().map(|shard| (shard, part(shard))).collect_map()
     }
 
     fn merge(&self, parts: Vec<DescribeLogDirsResponse>) -> DescribeLogDirsResponse {
@@ -85,6 +86,6 @@ impl Split for AlterReplicaLogDirsRequest {
             let result = move |index, code| ((name.clone(), index), ErrorCode(code));
             topic.partitions.into_iter().map(move |it| result(it.partition_index, it.error_code))
         });
-        alter_replica_log_dirs::response(results.collect())
+        alter_replica_log_dirs::response(results.collect_map())
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::{
     delete_records_request, delete_records_response, describe_log_dirs_request, describe_log_dirs_response,
     describe_producers_request, describe_producers_response, list_offsets_request, list_offsets_response,
@@ -95,7 +96,7 @@ fn merge<A: Topic, T: Topic>(requested: &[A], parts: impl Iterator<Item = Vec<T>
     let mut responses: BTreeMap<_, _> = responses
         .into_iter()
         .map(|(name, partitions)| (name, (vec![0; partitions.len()], partitions)))
-        .collect();
+        .collect_map();
     let topics = requested.iter().map(|topic| {
         let mut of_topic = responses.get_mut(topic.name());
         let partitions = topic.partitions().iter().filter_map(|partition| {
@@ -125,7 +126,7 @@ macro_rules! split_by_topics {
                     part.topics = topics;
                     part
                 };
-                parts.map(|(shard, topics)| (shard, part(topics))).collect()
+                parts.map(|(shard, topics)| (shard, part(topics))).collect_map()
             }
 
             fn merge(&self, parts: Vec<Self::Response>) -> Self::Response {
@@ -148,7 +149,7 @@ impl Split for delete_records_request::DeleteRecordsRequest {
 
     fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {
         let parts = split(&self.topics, shards).into_iter();
-        parts.map(|(shard, topics)| (shard, Self { topics, timeout_ms: self.timeout_ms })).collect()
+        parts.map(|(shard, topics)| (shard, Self { topics, timeout_ms: self.timeout_ms })).collect_map()
     }
 
     /// Sorts partitions by index and omits empty topics, as a single shard does.

@@ -6,6 +6,7 @@ use ottla_coordinator::transaction::{
     TransactionRequest, TransactionResponse, TxnPartitions, VerifiedPartition,
 };
 use ottla_metadata::topic_name::is_internal;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -181,10 +182,10 @@ fn verified_result(
     transaction: &AddPartitionsToTxnTransaction,
     verified: &[VerifiedPartition],
 ) -> AddPartitionsToTxnResult {
-    let errors: BTreeMap<_, _> = verified
+    let errors = verified
         .iter()
         .map(|verified| ((&*verified.partition.topic, verified.partition.partition), verified.error))
-        .collect();
+        .collect_map();
     result(transaction, |topic, index| {
         errors.get(&(&*topic.name, index)).copied().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)
     })

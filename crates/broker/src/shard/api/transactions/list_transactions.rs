@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use ottla_coordinator::transaction::{TransactionRequest, TransactionResponse, empty_list_response};
 use ottla_metadata::topic_name::TRANSACTION_STATE;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_transactions_request::ListTransactionsRequest;
 use ottla_protocol::messages::list_transactions_response::{ListTransactionsResponse, TransactionState};
@@ -39,8 +40,8 @@ pub(super) fn list(apis: &mut Apis<'_>, origin: RequestOrigin, request: ListTran
         partitions.map(|at| (Ok(at), TransactionRequest::ListTransactions(part.clone()))).collect();
     let filters = Filters {
         unknown_states: empty_list_response(&request).unknown_state_filters,
-        producer_ids: request.producer_id_filters.into_iter().collect(),
-        states: request.state_filters.into_iter().collect(),
+        producer_ids: request.producer_id_filters.into_iter().collect_set(),
+        states: request.state_filters.into_iter().collect_set(),
         pattern: request.transactional_id_pattern.unwrap_or_default(),
     };
     coordinators::send_to_transactions(apis, origin, MergeState::List(filters), requests, now);

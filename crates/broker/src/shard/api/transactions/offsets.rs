@@ -4,11 +4,10 @@
 //! part of the transaction. Source: Kafka `KafkaApis.handleTxnOffsetCommitRequest`,
 //! `GroupCoordinatorService`.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use ottla_coordinator::group::{GroupRequest, GroupResponse};
 use ottla_metadata::topic_name::CONSUMER_OFFSETS;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic,
@@ -184,7 +183,7 @@ pub(crate) fn finish(
         }
     }
     let known = response.topics.iter().enumerate();
-    let known: BTreeMap<_, _> = known.map(|(at, topic)| ((topic.name.clone(), topic.topic_id), at)).collect();
+    let known = known.map(|(at, topic)| ((topic.name.clone(), topic.topic_id), at)).collect_map();
     for topic in rejected {
         match known.get(&(topic.name.clone(), topic.topic_id)) {
             Some(at) => response.topics[*at].partitions.extend(topic.partitions),

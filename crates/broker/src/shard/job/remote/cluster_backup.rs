@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ottla_metadata::config::{ConfigDef, TopicConfig, broker_def};
 use ottla_metadata::image::{ConfigResource, ConfigResourceType, MetadataImage, TopicImage};
 use ottla_metadata::topic_name::{REMOTE_LOG_METADATA, is_internal};
+use ottla_protocol::collect::CollectTree;
 use ottla_storage::remote::backup::{AclBackup, CLAIM_ID_CONFIG, ClusterBackup, TopicBackup};
 use ottla_storage::remote::writers::PROBE_ID_CONFIG;
 
@@ -12,7 +13,7 @@ use ottla_storage::remote::writers::PROBE_ID_CONFIG;
 pub(super) fn of(image: &MetadataImage, defaults: &TopicConfig) -> ClusterBackup {
     let configs = |resource: &ConfigResource| -> BTreeMap<String, String> {
         let configs = image.configs.get_or_empty(resource);
-        configs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
+        configs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect_map()
     };
     let topic = |topic: &TopicImage| TopicBackup {
         id: topic.id.to_string(),
@@ -40,10 +41,10 @@ pub(super) fn of(image: &MetadataImage, defaults: &TopicConfig) -> ClusterBackup
     broker_configs.retain(|key, _| key != CLAIM_ID_CONFIG && key != PROBE_ID_CONFIG);
     ClusterBackup {
         timestamp_ms: 0,
-        topics: topics.map(|it| (it.name.to_string(), topic(it))).collect(),
+        topics: topics.map(|it| (it.name.to_string(), topic(it))).collect_map(),
         broker_configs,
         retention_defaults: retention(defaults),
-        group_configs: groups.map(|(group, _)| (group.name.to_string(), configs(group))).collect(),
+        group_configs: groups.map(|(group, _)| (group.name.to_string(), configs(group))).collect_map(),
         acls: acls.collect(),
         next_producer_id: image.producer_ids.next_producer_id.map_or(0, |id| id.0),
     }

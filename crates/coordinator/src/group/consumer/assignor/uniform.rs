@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::{AssignedMember, AssignedTopic, Assignment, add, remove};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::TopicId;
 
 /// The number of partitions per member.
@@ -20,7 +21,7 @@ pub(super) fn assign(topics: &[AssignedTopic], members: &[AssignedMember<'_>]) -
     let subscribed = members.first().map(|member| &member.topics[..]).unwrap_or_default();
     let subscribed = subscribed.iter().map(|index| &topics[*index]);
     let subscribed: BTreeMap<TopicId, usize> =
-        subscribed.map(|topic| (topic.id, usize::try_from(topic.partition_count).unwrap_or(0))).collect();
+        subscribed.map(|topic| (topic.id, usize::try_from(topic.partition_count).unwrap_or(0))).collect_map();
     if subscribed.is_empty() {
         return vec![Assignment::new(); members.len()];
     }
@@ -56,7 +57,7 @@ fn find_unassigned(
     members: &[AssignedMember<'_>],
 ) -> Vec<(TopicId, i32)> {
     let mut is_assigned: BTreeMap<TopicId, Vec<bool>> =
-        subscribed.iter().map(|(topic, count)| (*topic, vec![false; *count])).collect();
+        subscribed.iter().map(|(topic, count)| (*topic, vec![false; *count])).collect_map();
     for (topic, partitions) in members.iter().flat_map(|member| member.assigned) {
         let Some(flags) = is_assigned.get_mut(topic) else { continue };
         for partition in partitions {

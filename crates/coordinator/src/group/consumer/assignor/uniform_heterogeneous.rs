@@ -6,6 +6,8 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
+use ottla_protocol::collect::CollectTree;
+
 use super::{AssignedMember, AssignedTopic, Assignment, add, remove};
 
 /// Maximum number of balancing rounds over all topics. Each can only improve the balance, and two are almost
@@ -92,7 +94,7 @@ impl<'a> Work<'a> {
     }
 
     fn by_load(&self, topic: usize) -> BTreeSet<(usize, usize)> {
-        self.subscribers[topic].iter().map(|member| (self.loads[*member], *member)).collect()
+        self.subscribers[topic].iter().map(|member| (self.loads[*member], *member)).collect_set()
     }
 
     fn assign_unassigned(&mut self, topic: usize) {

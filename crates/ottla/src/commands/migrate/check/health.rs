@@ -1,9 +1,8 @@
 //! The consequences of the health rules for a migration, without I/O.
 
-use std::collections::BTreeSet;
-
 use ottla_config::problem::Problem;
 use ottla_operations::migrate::survey::Survey;
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::counted;
 
 use super::abbreviated;
@@ -49,9 +48,8 @@ pub fn downtime(survey: &Survey, inventory: &Inventory) -> Vec<Problem> {
         );
         problems.push(Problem::warning("quorum", reason));
     }
-    let single: BTreeSet<_> =
-        cluster.select(|it| it.has_single_replica()).map(|(topic, _)| topic.name).collect();
-    let at_min_isr = cluster.select(|it| it.needs_all_replicas()).map(|(topic, _)| topic.name).collect();
+    let single = cluster.select(|it| it.has_single_replica()).map(|(topic, _)| topic.name).collect_set();
+    let at_min_isr = cluster.select(|it| it.needs_all_replicas()).map(|(topic, _)| topic.name).collect_set();
     for (topics, subject, effect) in [
         (single, "one replica", "are offline while their broker restarts"),
         (at_min_isr, "min.insync.replicas", "need all replicas, and reject acks=all while a broker restarts"),

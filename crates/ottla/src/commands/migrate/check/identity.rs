@@ -1,11 +1,10 @@
 //! The comparison of the local node with its registration in the running cluster, without I/O.
 
-use std::collections::BTreeSet;
-
 use ottla_client::Address;
 use ottla_config::problem::Problem;
 use ottla_operations::migrate::program::Program;
 use ottla_operations::migrate::survey::Survey;
+use ottla_protocol::collect::CollectTree;
 use ottla_server::preflight::{LocalNode, Progress};
 
 use super::abbreviated;
@@ -45,7 +44,7 @@ pub fn changed_addresses(node: &LocalNode, survey: &Survey) -> Option<Problem> {
     };
     // Metadata has only the listener of the connection. A znode has all of them.
     let registered = listed.address.iter().chain(node.zookeeper.iter().flat_map(|it| &it.registered));
-    let lost: BTreeSet<_> = registered.filter(|address| !is_advertised(address)).collect();
+    let lost = registered.filter(|address| !is_advertised(address)).collect_set();
     (!lost.is_empty()).then(|| {
         let reason = format!(
             "Kafka has registered {}, but Ottla would advertise {}: set the key to keep the address that \

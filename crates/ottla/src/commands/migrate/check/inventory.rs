@@ -11,6 +11,7 @@ use ottla_client::{
 use ottla_config::problem::Problem;
 use ottla_operations::migrate::program::{Program, Release};
 use ottla_operations::migrate::survey::{BROKER_RESOURCE, Node, Survey, Surveyor, TOPIC_RESOURCE};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use ottla_protocol::messages::describe_configs_response::{
@@ -76,7 +77,7 @@ impl Inventory {
         controller_options: &ConnectionOptions,
     ) -> Self {
         let mut inventory = Self::default();
-        let mut topics: BTreeSet<_> = survey.partitions.keys().map(|it| it.topic.to_string()).collect();
+        let mut topics = survey.partitions.keys().map(|it| it.topic.to_string()).collect_set();
         for node in survey.nodes.values() {
             let resources = vec![resource(BROKER_RESOURCE, &node.id.to_string())];
             let request = DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
@@ -197,7 +198,7 @@ impl Inventory {
         };
         let with_slash = acls.iter().filter(|acl| acl.host.contains('/'));
         let name = |acl: &Acl| format!("{} at {}", acl.principal.escape_debug(), acl.host.escape_debug());
-        self.network_acls = with_slash.map(name).collect();
+        self.network_acls = with_slash.map(name).collect_set();
         Ok(())
     }
 

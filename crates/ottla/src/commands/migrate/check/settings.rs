@@ -7,6 +7,7 @@ use ottla_metadata::config::{ConfigType, StaticConfig, Status, broker_def};
 use ottla_migration::review;
 use ottla_operations::migrate::program::{Program, Release};
 use ottla_operations::migrate::survey::Survey;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_server::preflight::{self, ReportedValues};
 
@@ -106,7 +107,7 @@ fn release_problems(
 /// Returns the configuration file with which node `id` would start.
 fn file_of(id: BrokerId, configs: &NodeConfigs, known: Known<'_>) -> ReportedValues {
     match known.file.filter(|(local, _)| *local == id) {
-        Some((_, file)) => file.iter().map(|(key, value)| (key.into(), Some(value.into()))).collect(),
+        Some((_, file)) => file.iter().map(|(key, value)| (key.into(), Some(value.into()))).collect_map(),
         None => configs.file.clone(),
     }
 }

@@ -1,7 +1,6 @@
 //! The comparison of the plain keywords of two schemas.
 
-use std::collections::BTreeSet;
-
+use ottla_protocol::collect::CollectTree;
 use serde_json::{Map, Value};
 
 use super::{ANY, Comparison, Problems, list};
@@ -122,8 +121,8 @@ impl<'a> Comparison<'a> {
     fn compare_properties(&mut self, reader: &'a Value, writer: &'a Value) -> Problems {
         let mut problems = Vec::new();
         for keyword in ["properties", "patternProperties"] {
-            let names: BTreeSet<_> =
-                [reader, writer].into_iter().flat_map(|it| members(it, keyword)).map(|it| it.0).collect();
+            let names =
+                [reader, writer].into_iter().flat_map(|it| members(it, keyword)).map(|it| it.0).collect_set();
             for name in names {
                 let listed = [reader, writer].map(|it| it.get(keyword).and_then(|it| it.get(name)));
                 let [own, other] =
@@ -215,7 +214,7 @@ impl<'a> Comparison<'a> {
 
 /// Returns the problem of a value that only the writer's `enum` or `const` allows.
 fn missing_value(reader: &Value, writer: &Value, only: Option<&str>) -> Option<Fault> {
-    let own: BTreeSet<_> = values(reader)?.iter().map(Value::to_string).collect();
+    let own = values(reader)?.iter().map(Value::to_string).collect_set();
     let Some(written) = values(writer) else {
         let is_null = types(writer, None) == ["null"] || only == Some("null");
         return (!is_null)
@@ -229,7 +228,7 @@ fn missing_value(reader: &Value, writer: &Value, only: Option<&str>) -> Option<F
 
 /// Returns the names in `own` that `other` lacks.
 fn missing<'a>(own: &'a [Value], other: &'a [Value]) -> impl Iterator<Item = &'a str> {
-    let other: BTreeSet<_> = other.iter().filter_map(Value::as_str).collect();
+    let other = other.iter().filter_map(Value::as_str).collect_set();
     own.iter().filter_map(Value::as_str).filter(move |name| !other.contains(name))
 }
 
