@@ -297,7 +297,8 @@ fn warn_if_misdirected(
     advertise: Option<&Given<HostPort>>,
     warnings: &mut Vec<Warning>,
 ) -> anyhow::Result<()> {
-    let (listeners, Some(source)) = (bound(settings)?, settings.source(ADVERTISED)) else { return Ok(()) };
+    let listeners = bound(settings)?;
+    let Some(source) = settings.source(ADVERTISED) else { return Ok(()) };
     let is_port_chosen = advertise.is_some_and(|given| given.value.port.is_some());
     for advertised in entries(settings, ADVERTISED)? {
         let find = |list: &[Entry]| list.iter().find(|entry| entry.is_named(&advertised.name)).cloned();

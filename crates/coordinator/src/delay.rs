@@ -413,8 +413,8 @@ impl Scheduler {
         let (count, size) = (records.len() as u64, records.iter().map(|(_, it)| it.size()).sum::<usize>());
         if read.end < old.end {
             let pending_count = old.pending_count.saturating_sub(count);
-            let (size, pending_size) =
-                (old.size.saturating_sub(read.size), old.pending_size.saturating_sub(size));
+            let pending_size = old.pending_size.saturating_sub(size);
+            let size = old.size.saturating_sub(read.size);
             let uncached_from = old.uncached_from.filter(|_| pending_count > 0);
             self.blocks.insert(read.end, Block { size, pending_count, pending_size, uncached_from, ..old });
         }

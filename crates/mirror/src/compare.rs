@@ -65,7 +65,8 @@ pub fn compare(
             let is_explained = is_compacted || is_placeholder;
             (Some("only the copy has a batch").filter(|_| !is_explained), own_header.next_offset())
         } else {
-            (_, _) = (source.next(), copy.next());
+            source.next();
+            copy.next();
             if their_header.base_offset == own_header.base_offset
                 && theirs.bytes()[MAGIC_OFFSET..] == own.bytes()[MAGIC_OFFSET..]
             {

@@ -259,7 +259,8 @@ impl World {
 
     /// Injects the store's fault `number`, and schedules its end and the next one.
     fn fail_store(&mut self, tiering: &Tiering, number: u32) {
-        let (sim, Some(state)) = (&self.sim, &mut self.tiering) else { return };
+        let sim = &self.sim;
+        let Some(state) = &mut self.tiering else { return };
         let mut random = state.fault_random.split();
         let duration = random.range(SECOND, 20 * SECOND);
         let next = Event::Tiering(TieringEvent::Fault(number + 1));

@@ -76,8 +76,9 @@ impl Bank {
         let builder = Producer::builder(client).linger(Duration::ZERO);
         let producer =
             builder.start_transactional(format!("{}-{name}", topics.events), TRANSACTION_TIMEOUT).await?;
-        let (client, topics, state) =
-            (client.clone(), topics.clone(), State::from_snapshot(client, topics).await?);
+        let state = State::from_snapshot(client, topics).await?;
+        let client = client.clone();
+        let topics = topics.clone();
         let mut bank = Self {
             client,
             producer,

@@ -133,7 +133,8 @@ impl ConnectionState {
         if self.software.0.is_none()
             && body.len() <= API_VERSIONS_SIZE_MAX
             && let Ok(request) = ApiVersionsRequest::decode(&mut Reader::new(body), version)
-            && let (name, version) = (request.client_software_name, request.client_software_version)
+            && let name = request.client_software_name
+            && let version = request.client_software_version
             && ClientSoftware::is_valid(&name)
             && ClientSoftware::is_valid(&version)
         {

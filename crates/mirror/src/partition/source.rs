@@ -231,7 +231,9 @@ impl Partition {
         }
         if is_new || start > end {
             // The records that the source's cleaner has removed so far were never copied.
-            self.complete_at = self.complete_at.filter(|_| !is_new).or(Some(now.wall));
+            if is_new || self.complete_at.is_none() {
+                self.complete_at = Some(now.wall);
+            }
             self.marks.clear();
         }
         if is_new && start > end.max(self.first_offset()) {
@@ -262,9 +264,8 @@ impl Partition {
     /// Handles a fetch response. Without `data`, nothing has changed since the last one. Returns `true` if
     /// the partition may have new needs.
     pub fn on_fetched(&mut self, data: Option<&PartitionData>, now: Now) -> bool {
-        let (Step::Fetching(fetching), changes) =
-            (&mut self.step, self.stored.as_ref().map(|it| it.change_count))
-        else {
+        let changes = self.stored.as_ref().map(|it| it.change_count);
+        let Step::Fetching(fetching) = &mut self.step else {
             return false;
         };
         fetching.earlier_stable_end = fetching.stable_end;

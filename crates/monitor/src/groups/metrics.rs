@@ -8,7 +8,8 @@ use crate::metrics::{Metric, Writer, shorten_label};
 
 impl Groups {
     pub fn write_metrics(&self, monitor: &Monitor, out: &mut Writer) {
-        let (Some(sample), image) = (self.latest(), monitor.sources.image()) else { return };
+        let Some(sample) = self.latest() else { return };
+        let image = monitor.sources.image();
         if !monitor.sources.config.node.roles.broker {
             return;
         }

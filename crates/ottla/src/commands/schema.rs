@@ -129,7 +129,8 @@ impl Command {
         };
         if self.is_json {
             let mut json = summary(&entry);
-            (json["schema"], json["references"]) = (json!(entry.schema), json!(entry.references));
+            json["schema"] = json!(entry.schema);
+            json["references"] = json!(entry.references);
             (json["metadata"], json["rule_set"]) = (entry.metadata, entry.rule_set);
             return Ok(print_json(&json)?);
         }

@@ -86,7 +86,8 @@ impl World {
     /// Checks that a majority of the voters has synced what the leader commits.
     pub fn check_majority(&mut self, index: usize, offset: Offset) {
         let node = &self.nodes[index];
-        let (Some(machine), last) = (&node.machine, offset.plus(-1)) else { return };
+        let last = offset.plus(-1);
+        let Some(machine) = &node.machine else { return };
         let Some(epoch) = node.disk.log.batch_at(last).map(|batch| batch.epoch) else { return };
         let voters = machine.membership().voters();
         let has_it = |voter: &&Voter| {

@@ -61,7 +61,8 @@ impl<Tcp: Transport> Connector<Tcp> for Proxy {
         details: &ConnectionDetails<'_>,
         tcp: Option<Tcp>,
     ) -> Result<Option<Self::Out>, ureq::Error> {
-        let (Some(tcp), uri) = (tcp, details.uri) else { return Ok(None) };
+        let uri = details.uri;
+        let Some(tcp) = tcp else { return Ok(None) };
         let Some(proxy) = self.address_for(uri) else { return Ok(Some(Proxied { tcp, origin: None })) };
         let host = uri.host().unwrap_or_default();
         if !details.needs_tls() {

@@ -76,7 +76,8 @@ impl RemoteLogManager {
     /// Begins the restart of a leader, unless it has begun. Returns `false` if the partition has no remote
     /// segment beyond the log's end, or the leader has appended other records.
     pub(super) fn begin_leader_restart(&mut self, partition: &mut Partition) -> bool {
-        let (leader_epoch, Some(log)) = (partition.leader_epoch(), partition.log_if_open()) else {
+        let leader_epoch = partition.leader_epoch();
+        let Some(log) = partition.log_if_open() else {
             return false;
         };
         let end = log.log_end_offset();

@@ -66,7 +66,8 @@ pub(super) fn request(
 ) -> Result<(), ErrorCode> {
     let is_committed = cx.reads_share_committed(&key.group);
     let Some(entry) = share.share_partitions.entry(key) else { return Ok(()) };
-    let (EntryState::Active(active), summarizer) = (&mut entry.state, &mut entry.summarizer) else {
+    let summarizer = &mut entry.summarizer;
+    let EntryState::Active(active) = &mut entry.state else {
         return Ok(());
     };
     if std::mem::replace(&mut summarizer.is_committed, is_committed) != is_committed {

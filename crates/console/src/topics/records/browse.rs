@@ -111,7 +111,8 @@ pub(super) async fn browse(
     }
     let mut remaining: u64 = 0;
     for ((reader, end), position) in scan.readers.iter().zip(opened).zip(&mut positions) {
-        let (Some(end), left) = (end, reader.remaining(&scan.selection)) else { continue };
+        let left = reader.remaining(&scan.selection);
+        let Some(end) = end else { continue };
         remaining = remaining.saturating_add(left.end.abs_diff(left.start));
         *position = Some(match start {
             Start::Tail => end,

@@ -302,7 +302,8 @@ fn description_is_charged_once_until_group_is_deleted() {
 #[test]
 fn task_offsets_are_described_until_replaced_or_member_leaves() {
     fn report(fixture: &mut Fixture, offsets: Option<&[(i32, i64)]>, ends: Option<&[(i32, i64)]>) -> String {
-        let (task_offsets, task_end_offsets) = (offsets.map(task_offsets), ends.map(task_offsets));
+        let task_end_offsets = ends.map(task_offsets);
+        let task_offsets = offsets.map(task_offsets);
         let request = StreamsGroupHeartbeatRequest { task_offsets, task_end_offsets, ..join("a", "1") };
         if let Some(message) = fixture.heartbeat(1, request).error_message {
             return message;

@@ -96,7 +96,8 @@ impl Progress {
     }
 
     fn line(&self, subject: &str, copied: u64) -> String {
-        let (copied, all) = (bytes(copied), bytes(self.total_bytes.max(copied)));
+        let all = bytes(self.total_bytes.max(copied));
+        let copied = bytes(copied);
         let time = ottla_reports::format::duration(self.started.elapsed().as_secs() as f64);
         format!("{}/{} {subject}  {copied} of {all} in {time}", self.done, self.total)
     }

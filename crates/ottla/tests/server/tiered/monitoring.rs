@@ -167,7 +167,8 @@ async fn directory_that_has_lost_its_mount_is_diagnosed_without_a_consumer() {
     let (store, mut server, mut topic) = start(1).await;
     topic.produce(&server, RECORDS_PER_MIB).await;
     topic.wait_until_only_remote(&server, 0).await;
-    let (Store::Directory(dir), hidden) = (&store, tempfile::tempdir().unwrap()) else { unreachable!() };
+    let hidden = tempfile::tempdir().unwrap();
+    let Store::Directory(dir) = &store else { unreachable!() };
     fs::rename(dir, hidden.path().join("mount")).unwrap();
     fs::create_dir(dir).unwrap();
     wait_for_problems(&server, &["corrupt_remote_log"]).await;

@@ -47,7 +47,8 @@ impl PublicKey {
 
     /// Returns `true` if `encoded` is this key's signature of `signed`, in Base64.
     pub(super) fn verifies(&self, algorithm: &str, signed: &str, encoded: &str) -> bool {
-        let (signed, Ok(decoded)) = (signed.as_bytes(), URL_SAFE_NO_PAD.decode(encoded)) else {
+        let signed = signed.as_bytes();
+        let Ok(decoded) = URL_SAFE_NO_PAD.decode(encoded) else {
             return false;
         };
         let parameters = match algorithm {
