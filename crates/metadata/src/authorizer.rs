@@ -102,7 +102,8 @@ pub fn decide<'a>(
         };
         return decide(config, acls, requester, operation, ResourceType::Cluster, CLUSTER_NAME);
     }
-    let (index, resource) = (acls.index(), Pattern::literal(name));
+    let index = acls.index();
+    let resource = Pattern::literal(name);
     let mut allow = None;
     for grantee in index.grantees(resource_type, requester) {
         if let Some(acl) = denials(grantee, operation).find_map(|section| index.find(section, resource)) {

@@ -156,7 +156,8 @@ mod tests {
             }
         }
         for (group_key, broker_key) in table::GROUP_SYNONYMS {
-            let (group, broker) = (group_def(group_key).unwrap(), broker_def(broker_key).unwrap());
+            let group = group_def(group_key).unwrap();
+            let broker = broker_def(broker_key).unwrap();
             // This key selects one item of the broker's list, and has no default of its own.
             if group_key != "streams.assignor.name" {
                 assert_eq!(group.default, broker.default, "{group_key}");

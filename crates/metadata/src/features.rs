@@ -140,7 +140,8 @@ impl MetadataVersion {
     /// Source: Kafka `MetadataVersion.checkIfMetadataChanged`.
     #[must_use]
     pub fn format_changed_between(self, other: Self) -> bool {
-        let (low, high) = (self.min(other), self.max(other));
+        let low = self.min(other);
+        let high = self.max(other);
         (low.0 + 1..=high.0).any(|level| Self(level).row().format_changed)
     }
 
@@ -416,7 +417,8 @@ pub fn supported_features() -> BTreeMap<&'static str, VersionRange> {
         .iter()
         .map(|feature| (feature.name, VersionRange { min: 0, max: feature.latest }))
         .collect_map();
-    let (min, max) = (MetadataVersion::MINIMUM.level(), MetadataVersion::LATEST_PRODUCTION.level());
+    let min = MetadataVersion::MINIMUM.level();
+    let max = MetadataVersion::LATEST_PRODUCTION.level();
     supported.insert(METADATA_VERSION, VersionRange { min, max });
     supported.insert(KRAFT_VERSION, VersionRange { min: 0, max: KRAFT_VERSION_LATEST });
     supported

@@ -72,8 +72,10 @@ impl Scenario {
 
     /// Sets or deletes a config without validation.
     pub fn store_config(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {
-        let (resource_type, resource_name) = (resource.kind.id(), resource.name.to_string());
-        let (name, value) = (name.to_owned(), value.map(str::to_owned));
+        let resource_type = resource.kind.id();
+        let resource_name = resource.name.to_string();
+        let name = name.to_owned();
+        let value = value.map(str::to_owned);
         self.append(&[ConfigRecord { resource_type, resource_name, name, value }.into()]);
     }
 

@@ -198,7 +198,8 @@ impl Budget {
         if bound <= own {
             return false;
         }
-        let (shares, mut largest) = (self.shares(), 0);
+        let shares = self.shares();
+        let mut largest = 0;
         for share in shares.by_tenant.values().chain([&self.total.unknown]) {
             largest = largest.max(share.used.load(Relaxed));
             if largest > own && !Arc::ptr_eq(share, &self.share) {
@@ -250,7 +251,8 @@ impl Reservation {
             self.resize(amount);
             return true;
         }
-        let (budget, more) = (&self.budget, amount - self.amount);
+        let budget = &self.budget;
+        let more = amount - self.amount;
         let grow = |used: usize| {
             used.checked_add(more)
                 .filter(|total| budget.allows(*total, budget.own().saturating_add(more), limit))
@@ -344,7 +346,8 @@ mod tests {
 
     #[test]
     fn clones_share_one_limit_and_dropping_releases() {
-        let (first, limit) = (Budget::default(), 10);
+        let first = Budget::default();
+        let limit = 10;
         let second = first.clone();
         let held = first.try_reserve(7, limit).unwrap();
         assert!(second.try_reserve(4, limit).is_none());
@@ -357,7 +360,8 @@ mod tests {
 
     #[test]
     fn reservation_above_the_limit_can_shrink_but_not_grow() {
-        let (budget, limit) = (Budget::default(), 10);
+        let budget = Budget::default();
+        let limit = 10;
         let mut held = budget.reserve(20);
         assert!(!held.try_resize(21, limit));
         assert!(held.try_resize(15, limit));

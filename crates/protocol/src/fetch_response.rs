@@ -99,7 +99,8 @@ impl<'w> FetchResponseEncoder<'w> {
         self.partition_head(partition);
         self.writer.length(Some(records_size));
         if records_size > 0 {
-            let (at, partition) = (self.writer.len(), self.partitions_written);
+            let at = self.writer.len();
+            let partition = self.partitions_written;
             self.splices.push(Splice { at, size: records_size, partition });
         }
         self.partitions_written += 1;
@@ -126,7 +127,8 @@ impl<'w> FetchResponseEncoder<'w> {
     }
 
     fn partition_tagged_fields(&mut self, partition: &PartitionData) {
-        let (writer, version) = (&mut *self.writer, self.version);
+        let writer = &mut *self.writer;
+        let version = self.version;
         if !writer.is_flexible() {
             return;
         }
@@ -179,7 +181,8 @@ mod tests {
 
     /// Encodes `response` with the streaming encoder and inserts the records at the splices.
     fn streamed(response: &FetchResponse, version: i16) -> Vec<u8> {
-        let (mut writer, mut splices) = (Writer::new(), Vec::new());
+        let mut writer = Writer::new();
+        let mut splices = Vec::new();
         writer.raw(b"head");
         let head = FetchResponseHead {
             throttle_time_ms: response.throttle_time_ms,
@@ -199,7 +202,8 @@ mod tests {
         }
         let out_of_line = encoder.finish(&response.node_endpoints);
         let head = writer.into_vec();
-        let (mut whole, mut from) = (Vec::new(), 0);
+        let mut whole = Vec::new();
+        let mut from = 0;
         for splice in &splices {
             whole.extend_from_slice(&head[from..splice.at]);
             assert_eq!(records[splice.partition].len(), splice.size);

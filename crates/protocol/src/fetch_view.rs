@@ -101,7 +101,8 @@ impl<'a> FetchView<'a> {
                 0 => self.cluster_id = reader.nullable_str()?,
                 1 if version >= REPLICA_STATE_VERSION => {
                     let replica = ReplicaState::decode(reader, version)?;
-                    (self.replica_id, self.replica_epoch) = (replica.replica_id, replica.replica_epoch);
+                    self.replica_id = replica.replica_id;
+                    self.replica_epoch = replica.replica_epoch;
                 }
                 _ => reader.skip_tagged_field(&field),
             }

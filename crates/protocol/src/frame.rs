@@ -118,8 +118,10 @@ pub fn decode_request_head(frame: &[u8]) -> Result<RequestHead<'_>, RequestHeadE
 #[must_use]
 pub fn peek_request(frame: &[u8]) -> Option<(ApiKey, i16, &[u8])> {
     let mut reader = Reader::new(frame);
-    let (api_key, version) = (ApiKey::try_from(reader.i16().ok()?).ok()?, reader.i16().ok()?);
-    let (_correlation_id, client_id_size) = (reader.i32().ok()?, reader.i16().ok()?);
+    let api_key = ApiKey::try_from(reader.i16().ok()?).ok()?;
+    let version = reader.i16().ok()?;
+    let _correlation_id = reader.i32().ok()?;
+    let client_id_size = reader.i16().ok()?;
     reader.raw(usize::try_from(client_id_size).unwrap_or(0)).ok().filter(|_| api_key.has_version(version))?;
     reader.set_flexible(RequestHeader::is_flexible(api_key.request_header_version(version)));
     reader.skip_tagged_fields().ok()?;

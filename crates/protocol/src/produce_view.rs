@@ -45,7 +45,8 @@ impl<'a> ProduceView<'a> {
         let count = reader.array_length(1)?;
         let topics =
             ProduceTopics { reader: reader.clone(), left: count, has_topic_ids: version >= TOPIC_ID_VERSION };
-        let (mut walk, mut footprint) = (topics.clone(), Footprint::default());
+        let mut walk = topics.clone();
+        let mut footprint = Footprint::default();
         while walk.left > 0 {
             let topic = walk.read()?;
             footprint.add_text(topic.name.len(), topic.partitions.left);

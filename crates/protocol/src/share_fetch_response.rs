@@ -78,7 +78,8 @@ mod tests {
                 let mut writer = Writer::new();
                 let splices = encode(&mut writer, version, &response, &sizes);
                 let head = writer.into_vec();
-                let (mut whole, mut from) = (Vec::new(), 0);
+                let mut whole = Vec::new();
+                let mut from = 0;
                 for splice in &splices {
                     whole.extend_from_slice(&head[from..splice.at]);
                     assert_eq!(records[splice.partition].len(), splice.size);

@@ -19,7 +19,8 @@ use simulation::world::{World, failover_gap, run_seed, seconds};
 fn main() {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     let number = |at: usize, default| arguments.get(at).and_then(|text| text.parse().ok()).unwrap_or(default);
-    let (first, count) = (number(0, 0), number(1, 1000));
+    let first = number(0, 0);
+    let count = number(1, 1000);
     if arguments.get(1).is_some_and(|text| text == "verbose") {
         let mut world = World::new(first, None);
         world.verbose_from = number(2, 0) * SECOND;
@@ -55,7 +56,11 @@ fn failovers(count: u64) {
 fn run_seeds(first: u64, count: u64) {
     let mut failed = 0;
     let mut hours = 0.0;
-    let (mut events, mut elections, mut committed, mut faults, mut changes) = (0, 0, 0, 0, 0);
+    let mut events = 0;
+    let mut elections = 0;
+    let mut committed = 0;
+    let mut faults = 0;
+    let mut changes = 0;
     let mut recovery: Vec<u64> = Vec::new();
     for seed in first..first + count {
         match run_seed(seed, None) {

@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn timeout_follows_longest_gap_for_two_windows() {
-        let (second, at) = (Duration::from_secs(1), |seconds| Monotonic(0) + Duration::from_secs(seconds));
+        let second = Duration::from_secs(1);
+        let at = |seconds| Monotonic(0) + Duration::from_secs(seconds);
         let mut gaps = Gaps::default();
         gaps.record(second / 5, at(1));
         assert_eq!(gaps.timeout(second, at(2)), second);

@@ -393,7 +393,8 @@ mod tests {
             let request =
                 DescribeConfigsResource { resource_type, resource_name: name.into(), ..Default::default() };
             let options = DescribeOptions::default();
-            let (image, layers) = (MetadataImage::default(), ConfigLayers::default());
+            let image = MetadataImage::default();
+            let layers = ConfigLayers::default();
             let result = resource(&request, options, &image, &layers, BrokerId(1));
             (result.error_code, result.error_message.unwrap_or_else(|| "null".into()))
         };

@@ -55,7 +55,9 @@ fn row(page: &mut String, def: &ConfigDef) {
         Status::Rejected(reason) => format!("rejected: {reason}"),
     };
     let doc = def.doc.replace('|', "\\|");
-    let (name, kind, update) = (def.name, def.value_type.name().to_lowercase(), def.update_mode.name());
+    let name = def.name;
+    let kind = def.value_type.name().to_lowercase();
+    let update = def.update_mode.name();
     // Writing to a String cannot fail.
     let _ = writeln!(page, "| `{name}` | {kind} | {default} | {update} | {status} | {doc} |");
 }

@@ -128,7 +128,8 @@ pub(crate) fn check_group(configs: &Configs, layers: &ConfigLayers) -> Result<()
     let Some(ConfigValue::Int(limit)) = broker_def(LIMIT).and_then(|def| layers.value(def)) else {
         return Ok(());
     };
-    let (first_key, max_key) = ("share.release.backoff.ms", "share.release.backoff.max.ms");
+    let first_key = "share.release.backoff.ms";
+    let max_key = "share.release.backoff.max.ms";
     let millis = |key| value(key)?.parse::<i32>().ok();
     if let Some(key) = [first_key, max_key].into_iter().find(|key| millis(key) > Some(limit)) {
         return Err(format!("{key} must be less than or equal to {LIMIT}, which is {limit}"));

@@ -63,7 +63,8 @@ pub fn topic_configs(configs: &Configs, existing: &ConfigMap, layers: &ConfigLay
         parse(topic_def(name), text)?;
     }
     let values = TopicValues { configs, layers };
-    let (lag_min, lag_max) = (values.long("min.compaction.lag.ms"), values.long("max.compaction.lag.ms"));
+    let lag_min = values.long("min.compaction.lag.ms");
+    let lag_max = values.long("max.compaction.lag.ms");
     if lag_min > lag_max {
         return Err(ApiError::invalid_config(format!(
             "conflict topic config setting min.compaction.lag.ms ({lag_min}) > max.compaction.lag.ms ({lag_max})"
@@ -185,7 +186,9 @@ fn tiered_topic(values: &TopicValues<'_>) -> Result<(), String> {
         [("retention.bytes", "remote.copy.lag.bytes"), ("retention.ms", "remote.copy.lag.ms")]
     {
         let local_key = format!("local.{total_key}");
-        let (local, total, lag) = (values.long(&local_key), values.long(total_key), values.long(lag_key));
+        let local = values.long(&local_key);
+        let total = values.long(total_key);
+        let lag = values.long(lag_key);
         let invalid =
             |reason: String| Err(format!("Invalid value {local} for configuration {local_key}: {reason}"));
         if total >= 0 && local == -1 {
@@ -218,7 +221,8 @@ pub fn is_true(text: &str) -> bool {
 
 /// Errors: the broker's default for local retention exceeds its default for total retention.
 fn local_limit(values: &TopicValues<'_>, local_key: &str, total_key: &str) -> Result<(), String> {
-    let (local, total) = (values.long(local_key), values.long(total_key));
+    let local = values.long(local_key);
+    let total = values.long(total_key);
     if total >= 0 && (local == -1 || local > total) {
         return Err(format!("log.{local_key} ({local}) must not exceed log.{total_key} ({total})"));
     }
@@ -363,7 +367,8 @@ pub fn effective_broker_config(
         return Ok(());
     }
     listeners::check_change(current, &config.node)?;
-    let (cordoned, log_dirs) = (&config.node.cordoned_log_dirs, &config.node.log_dirs);
+    let cordoned = &config.node.cordoned_log_dirs;
+    let log_dirs = &config.node.log_dirs;
     if cordoned.iter().any(|dir| dir == "*") {
         if cordoned.len() > 1 {
             return reject("When cordoned.log.dirs is set to *, it must not contain other values".into());

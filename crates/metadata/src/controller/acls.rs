@@ -66,7 +66,8 @@ impl Controller {
         {
             return Outcome::unchanged(reject_delete_acls(request, &error));
         }
-        let (mut removed, mut search) = (BTreeSet::new(), DeletionSearch::new(&self.latest.acls));
+        let mut removed = BTreeSet::new();
+        let mut search = DeletionSearch::new(&self.latest.acls);
         let mut filter_results = Vec::new();
         for filter in &request.filters {
             filter_results.push(match search.find(&Filter::from(filter)) {
@@ -91,7 +92,8 @@ impl Controller {
         if request.creations.iter().any(has_filter_value) {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR.into());
         }
-        let (mut missing, mut results) = (BTreeSet::new(), Vec::new());
+        let mut missing = BTreeSet::new();
+        let mut results = Vec::new();
         for creation in &request.creations {
             results.push(match validate_creation(creation, self.metadata_version()) {
                 Ok(acl) => {
@@ -124,7 +126,8 @@ impl<'a> DeletionSearch<'a> {
     fn new(image: &'a AclsImage) -> Self {
         let mut acls: Vec<_> = image.by_id().iter().map(|(id, acl)| (*id, &**acl)).collect();
         acls.sort_by_key(|(_, acl)| &acl.resource_name);
-        let (matches_left, bytes_left) = (RECORDS_PER_REQUEST_MAX, MATCHED_BYTES_MAX);
+        let matches_left = RECORDS_PER_REQUEST_MAX;
+        let bytes_left = MATCHED_BYTES_MAX;
         Self { comparisons_left: COMPARISONS_MAX.max(acls.len()), acls, matches_left, bytes_left }
     }
 
@@ -266,6 +269,7 @@ fn creation_error(error: &ApiError) -> AclCreationResult {
 }
 
 fn filter_error(error: &ApiError) -> DeleteAclsFilterResult {
-    let (error_code, error_message) = (error.code.into(), error.message.clone());
+    let error_code = error.code.into();
+    let error_message = error.message.clone();
     DeleteAclsFilterResult { error_code, error_message, matching_acls: Vec::new() }
 }

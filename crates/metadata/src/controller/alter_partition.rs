@@ -29,7 +29,8 @@ impl Controller {
             return Outcome::unchanged(response);
         }
         let leader = BrokerId(request.broker_id);
-        let (mut records, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut records = Vec::new();
+        let mut seen = BTreeSet::new();
         let topics = request.topics.iter().map(|topic_data| {
             let topic = self.latest.topics.by_id(TopicId(topic_data.topic_id));
             let partitions = topic_data.partitions.iter().map(|requested| {

@@ -109,7 +109,8 @@ impl Controller {
         let id = BrokerId(request.broker_id);
         let existing = self.latest.cluster.broker(id);
         if request.cluster_id != self.config.cluster_id {
-            let (expected, got) = (&self.config.cluster_id, &request.cluster_id);
+            let expected = &self.config.cluster_id;
+            let got = &request.cluster_id;
             let reason = format!("Expected cluster ID {expected}, but got cluster ID {got}");
             return Err(ApiError::new(ErrorCode::INCONSISTENT_CLUSTER_ID, reason));
         }

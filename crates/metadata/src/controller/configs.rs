@@ -92,7 +92,8 @@ impl Controller {
         let keys =
             request.resources.iter().map(|resource| (resource.resource_type, &*resource.resource_name));
         let repeated = repeated(keys);
-        let (mut records, mut responses) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut responses = Vec::new();
         for resource in &request.resources {
             let result = if repeated.contains(&(resource.resource_type, &*resource.resource_name)) {
                 Err(ApiError::invalid_request("Each resource must appear at most once."))
@@ -125,7 +126,8 @@ impl Controller {
         let keys =
             request.resources.iter().map(|resource| (resource.resource_type, &*resource.resource_name));
         let repeated = repeated(keys);
-        let (mut records, mut responses) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut responses = Vec::new();
         for resource in &request.resources {
             let values = resource.configs.iter().map(|config| (config.name.clone(), config.value.clone()));
             let result = if repeated.contains(&(resource.resource_type, &*resource.resource_name)) {
@@ -247,7 +249,9 @@ impl Controller {
         let mut records = to_records(resource, values);
         if let Some(topic) = self.latest.topics.by_name(&resource.name).filter(|_| is_ended) {
             records.extend(topic.partitions.iter().map(|(index, partition)| {
-                let (partition_id, topic_id, leader) = (*index, topic.id.0, partition.leader.0);
+                let partition_id = *index;
+                let topic_id = topic.id.0;
+                let leader = partition.leader.0;
                 MetadataRecord::from(PartitionChangeRecord {
                     partition_id,
                     topic_id,
@@ -629,7 +633,8 @@ fn is_subset(current: Option<&str>, new: Option<&str>) -> bool {
 
 fn to_records(resource: &ConfigResource, values: NewValues) -> Vec<MetadataRecord> {
     let record = |(name, value)| {
-        let (resource_type, resource_name) = (resource.kind.id(), resource.name.to_string());
+        let resource_type = resource.kind.id();
+        let resource_name = resource.name.to_string();
         ConfigRecord { resource_type, resource_name, name, value }.into()
     };
     values.into_iter().map(record).collect()

@@ -159,7 +159,8 @@ impl Controller {
         requester: &str,
         context: &RequestContext<'_>,
     ) -> Outcome<ExpireDelegationTokenResponse> {
-        let (now_ms, period_ms) = (context.now.wall.0, request.expiry_time_period_ms);
+        let now_ms = context.now.wall.0;
+        let period_ms = request.expiry_time_period_ms;
         let expired = self.token_with_hmac(&request.hmac).and_then(|(id, token)| {
             check_renewer(token, requester)?;
             if period_ms < 0 {

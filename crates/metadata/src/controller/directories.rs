@@ -34,7 +34,9 @@ impl Controller {
             return reject(code);
         }
         let id = BrokerId(request.broker_id);
-        let (mut records, mut offline, mut seen) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+        let mut records = Vec::new();
+        let mut offline = BTreeSet::new();
+        let mut seen = BTreeSet::new();
         let directories = request.directories.iter().map(|requested| {
             let directory = DirectoryId(requested.id);
             let is_online =

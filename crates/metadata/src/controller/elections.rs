@@ -29,7 +29,8 @@ impl Controller {
                 return Outcome::unchanged(ElectLeadersResponse { error_code, ..Default::default() });
             }
         };
-        let (mut records, mut elected) = (Vec::new(), BTreeSet::new());
+        let mut records = Vec::new();
+        let mut elected = BTreeSet::new();
         let mut elect = |topic: &str, index: i32| {
             let result = self.elect_one(topic, index, election).map(|record| {
                 // A partition that is listed more than once gets only one record.

@@ -90,7 +90,8 @@ impl Controller {
         api_version: i16,
         proposed: &BTreeMap<String, i16>,
     ) -> Result<Option<MetadataRecord>, ApiError> {
-        let (name, level) = (update.feature.as_str(), update.max_version_level);
+        let name = update.feature.as_str();
+        let level = update.max_version_level;
         let reject = |reason: &str| {
             let message = format!("Invalid update version {level} for feature {name}. {reason}");
             Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message))
@@ -155,7 +156,8 @@ impl Controller {
         let reject = |message: String| Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message));
         let current = self.metadata_version();
         let Some(new) = MetadataVersion::from_level(level) else {
-            let (min, max) = (MetadataVersion::MINIMUM.level(), MetadataVersion::LATEST_TESTING.level());
+            let min = MetadataVersion::MINIMUM.level();
+            let max = MetadataVersion::LATEST_TESTING.level();
             return reject(format!(
                 "Invalid metadata.version {level}. Valid versions are from {min} to {max}."
             ));

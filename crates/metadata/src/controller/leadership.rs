@@ -157,7 +157,8 @@ impl PartitionChange<'_> {
         let without_removed = |ids: &[BrokerId]| -> Vec<BrokerId> {
             ids.iter().copied().filter(|id| !self.removing.contains(id)).collect()
         };
-        let (isr, replicas) = (without_removed(&self.isr), without_removed(&self.replicas));
+        let isr = without_removed(&self.isr);
+        let replicas = without_removed(&self.replicas);
         let none_remain = !self.removing.is_empty() && (isr.is_empty() || replicas.is_empty());
         let all_added = self.adding.iter().all(|id| isr.contains(id));
         let shrinks = self.adding.len() < self.removing.len();
@@ -173,7 +174,8 @@ impl PartitionChange<'_> {
             index.and_then(|index| self.directories.get(index)).copied().unwrap_or(DirectoryId::UNASSIGNED)
         };
         self.directories = replicas.iter().map(directory).collect();
-        (self.isr, self.replicas) = (isr, replicas);
+        self.isr = isr;
+        self.replicas = replicas;
         self.removing.clear();
         self.adding.clear();
     }

@@ -32,7 +32,8 @@ impl Controller {
             *counts.entry(&topic.name).or_default() += 1;
         }
         let mut random = Random::new(context.seed);
-        let (mut records, mut results) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut results = Vec::new();
         let mut respond = |name: &str, result: Result<(), ApiError>| {
             let error = result.err();
             let error_code = error.as_ref().map_or(0, |error| error.code.0);
@@ -144,7 +145,8 @@ impl Controller {
 
 fn additional_count(request: &CreatePartitionsTopic, current: i32) -> Result<usize, ApiError> {
     let invalid = |reason: String| Err(ApiError::new(ErrorCode::INVALID_PARTITIONS, reason));
-    let (name, count) = (&request.name, request.count);
+    let name = &request.name;
+    let count = request.count;
     if count == current {
         return invalid(format!("Topic already has {current} partition(s)."));
     }

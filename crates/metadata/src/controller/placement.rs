@@ -101,7 +101,8 @@ impl RackList {
     fn new(brokers: impl Iterator<Item = UsableBroker>, random: &mut Random) -> Self {
         // `None`, the rack of brokers without one, sorts first.
         let mut racks: BTreeMap<Option<Arc<str>>, Rack> = BTreeMap::new();
-        let (mut total_count, mut unfenced_count) = (0, 0);
+        let mut total_count = 0;
+        let mut unfenced_count = 0;
         for broker in brokers {
             let rack = racks.entry(broker.rack).or_default();
             let list = if broker.is_fenced { &mut rack.fenced } else { &mut rack.unfenced };

@@ -44,7 +44,8 @@ impl Controller {
         request: &AlterClientQuotasRequest,
     ) -> Outcome<AlterClientQuotasResponse> {
         let mut seen = BTreeSet::new();
-        let (mut records, mut entries) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut entries = Vec::new();
         for entry in &request.entries {
             let altered = checked_entity(&entry.entity).and_then(|entity| {
                 if !seen.insert(entity.clone()) {

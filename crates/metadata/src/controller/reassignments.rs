@@ -36,8 +36,9 @@ impl Controller {
         request: &AlterPartitionReassignmentsRequest,
     ) -> Outcome<AlterPartitionReassignmentsResponse> {
         let allow_replication_factor_change = request.allow_replication_factor_change;
-        let (mut records, mut changed, mut placed) =
-            (Vec::new(), BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut records = Vec::new();
+        let mut changed = BTreeSet::new();
+        let mut placed = BTreeMap::<_, Vec<_>>::new();
         let responses = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|requested| {
                 let record = self.reassign(&topic.name, requested, allow_replication_factor_change);
@@ -79,7 +80,8 @@ impl Controller {
         requested: &ReassignablePartition,
         allow_replication_factor_change: bool,
     ) -> Result<Option<MetadataRecord>, ApiError> {
-        let (index, epoch) = (requested.partition_index, requested.ottla_partition_epoch);
+        let index = requested.partition_index;
+        let epoch = requested.ottla_partition_epoch;
         let unknown = |reason: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, reason);
         let topic = self
             .latest
@@ -159,7 +161,8 @@ impl Controller {
         let old = |ids: &[BrokerId]| -> Vec<BrokerId> {
             ids.iter().copied().filter(|id| !partition.adding_replicas.contains(id)).collect()
         };
-        let (replicas, mut isr) = (old(&partition.replicas), old(&partition.isr));
+        let replicas = old(&partition.replicas);
+        let mut isr = old(&partition.isr);
         if isr.is_empty() {
             // Only adding replicas are in sync, so reverting may lose records.
             let reject = |reason: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason));

@@ -55,7 +55,8 @@ impl Controller {
             };
             users.insert(user, altered);
         }
-        let (mut records, mut results) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut results = Vec::new();
         for (user, altered) in users {
             let (error_code, error_message) = code_and_message(&altered.map(|record| records.push(record)));
             results.push(AlterUserScramCredentialsResult { user: user.clone(), error_code, error_message });

@@ -392,7 +392,8 @@ impl Creation<'_> {
         overrides: &ConfigMap,
         may_describe_configs: bool,
     ) -> CreatableTopicResult {
-        let (name, topic_id) = (topic.name.clone(), topic_id.0);
+        let name = topic.name.clone();
+        let topic_id = topic_id.0;
         let result = CreatableTopicResult { name, topic_id, error_message: None, ..Default::default() };
         if !may_describe_configs {
             let topic_config_error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED.into();

@@ -121,7 +121,8 @@ impl ClientQuotasImage {
 
     /// Sets one value, or deletes it if `value` is `None`.
     pub(crate) fn set(&mut self, entity: ClientQuotaEntity, key: &str, value: Option<f64>) {
-        let (user, client_id) = (entity.entries.get(USER), entity.entries.get(CLIENT_ID));
+        let user = entity.entries.get(USER);
+        let client_id = entity.entries.get(CLIENT_ID);
         if let Some(quota_type) = ClientQuotaType::ALL.into_iter().find(|it| it.key() == key)
             && (user.is_some() || client_id.is_some())
         {

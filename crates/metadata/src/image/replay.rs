@@ -136,7 +136,8 @@ impl MetadataImage {
                 .features
                 .iter()
                 .map(|feature| {
-                    let (min, max) = (feature.min_supported_version, feature.max_supported_version);
+                    let min = feature.min_supported_version;
+                    let max = feature.max_supported_version;
                     (feature.name.clone(), VersionRange { min, max })
                 })
                 .collect_map(),
@@ -196,7 +197,8 @@ impl MetadataImage {
     }
 
     fn broker_with_epoch(&self, id: i32, epoch: i64) -> Result<BrokerRegistration, ReplayError> {
-        let (id, epoch) = (BrokerId(id), BrokerEpoch(epoch));
+        let id = BrokerId(id);
+        let epoch = BrokerEpoch(epoch);
         let broker = self.cluster.broker(id).filter(|broker| broker.epoch == epoch);
         broker.map(|broker| BrokerRegistration::clone(broker)).ok_or(ReplayError::UnknownBroker(id, epoch))
     }
@@ -225,7 +227,8 @@ impl MetadataImage {
                 .features
                 .iter()
                 .map(|feature| {
-                    let (min, max) = (feature.min_supported_version, feature.max_supported_version);
+                    let min = feature.min_supported_version;
+                    let max = feature.max_supported_version;
                     (feature.name.clone(), VersionRange { min, max })
                 })
                 .collect_map(),
@@ -287,7 +290,8 @@ impl MetadataImage {
         record: &PartitionChangeRecord,
         changes: &mut MetadataChanges,
     ) -> Result<(), ReplayError> {
-        let (topic_id, index) = (TopicId(record.topic_id), record.partition_id);
+        let topic_id = TopicId(record.topic_id);
+        let index = record.partition_id;
         let topic = self.topics.by_id(topic_id).ok_or(ReplayError::UnknownTopic(topic_id))?;
         let before = topic.partition(index).ok_or(ReplayError::UnknownPartition(topic_id, index))?;
         let after = merge_partition(topic_id, before, record)?;

@@ -176,7 +176,8 @@ fn quotas(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
             })
             .collect();
         records.extend(quotas.iter().map(|(key, value)| {
-            let (entity, key) = (entity.clone(), key.to_string());
+            let entity = entity.clone();
+            let key = key.to_string();
             ClientQuotaRecord { entity, key, value: *value, remove: false }.into()
         }));
     }

@@ -346,7 +346,8 @@ fn first_in_sync_broker_after_takeover_leads_without_waiting_for_others() {
         scenario.heartbeat(id, serve());
         [0, 1, 2, 3].map(|index| scenario.partition("a", index))
     };
-    let (only_third, empty) = ("-1 / 3 /  /  / 7.20", "-1 /  /  /  / 7.20");
+    let only_third = "-1 / 3 /  /  / 7.20";
+    let empty = "-1 /  /  /  / 7.20";
     assert_eq!(start(2), ["2 / 1,2,3 /  /  / 8.21", "-1 / 3,1 /  /  / 7.20", only_third, empty]);
     // A broker that starts later catches up with the leader like any follower.
     assert_eq!(start(1), ["2 / 2,3 /  /  / 8.22", "1 / 3,1 /  /  / 8.21", only_third, empty]);

@@ -302,7 +302,8 @@ fn rollback_marker_survives_legacy_alter_configs_and_can_be_deleted() {
 
 #[test]
 fn segment_size_of_old_kafka_applies_and_does_not_block_other_changes() {
-    let (mut scenario, resource) = (scenario(), ConfigResource::topic("a"));
+    let mut scenario = scenario();
+    let resource = ConfigResource::topic("a");
     scenario.store_config(&resource, "segment.bytes", Some("1000"));
     scenario.store_config(&resource, "message.format.version", Some("2.8"));
     assert_eq!(alter(&mut scenario, TOPIC, "a", &[("flush.ms", SET, Some("5"))]), (0, String::new()));

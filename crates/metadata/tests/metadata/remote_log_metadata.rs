@@ -38,7 +38,8 @@ fn set_config(scenario: &mut Scenario, topic: &str, name: &str, value: &str) -> 
 #[test]
 fn topic_can_be_deleted_only_without_remote_storage_and_tiered_topics() {
     assert_eq!(delete(&mut cluster(URL)), ErrorCode::INVALID_REQUEST);
-    let (mut scenario, orders) = (cluster(""), ConfigResource::topic("orders"));
+    let mut scenario = cluster("");
+    let orders = ConfigResource::topic("orders");
     scenario.create_ok(topic("orders", 1, 1));
     scenario.store_config(&orders, "remote.storage.enable", Some("true"));
     assert_eq!(delete(&mut scenario), ErrorCode::INVALID_REQUEST);
@@ -56,7 +57,8 @@ fn partitions_cannot_be_added() {
 
 #[test]
 fn no_config_change_may_delete_more_records() {
-    let (rejected, mut scenario) = (ErrorCode::INVALID_CONFIG, cluster(URL));
+    let rejected = ErrorCode::INVALID_CONFIG;
+    let mut scenario = cluster(URL);
     for (name, value, expected) in [
         ("retention.ms", "999", rejected),
         ("retention.bytes", "1000000", rejected),
@@ -72,7 +74,8 @@ fn no_config_change_may_delete_more_records() {
 
 #[test]
 fn internal_topics_cannot_be_tiered() {
-    let (key, mut scenario) = ("remote.storage.enable", cluster(URL));
+    let key = "remote.storage.enable";
+    let mut scenario = cluster(URL);
     scenario.create_ok(topic("__share_group_state", 1, 1));
     for name in [REMOTE_LOG_METADATA, "__share_group_state"] {
         assert_eq!(set_config(&mut scenario, name, key, "true"), ErrorCode::INVALID_CONFIG, "{name}");

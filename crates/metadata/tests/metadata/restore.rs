@@ -76,7 +76,8 @@ fn restore_needs_flag_remote_storage_and_permission() {
 
 #[test]
 fn invalid_identity_and_id_in_use_are_rejected() {
-    let (mut scenario, id) = (cluster(&[URL, ENABLE]), IDENTITY.id);
+    let mut scenario = cluster(&[URL, ENABLE]);
+    let id = IDENTITY.id;
     for identity in [
         String::new(),
         format!("{id},1"),

@@ -316,7 +316,9 @@ fn topics_are_deleted_by_name_or_id() {
         scenario.create_ok(with_configs(topic(name, 1, 1), &[("retention.ms", Some("5"))]));
     }
     let id = |scenario: &Scenario, name: &str| scenario.image().topics.by_name(name).unwrap().id.0;
-    let (mine, other, hidden) = (id(&scenario, "mine"), id(&scenario, "other"), id(&scenario, "hidden"));
+    let mine = id(&scenario, "mine");
+    let other = id(&scenario, "other");
+    let hidden = id(&scenario, "hidden");
     let unknown = Uuid::from_u128(77);
     let by = |name: Option<&str>, topic_id| DeleteTopicState { name: name.map(Into::into), topic_id };
     let topics = vec![

@@ -203,7 +203,8 @@ impl<'a> LegacyView<'a> {
     pub fn verify_crc(&self) -> Result<(), super::batch::CrcMismatch> {
         let mut crc = flate2::Crc::new();
         crc.update(&self.bytes[CRC_OFFSET + 4..]);
-        let (stored, computed) = (self.header.crc, crc.sum());
+        let stored = self.header.crc;
+        let computed = crc.sum();
         if stored == computed { Ok(()) } else { Err(super::batch::CrcMismatch { stored, computed }) }
     }
 

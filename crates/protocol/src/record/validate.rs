@@ -219,7 +219,8 @@ fn check_size(size: usize, policy: &ValidationPolicy) -> Result<(), ValidationEr
 }
 
 fn check_client_header(header: &BatchHeader) -> Result<(), ValidationError> {
-    let (last_offset_delta, record_count) = (header.last_offset_delta, header.record_count);
+    let last_offset_delta = header.last_offset_delta;
+    let record_count = header.record_count;
     if last_offset_delta < 0
         || record_count <= 0
         || i64::from(last_offset_delta) + 1 != i64::from(record_count)

@@ -53,7 +53,8 @@ pub fn visit_records(
             let plain = view.uncompressed_records(decompressed_max).or(Err(Undecodable))?;
             for record in records(&plain, header.record_count) {
                 let record = record.or(Err(Undecodable))?;
-                let (offset, timestamp) = (record.offset(header), record.timestamp(header));
+                let offset = record.offset(header);
+                let timestamp = record.timestamp(header);
                 visit(StoredRecord {
                     offset,
                     timestamp,
@@ -66,8 +67,9 @@ pub fn visit_records(
         AnyHeader::Legacy(_) => {
             let view = LegacyView::first_of(batch).or(Err(Undecodable))?;
             for record in view.records(decompressed_max).or(Err(Undecodable))?.iter() {
-                let (offset, timestamp, headers) =
-                    (record.offset, record.timestamp, RecordHeaders::default());
+                let offset = record.offset;
+                let timestamp = record.timestamp;
+                let headers = RecordHeaders::default();
                 visit(StoredRecord { offset, timestamp, key: record.key, value: record.value, headers });
             }
         }

@@ -113,7 +113,8 @@ fn every_batch_option_matches_kafka() {
         ..BatchOptions::default()
     });
     for i in 0..5 {
-        let (key, value) = (format!("k{i}"), format!("v{i}"));
+        let key = format!("k{i}");
+        let value = format!("v{i}");
         transactional.append(Timestamp(100 + i), Some(key.as_bytes()), Some(value.as_bytes()), &[]).unwrap();
     }
     assert_golden(UNCOMPRESSED, "transactional", &transactional.build());

@@ -346,7 +346,8 @@ impl Leader {
 
     /// Applies new values of `min.insync.replicas` and `replica.lag.time.max.ms`.
     pub fn set_config(&mut self, isr_size_min: usize, lag_max: Duration, now: Monotonic) {
-        (self.isr_size_min, self.lag_max) = (isr_size_min, lag_max);
+        self.isr_size_min = isr_size_min;
+        self.lag_max = lag_max;
         self.maybe_advance_high_watermark(now);
     }
 

@@ -188,7 +188,8 @@ impl Quorum {
                 partition.snapshot_id = SnapshotId { end_offset: name.offset.0, epoch: name.epoch.0 };
             }
             Validity::Valid if params.position.offset < self.log.end_offset() => {
-                let (from, up_to) = (params.position.offset, self.log.end_offset());
+                let from = params.position.offset;
+                let up_to = self.log.end_offset();
                 attachment = Some(Attachment::Records { from, up_to, max_bytes: params.max_bytes });
             }
             Validity::Valid => {}

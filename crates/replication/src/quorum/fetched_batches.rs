@@ -38,7 +38,8 @@ pub(super) fn validate_batches(
         }
         let Ok(control) = control::records_of(&batch) else { break };
         let last_offset = header.base_offset.plus(i64::from(header.last_offset_delta));
-        let (base_offset, epoch) = (header.base_offset, header.leader_epoch);
+        let base_offset = header.base_offset;
+        let epoch = header.leader_epoch;
         accepted.push(FetchedBatch { base_offset, last_offset, epoch, control });
         end = OffsetAndEpoch { epoch, offset: last_offset.next() };
         size += header.size_bytes;

@@ -188,7 +188,8 @@ impl Quorum {
         };
         match self.connections.begin(to.id, now.mono) {
             Ok(correlation_id) => {
-                let (id, request) = (to.id, self.fetch_request());
+                let id = to.id;
+                let request = self.fetch_request();
                 self.send(to, correlation_id, request.into());
                 self.connections.busy_until(id).unwrap_or(Monotonic::NEVER)
             }

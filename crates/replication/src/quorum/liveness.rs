@@ -112,13 +112,15 @@ impl Quorum {
     /// Acts on a fetch response that is overdue: a voter starts a pre-vote, and an observer looks for a new
     /// leader.
     pub(super) fn maybe_suspect_leader(&mut self, now: Now) {
-        let (may_start_election, leader) = (self.may_start_election(), self.leader_destination());
+        let may_start_election = self.may_start_election();
+        let leader = self.leader_destination();
         let State::Follower(follower) = &mut self.state else { return };
         let Some(pending) = follower.pending_fetch.as_mut().filter(|it| it.suspect_at <= now.mono) else {
             return;
         };
         if now.mono.since(pending.suspect_at) > LATENESS_MIN && !pending.has_grace_period {
-            (pending.suspect_at, pending.has_grace_period) = (now.mono + GRACE_PERIOD, true);
+            pending.suspect_at = now.mono + GRACE_PERIOD;
+            pending.has_grace_period = true;
             return;
         }
         let timeout = pending.timeout.min(self.config.limits.fetch_timeout);

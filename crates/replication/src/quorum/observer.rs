@@ -104,7 +104,8 @@ impl Quorum {
         let current = &response.current_leader;
         let mut hint = LeaderHint::new(response.error_code, current.leader_epoch, current.leader_id);
         if let (false, Ok(port)) = (current.host.is_empty(), u16::try_from(current.port)) {
-            let (listener, host) = (self.config.listener.clone(), current.host.clone());
+            let listener = self.config.listener.clone();
+            let host = current.host.clone();
             hint.endpoints = vec![VoterEndpoint { listener, host, port }];
         }
         if let Some(handled) = self.on_leader_hint(hint, now) {

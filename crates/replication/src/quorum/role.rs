@@ -279,7 +279,8 @@ impl Quorum {
     }
 
     fn announce_role(&mut self) {
-        let (epoch, role) = (self.election.epoch, self.role());
+        let epoch = self.election.epoch;
+        let role = self.role();
         self.outbox.push(Effect::ChangeRole { epoch, role });
     }
 

@@ -41,7 +41,8 @@ impl Network {
     /// one pair.
     pub fn partition(&mut self, random: &mut Random) {
         let nodes = self.blocked.len();
-        let (a, b) = (random.index(nodes), random.index(nodes));
+        let a = random.index(nodes);
+        let b = random.index(nodes);
         match random.index(5) {
             0 => (0..nodes).for_each(|other| self.block_both(a, other)),
             1 => {

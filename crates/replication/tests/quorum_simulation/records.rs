@@ -26,7 +26,9 @@ impl World {
         let now = self.nodes[index].clock(self.now);
         let Some(batch) = self.nodes[index].disk.log.batches.last().map(Rc::clone) else { return };
         if let Some(machine) = &mut self.nodes[index].machine {
-            let (epoch, base_offset, last_offset) = (batch.epoch, batch.base, batch.last);
+            let epoch = batch.epoch;
+            let base_offset = batch.base;
+            let last_offset = batch.last;
             let control = batch.control.clone();
             machine.handle(Input::Appended { epoch, base_offset, last_offset, control }, now);
         }
@@ -66,7 +68,8 @@ impl World {
     pub fn advance(&mut self, index: usize, offset: Offset) {
         let node = &self.nodes[index];
         let Some(machine) = &node.machine else { return };
-        let (under, id) = (machine.epoch(), node.id());
+        let under = machine.epoch();
+        let id = node.id();
         let batches: Vec<_> = node.disk.log.from(node.applied).to_vec();
         for batch in batches.iter().take_while(|batch| batch.base < offset) {
             if batch.last >= offset {

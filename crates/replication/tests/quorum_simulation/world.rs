@@ -447,7 +447,8 @@ pub fn failover_gap(seed: u64) -> u64 {
     let warm_up = world.run_until(30 * SECOND, |world| world.checker.committed_end().0 > 100);
     assert!(warm_up.is_some(), "seed {seed}: {:?}", world.checker.violation);
     let leader = world.nodes.iter().position(|node| node.leads.is_some()).unwrap();
-    let (end, epoch) = (world.checker.committed_end(), world.checker.last_epoch());
+    let end = world.checker.committed_end();
+    let epoch = world.checker.last_epoch();
     world.kill(leader, true);
     let has_failed_over =
         |world: &World| world.checker.last_epoch() > epoch && world.checker.committed_end().0 > end.0 + 3;

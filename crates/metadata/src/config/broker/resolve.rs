@@ -326,7 +326,8 @@ fn check_controller_listeners(
 /// Source: Kafka `KafkaConfig.validateValues`.
 fn check_quorum(node: &NodeConfig, quorum: &QuorumConfig) -> Result<(), StaticConfigError> {
     let conflict = |reason: String| Err(StaticConfigError::Conflict(reason));
-    let (id, is_voter) = (node.id, quorum.voters.iter().any(|voter| voter.id == node.id));
+    let id = node.id;
+    let is_voter = quorum.voters.iter().any(|voter| voter.id == node.id);
     let voters = || quorum.voters.iter().map(|voter| voter.id.to_string()).collect::<Vec<_>>().join(", ");
     if node.roles.controller && !quorum.voters.is_empty() && !is_voter {
         return conflict(format!(

@@ -141,8 +141,10 @@ pub(in crate::config) fn assignor_name(name: &str) -> Option<&'static str> {
 /// Errors: a thread count falls below 1, or changes by more than a factor of two.
 pub(super) fn check_thread_counts(before: &ConfigLayers, after: &ConfigLayers) -> Result<(), String> {
     for key in THREAD_COUNTS {
-        let (old, new) = (Keys(before).number(key), Keys(after).number(key));
-        let (min, max) = ((old / 2).max(1), (old * 2).max(1));
+        let old = Keys(before).number(key);
+        let new = Keys(after).number(key);
+        let min = (old / 2).max(1);
+        let max = (old * 2).max(1);
         if new != old && !(min..=max).contains(&new) {
             return Err(format!(
                 "Dynamic thread count update validation failed for {key}={new}, value should be between {min} \

@@ -39,8 +39,8 @@ pub fn group_configs(name: &str, configs: &Configs, layers: &ConfigLayers) -> Re
         }
     }
     for protocol in ["consumer", "share", "streams"] {
-        let (session_key, heartbeat_key) =
-            (format!("{protocol}.session.timeout.ms"), format!("{protocol}.heartbeat.interval.ms"));
+        let session_key = format!("{protocol}.session.timeout.ms");
+        let heartbeat_key = format!("{protocol}.heartbeat.interval.ms");
         if group_int(&session_key, configs, layers) <= group_int(&heartbeat_key, configs, layers) {
             return Err(ApiError::invalid_config(format!(
                 "{session_key} must be greater than {heartbeat_key}"
@@ -53,7 +53,8 @@ pub fn group_configs(name: &str, configs: &Configs, layers: &ConfigLayers) -> Re
 
 /// Validates the configs of a streams group that have no upper bound in the broker's config.
 fn check_streams_configs(configs: &Configs, layers: &ConfigLayers) -> Result<(), ApiError> {
-    let (key, min_key) = ("streams.task.offset.interval.ms", "group.streams.min.task.offset.interval.ms");
+    let key = "streams.task.offset.interval.ms";
+    let min_key = "group.streams.min.task.offset.interval.ms";
     let min = broker_def(min_key).and_then(|def| layers.value(def)).as_ref().and_then(as_int);
     if configs.contains_key(key) && min.is_some_and(|min| group_int(key, configs, layers) < min) {
         return Err(ApiError::invalid_config(format!("{key} must be greater than or equal to {min_key}")));

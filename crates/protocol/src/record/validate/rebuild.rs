@@ -52,7 +52,8 @@ pub fn rebuild(
         builder.append_copy(offset, batch.shared_timestamp.unwrap_or(own), &record)?;
     }
     if builder.record_count() == 0 {
-        let (last_offset_delta, record_count) = (header.last_offset_delta, header.record_count);
+        let last_offset_delta = header.last_offset_delta;
+        let record_count = header.record_count;
         return Err(ValidationError::OffsetRange { last_offset_delta, record_count });
     }
     let mut bytes = builder.build();

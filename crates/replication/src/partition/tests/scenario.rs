@@ -75,7 +75,8 @@ impl Scenario {
             isr: get(words, "isr").map_or_else(|| replicas.clone(), ids),
             replicas,
         };
-        let (log_end, now) = (Offset(number("end", 0)), Monotonic(0) + Duration::from_secs(1000));
+        let log_end = Offset(number("end", 0));
+        let now = Monotonic(0) + Duration::from_secs(1000);
         let setup = LeaderSetup {
             local: BrokerId(1),
             assignment: assignment.clone(),
@@ -126,7 +127,8 @@ impl Scenario {
                 assert_eq!(change.partition_epoch, self.assignment.partition_epoch);
                 self.assignment.isr = change.isr.into_iter().map(|(id, _)| id).collect();
                 self.assignment.partition_epoch += 1;
-                let (epoch, isr) = (self.assignment.partition_epoch, self.assignment.isr.clone());
+                let epoch = self.assignment.partition_epoch;
+                let isr = self.assignment.isr.clone();
                 self.leader.on_alter_partition_success(epoch, isr, now);
             }
             "rejected" => {

@@ -122,7 +122,8 @@ fn fetched_snapshot_replaces_log() {
         assert_eq!(requested_position, position);
         replica.deliver_response(correlation_id, snapshot_chunk(5, position, chunk));
         effects = replica.drain();
-        let (name, bytes) = (log_position(100, 5), Bytes::from(chunk));
+        let name = log_position(100, 5);
+        let bytes = Bytes::from(chunk);
         let position = u64::try_from(position).unwrap();
         assert_eq!(effects[0], Effect::WriteSnapshot { name, position, bytes, is_last });
     }

@@ -27,7 +27,9 @@ fn commit_requires_majority_and_record_of_current_epoch() {
 #[test]
 fn unsynced_leader_records_do_not_count_toward_commit() {
     let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
-    let (epoch, base_offset, last_offset) = (LeaderEpoch(5), Offset(11), Offset(20));
+    let epoch = LeaderEpoch(5);
+    let base_offset = Offset(11);
+    let last_offset = Offset(20);
     leader.handle(Input::Appended { epoch, base_offset, last_offset, control: Vec::new() });
     leader.call(fetch_request(2, 5, log_position(21, 5)));
     assert_eq!(leader.committed(), Some(11));
