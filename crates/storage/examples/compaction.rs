@@ -56,11 +56,15 @@ fn main() -> ExitCode {
 fn run(words: &[&str]) -> Outcome<()> {
     match *words {
         ["fill", dir, count, round, now] => {
-            let (count, round, now) = (count.parse()?, round.parse()?, now.parse()?);
+            let count = count.parse()?;
+            let round = round.parse()?;
+            let now = now.parse()?;
             (0..count).try_for_each(|seed| fill(Path::new(dir), seed, round, now))
         }
         ["clean", dir, count, now] => {
-            let (dir, count, now): (_, u64, _) = (Path::new(dir), count.parse()?, now.parse()?);
+            let dir = Path::new(dir);
+            let count: u64 = count.parse()?;
+            let now = now.parse()?;
             let logs: Vec<_> = (0..count).map(|seed| (topic(seed), LogParameters::of(seed))).collect();
             clean_all(dir, &logs, now)
         }
@@ -243,7 +247,8 @@ impl History {
         let mut bytes = Vec::new();
         for offset in 0..30_i64 {
             self.count += 1;
-            let (key, value) = (format!("key {}", self.random.below(9)), format!("old value {offset}"));
+            let key = format!("key {}", self.random.below(9));
+            let value = format!("old value {offset}");
             let magic = u8::from(offset >= 15);
             let mut body = vec![magic, 0];
             if magic == 1 {
@@ -396,7 +401,9 @@ fn clean_all(dir: &Path, logs: &[(TopicPartition, LogParameters)], now: i64) -> 
             // Restore the exact end of the previous round, as if the log had stayed open. After a restart the
             // checkpoint is accepted only at a segment's base offset, but Kafka's rounds can end anywhere
             // when the map fills up.
-            let (first_dirty, end_offset, generation) = (*offset, *offset, log.generation());
+            let first_dirty = *offset;
+            let end_offset = *offset;
+            let generation = log.generation();
             log.mark_cleaned(&Cleaned {
                 first_dirty,
                 end_offset,

@@ -171,7 +171,8 @@ pub(crate) fn check_crc(
     if let AnyHeader::Current(header) = header
         && let Some(bytes) = reader.whole(position, header.size_bytes).map_err(ReadFault::into_storage)?
     {
-        let (stored, computed) = (header.crc, crc32c(&bytes[ATTRIBUTES_OFFSET..]));
+        let stored = header.crc;
+        let computed = crc32c(&bytes[ATTRIBUTES_OFFSET..]);
         return Ok(if stored == computed { Ok(()) } else { Err(BatchFault::Crc { stored, computed }) });
     }
     let AnyHeader::Current(header) = header else {
@@ -181,8 +182,8 @@ pub(crate) fn check_crc(
             Err(error) => Err(error.into()),
         });
     };
-    let (mut at, mut left) =
-        (u64::from(position) + ATTRIBUTES_OFFSET as u64, header.size_bytes - ATTRIBUTES_OFFSET);
+    let mut at = u64::from(position) + ATTRIBUTES_OFFSET as u64;
+    let mut left = header.size_bytes - ATTRIBUTES_OFFSET;
     let mut computed = 0;
     while left > 0 {
         let size = left.min(buffer.len());

@@ -180,7 +180,8 @@ mod tests {
     #[test]
     fn offset_checkpoint_matches_kafka_format() {
         let disk = disk_with(b"");
-        let (a, b) = (TopicPartition::new("orders", 1), TopicPartition::new("orders", 0));
+        let a = TopicPartition::new("orders", 1);
+        let b = TopicPartition::new("orders", 0);
         write_offsets(&disk, Path::new("/checkpoint"), [(&a, Offset(977)), (&b, Offset(1042))]).unwrap();
         assert_eq!(
             disk.contents(Path::new("/checkpoint")).as_deref(),
@@ -235,7 +236,8 @@ mod tests {
 
     #[test]
     fn replacement_is_atomic_at_every_crash_point() {
-        let (path, key) = (Path::new("/checkpoint"), TopicPartition::new("orders", 0));
+        let path = Path::new("/checkpoint");
+        let key = TopicPartition::new("orders", 0);
         for seed in 0..20 {
             for crash_point in 0..8 {
                 let disk = SimulatedDisk::new(seed);

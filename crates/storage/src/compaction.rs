@@ -387,7 +387,8 @@ impl Cleaning {
     /// Removes `.cleaned` files left by an earlier round. They must be gone before any rename to `.swap`,
     /// because recovery discards a `.swap` file that follows a `.cleaned` one as unfinished.
     fn remove_stale(&self) -> Result<(), StorageError> {
-        let (disk, dir) = (&self.plan.disk, &self.plan.dir);
+        let disk = &self.plan.disk;
+        let dir = &self.plan.dir;
         let mut removed = false;
         for entry in disk.list(dir)? {
             let name = crate::layout::FileName::parse(&entry.name);

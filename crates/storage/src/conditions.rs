@@ -48,7 +48,8 @@ impl ConditionsBuilder {
             let offset = queue_headers::number(record.headers, name).map_err(|error| error.to_string())?;
             Ok::<_, String>(offset.map(|offset| Condition { offset, index }))
         };
-        let (conditions, key) = (&mut self.conditions, record.key.map(fingerprint));
+        let conditions = &mut self.conditions;
+        let key = record.key.map(fingerprint);
         if let Some(own) = condition(EXPECTED_OFFSET)? {
             let first = *conditions.expected.get_or_insert(own);
             if own.offset - first.offset != i64::from(own.index - first.index) {
@@ -110,7 +111,8 @@ impl KeyWrites {
         let conflict =
             |condition: Condition, message| Some(RejectedRecord { batch_index: condition.index, message });
         if let Some(expected) = conditions.expected {
-            let (wanted, actual) = (expected.offset, log_end_offset.plus(expected.index.into()));
+            let wanted = expected.offset;
+            let actual = log_end_offset.plus(expected.index.into());
             if wanted != actual.0 {
                 return conflict(
                     expected,

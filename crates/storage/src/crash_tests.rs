@@ -169,7 +169,8 @@ impl Run {
                 self.guarantee.recovery_point = self.guarantee.durable;
                 journal::remove_files(&self.log.disk, Path::new(LOG_DIR)).unwrap();
                 self.log.disk.sync_dir(Path::new(LOG_DIR)).unwrap();
-                (self.journal, self.has_committed) = (empty_journal(&self.log.disk), false);
+                self.journal = empty_journal(&self.log.disk);
+                self.has_committed = false;
                 self.guarantee.ended.clear();
             }
         }
@@ -253,24 +254,28 @@ fn contents(log: &mut Fixture) -> Vec<Vec<u8>> {
 
 /// Formats the state that a log derives from its batches.
 fn derived(log: &mut Fixture) -> String {
-    let (start, end) = (log.log().log_start_offset(), log.log().log_end_offset());
+    let start = log.log().log_start_offset();
+    let end = log.log().log_end_offset();
     log.log().on_high_watermark(end);
     let aborted = log.log().aborted_transactions(start, end).unwrap();
     let stable = log.log().last_stable_offset(end);
-    let (epochs, producers) = (log.log().leader_epochs().to_vec(), log.log().producers());
+    let epochs = log.log().leader_epochs().to_vec();
+    let producers = log.log().producers();
     format!("{start} {end} {aborted:?} {stable} {epochs:?} {producers:?}")
 }
 
 fn check_crash(disk: &SimulatedDisk, config: &Arc<LogConfig>, guarantee: &Guarantee, name: &str) {
     let mut log = open(disk, config, guarantee, name);
-    let (start, end) = (log.log().log_start_offset().0, log.log().log_end_offset().0);
+    let start = log.log().log_start_offset().0;
+    let end = log.log().log_end_offset().0;
     assert!(end >= guarantee.durable, "{name}: ends at {end}, durable up to {}", guarantee.durable);
     let least = guarantee.log_start.min(guarantee.truncated_to);
     assert!(start >= least, "{name}: begins at {start}, deleted up to {least}");
     if log.log().is_tiered() {
         check_remote_part(log.log(), guarantee, name);
     }
-    let (start, found) = (log.log().local_log_start_offset().0, contents(&mut log));
+    let start = log.log().local_log_start_offset().0;
+    let found = contents(&mut log);
     let histories = std::iter::once(&guarantee.batches).chain(&guarantee.ended);
     let is_prefix = |history: &Vec<Vec<u8>>| {
         let expected: Vec<_> = history
@@ -305,7 +310,8 @@ fn check_remote_part(log: &Log, guarantee: &Guarantee, name: &str) {
     let start = log.log_start_offset().0;
     assert!(start <= guarantee.deleted_to, "{name}: the log start offset has risen to {start}");
     for batch in guarantee.batches.iter().map(|bytes| batches(bytes).next().unwrap().unwrap()) {
-        let (offset, epoch) = (batch.header().last_offset(), batch.header().leader_epoch);
+        let offset = batch.header().last_offset();
+        let epoch = batch.header().leader_epoch;
         assert!(!log.is_remote(offset) || log.epoch_at(offset) == Some(epoch), "{name}: epoch at {offset}");
     }
 }
@@ -346,8 +352,10 @@ fn check(workload: &str, config: LogConfig, steps: &[Step]) {
         run.step(step);
     }
     run.begin();
-    let (forks, config) = (run.log.disk.take_forks(), Arc::new(config));
-    let (mut points, mut count) = (0, 0);
+    let forks = run.log.disk.take_forks();
+    let config = Arc::new(config);
+    let mut points = 0;
+    let mut count = 0;
     for fork in &forks {
         let at = run.guarantees.iter().rposition(|guarantee| guarantee.from < fork.operation);
         let guarantee = &run.guarantees[at.unwrap_or(0)];

@@ -159,7 +159,8 @@ fn dump_time_index(
     let bytes = content(disk, path)?;
     let mut problems = uneven(bytes.len(), 12);
     let mut batches = log_file::Headers::open(disk, &log_path(path, file))?.cursor();
-    let (mut last, mut largest) = (None, None);
+    let mut last = None;
+    let mut largest = None;
     for entry in time::entries(&bytes) {
         if last.is_some_and(|(timestamp, _)| timestamp >= entry.timestamp) {
             let is_rest = entry.relative_offset == 0 && entry.timestamp.0 == 0;

@@ -111,7 +111,8 @@ fn check(kinds: &[FaultKind], operation: Option<Operation>) {
     let before = counting.log.disk.operations();
     counting.work();
     let operations = counting.log.disk.operations() - before;
-    let (mut points, mut rejected) = (0, 0);
+    let mut points = 0;
+    let mut rejected = 0;
     for after in 0..operations {
         for kind in kinds {
             let mut run = Run::new();

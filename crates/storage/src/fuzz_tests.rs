@@ -113,7 +113,8 @@ fn example(is_clean: bool) -> Fixture {
 
 /// Exercises every operation of an open log. Errors are acceptable, panics are not.
 fn use_everything(log: &mut Fixture) {
-    let (start, end) = (log.log().log_start_offset().0, log.log().log_end_offset().0);
+    let start = log.log().log_start_offset().0;
+    let end = log.log().log_end_offset().0;
     for offset in (start..=end).take(100) {
         let request = ReadRequest {
             offset: Offset(offset),

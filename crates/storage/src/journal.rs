@@ -204,7 +204,10 @@ impl Journal {
         state.is_trimming = false;
         state.inherited.append(&mut obsolete);
         match full {
-            Some(file) if file.is_empty() => (state.spare, state.awaits_spare) = (Some(file), false),
+            Some(file) if file.is_empty() => {
+                state.spare = Some(file);
+                state.awaits_spare = false;
+            }
             Some(file) => state.full = Some(file),
             None => {}
         }
@@ -250,7 +253,8 @@ impl Journal {
                 drop(state);
                 let (file, result) = self.write(file, &group);
                 state = self.lock();
-                (state.active, state.is_writing) = (Some(file), false);
+                state.active = Some(file);
+                state.is_writing = false;
                 result.map_err(|error| state.fail(error))
             }
         };
@@ -272,7 +276,8 @@ impl Journal {
         });
         if let Some(full) = state.active.take() {
             next.follow(&full);
-            (state.full, state.awaits_spare) = (Some(full), true);
+            state.full = Some(full);
+            state.awaits_spare = true;
             self.update_trim_due(state);
         }
         next

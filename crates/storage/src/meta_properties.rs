@@ -271,7 +271,8 @@ mod tests {
 
     #[test]
     fn conflicting_directories_are_rejected() {
-        let (a, b) = (Path::new("/a"), Path::new("/b"));
+        let a = Path::new("/a");
+        let b = Path::new("/b");
         let mine = example();
         let other = MetaProperties { directory_id: None, ..example() };
         assert!(check_agreement([(a, &mine), (b, &other)]).is_ok());

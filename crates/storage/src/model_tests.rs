@@ -97,7 +97,8 @@ impl Model {
                 let unlink = self.log.log().truncate_to(Offset(offset), at(0).wall).unwrap();
                 unlink.run(&*self.log.disk.shared()).unwrap();
                 self.stored.retain(|batch| batch.end <= offset);
-                (self.start, self.end) = (self.start.min(offset), offset);
+                self.start = self.start.min(offset);
+                self.end = offset;
                 self.epoch += 1;
             }
             Work::DeleteBefore(fraction) => {
@@ -123,7 +124,8 @@ impl Model {
             }
             Work::Release => self.log.log().release_files(),
             Work::Read { offset, bound, max_bytes, cold } => {
-                let (offset, bound) = (self.at(*offset), self.at(*bound));
+                let offset = self.at(*offset);
+                let bound = self.at(*bound);
                 self.read(offset, bound, u32::from(*max_bytes), *cold);
             }
             Work::Search(timestamp) => self.search(*timestamp),

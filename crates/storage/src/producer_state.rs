@@ -450,7 +450,8 @@ impl ProducerStates {
                 && found.batch_count >= entry.batch_count
                 && found.last_batch().map(key) == entry.last_batch().map(key)
             {
-                (entry.batches, entry.batch_count) = (found.batches, found.batch_count);
+                entry.batches = found.batches;
+                entry.batch_count = found.batch_count;
             }
         }
     }
@@ -525,7 +526,8 @@ fn check_sequence(
     header: &BatchHeader,
     transaction_version: i16,
 ) -> Result<(), AppendError> {
-    let (got, last) = (header.base_sequence, entry.last_sequence());
+    let got = header.base_sequence;
+    let last = entry.last_sequence();
     let is_known = entry.epoch != ProducerEpoch::NONE;
     let in_order = if header.producer_epoch != entry.epoch {
         // A producer without state may continue at any sequence, except with a transactional batch under
@@ -551,7 +553,8 @@ fn complete(
     if let SequenceValidation::Enforce { transaction_version, .. } = validation {
         check_marker_epoch(entry, header, transaction_version)?;
         if marker.coordinator_epoch < entry.coordinator_epoch {
-            let (current, got) = (entry.coordinator_epoch, marker.coordinator_epoch);
+            let current = entry.coordinator_epoch;
+            let got = marker.coordinator_epoch;
             return Err(AppendError::CoordinatorFenced { producer_id, current, got });
         }
     }
@@ -572,7 +575,8 @@ fn check_marker_epoch(
     header: &BatchHeader,
     transaction_version: i16,
 ) -> Result<(), AppendError> {
-    let (got, current) = (header.producer_epoch, entry.epoch);
+    let got = header.producer_epoch;
+    let current = entry.epoch;
     if transaction_version < 2 {
         return if got < current { Err(invalid_epoch(entry, header)) } else { Ok(()) };
     }

@@ -75,12 +75,14 @@ fn write_spliced(
             repaired.copy_from(&original, range.from, range.to)?;
             repaired.file.write_at(&[IoSlice::new(&range.epoch.0.to_be_bytes())], position)?;
         } else {
-            let (mut next, mut epoch) = (range.offset, range.epoch);
+            let mut next = range.offset;
+            let mut epoch = range.epoch;
             for batch in &range.intact_batches {
                 let Ok(header) = BatchHeader::parse(batch) else { continue };
                 repaired.write(&placeholder(next..header.base_offset, epoch))?;
                 repaired.write(batch)?;
-                (next, epoch) = (header.next_offset(), header.leader_epoch);
+                next = header.next_offset();
+                epoch = header.leader_epoch;
             }
             repaired.write(&placeholder(next..range.resumes_at.unwrap_or(next), epoch))?;
         }
@@ -97,7 +99,8 @@ pub(crate) fn backup_path(path: &Path) -> PathBuf {
 
 /// Copies a file to its backup name, syncs the copy, and returns its path.
 pub(crate) fn back_up(disk: &dyn Disk, path: &Path) -> Result<PathBuf, StorageError> {
-    let (original, backup) = (disk.open(path, OpenMode::ReadOnly)?, backup_path(path));
+    let original = disk.open(path, OpenMode::ReadOnly)?;
+    let backup = backup_path(path);
     let mut copy = Copy::begin(disk, &backup)?;
     copy.copy_from(&original, 0, original.len()?)?;
     copy.file.sync_data()?;

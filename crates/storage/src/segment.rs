@@ -172,7 +172,8 @@ impl Segment {
 
     /// Forgets the indexes that [`Self::open_indexes`] has just opened, and the timestamp that it read.
     pub(crate) fn close_indexes(&mut self) {
-        (self.indexes, self.max_timestamp) = (None, None);
+        self.indexes = None;
+        self.max_timestamp = None;
     }
 
     /// Returns the indexes if they are open.
@@ -377,6 +378,7 @@ fn read_index<E: IndexEntry>(
         read_exact_at(&*file, &mut bytes[..E::SIZE], u64::from(index) * E::SIZE as u64)?;
         Ok::<_, StorageError>(E::decode(&bytes[..E::SIZE]))
     };
-    let (first, last) = (entry(0)?, entry(count - 1)?);
+    let first = entry(0)?;
+    let last = entry(count - 1)?;
     Ok(is_plausible(&first, &last).then(|| SparseIndex::with_file(count, Some(last))))
 }

@@ -331,7 +331,8 @@ fn rewrite(
     for (record, _) in records(plain, header.record_count).zip(kept).filter(|(_, is_retained)| **is_retained)
     {
         let record = record?;
-        let (offset, timestamp) = (record.offset(header), record.timestamp(header));
+        let offset = record.offset(header);
+        let timestamp = record.timestamp(header);
         if offset > header.last_offset() {
             return Err(FilterError::Offset { offset, last_offset: header.last_offset() });
         }

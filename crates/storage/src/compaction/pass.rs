@@ -30,7 +30,8 @@ pub(super) struct MapPass {
 
 impl MapPass {
     pub(super) fn new(plan: &mut Plan) -> Result<Self, CleanError> {
-        let (from, to) = (plan.first_dirty, plan.first_uncleanable);
+        let from = plan.first_dirty;
+        let to = plan.first_uncleanable;
         let mut transactions = TransactionTracker::default();
         transactions.add(plan.aborted.between(&*plan.disk, &plan.dir, from, to)?);
         let first_dirty = plan.sources.partition_point(|source| source.base_offset <= from).saturating_sub(1);
@@ -235,7 +236,8 @@ impl CleanPass {
         let Some(reader) = &mut group.reader else {
             // Load every aborted transaction that overlaps the segment, because its transaction index is
             // rebuilt from them.
-            let (from, to) = (source.base_offset, source.end_offset);
+            let from = source.base_offset;
+            let to = source.end_offset;
             self.transactions.add(plan.aborted.between(&*plan.disk, &plan.dir, from, to)?);
             group.drops_legacy_tombstones = modified(plan, source)? <= self.legacy_horizon;
             group.reader = Some(open(plan, source)?);

@@ -133,7 +133,8 @@ impl Fixture {
 
     /// Reads the bytes of all batches.
     pub(super) fn batches(&mut self) -> Vec<Vec<u8>> {
-        let (start, end) = (self.log().log_start_offset().0, self.log().log_end_offset().0);
+        let start = self.log().log_start_offset().0;
+        let end = self.log().log_end_offset().0;
         let mut next = start;
         let mut found = Vec::new();
         while next < end {

@@ -68,9 +68,11 @@ fn workload(seed: u64) -> (Run, LogConfig) {
     let tiering = (seed % 3 == 2).then_some(tiering);
     let config = LogConfig { tiering, ..small_segments(400 + dice.below(2000) as u32) };
     let mut run = Run::new(config.clone());
-    let (mut epoch, mut producers) = (0, Producers::next());
+    let mut epoch = 0;
+    let mut producers = Producers::next();
     for _ in 0..12 + dice.below(20) {
-        let (start, end) = (run.log.log().log_start_offset().0, run.log.log().log_end_offset().0);
+        let start = run.log.log().log_start_offset().0;
+        let end = run.log.log().log_end_offset().0;
         let step = match dice.below(29) {
             0..8 => plain(epoch, dice.below(250) as usize),
             8..14 => producers.step(&mut dice, epoch),
@@ -98,7 +100,9 @@ fn workload(seed: u64) -> (Run, LogConfig) {
 /// Runs the workload of `seed` and crashes it at every operation. Returns the number of crashes.
 fn crash_everywhere(seed: u64) -> u64 {
     let (run, config) = workload(seed);
-    let (forks, config, mut dice) = (run.log.disk.take_forks(), Arc::new(config), Dice(Random::new(!seed)));
+    let forks = run.log.disk.take_forks();
+    let config = Arc::new(config);
+    let mut dice = Dice(Random::new(!seed));
     let mut count = 0;
     for fork in &forks {
         let at = run.guarantees.iter().rposition(|guarantee| guarantee.from < fork.operation);
@@ -128,7 +132,8 @@ fn random_workloads_survive_every_crash() {
     let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let wanted = number("OTTLA_CRASHES").unwrap_or(COUNT_DEFAULT);
     let first: u64 = number("OTTLA_CRASH_SEED").unwrap_or(0);
-    let (mut count, mut seed) = (0, first);
+    let mut count = 0;
+    let mut seed = first;
     while count < wanted {
         let before = count;
         count += crash_everywhere(seed);

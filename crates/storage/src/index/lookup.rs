@@ -78,11 +78,13 @@ pub(crate) fn neighbors(
     }
     let written = index.written();
     let last = index.last_written.map_or(0, |last| key.of(&last));
-    let (mut low, mut high) = (0, (written - 1) / BLOCK_ENTRIES);
+    let mut low = 0;
+    let mut high = (written - 1) / BLOCK_ENTRIES;
     // Entries are usually spread evenly, so interpolation tends to hit the right block.
     let share = u64::from(key.target().min(last)) * u64::from(written) / (u64::from(last) + 1);
     let mut number = ((share / u64::from(BLOCK_ENTRIES)) as u32).min(high);
-    let (mut floor_before, mut next_after) = (None, tail.first().copied());
+    let mut floor_before = None;
+    let mut next_after = tail.first().copied();
     loop {
         let entries = read_block(block, (disk, dir, segment), number, written, access)?;
         let at = entries.partition_point(|entry| key.is_at_or_above(entry));
@@ -123,7 +125,8 @@ impl Entries<'_> {
     }
 
     fn partition_point(&self, is_before: impl Fn(&OffsetEntry) -> bool) -> usize {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low + (high - low) / 2;
             if is_before(&self.get(middle)) { low = middle + 1 } else { high = middle }
@@ -154,7 +157,8 @@ fn read_block<'a>(
                 (file, IndexBlock { file: cached, segment, number, size: 0, bytes })
             }
         };
-        (read.number, read.size) = (number, 0);
+        read.number = number;
+        read.size = 0;
         let position = u64::from(number) * BLOCK_SIZE as u64;
         let got = read_at(&file, access, &mut read.bytes[..size], position)?;
         // An externally truncated file has fewer entries. The caller's scan of the batches covers the missing
@@ -192,7 +196,8 @@ mod tests {
     }
 
     fn check(offsets: &[u32], in_memory: usize) {
-        let (disk, dir) = (SimulatedDisk::new(0), Path::new("/"));
+        let disk = SimulatedDisk::new(0);
+        let dir = Path::new("/");
         let index = index(&disk, dir, offsets, in_memory);
         let mut block = None;
         for target in 0..offsets.last().unwrap() + 2 {
@@ -233,7 +238,8 @@ mod tests {
 
     #[test]
     fn uncached_block_returns_cold_read() {
-        let (disk, dir) = (SimulatedDisk::new(0), Path::new("/"));
+        let disk = SimulatedDisk::new(0);
+        let dir = Path::new("/");
         let index = index(&disk, dir, &[1, 2, 3], 0);
         disk.evict();
         let location = (&disk as &dyn Disk, dir, Offset(0));

@@ -232,7 +232,8 @@ mod tests {
 
     #[test]
     fn entries_are_appended_read_and_truncated() {
-        let (disk, path) = (SimulatedDisk::new(0), Path::new("/a.txnindex"));
+        let disk = SimulatedDisk::new(0);
+        let path = Path::new("/a.txnindex");
         let mut index = TransactionIndex::default();
         index.spill(&disk, path).unwrap();
         assert_eq!(disk.contents(path), None, "no entry, no file");

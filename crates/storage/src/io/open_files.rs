@@ -166,7 +166,9 @@ mod tests {
     fn idle_files_are_closed_and_files_in_use_are_kept() {
         let disk = SimulatedDisk::new(0);
         disk.files().set_limit(8);
-        let (pinned, busy, idle) = (open(&disk), open(&disk), open(&disk));
+        let pinned = open(&disk);
+        let busy = open(&disk);
+        let idle = open(&disk);
         let _in_use = pinned.get().unwrap();
         let mut others = Vec::new();
         for _ in 0..100 {

@@ -55,7 +55,8 @@ impl Disk for PosixDisk {
             OpenMode::Truncate => OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC,
         };
         let fd = open(path, flags).map_err(|errno| StorageError::new(Operation::Open, path, errno))?;
-        let (path, _open) = (path.into(), OPEN_FILES.register());
+        let path = path.into();
+        let _open = OPEN_FILES.register();
         Ok(Arc::new(PosixFile { fd, _open, path, is_readahead_disabled: AtomicBool::new(false) }))
     }
 

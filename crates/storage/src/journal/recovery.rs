@@ -78,14 +78,17 @@ impl JournalContents {
 
     /// Adds the commits of a file. Returns its predecessor, and the position at which its last commit ends.
     fn add_file(&mut self, path: &Path, salt: u64, bytes: &[u8]) -> Result<(Predecessor, u64), StorageError> {
-        let (mut position, mut valid_end, mut predecessor) = (0, 0, Predecessor::default());
+        let mut position = 0;
+        let mut valid_end = 0;
+        let mut predecessor = Predecessor::default();
         while position < bytes.len() {
             let Some((previous, mut entries)) = parse_commit(salt, &bytes[position..]) else {
                 position += BLOCK_SIZE;
                 continue;
             };
             if position > valid_end {
-                let (from, to) = (valid_end as u64, position as u64);
+                let from = valid_end as u64;
+                let to = position as u64;
                 self.corruption.push(CorruptCommit { path: path.to_path_buf(), from, to, salt });
             }
             if previous.size > 0 {

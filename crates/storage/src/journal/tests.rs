@@ -36,11 +36,15 @@ impl Directory {
 
     fn with_config(log_count: usize, file_size: u64, config: LogConfig) -> Self {
         let first = Fixture::new(config);
-        let (disk, config, open) = (first.disk.clone(), Arc::clone(&first.config), first.open.clone());
+        let disk = first.disk.clone();
+        let config = Arc::clone(&first.config);
+        let open = first.open.clone();
         let mut logs = vec![first];
         for index in 1..log_count {
             let (log, _) = Log::open(disk.shared(), &log_path(index), Arc::clone(&config), &open).unwrap();
-            let (disk, config, open) = (disk.clone(), Arc::clone(&config), open.clone());
+            let disk = disk.clone();
+            let config = Arc::clone(&config);
+            let open = open.clone();
             logs.push(Fixture { disk, config, log: Some(log), open, epoch: 0 });
         }
         let journal = Journal::new(disk.shared(), Path::new(LOG_DIR), file_size, JournalContents::default());
@@ -92,7 +96,8 @@ impl Directory {
     }
 
     fn open(&mut self, index: usize) -> Result<RecoveryReport, OpenError> {
-        let (name, fixture) = (format!("orders-{index}"), &mut self.logs[index]);
+        let name = format!("orders-{index}");
+        let fixture = &mut self.logs[index];
         let context = OpenContext { journaled: self.journal.unreplayed(&name), ..fixture.open.clone() };
         let (log, report) =
             Log::open(self.disk.shared(), &log_path(index), Arc::clone(&fixture.config), &context)?;
@@ -260,7 +265,8 @@ fn corrupt_end_of_full_file_is_reported_if_next_file_has_commits() {
 
 #[test]
 fn repair_of_corrupt_batch_leaves_journaled_hole_to_replay() {
-    let (mut dir, value) = (Directory::new(1, 1 << 20), "v".repeat(2000));
+    let mut dir = Directory::new(1, 1 << 20);
+    let value = "v".repeat(2000);
     (0..3).for_each(|_| _ = dir.logs[0].append(&batch(0, &[&value])));
     dir.logs[0].flush();
     (0..3).for_each(|_| _ = dir.write(&value));
@@ -271,7 +277,8 @@ fn repair_of_corrupt_batch_leaves_journaled_hole_to_replay() {
         bytes[8704..10240].fill(0);
     });
     let context = OpenContext { journaled: dir.journal.unreplayed("orders-0"), ..dir.logs[0].open.clone() };
-    let (disk, config) = (dir.disk.shared(), &dir.logs[0].config);
+    let disk = dir.disk.shared();
+    let config = &dir.logs[0].config;
     let found = Log::inspect(&disk, Path::new(DIR), config, &context, ScanDepth::Quick).unwrap();
     remove_corrupt_ranges(&*disk, &path, &found.corruption).unwrap();
     dir.open(0).unwrap();
@@ -515,7 +522,8 @@ fn log_fits_journal_at_once_after_clean_restart() {
 fn concurrent_commits_and_trims_lose_nothing() {
     const ROUNDS: usize = 200;
     let mut dir = Directory::new(8, 16 * BLOCK);
-    let (journal, start) = (&dir.journal, &Barrier::new(dir.logs.len()));
+    let journal = &dir.journal;
+    let start = &Barrier::new(dir.logs.len());
     std::thread::scope(|scope| {
         for (index, log) in dir.logs.iter_mut().enumerate() {
             scope.spawn(move || {

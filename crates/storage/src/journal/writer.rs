@@ -109,7 +109,9 @@ impl JournalFile {
         name: JournalFileName,
     ) -> Result<(), StorageError> {
         disk.rename(&self.name.in_dir(dir), &name.in_dir(dir))?;
-        (self.name, self.is_name_synced, self.position) = (name, false, 0);
+        self.name = name;
+        self.is_name_synced = false;
+        self.position = 0;
         disk.sync_dir(dir)?;
         self.is_name_synced = true;
         if let Some(file) = self.file.as_ref().filter(|_| self.length / 2 > self.capacity) {

@@ -72,13 +72,15 @@ impl Log {
         batches: &mut [LeaderBatch<'_>],
         context: &AppendContext,
     ) -> Result<(u64, bool), StorageError> {
-        let (mut written, mut rolled) = (0, false);
+        let mut written = 0;
+        let mut rolled = false;
         let mut group = Group::default();
         let mut next_offset = self.log_end_offset;
         for index in 0..batches.len() {
             let header = *batches[index].header();
             if header.size_bytes > self.config.segment_bytes as usize {
-                let (size, segment_bytes) = (header.size_bytes, self.config.segment_bytes);
+                let size = header.size_bytes;
+                let segment_bytes = self.config.segment_bytes;
                 batches[index].outcome = Some(Err(AppendError::LargerThanSegment { size, segment_bytes }));
                 continue;
             }
@@ -232,7 +234,8 @@ impl Log {
                 Ok(None) => break Stop::End,
                 Err(error) => break Stop::Fault(error),
             };
-            let (size, last_offset) = (header.size_bytes(), header.last_offset());
+            let size = header.size_bytes();
+            let last_offset = header.last_offset();
             let base_offset = base_offset_of(&header, next_offset);
             if base_offset < self.active().base_offset
                 || self.must_roll(&group, size, header.max_timestamp(), last_offset, context.now)?

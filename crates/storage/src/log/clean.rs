@@ -67,7 +67,8 @@ impl Log {
         let end = self.segments.partition_point(|segment| segment.base_offset < first_uncleanable);
         let begin = self.segment_of(first_dirty.min(first_uncleanable)).min(end);
         let clean = self.segments.partition_point(|segment| segment.base_offset < first_dirty);
-        let (clean_bytes, dirty_bytes) = (self.segments.size_of(0..clean), self.segments.size_of(begin..end));
+        let clean_bytes = self.segments.size_of(0..clean);
+        let dirty_bytes = self.segments.size_of(begin..end);
         if clean_bytes + dirty_bytes == 0 {
             return Ok(None);
         }
@@ -82,7 +83,8 @@ impl Log {
         if due <= 0 || self.active().size == 0 {
             return Ok(false);
         }
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let first = self.active_mut().first_timestamp(&*disk, &dir)?;
         let is_overdue = first.is_some_and(|first| first.0 > 0 && first.0 < due);
         if is_overdue {
@@ -174,7 +176,8 @@ impl Log {
         if due <= 0 || first_dirty > self.active().base_offset {
             return Ok(0);
         }
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let mut overdue_ms = 0;
         for index in self.segment_of(first_dirty)..active {
             let first = self.segments[index].first_timestamp(&*disk, &dir)?;

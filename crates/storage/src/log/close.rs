@@ -38,7 +38,8 @@ impl Log {
     /// Syncs the active segment's transaction index if it may have new entries. Recovery treats a snapshot at
     /// the log end offset as proof of a clean close, so it would not notice a missing entry.
     fn sync_transaction_index(&mut self) -> Result<(), StorageError> {
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let segment = self.active_mut();
         if segment.transactions.loaded().is_empty() {
             return Ok(());
@@ -75,7 +76,8 @@ impl Log {
     }
 
     fn copy_segments(&mut self, offset: Offset, to: &Path) -> Result<(), StorageError> {
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         disk.create_dir_all(to)?;
         let first = self.segment_of(offset);
         let found = self.find_batch(first, offset.max(self.segments[first].base_offset), Access::Wait);

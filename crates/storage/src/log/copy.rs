@@ -61,7 +61,8 @@ impl Log {
     ///
     /// Errors: the new segment cannot be created. Both logs then remain usable.
     pub fn inherit_from(&mut self, original: &Self, now: Timestamp) -> Result<(), StorageError> {
-        let (end, original_end) = (self.log_end_offset, original.log_end_offset);
+        let end = self.log_end_offset;
+        let original_end = original.log_end_offset;
         assert!(end <= original_end, "the copy ends at {end}, its original at {original_end}");
         if end < original_end {
             self.hole_from.get_or_insert(end);

@@ -153,7 +153,8 @@ impl Log {
     /// Verifies the segment with this base offset, and keeps its corrupt ranges. Blocks on disk I/O.
     pub(super) fn find_corrupt_ranges(&mut self, base_offset: Offset) -> Result<(), StorageError> {
         let Some(index) = self.segments.index_of(base_offset) else { return Ok(()) };
-        let (end, size) = (self.segment_end(index), self.segments[index].size);
+        let end = self.segment_end(index);
+        let size = self.segments[index].size;
         let file = self.segments[index].file(&*Arc::clone(&self.disk), &Arc::clone(&self.dir))?;
         // This also forgets that a verification has failed.
         self.segments[index].verified = None;
@@ -182,7 +183,8 @@ impl Log {
         undecided_from: Option<Offset>,
     ) -> Result<(), StorageError> {
         let offsets = bytes.offset..bytes.resumes_at.unwrap_or(bytes.offset);
-        let (size, mut header) = (bytes.to - bytes.from, [0; RECORD_BATCH_OVERHEAD]);
+        let size = bytes.to - bytes.from;
+        let mut header = [0; RECORD_BATCH_OVERHEAD];
         let file = self.segments[index].file(&*Arc::clone(&self.disk), &Arc::clone(&self.dir))?;
         file.read_at(&mut header, bytes.from)?;
         let is_one_batch = offsets.end.0 - offsets.start.0 <= 1

@@ -460,7 +460,8 @@ impl Log {
             &self.dir.join(LEADER_EPOCH_CHECKPOINT),
             format_epochs(entries).as_bytes(),
         )?;
-        (*written, self.sync.epochs_written) = (self.sync.epochs_version, self.sync.epochs_version);
+        *written = self.sync.epochs_version;
+        self.sync.epochs_written = self.sync.epochs_version;
         Ok(())
     }
 
@@ -515,8 +516,10 @@ impl Log {
 
     /// Builds a ticket for all unsynced files. If `is_closing`, it includes the active segment's indexes.
     pub(super) fn ticket(&mut self, is_closing: bool) -> Result<FlushTicket, StorageError> {
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
-        let (mut files, mut paths) = (Vec::new(), Vec::new());
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
+        let mut files = Vec::new();
+        let mut paths = Vec::new();
         let last = self.segments.len() - 1;
         for index in (0..=last).rev() {
             let segment = &mut self.segments[index];

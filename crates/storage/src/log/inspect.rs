@@ -150,14 +150,17 @@ impl Log {
     /// Returns the last batches of closed segments whose leader epochs are above both the checkpointed one
     /// and that of the next batch in `whole`. A scan compares epochs only within a segment.
     fn raised_last_epochs(&self, whole: &mut Self) -> Result<Vec<CorruptRange>, StorageError> {
-        let (disk, dir, mut ranges) = (Arc::clone(&whole.disk), Arc::clone(&whole.dir), Vec::new());
+        let disk = Arc::clone(&whole.disk);
+        let dir = Arc::clone(&whole.dir);
+        let mut ranges = Vec::new();
         for index in 0..whole.segments.len() - 1 {
             let end = whole.segment_end(index);
             let Ok(Some(last)) = whole.find_batch(index, end.plus(-1), Access::Wait) else { continue };
             let (Some(epoch), Some(next)) = (self.epoch_at(last.base_offset), whole.epoch_at(end)) else {
                 continue;
             };
-            let (segment, mut header) = (&mut whole.segments[index], [0; RECORD_BATCH_OVERHEAD]);
+            let segment = &mut whole.segments[index];
+            let mut header = [0; RECORD_BATCH_OVERHEAD];
             segment.file(&*disk, &dir)?.read_at(&mut header, last.position.into())?;
             let Ok(header) = BatchHeader::parse(&header) else { continue };
             if header.leader_epoch > epoch.max(next) {
@@ -265,7 +268,8 @@ fn find_corrupt_ranges(
     let journaled = context.journaled.as_ref();
     let recovery_point =
         journaled.map_or(context.recovery_point, |it| it.segments_synced_to(context.recovery_point));
-    let (mut corruption, mut epoch) = (Vec::new(), None);
+    let mut corruption = Vec::new();
+    let mut epoch = None;
     for (index, segment) in files.iter().enumerate() {
         let next = files.get(index + 1).map(|next| next.base_offset);
         let file = disk.open(&segment.path, OpenMode::ReadOnly)?;
@@ -298,10 +302,12 @@ pub(super) fn find_corrupt_ranges_in_segment(
     next: Option<Offset>,
     (epoch, epochs): (&mut Option<LeaderEpoch>, &LeaderEpochs),
 ) -> Result<Vec<CorruptRange>, StorageError> {
-    let (mut headers, mut bytes) = (vec![0; SCAN_SIZE], vec![0; CHUNK_SIZE]);
+    let mut headers = vec![0; SCAN_SIZE];
+    let mut bytes = vec![0; CHUNK_SIZE];
     let mut reader = HeaderReader::new(file, size, Access::Wait, &mut headers);
     let end = next.unwrap_or(Offset(i64::MAX));
-    let (mut position, mut expected) = (0, base_offset);
+    let mut position = 0;
+    let mut expected = base_offset;
     let mut previous: Option<Previous> = None;
     // The first of the consecutive batches whose epochs differ from `epochs`.
     let mut first_wrong: Option<Previous> = None;
@@ -361,7 +367,8 @@ pub(super) fn find_corrupt_ranges_in_segment(
         });
         *epoch = bad.epoch_before;
         let Some((next_position, offset)) = next_valid else { break };
-        (position, expected) = (next_position, offset);
+        position = next_position;
+        expected = offset;
     }
     Ok(corruption)
 }

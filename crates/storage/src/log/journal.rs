@@ -101,7 +101,8 @@ impl Log {
     /// flight.
     pub fn journal_ticket(&self) -> Option<JournalTicket> {
         let (position, size) = self.journal_range()?;
-        let (active, from) = (self.active(), self.recovery_point());
+        let active = self.active();
+        let from = self.recovery_point();
         Some(JournalTicket {
             disk: Arc::clone(&self.disk),
             dir: Arc::clone(&self.dir),
@@ -198,7 +199,9 @@ impl Log {
     /// write them.
     fn rewrite_journaled(&mut self, journaled: &JournaledBatches) -> Result<(), StorageError> {
         let Some((from, size)) = journaled.last_run() else { return Ok(()) };
-        let (index, disk, dir) = (self.segment_of(from), Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let index = self.segment_of(from);
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         if !(self.segments[index].base_offset..self.log_end_offset).contains(&from) {
             return Ok(());
         }
@@ -226,11 +229,13 @@ fn batches_after<'a>(
     if entry.end <= offset {
         return None;
     }
-    let (mut end, mut epoch) = (entry.from, entry.previous_epoch);
+    let mut end = entry.from;
+    let mut epoch = entry.previous_epoch;
     while end < offset {
         let header = AnyHeader::parse(batches).ok()?;
         batches = batches.get(header.size_bytes()..)?;
-        (end, epoch) = (header.next_offset(), epoch_of(&header));
+        end = header.next_offset();
+        epoch = epoch_of(&header);
     }
     (end == offset).then_some((epoch, batches))
 }

@@ -101,12 +101,14 @@ impl Log {
             return Ok(Ok(None));
         }
         self.ensure_indexes(index)?;
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let segment = &mut self.segments[index];
         let base_offset = segment.base_offset;
         let holds = |range: &&KeptRange| range.offsets.contains(&offset.max(base_offset));
         if let Some(range) = self.corrupt.of(base_offset).find(holds) {
-            let (position, start) = (range.start(), range.offsets.start);
+            let position = range.start();
+            let start = range.offsets.start;
             let size = range.end() - position;
             return Ok(Ok(Some(BatchLocation { position, size, base_offset: start, expected: start })));
         }
@@ -146,7 +148,8 @@ impl Log {
                 return Ok(Ok(Some(locate(floor.position, &header, offset))));
             }
             passed = Some((floor.position, header));
-            (position, least) = (floor.position + header.size_bytes() as u32, header.next_offset());
+            position = floor.position + header.size_bytes() as u32;
+            least = header.next_offset();
         }
         while position < size {
             let header = reader.at(position)?;
@@ -194,7 +197,8 @@ impl Log {
         let Some((position, header)) = passed.filter(|_| !self.config.cleanup_policy.compact) else {
             return Ok(());
         };
-        let (mut buffer, end) = ([0; LOOKUP_CHUNK_SIZE], position + header.size_bytes() as u32);
+        let mut buffer = [0; LOOKUP_CHUNK_SIZE];
+        let end = position + header.size_bytes() as u32;
         let mut reader = HeaderReader::new(file, end, Access::Wait, &mut buffer);
         check_crc(&mut reader, position, &header, &mut vec![0; CHUNK_SIZE])?.map_err(|fault| {
             StorageError::invalid_data(file.path(), format!("corrupt at position {position}: {fault}"))
@@ -224,7 +228,9 @@ impl Log {
             return Ok(());
         }
         let end = self.segment_end(index);
-        let (disk, dir, config) = (Arc::clone(&self.disk), Arc::clone(&self.dir), Arc::clone(&self.config));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
+        let config = Arc::clone(&self.config);
         let is_usable = self.segments[index].open_indexes(&*disk, &dir, end, &config)?;
         if !is_usable || !self.is_time_index_valid(index)? {
             // Retention must not use the rejected timestamp if the rebuild is deferred.
@@ -246,7 +252,8 @@ impl Log {
             found => found?,
         };
         let Ok(Some(location)) = found else { return Ok(false) };
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let segment = &mut self.segments[index];
         let size = segment.size;
         let mut buffer = [0; 64];
@@ -263,7 +270,8 @@ impl Log {
         if self.segments[index].size > 0 {
             self.defer_if_nonblocking(DeferredWork::RebuildIndexes(self.segments[index].base_offset))?;
         }
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let index_interval_bytes = self.config.index_interval_bytes;
         self.index_block = None;
         self.sync.mark_dir_changed();
@@ -274,10 +282,12 @@ impl Log {
         tracing::info!(path = %file.path().display(), "rebuilding segment indexes");
         segment.reset_sparse_indexes();
         segment.invalidate_from(0);
-        let (base_offset, size) = (segment.base_offset, segment.size);
+        let base_offset = segment.base_offset;
+        let size = segment.size;
         let mut buffer = vec![0; CHUNK_SIZE];
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
-        let (mut position, mut expected) = (0, base_offset);
+        let mut position = 0;
+        let mut expected = base_offset;
         // A batch is indexed only after the next one has confirmed its offsets.
         let mut last: Option<(u32, AnyHeader, Previous)> = None;
         while position < size {
@@ -322,7 +332,8 @@ impl Log {
                 reaches_beyond: false,
             };
             let Some(next_valid) = search.run()? else { break };
-            (position, expected) = (next_valid.position, next_valid.base_offset);
+            position = next_valid.position;
+            expected = next_valid.base_offset;
         }
         if let Some((position, header, _)) = last {
             segment.index_batch(position, &header, index_interval_bytes);

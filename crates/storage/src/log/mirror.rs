@@ -29,7 +29,8 @@ impl Log {
         let index = self.segment_of(offset);
         let found = self.find_batch(index, offset, Access::Wait).map_err(ReadFault::into_storage)?;
         let Some(location) = found else { return Ok(None) };
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let file = self.segments[index].file(&*disk, &dir)?;
         let bytes = read_batch(&file, location.position, RESET_SIZE_MAX.min(location.size as usize))?;
         Ok(BatchHeader::parse(&bytes).ok().map(|header| {
@@ -61,7 +62,8 @@ impl Log {
     /// may have had the markers of the open transactions, which are therefore aborted.
     #[must_use]
     pub fn gap_batches(&self, first: &BatchHeader, is_lost: bool, now: Timestamp) -> Vec<u8> {
-        let (end, epoch) = (self.log_end_offset, first.leader_epoch);
+        let end = self.log_end_offset;
+        let epoch = first.leader_epoch;
         if is_lost && self.open_transaction_count() > 0 {
             return self.abort_markers(first.base_offset, epoch, now);
         }

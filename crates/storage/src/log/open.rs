@@ -94,7 +94,8 @@ impl Log {
         disk.create_dir_all(dir)?;
         let sync = SyncState::new(start_offset, true);
         let mut log = Self::empty(disk, dir, config, sync, seed);
-        (log.log_start_offset, log.log_end_offset) = (start_offset, start_offset);
+        log.log_start_offset = start_offset;
+        log.log_end_offset = start_offset;
         let jitter_ms = log.draw_jitter_ms();
         let mut segment = Segment::new(start_offset, now.wall, jitter_ms);
         let path = segment.path(dir, FileKind::Log);
@@ -355,7 +356,8 @@ impl Log {
                     format!("file size {size} exceeds the maximum size of a segment"),
                 ));
             }
-            (segment.size, segment.written_from) = (size as u32, size as u32);
+            segment.size = size as u32;
+            segment.written_from = size as u32;
             segment.roll_jitter_ms = self.draw_jitter_ms();
             self.segments.push_back(segment);
             has_lost_indexes |= has_lost_some && size > 0;

@@ -44,7 +44,8 @@ impl Patch {
 
     /// Gives up the offset [`Self::missing_from`], so that later batches can be added.
     pub fn give_up_offset(&mut self) {
-        (self.next_offset, self.has_gap) = (self.next_offset.next(), true);
+        self.next_offset = self.next_offset.next();
+        self.has_gap = true;
     }
 
     /// Returns `true` if the patch may lose records.
@@ -66,7 +67,8 @@ impl Log {
     /// Adds `records`, the committed batches of another replica from [`Patch::missing_from`] on, to `patch`.
     /// Returns `false` unless they continue it, with the offsets and the leader epochs that this log has.
     pub fn extend_patch(&self, patch: &mut Patch, records: &[u8]) -> bool {
-        let (before, end) = (patch.next_offset, patch.range.offsets.end);
+        let before = patch.next_offset;
+        let end = patch.range.offsets.end;
         let is_compacted = self.config.cleanup_policy.compact || self.cleaned_up_to.is_some();
         for batch in batches(records).map_while(Result::ok) {
             let header = batch.header();
@@ -109,8 +111,9 @@ impl Log {
             let offset = patch.range.offsets.start.max(self.log_start_offset);
             patch.range.bytes.epoch = self.epoch_at(offset).unwrap_or(patch.range.bytes.epoch);
         }
-        let (disk, dir, ranges) =
-            (Arc::clone(&self.disk), Arc::clone(&self.dir), self.corrupt.ranges.clone());
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
+        let ranges = self.corrupt.ranges.clone();
         self.close()?.run()?;
         for of_segment in patches.chunk_by(|one, other| one.range.segment == other.range.segment) {
             let segment = of_segment[0].range.segment;

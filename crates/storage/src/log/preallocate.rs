@@ -32,7 +32,8 @@ impl Log {
 
     /// Truncates the active segment's file to its batches, which releases the preallocated blocks.
     pub(super) fn trim_preallocation(&mut self) -> Result<(), StorageError> {
-        let (disk, dir) = (std::sync::Arc::clone(&self.disk), std::sync::Arc::clone(&self.dir));
+        let disk = std::sync::Arc::clone(&self.disk);
+        let dir = std::sync::Arc::clone(&self.dir);
         let segment = self.active_mut();
         let size = u64::from(segment.size);
         if segment.allocated_to > size {

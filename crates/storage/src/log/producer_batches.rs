@@ -38,7 +38,8 @@ impl Log {
         let mut scanned: BTreeMap<ProducerId, ProducerEntry> = BTreeMap::new();
         let mut buffer = vec![0; CHUNK_SIZE];
         for (index, mut position) in starts.into_iter().rev() {
-            let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+            let disk = Arc::clone(&self.disk);
+            let dir = Arc::clone(&self.dir);
             let segment = &mut self.segments[index];
             let size = segment.size;
             if size == 0 {

@@ -279,7 +279,8 @@ impl Log {
         &mut self,
         index: usize,
     ) -> Result<&[AbortedTransactionEntry], StorageError> {
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let segment = &mut self.segments[index];
         let base_offset = segment.base_offset;
         let path = segment.path(&dir, FileKind::TransactionIndex);
@@ -305,7 +306,8 @@ impl Log {
     }
 
     fn check_in_range(&self, offset: Offset) -> Result<(), ReadError> {
-        let (log_start_offset, log_end_offset) = (self.local_log_start_offset(), self.log_end_offset);
+        let log_start_offset = self.local_log_start_offset();
+        let log_end_offset = self.log_end_offset;
         if offset < log_start_offset || offset > log_end_offset {
             return Err(ReadError::OffsetOutOfRange { offset, log_start_offset, log_end_offset });
         }
@@ -360,7 +362,8 @@ impl Log {
         } else {
             self.end_offset_at(index, end, upper_bound, access)?
         };
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let segment = &mut self.segments[index];
         Ok(Some(Region {
             file: segment.file(&*disk, &dir)?,

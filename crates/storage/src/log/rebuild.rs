@@ -26,7 +26,8 @@ const CHECKED_INDEXES_MAX: usize = 8;
 impl Log {
     /// Rebuilds and writes the transaction index of a segment. Blocks on disk I/O.
     pub(super) fn rebuild_transactions(&mut self, index: usize) -> Result<(), StorageError> {
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let entries = if self.segments[index].size > 0 { self.scan_aborts(index)? } else { Vec::new() };
         self.sync.mark_dir_changed();
         self.segments.mark_aborts(index);
@@ -44,7 +45,8 @@ impl Log {
 
     /// Returns the transactions that the markers in a segment abort. Blocks on disk I/O.
     fn scan_aborts(&mut self, index: usize) -> Result<Vec<AbortedTransactionEntry>, StorageError> {
-        let (base_offset, end) = (self.segments[index].base_offset, self.segment_end(index));
+        let base_offset = self.segments[index].base_offset;
+        let end = self.segment_end(index);
         self.defer_if_nonblocking(DeferredWork::RebuildTransactions(base_offset))?;
         tracing::info!(dir = %self.dir.display(), %base_offset, "rebuilding transaction index");
         // Set the current producer state aside, and load the state as of the segment's base offset.
@@ -132,7 +134,8 @@ impl Log {
     pub(super) fn rebuild_epochs(&mut self) -> Result<(), StorageError> {
         self.epochs.clear();
         self.sync.forget_epochs();
-        let (from, end) = (self.segments[0].base_offset, self.log_end_offset);
+        let from = self.segments[0].base_offset;
+        let end = self.log_end_offset;
         self.scan_headers(from, end, |log, _, header, _| {
             log.track_epoch(header);
             Ok(())
@@ -142,7 +145,8 @@ impl Log {
     /// Adds the missing epochs of the first records. They are missing if the epoch checkpoint reflects a
     /// deletion that the log start offset checkpoint does not.
     pub(super) fn complete_epochs(&mut self) -> Result<(), StorageError> {
-        let (start, end) = (self.local_log_start_offset(), self.log_end_offset);
+        let start = self.local_log_start_offset();
+        let end = self.log_end_offset;
         let first = self.epochs.entries().first().map_or(end, |first| first.start_offset);
         if start >= first || self.epoch_of_batch(start)?.is_none() {
             return Ok(());
@@ -168,7 +172,8 @@ impl Log {
         let index = self.segment_of(offset);
         let found = self.find_batch(index, offset, Access::Wait).map_err(ReadFault::into_storage)?;
         let Some(location) = found.filter(|location| location.base_offset <= offset) else { return Ok(None) };
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let segment = &mut self.segments[index];
         let size = segment.size;
         let file = segment.file(&*disk, &dir)?;
@@ -190,11 +195,13 @@ impl Log {
         if from >= end {
             return Ok(());
         }
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let mut buffer = vec![0; CHUNK_SIZE];
         for index in self.segment_of(from)..self.segments.len() {
             let segment = &mut self.segments[index];
-            let (base_offset, size) = (segment.base_offset, segment.size);
+            let base_offset = segment.base_offset;
+            let size = segment.size;
             if base_offset >= end {
                 break;
             }

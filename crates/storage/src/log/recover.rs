@@ -154,7 +154,9 @@ impl Log {
         }
         // The end offset is still unknown, so accept any index entry.
         self.log_end_offset = Offset(i64::MAX);
-        let (disk, dir, config) = (Arc::clone(&self.disk), Arc::clone(&self.dir), Arc::clone(&self.config));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
+        let config = Arc::clone(&self.config);
         let is_as_closed = self.segments[last].open_indexes(&*disk, &dir, Offset(i64::MAX), &config)?
             && self.scan_tail(last)? == Some(recovery_point)
             && self.is_time_index_valid(last)?
@@ -185,7 +187,9 @@ impl Log {
         }
         // The end offset is still unknown, so accept any index entry.
         self.log_end_offset = Offset(i64::MAX);
-        let (disk, dir, config) = (Arc::clone(&self.disk), Arc::clone(&self.dir), Arc::clone(&self.config));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
+        let config = Arc::clone(&self.config);
         let mut is_usable = self.segments[last].open_indexes(&*disk, &dir, Offset(i64::MAX), &config)?;
         loop {
             if !is_usable {
@@ -208,15 +212,19 @@ impl Log {
     /// Scans from the last index entry to the end of the segment, and returns the end offset. Returns `None`
     /// if the indexes and batches are inconsistent.
     fn scan_tail(&mut self, index: usize) -> Result<Option<Offset>, StorageError> {
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let segment = &mut self.segments[index];
-        let (base_offset, size) = (segment.base_offset, segment.size);
+        let base_offset = segment.base_offset;
+        let size = segment.size;
         let file = segment.file(&*disk, &dir)?;
         let indexes = segment.indexes().expect("the indexes are open");
-        let (entry, time_entry) = (indexes.offsets.last(), indexes.times.last());
+        let entry = indexes.offsets.last();
+        let time_entry = indexes.times.last();
         let mut buffer = [0; 1024];
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
-        let (mut position, mut end) = (entry.map_or(0, |entry| entry.position), base_offset);
+        let mut position = entry.map_or(0, |entry| entry.position);
+        let mut end = base_offset;
         let mut max = segment.max_timestamp().map_or(Timestamp::NONE, |max| max.timestamp);
         let mut bytes_since_entry = 0;
         while position < size {
@@ -293,7 +301,8 @@ impl Log {
                 }
                 break;
             }
-            let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+            let disk = Arc::clone(&self.disk);
+            let dir = Arc::clone(&self.dir);
             if index + 1 < self.segments.len() {
                 let segment = &mut self.segments[index];
                 segment.index_max_timestamp();
@@ -311,7 +320,8 @@ impl Log {
             && (!self.may_have_gaps(context) || self.is_marked_gapless(self.segments[index - 1].base_offset))
             && self.segments[index].base_offset > self.log_end_offset
             && self.log_end_offset >= context.recovery_point;
-        let (expected, got) = (self.log_end_offset, self.segments[index].base_offset);
+        let expected = self.log_end_offset;
+        let got = self.segments[index].base_offset;
         let fault = BatchFault::Gap { end: expected.0, base: got.0 };
         is_gap.then_some(BadBatch { position: 0, expected, epoch_before: None, fault })
     }
@@ -335,9 +345,11 @@ impl Log {
 
     /// Continues the scan of a segment at `position`.
     fn scan_batches(&mut self, index: usize, mut position: u32) -> Result<Option<BadBatch>, StorageError> {
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let index_interval_bytes = self.config.index_interval_bytes;
-        let (base_offset, size) = (self.segments[index].base_offset, self.segments[index].size);
+        let base_offset = self.segments[index].base_offset;
+        let size = self.segments[index].size;
         self.log_end_offset = self.log_end_offset.max(base_offset);
         if size == 0 {
             return Ok(None);
@@ -347,7 +359,8 @@ impl Log {
         let mut bytes = vec![0; CHUNK_SIZE.min(size as usize).max(64)];
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut headers);
         let end = self.segments.get(index + 1).map_or(Offset(i64::MAX), |next| next.base_offset);
-        let (mut previous, mut unsynced_from) = (None::<Previous>, self.corrupt.unsynced_from);
+        let mut previous = None::<Previous>;
+        let mut unsynced_from = self.corrupt.unsynced_from;
         while position < size {
             // A sync of the previous process may have failed. The next one would succeed without these bytes.
             if unsynced_from.take_if(|from| *from <= self.log_end_offset).is_some() {
@@ -355,7 +368,8 @@ impl Log {
                 reader = HeaderReader::new(&file, size, Access::Wait, &mut headers);
             }
             if let Some(end) = self.pass_corrupt_range(base_offset, position)? {
-                ((position, self.log_end_offset), previous) = (end, None);
+                (position, self.log_end_offset) = end;
+                previous = None;
                 continue;
             }
             let expected = self.log_end_offset;
@@ -549,7 +563,8 @@ impl Log {
         context: &OpenContext,
         report: &mut RecoveryReport,
     ) -> Result<(), OpenError> {
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let below_recovery_point = bad.expected < context.recovery_point;
         let path = self.segments[index].path(&dir, FileKind::Log);
         if let Some(next_valid) = self.find_end_of_corruption(index, bad, context)? {
@@ -623,9 +638,11 @@ impl Log {
         index: usize,
         bad: &BadBatch,
     ) -> Result<Option<NextValidBatch>, StorageError> {
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let segment = &mut self.segments[index];
-        let (base_offset, size) = (segment.base_offset, segment.size);
+        let base_offset = segment.base_offset;
+        let size = segment.size;
         let search = Search {
             file: &segment.file(&*disk, &dir)?,
             segment: base_offset,
@@ -649,7 +666,8 @@ impl Log {
         let mut bytes = vec![0; CHUNK_SIZE];
         for later in index + 1..self.segments.len() {
             let segment = &mut self.segments[later];
-            let (base_offset, size) = (segment.base_offset, segment.size);
+            let base_offset = segment.base_offset;
+            let size = segment.size;
             if size == 0 {
                 continue;
             }
@@ -699,7 +717,8 @@ pub(crate) fn check_batch(
     {
         return Ok(Err(fault));
     }
-    let (last_offset, epoch) = (header.last_offset(), epoch_of(&header));
+    let last_offset = header.last_offset();
+    let epoch = epoch_of(&header);
     let got = header.base_offset().unwrap_or(last_offset);
     Ok(if got < range.expected || last_offset < got {
         Err(BatchFault::Order { expected: range.expected.0, got: got.0 })

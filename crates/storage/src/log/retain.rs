@@ -184,7 +184,8 @@ impl Log {
         copied_end: Option<Offset>,
         count_max: usize,
     ) -> Result<Vec<RetentionReason>, StorageError> {
-        let (mut reasons, count) = (Vec::new(), self.segments.len());
+        let mut reasons = Vec::new();
+        let count = self.segments.len();
         for index in 0..count.min(count_max) {
             let candidate = Candidate {
                 end_offset: self.segment_end(index),

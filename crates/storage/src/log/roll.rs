@@ -59,7 +59,8 @@ impl Log {
                 }
             }
         } else {
-            let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+            let disk = Arc::clone(&self.disk);
+            let dir = Arc::clone(&self.dir);
             let sealed = self.active_mut();
             sealed.index_max_timestamp();
             if let Err(error) = sealed.spill(&*disk, &dir) {

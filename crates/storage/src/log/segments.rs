@@ -257,7 +257,8 @@ mod tests {
 
     #[test]
     fn summaries_match_segments_after_any_change() {
-        let (mut segments, mut random) = (Segments::default(), Random::new(1));
+        let mut segments = Segments::default();
+        let mut random = Random::new(1);
         for step in 0..5_000 {
             let len = segments.len();
             match random.below(8) {

@@ -73,7 +73,8 @@ impl Log {
     fn replace(&mut self, first: usize, ready: ReadyGroup) -> Result<Unlink, StorageError> {
         let ReadyGroup { sources, mut segment } = ready;
         self.mark_swap(self.segments[first + sources.len()].base_offset)?;
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let swap = |kind| FileName { state: FileState::Swap, ..cleaned(segment.base_offset, kind) };
         for kind in segment.file_kinds() {
             disk.rename(&cleaned(segment.base_offset, kind).in_dir(&dir), &swap(kind).in_dir(&dir))?;

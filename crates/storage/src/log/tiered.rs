@@ -70,18 +70,22 @@ impl Log {
     pub fn size_between(&self, from: Offset, to: Offset) -> (u64, usize) {
         let position = |offset: Offset| {
             let index = self.segment_of(offset);
-            let (base, end) = (self.segments[index].base_offset, self.segment_end(index));
-            let (part, all) = (offset.clamp(base, end).0 - base.0, (end.0 - base.0).max(1));
+            let base = self.segments[index].base_offset;
+            let end = self.segment_end(index);
+            let part = offset.clamp(base, end).0 - base.0;
+            let all = (end.0 - base.0).max(1);
             let within = i128::from(self.segments[index].size) * i128::from(part) / i128::from(all);
             (self.segments.size_of(0..index) + within as u64, index)
         };
-        let (from, to) = (position(from), position(to));
+        let from = position(from);
+        let to = position(to);
         (to.0.saturating_sub(from.0), to.1.saturating_sub(from.1))
     }
 
     /// Returns the largest timestamp of the active segment's first batch, or `None` if it is empty.
     pub fn active_first_timestamp(&mut self) -> Result<Option<Timestamp>, StorageError> {
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         self.active_mut().first_timestamp(&*disk, &dir)
     }
 
@@ -103,8 +107,8 @@ impl Log {
         end_max: Offset,
     ) -> Result<Option<RemoteSegment>, StorageError> {
         let Some(index) = self.closed_with_batches(offset) else { return Ok(None) };
-        let (first, end_offset) =
-            (self.segments[self.segment_of(offset)].base_offset, self.segment_end(index));
+        let first = self.segments[self.segment_of(offset)].base_offset;
+        let end_offset = self.segment_end(index);
         let start_offset =
             if is_in_range(first, end_offset.plus(-1)) { first } else { self.segments[index].base_offset };
         let mut epochs = LeaderEpochs::new(self.epochs_below(end_offset));
@@ -148,7 +152,8 @@ impl Log {
         if segment.may_have_aborts {
             self.transaction_entries(index)?.iter().for_each(|entry| entry.encode(&mut transactions));
         }
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let path = FileName::live(end, FileKind::ProducerSnapshot).in_dir(&dir);
         if !self.snapshots.contains(&end) || !disk.exists(&path)? {
             self.rebuild_snapshot(end)?;
@@ -245,7 +250,8 @@ impl Log {
     /// Source: Kafka `TierStateMachine.buildRemoteLogAuxState`.
     pub fn restart_at(&mut self, start: &LocalStart, now: Timestamp) -> Result<Unlink, StorageError> {
         let unlink = self.truncate_fully_and_start_at(Offset::ZERO, None, now)?;
-        let (offset, log_start_offset) = (start.offset, start.log_start_offset.min(start.offset));
+        let offset = start.offset;
+        let log_start_offset = start.log_start_offset.min(start.offset);
         let mut epochs = LeaderEpochs::new(start.epochs.clone());
         epochs.truncate_from_start(log_start_offset);
         self.write_epochs(epochs.entries())?;
@@ -264,7 +270,9 @@ impl Log {
         })?;
         self.segments.pop_back();
         self.segments.push_back(segment);
-        (self.log_start_offset, self.log_end_offset, self.epochs) = (log_start_offset, offset, epochs);
+        self.log_start_offset = log_start_offset;
+        self.log_end_offset = offset;
+        self.epochs = epochs;
         self.lacks_producers = true;
         self.sync.mark_dir_changed();
         self.disk.sync_dir(&self.dir)?;

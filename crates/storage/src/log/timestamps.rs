@@ -381,7 +381,8 @@ impl TimestampLookup {
         if is_at_or_below(&newest) {
             return Ok(Some(newest));
         }
-        let (mut low, mut high) = (0, last);
+        let mut low = 0;
+        let mut high = last;
         while low < high {
             let middle = low + (high - low) / 2;
             if is_at_or_below(&entry(middle)?) { low = middle + 1 } else { high = middle }

@@ -105,7 +105,8 @@ impl Log {
     /// offset of the last remaining batch.
     fn truncate_active(&mut self, offset: Offset, now: Timestamp) -> Result<Offset, StorageError> {
         let last = self.segments.len() - 1;
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let position = match self.find_batch(last, offset, Access::Wait).map_err(ReadFault::into_storage)? {
             Some(location) => location.position,
             None => self.segments[last].size,
@@ -200,7 +201,8 @@ impl Log {
         }
         self.check_usable()?;
         self.defer_if_nonblocking(DeferredWork::SyncTruncation)?;
-        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let disk = Arc::clone(&self.disk);
+        let dir = Arc::clone(&self.dir);
         let synced = self.active_mut().file(&*disk, &dir)?.sync_data();
         // Never retry a failed sync: the retry would succeed even though the data was lost.
         self.has_failed |= synced.is_err();

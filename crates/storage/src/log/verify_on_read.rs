@@ -96,7 +96,8 @@ impl VerifiedRanges {
             if !is_apart {
                 range.from = range.from.min(other.from);
                 if other.to > range.to {
-                    (range.to, range.next) = (other.to, other.next);
+                    range.to = other.to;
+                    range.next = other.next;
                 }
             }
             is_apart
@@ -143,9 +144,12 @@ impl BatchVerification {
     ///
     /// Errors: the disk fails, or a batch is corrupt. The batches before a corrupt one count as verified.
     pub(super) fn run(&self) -> Result<(), StorageError> {
-        let (mut headers, mut bytes) = (vec![0; SCAN_SIZE], vec![0; CHUNK_SIZE]);
+        let mut headers = vec![0; SCAN_SIZE];
+        let mut bytes = vec![0; CHUNK_SIZE];
         let mut reader = HeaderReader::new(&self.file, self.size, Access::Wait, &mut headers);
-        let (mut position, mut expected, mut epoch) = (self.from, self.expected, self.epoch);
+        let mut position = self.from;
+        let mut expected = self.expected;
+        let mut epoch = self.epoch;
         let mut previous: Option<Previous> = None;
         let to = self.to.max(self.from.saturating_add(VERIFY_SIZE_MIN));
         // A batch counts as verified only once the next one is, because the next header reveals errors in the
@@ -154,7 +158,8 @@ impl BatchVerification {
             |to, offset, epoch| VerifiedRange { from: self.from, to, next: Some(Next { offset, epoch }) };
         let mut good = good_to(self.from, expected, epoch);
         while position < self.size && good.to < to {
-            let (base_offset, end) = (self.base_offset, self.end);
+            let base_offset = self.base_offset;
+            let end = self.end;
             let bounds = BatchBounds { base_offset, expected, end, epoch, checks_crc: true };
             match check_batch(&mut reader, position, &bounds, &mut bytes)? {
                 Ok(header) => {
@@ -200,8 +205,8 @@ impl Segment {
 
     /// Marks evicted bytes, and a margin around them, as unverified.
     fn invalidate_around(&mut self, from: u32, to: u32) {
-        let (from, to) =
-            (from.saturating_sub(MARGIN_BEFORE_MISS), to.saturating_add(MARGIN_AFTER_MISS).min(self.size));
+        let from = from.saturating_sub(MARGIN_BEFORE_MISS);
+        let to = to.saturating_add(MARGIN_AFTER_MISS).min(self.size);
         let verified = self.verified.get_or_insert_default();
         verified.forget(from, to);
         if to > self.written_from {

@@ -124,7 +124,8 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<SnapshotEntry>, SnapshotError> {
         return Err(SnapshotError::Version(version));
     }
     let (stored, covered) = rest.split_first_chunk().ok_or(incomplete.clone())?;
-    let (stored, computed) = (u32::from_be_bytes(*stored), crc32c(covered));
+    let stored = u32::from_be_bytes(*stored);
+    let computed = crc32c(covered);
     if stored != computed {
         return Err(SnapshotError::Crc { stored, computed });
     }

@@ -144,7 +144,8 @@ fn batch_of_previous_leader_is_not_confused_with_new_one() {
     assert_eq!(wrapped.data(0, 0, 1), format!("@{}", 1i64 << 31));
     assert!(is_rejected(&mut wrapped, 0));
 
-    let (mut expired, mut evicted) = (after_leader_change(), after_leader_change());
+    let mut expired = after_leader_change();
+    let mut evicted = after_leader_change();
     expired.states.expire(Timestamp(100), 1);
     evicted.states.evict_oldest(1);
     for mut log in [expired, evicted] {

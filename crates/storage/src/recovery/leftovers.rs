@@ -103,7 +103,8 @@ fn end_offset(disk: &dyn Disk, path: &Path, base_offset: Offset) -> Result<Offse
     let size = u32::try_from(file.len()?).unwrap_or(u32::MAX);
     let mut buffer = vec![0; CHUNK_SIZE];
     let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
-    let (mut position, mut end) = (0, base_offset);
+    let mut position = 0;
+    let mut end = base_offset;
     while position < size {
         let Ok(header) = reader.at(position).map_err(ReadFault::into_storage)? else { break };
         end = end.max(header.next_offset());

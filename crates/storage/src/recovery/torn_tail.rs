@@ -138,7 +138,8 @@ pub(crate) fn is_lost_write(
 ) -> Result<bool, StorageError> {
     // A batch begins with the leading zeros of its base offset, so only a longer run is a hole.
     let hole_at_start_min = (expected.0.leading_zeros() as usize / 8 + 1).min(size_of::<Offset>());
-    let (mut start, to) = (u64::from(from), u64::from(to));
+    let mut start = u64::from(from);
+    let to = u64::from(to);
     let mut sector = [0; SECTOR as usize];
     while start < to {
         let end = (start / SECTOR + 1) * SECTOR;

@@ -120,7 +120,8 @@ impl Cache {
 
     pub fn evict_idle(&self) {
         let mut state = self.lock();
-        let (use_count, below) = (state.use_count, state.idle_below);
+        let use_count = state.use_count;
+        let below = state.idle_below;
         state.idle_below = use_count;
         while state.evict_oldest(below) {}
     }

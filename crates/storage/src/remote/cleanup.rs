@@ -78,7 +78,8 @@ impl ListedSegment {
 
 impl ListedPartition {
     fn new(dir: &str, objects: Vec<ObjectInfo>) -> Self {
-        let (mut segments, mut log_start_offsets) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let mut segments = BTreeMap::<_, Vec<_>>::new();
+        let mut log_start_offsets = Vec::new();
         for object in objects {
             let Some((digits, rest)) = object.key.strip_prefix(dir).and_then(|it| it.split_at_checked(20))
             else {

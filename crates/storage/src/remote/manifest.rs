@@ -149,7 +149,8 @@ pub(super) fn encode(
     };
     joined.extend(checksum(&joined, &segment_indexes));
     joined.extend(CHECKSUM_MAGIC);
-    let (RemotePartition { topic, id }, chunk_size) = (&segment.partition, BLOCK_SIZE as u32);
+    let RemotePartition { topic, id } = &segment.partition;
+    let chunk_size = BLOCK_SIZE as u32;
     let manifest = Manifest {
         version: "1".to_owned(),
         chunk_index: ChunkIndex::Fixed {
@@ -245,7 +246,8 @@ fn chunk_positions(text: &str, count: u32) -> Option<Vec<u64>> {
         return None;
     }
     let (base, width) = if count > 1 { (take(4)?, take(1)?) } else { (0, 0) };
-    let (mut positions, mut end) = (vec![0], 0);
+    let mut positions = vec![0];
+    let mut end = 0;
     for index in 1..=count {
         end += if index < count { base + take(width)? } else { take(4)? };
         positions.push(end);
@@ -318,7 +320,8 @@ impl RemoteStorage {
 
     /// Copies the objects of `source` to those of `copy`, which differs only in its id.
     pub fn copy_segment(&self, source: &RemoteSegment, copy: &RemoteSegment) -> Result<(), RemoteError> {
-        let (from, to) = (|suffix| source.key(&self.prefix, suffix), |suffix| copy.key(&self.prefix, suffix));
+        let from = |suffix| source.key(&self.prefix, suffix);
+        let to = |suffix| copy.key(&self.prefix, suffix);
         let mut manifest = Manifest::read(self, &from(MANIFEST))?;
         let chunks =
             manifest.compressed_chunks().map_err(|reason| RemoteError::corrupt(&from(MANIFEST), reason))?;
@@ -401,12 +404,15 @@ impl RemoteStorage {
         let Some((chunk_size, positions)) = &indexes.compressed else {
             return get(range.start.into()..range.end.into());
         };
-        let (first, end) = (range.start / chunk_size, range.end.div_ceil(*chunk_size));
+        let first = range.start / chunk_size;
+        let end = range.end.div_ceil(*chunk_size);
         let positions = &positions[first as usize..=end as usize];
-        let (chunks, mut plain) = (get(positions[0]..positions[positions.len() - 1])?, Vec::new());
+        let chunks = get(positions[0]..positions[positions.len() - 1])?;
+        let mut plain = Vec::new();
         for (index, bounds) in (first..).zip(positions.windows(2)) {
             let chunk = &chunks[(bounds[0] - positions[0]) as usize..(bounds[1] - positions[0]) as usize];
-            let (start, size) = (index * chunk_size, (*chunk_size).min(segment.size - index * chunk_size));
+            let start = index * chunk_size;
+            let size = (*chunk_size).min(segment.size - index * chunk_size);
             let chunk = decompress(Compression::Zstd, chunk, size as usize)
                 .map_err(|error| RemoteError::corrupt(&key, error))?;
             if chunk.len() != size as usize {

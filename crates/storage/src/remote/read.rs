@@ -109,9 +109,11 @@ impl RemoteRead {
         cursor: &mut Cursor<'_>,
         offsets: &Range<Offset>,
     ) -> Result<Option<Region>, RemoteError> {
-        let (from, end) = (self.request.offset.max(offsets.start), self.request.upper_bound.min(offsets.end));
+        let from = self.request.offset.max(offsets.start);
+        let end = self.request.upper_bound.min(offsets.end);
         let size_max = self.request.max_bytes.min(READ_SIZE_MAX) as usize;
-        let (mut bytes, mut read) = (Vec::new(), None::<Range<Offset>>);
+        let mut bytes = Vec::new();
+        let mut read = None::<Range<Offset>>;
         while let Some(header) = cursor.next {
             // An unverified header must not end a read that has no batch yet: the segment would be skipped.
             if read.is_some() && (bytes.len() + header.size_bytes() > size_max || header.last_offset() >= end)
@@ -154,7 +156,8 @@ impl RemoteRead {
     /// be in any segment from that of the range at `first` on, remote or local.
     fn aborted(&self, first: usize, to: Offset) -> Result<Vec<AbortedTransaction>, RemoteError> {
         let Some(local) = &self.locally_aborted else { return Ok(Vec::new()) };
-        let (from, mut found) = (self.request.offset, Vec::new());
+        let from = self.request.offset;
+        let mut found = Vec::new();
         let mut searched_to = from;
         for (index, range) in self.log.ranges().iter().enumerate().skip(first) {
             if searched_to >= self.local_start {
@@ -199,7 +202,8 @@ impl RemoteRead {
     /// Reserves the blocks after the cursor, across segments. A reader that has missed the cache may only
     /// have sought, so it gets one.
     fn read_ahead(&self, index: usize, cursor: &Cursor<'_>) -> Vec<ReadAhead> {
-        let (storage, block_size) = (&self.storage, self.storage.block_size);
+        let storage = &self.storage;
+        let block_size = self.storage.block_size;
         let remote = self.log.ranges()[index..].iter().take_while(|it| it.offsets.start < self.local_start);
         let blocks = remote.enumerate().flat_map(|(at, range)| {
             let first = if at == 0 { cursor.position / block_size + 1 } else { 0 };
@@ -297,8 +301,8 @@ impl RemoteSearch {
 
     /// Returns the largest timestamp of the records at `offsets`, all of whose batches are read.
     fn largest_in(&self, segment: &RemoteSegment, offsets: Range<Offset>) -> Result<Timestamp, RemoteError> {
-        let (mut cursor, largest) =
-            (Cursor::at(&self.storage, segment, offsets.start)?, Cell::new(Timestamp::NONE));
+        let mut cursor = Cursor::at(&self.storage, segment, offsets.start)?;
+        let largest = Cell::new(Timestamp::NONE);
         let track = |timestamp: Timestamp, offset| {
             if offsets.contains(&offset) {
                 largest.set(timestamp.max(largest.get()));
@@ -347,7 +351,8 @@ impl RemoteSearch {
 /// Returns the last entry of an index that satisfies `is_below`.
 fn floor<E: IndexEntry>(index: &[u8], is_below: impl Fn(&E) -> bool) -> Option<E> {
     let entry = |at: usize| E::decode(&index[at * E::SIZE..]);
-    let (mut low, mut high) = (0, index.len() / E::SIZE);
+    let mut low = 0;
+    let mut high = index.len() / E::SIZE;
     while low < high {
         let middle = low + (high - low) / 2;
         if is_below(&entry(middle)) { low = middle + 1 } else { high = middle }
@@ -430,7 +435,8 @@ impl<'a> Cursor<'a> {
         let indexes = storage.indexes(segment)?;
         let last_offset = |entry: &OffsetEntry| segment.start_offset.plus(entry.relative_offset.into());
         let entry = floor(&indexes.offsets, |entry: &OffsetEntry| last_offset(entry) <= offset);
-        let (position, next_offset) = (entry.map_or(0, |entry| entry.position), segment.start_offset);
+        let position = entry.map_or(0, |entry| entry.position);
+        let next_offset = segment.start_offset;
         let mut cursor = Self {
             storage,
             segment,
@@ -464,7 +470,8 @@ impl<'a> Cursor<'a> {
 
     /// Verifies and returns the batch at the cursor, which must not be at the end, and advances.
     fn take(&mut self) -> Result<Bytes, RemoteError> {
-        let (header, position) = (self.next.expect("the cursor has a batch"), self.position);
+        let header = self.next.expect("the cursor has a batch");
+        let position = self.position;
         let bytes = self.bytes(position, header.size_bytes())?;
         let has_valid_crc = match header {
             AnyHeader::Current(_) => BatchView::first_of(&bytes).is_ok_and(|it| it.verify_crc().is_ok()),
@@ -486,7 +493,9 @@ impl<'a> Cursor<'a> {
         if self.unconfirmed.is_some_and(|indexed| indexed < header.last_offset() || next.is_none()) {
             return Err(self.corrupt(position, "the offset index does not match it"));
         }
-        (self.position, self.next, self.next_offset) = (end, next, header.next_offset());
+        self.position = end;
+        self.next = next;
+        self.next_offset = header.next_offset();
         Ok(bytes)
     }
 
@@ -501,10 +510,12 @@ impl<'a> Cursor<'a> {
 
     /// Returns bytes within the segment. They are copied only if they span blocks.
     fn bytes(&mut self, position: u32, size: usize) -> Result<Bytes, RemoteError> {
-        let (block_size, mut joined) = (self.storage.block_size, Vec::new());
+        let block_size = self.storage.block_size;
+        let mut joined = Vec::new();
         while joined.len() < size {
             let at = position + joined.len() as u32;
-            let (index, start) = (at / block_size, (at % block_size) as usize);
+            let index = at / block_size;
+            let start = (at % block_size) as usize;
             let block = match &self.block {
                 Some((held, block)) if *held == index => block,
                 _ => {

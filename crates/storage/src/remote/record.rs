@@ -105,7 +105,8 @@ impl SegmentEvent {
     #[must_use]
     pub fn encode(&self, broker: BrokerId, now: Timestamp) -> Vec<u8> {
         let (partition, id, state) = self.target();
-        let (name, PartitionId { topic_id, partition }) = (partition.topic.to_string(), partition.id);
+        let name = partition.topic.to_string();
+        let PartitionId { topic_id, partition } = partition.id;
         let mut writer = Writer::new();
         match self {
             Self::Add(segment) => {

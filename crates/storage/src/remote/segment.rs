@@ -102,9 +102,12 @@ impl RemoteSegment {
 
 /// Returns the key prefix and the key in custom metadata, which is a section of tagged fields.
 fn custom_key(bytes: &[u8]) -> Result<(Option<String>, Option<String>), DecodeError> {
-    let (mut reader, mut prefix, mut key) = (Reader::new(bytes), None, None);
+    let mut reader = Reader::new(bytes);
+    let mut prefix = None;
+    let mut key = None;
     for _ in 0..reader.unsigned_varint()? {
-        let (tag, size) = (reader.unsigned_varint()?, reader.unsigned_varint()?);
+        let tag = reader.unsigned_varint()?;
+        let size = reader.unsigned_varint()?;
         let mut field = Reader::new(reader.raw(size as usize)?);
         field.set_flexible(true);
         match tag {

@@ -73,9 +73,11 @@ impl Tiered {
     }
 
     fn next_segment(&mut self) -> Option<Arc<RemoteSegment>> {
-        let (remote, id) = (self.remote_log(), Uuid::from_u128((self.segments.len() as u128 + 1) << 64));
+        let remote = self.remote_log();
+        let id = Uuid::from_u128((self.segments.len() as u128 + 1) << 64);
         let log = self.local.log();
-        let (from, end) = (remote.copied_end(log.local_log_start_offset()), log.log_end_offset());
+        let from = remote.copied_end(log.local_log_start_offset());
+        let end = log.log_end_offset();
         log.segment_to_copy((&partition(), id), from, end).unwrap().map(Arc::new)
     }
 
@@ -114,7 +116,8 @@ impl Tiered {
 
     /// Returns the job of a `read_committed` reader.
     fn job(&mut self, offsets: Range<i64>, max_bytes: u32) -> RemoteRead {
-        let (offset, upper_bound) = (Offset(offsets.start), Offset(offsets.end));
+        let offset = Offset(offsets.start);
+        let upper_bound = Offset(offsets.end);
         let local_start = self.local.log().local_log_start_offset();
         RemoteRead {
             storage: Arc::clone(&self.storage),
@@ -143,7 +146,8 @@ impl Tiered {
         offsets: Range<i64>,
         target: i64,
     ) -> Result<Option<crate::log::TimestampedOffset>, RemoteError> {
-        let (storage, offsets) = (Arc::clone(&self.storage), Offset(offsets.start)..Offset(offsets.end));
+        let storage = Arc::clone(&self.storage);
+        let offsets = Offset(offsets.start)..Offset(offsets.end);
         RemoteSearch { storage, log: self.remote_log(), offsets, target: Timestamp(target) }.run()
     }
 

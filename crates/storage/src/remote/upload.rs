@@ -73,7 +73,8 @@ impl SegmentUpload {
     /// Writes the segment's objects. The manifest is the last, so a segment that has one is complete. Blocks
     /// on the disk and on the store.
     pub fn run(self, storage: &RemoteStorage, broker: BrokerId, now: Timestamp) -> Result<(), UploadError> {
-        let (segment, (generation, current)) = (Arc::clone(&self.segment), self.generation.clone());
+        let segment = Arc::clone(&self.segment);
+        let (generation, current) = self.generation.clone();
         let copied = self.copy_batches(storage);
         // A truncation also makes the files look corrupt.
         if current.load(Ordering::SeqCst) != generation {
@@ -124,9 +125,11 @@ fn verify_and_index(
     segment: &RemoteSegment,
     file: &Arc<dyn DiskFile>,
 ) -> Result<(Vec<u8>, Vec<u8>), StorageError> {
-    let (mut headers, mut bytes) = (vec![0; SCAN_SIZE], vec![0; CHUNK_SIZE]);
+    let mut headers = vec![0; SCAN_SIZE];
+    let mut bytes = vec![0; CHUNK_SIZE];
     let mut reader = HeaderReader::new(file, segment.size, Access::Wait, &mut headers);
-    let (base_offset, end) = (segment.start_offset, segment.end_offset);
+    let base_offset = segment.start_offset;
+    let end = segment.end_offset;
     let mut bounds = BatchBounds { base_offset, expected: base_offset, end, epoch: None, checks_crc: true };
     let mut indexed = Segment::new(base_offset, Timestamp::NONE, 0);
     while indexed.size < segment.size {
@@ -138,12 +141,14 @@ fn verify_and_index(
         if !segment.allows_epoch_of(&header) {
             return Err(corrupt(&"its leader epoch differs from that in leader-epoch-checkpoint"));
         }
-        (bounds.expected, bounds.epoch) = (header.next_offset(), Some(batch_epoch(&header)));
+        bounds.expected = header.next_offset();
+        bounds.epoch = Some(batch_epoch(&header));
         indexed.on_batch_written(&header, INDEX_INTERVAL_BYTES);
     }
     indexed.index_max_timestamp();
     let indexes = indexed.indexes().expect("a new segment has its indexes in memory");
-    let (mut offsets, mut times) = (Vec::new(), Vec::new());
+    let mut offsets = Vec::new();
+    let mut times = Vec::new();
     indexes.offsets.tail().iter().for_each(|entry| entry.encode(&mut offsets));
     indexes.times.tail().iter().for_each(|entry| entry.encode(&mut times));
     Ok((offsets, times))

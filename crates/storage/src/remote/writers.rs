@@ -116,7 +116,8 @@ impl RemoteStorage {
     ///
     /// Errors: the store or the disk fails. A confirmed broker stays confirmed.
     pub fn renew(&self, owner: &Owner, writer: &Writer) -> Result<Renewal, RemoteError> {
-        let (dir, broker) = (self.writers_dir(owner), writer.broker);
+        let dir = self.writers_dir(owner);
+        let broker = writer.broker;
         let numbers = self.list_tokens(&dir, "")?;
         let own_numbers = numbers.get(&broker).map_or(&[][..], Vec::as_slice);
         let newest = own_numbers.last().map(|number| self.get_token(&dir, broker, *number)).transpose()?;

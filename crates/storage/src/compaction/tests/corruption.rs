@@ -72,9 +72,11 @@ proptest! {
         let mut header = *BatchView::first_of(&whole).unwrap().header();
         header.attributes = Attributes(attributes);
         header.last_offset_delta = last_offset_delta;
-        (header.base_timestamp, header.max_timestamp) = (Timestamp(timestamps.0), Timestamp(timestamps.1));
+        header.base_timestamp = Timestamp(timestamps.0);
+        header.max_timestamp = Timestamp(timestamps.1);
         header.producer_id = ProducerId(producer.0);
-        (header.producer_epoch, header.base_sequence) = (ProducerEpoch(producer.1), producer.2);
+        header.producer_epoch = ProducerEpoch(producer.1);
+        header.base_sequence = producer.2;
         header.record_count = record_count;
         header.seal(&records);
         let bytes = [&header.to_bytes()[..], &records].concat();
@@ -110,7 +112,8 @@ fn disk_fault_at_any_operation_loses_nothing() {
     let before = counting.disk.operations();
     counting.clean(0);
     let operations = counting.disk.operations() - before;
-    let (mut failed, mut passed) = (0, 0);
+    let mut failed = 0;
+    let mut passed = 0;
     for after in 0..operations {
         for kind in [FaultKind::Io { torn: 0 }, FaultKind::Full { torn: 7 }] {
             let mut log = make();

@@ -80,7 +80,8 @@ fn check_crash(disk: &SimulatedDisk, log: &Fixture, stage: &Stage, name: &str) {
     let leftovers: Vec<String> =
         found.names().into_iter().filter(|name| name.matches('.').count() > 1).collect();
     assert_eq!(leftovers, [""; 0], "{name}");
-    let (before, after) = (&stage.before, &stage.after);
+    let before = &stage.before;
+    let after = &stage.after;
     assert!(now.committed.iter().all(|record| before.committed.contains(record)), "{name}: {now:?}");
     assert!(after.committed.iter().all(|record| now.committed.contains(record)), "{name}: {now:?}");
     assert!(now.committed.is_sorted_by_key(|(offset, ..)| *offset), "{name}: {now:?}");
@@ -100,7 +101,8 @@ fn check_crash(disk: &SimulatedDisk, log: &Fixture, stage: &Stage, name: &str) {
 /// Alternately fills and compacts a log, and crashes at every operation of each round.
 fn check(name: &str, segment_bytes: u32, fill: impl Fn(&mut Fixture, usize), rounds: usize) {
     let mut log = Fixture::new(compacted(segment_bytes));
-    let (mut points, mut count) = (0, 0);
+    let mut points = 0;
+    let mut count = 0;
     for round in 0..rounds {
         fill(&mut log, round);
         log.roll();
@@ -139,7 +141,8 @@ fn check(name: &str, segment_bytes: u32, fill: impl Fn(&mut Fixture, usize), rou
 
 fn plain(log: &mut Fixture, round: usize) {
     for at in 0..6 {
-        let (key, value) = (format!("key {}", at * (round + 1) % 4), format!("value {round} {at}"));
+        let key = format!("key {}", at * (round + 1) % 4);
+        let value = format!("value {round} {at}");
         let is_tombstone = at == 5;
         log.append(&keyed(&[(&key, (!is_tombstone).then_some(&*value)), ("each", Some(&value))]));
         if at % 2 == 1 {
@@ -158,7 +161,8 @@ fn plain_rounds_survive_every_crash() {
 fn rounds_over_transactions_survive_every_crash() {
     let transactions = |log: &mut Fixture, round: usize| {
         let sequence = round as i32 * 3;
-        let (key, value) = (format!("key {round}"), format!("value {round}"));
+        let key = format!("key {round}");
+        let value = format!("value {round}");
         log.append(&in_transaction(1, sequence, &[("a", Some(&value)), (&key, Some("committed"))]));
         log.append(&of_producer(3, sequence, &[("idempotent", Some(&value))]));
         log.roll();

@@ -177,7 +177,8 @@ impl Model {
             }
         };
         self.log.log().mark_cleaned(&cleaned);
-        let (from, to) = (cleanable.first_dirty.0, cleaned.end_offset.0);
+        let from = cleanable.first_dirty.0;
+        let to = cleaned.end_offset.0;
         assert!(to > from && to <= cleanable.first_uncleanable.0);
         // Every segment that starts below the end of the round is filtered entirely.
         let bases: Vec<i64> = self.sources(&cleanable, to);
@@ -197,7 +198,8 @@ impl Model {
         for record in dirty.filter(|record| !self.batches[record.batch].is_aborted) {
             last.extend(record.key.clone().map(|key| (key, record.offset)));
         }
-        let (now, batches) = (self.now, &mut self.batches);
+        let now = self.now;
+        let batches = &mut self.batches;
         self.records.retain(|record| {
             let sent = &batches[record.batch];
             if record.offset >= filtered_end {

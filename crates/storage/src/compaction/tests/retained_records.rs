@@ -37,7 +37,8 @@ fn filtered_batch_keeps_offset_range_and_epoch() {
 fn retained_records_are_found_by_offset_and_time_after_restarts() {
     let mut log = Fixture::new(compacted(1 << 20));
     for at in 0..40_i64 {
-        let (key, value) = (format!("k{}", at % 7), at.to_string());
+        let key = format!("k{}", at % 7);
+        let value = at.to_string();
         log.append(&keyed_with(BatchOptions::default(), 1000 + at, &[(&key, Some(&value))]));
         if at % 10 == 9 {
             log.roll();

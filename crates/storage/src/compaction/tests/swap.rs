@@ -24,10 +24,12 @@ fn each_slice_resumes_after_previous_slice() {
         let cleanable = log.cleanable_stats(0).unwrap();
         log.log().plan_cleaning(&cleanable, OPTIONS, Timestamp(0)).unwrap()
     };
-    let (mut slices, mut bytes) = (0, 0);
+    let mut slices = 0;
+    let mut bytes = 0;
     loop {
         let (done, step) = cleaning.run(1);
-        (slices, bytes) = (slices + 1, bytes + done);
+        slices = slices + 1;
+        bytes = bytes + done;
         match step.unwrap() {
             CleaningStep::More(more) => cleaning = more,
             CleaningStep::Ready(ready) => {

@@ -90,7 +90,8 @@ impl Bytes {
         }
         let end = position + size as u64;
         for (at, piece) in self.written.range(..end).rev() {
-            let (from, to) = ((*at).max(position), (at + piece.len() as u64).min(end));
+            let from = (*at).max(position);
+            let to = (at + piece.len() as u64).min(end);
             if from >= to {
                 break;
             }

@@ -85,7 +85,8 @@ proptest! {
         before in prop::collection::vec(any_work(), 0..12),
         after in prop::collection::vec(any_work(), 0..20),
     ) {
-        let (disk, twin) = (SimulatedDisk::new(0), SimulatedDisk::new(0));
+        let disk = SimulatedDisk::new(0);
+        let twin = SimulatedDisk::new(0);
         for disk in [&disk, &twin] {
             disk.create_dir_all(Path::new("/a")).unwrap();
             disk.create_dir_all(Path::new("/b")).unwrap();

@@ -344,7 +344,8 @@ impl State {
         if bytes.is_empty() {
             return;
         }
-        let (at, now) = (self.faults.operations(), self.now);
+        let at = self.faults.operations();
+        let now = self.now;
         let position = usize::try_from(position).expect("the position fits `usize`");
         let file = self.file(inode);
         put(&mut file.current, position, bytes);
@@ -354,7 +355,8 @@ impl State {
     }
 
     pub(super) fn set_len(&mut self, inode: InodeId, size: u64) -> io::Result<()> {
-        let (at, now) = (self.faults.operations(), self.now);
+        let at = self.faults.operations();
+        let now = self.now;
         let size = usize::try_from(size).map_err(|_| io::ErrorKind::InvalidInput)?;
         let file = self.file(inode);
         if file.current.len() != size {

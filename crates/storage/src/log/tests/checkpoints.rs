@@ -112,7 +112,8 @@ fn corrupt_recovery_point_never_loses_synced_records() {
         log.append(&batch(0, &["torn", "by the crash"]));
         let path = log.path("00000000000000000040.log");
         log.disk.corrupt(&path, |bytes| bytes.truncate(bytes.len() - 3));
-        (log.open.recovery_point, log.open.log_start_offset) = (wrong, Offset(13));
+        log.open.recovery_point = wrong;
+        log.open.log_start_offset = Offset(13);
         log.reopen().unwrap();
         assert_eq!(log.log().log_end_offset(), Offset(40), "{wrong} is read");
         assert_eq!(log.records_from(13), expected, "{wrong} is read");
@@ -124,7 +125,8 @@ fn corrupt_cleaner_checkpoint_makes_whole_log_dirty() {
     let mut log = deleted_from();
     log.log().restore_cleaned_up_to(Offset(24));
     assert_eq!(log.log().cleaner_checkpoint(), Some(Offset(24)));
-    let (mut dirty, mut taken) = (0, 0);
+    let mut dirty = 0;
+    let mut taken = 0;
     for wrong in with_a_wrong_digit(&log, Offset(24)) {
         log.log().restore_cleaned_up_to(wrong);
         let is_base = log.log().segment_base_offsets().any(|base| base == wrong);

@@ -66,7 +66,8 @@ fn patch(log: &mut Fixture, mut source: Option<&mut Fixture>) {
         }
         patches.push(patch);
     }
-    (log.open.recovery_point, log.open.had_clean_shutdown) = (log.log().log_end_offset(), true);
+    log.open.recovery_point = log.log().log_end_offset();
+    log.open.had_clean_shutdown = true;
     log.log.take().unwrap().close_and_patch(patches).unwrap();
     assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
     assert_eq!(log.names().iter().find(|name| CorruptionMarker::parse(name).is_some()), None);
@@ -76,7 +77,8 @@ fn patch(log: &mut Fixture, mut source: Option<&mut Fixture>) {
 /// cover.
 #[test]
 fn flipped_bit_costs_only_its_batch_until_another_replica_provides_it() {
-    let (mut intact, size) = (written(), batch_size());
+    let mut intact = written();
+    let size = batch_size();
     let bytes = (0..7 * size).filter(|byte| !(12..16).contains(&(byte % size)));
     for (byte, is_crash) in bytes.flat_map(|byte| [(byte, false), (byte, true)]) {
         let mut log = written();
@@ -103,7 +105,8 @@ fn flipped_bit_costs_only_its_batch_until_another_replica_provides_it() {
 
 #[test]
 fn skipped_range_becomes_a_gap_and_survives_a_power_loss() {
-    let (mut log, size) = (written(), batch_size());
+    let mut log = written();
+    let size = batch_size();
     for (name, batch) in [(FIRST, 1), (FIRST, 3), (SECOND, 0)] {
         log.disk.corrupt(&log.path(name), |bytes| bytes[batch * size + 70] ^= 1);
     }
@@ -213,7 +216,8 @@ fn sole_replica_keeps_the_offsets_of_a_corrupt_last_batch() {
         log.restart_cleanly();
         log.disk.flip_bit(&log.path(SECOND), ((3 * size + byte) * 8 + byte % 7) as u64);
         log.disk.evict();
-        (log.open.recovery_point, log.open.had_clean_shutdown) = (Offset(16), !is_crash);
+        log.open.recovery_point = Offset(16);
+        log.open.had_clean_shutdown = !is_crash;
         log.reopen().unwrap();
         assert_eq!(unreadable(&mut log), [14, 15], "byte {byte}, after a crash: {is_crash}");
         assert_eq!(log.append(&batch(9, &["later"])), 16, "byte {byte}");
@@ -243,7 +247,8 @@ fn leader_epoch_checkpoint_decides_which_batch_has_the_wrong_epoch() {
         }
         log.disk.evict();
         if is_crash {
-            (log.open.recovery_point, log.open.had_clean_shutdown) = (Offset(2), false);
+            log.open.recovery_point = Offset(2);
+            log.open.had_clean_shutdown = false;
         }
         log.reopen().unwrap();
         log.log().find_corrupt_ranges(Offset(0)).unwrap();

@@ -55,7 +55,8 @@ fn configure(log: &mut Fixture, change: impl FnOnce(&mut LogConfig)) {
 
 /// Reads a part of the batch at `offset` as a `read_committed` fetch does.
 fn fetch(log: &mut Fixture, offset: i64) {
-    let (offset, upper_bound) = (Offset(offset), log.log().log_end_offset());
+    let offset = Offset(offset);
+    let upper_bound = log.log().log_end_offset();
     let request = ReadRequest { offset, upper_bound, max_bytes: 1, min_one_batch: true };
     let region = loop {
         match log.log().read_cached(&request).unwrap() {
@@ -117,7 +118,10 @@ fn seek_by_time_does_not_grow_with_segments() {
 fn retention_does_not_grow_with_retained_segments() {
     check(|log, run, end| {
         let size = log.log().size();
-        configure(log, |config| (config.retention_ms, config.retention_bytes) = (Some(100), Some(size)));
+        configure(log, |config| {
+            config.retention_ms = Some(100);
+            config.retention_bytes = Some(size);
+        });
         // Only the oldest segment has expired.
         let retained = log.log().delete_old_segments(Offset(end), Timestamp(103 + 3 * run)).unwrap();
         assert_eq!(retained.dropped.len(), 1);

@@ -63,7 +63,8 @@ fn truncation_is_refused_unless_it_removes_no_record() {
     let mut log = six_batches();
     log.flush();
     log.log().set_nonblocking(true);
-    let (names, _no_syncs) = (log.names(), log.disk.forbid_syncs());
+    let names = log.names();
+    let _no_syncs = log.disk.forbid_syncs();
     assert!(log.log().truncate_to(Offset(1), NOW).unwrap_err().is_would_block());
     assert!(log.log().truncate_fully_and_start_at(Offset(9), None, NOW).unwrap_err().is_would_block());
     assert!(log.log().truncate_to(Offset(6), NOW).unwrap().is_empty());
@@ -120,7 +121,8 @@ fn aborted_transaction_is_never_hidden_while_rebuild_of_its_index_is_deferred() 
 #[test]
 fn log_behind_closed_fence_is_not_created() {
     let log = six_batches();
-    let (fence, dir) = (LogFence::new(log.disk.shared()), log.path("../other-0"));
+    let fence = LogFence::new(log.disk.shared());
+    let dir = log.path("../other-0");
     fence.close();
     let operations = log.disk.operations();
     assert!(Log::open(fence.disk(), &dir, log.config, &log.open).is_err());

@@ -198,8 +198,9 @@ fn truncated_corruption_does_not_return_after_power_loss() {
     let mut log = three_segments_of(600);
     log.restart_cleanly();
     log.disk.corrupt(&log.path(LOG_12), |bytes| bytes[700] ^= 4);
-    (log.open.on_corruption, log.open.had_clean_shutdown, log.open.recovery_point) =
-        (OnCorruption::Truncate, false, Offset(16));
+    log.open.on_corruption = OnCorruption::Truncate;
+    log.open.had_clean_shutdown = false;
+    log.open.recovery_point = Offset(16);
     assert_eq!(log.reopen().unwrap().corruption.map(|corruption| corruption.offset), Some(Offset(14)));
     assert!(log.names().contains(&crate::layout::truncation_marker_name(Offset(14))));
     log.disk.crash(crate::io::simulated::CrashMode::LoseUnsynced);
@@ -211,7 +212,8 @@ fn truncated_corruption_does_not_return_after_power_loss() {
 fn flipped_bit_in_last_batch_is_detected_or_harmless() {
     let size = three_segments().disk.contents(&three_segments().path(LOG_12)).unwrap().len() as u64;
     let first = size / 3 * 2;
-    let (mut torn, mut outside) = (0, 0);
+    let mut torn = 0;
+    let mut outside = 0;
     let mut log = three_segments();
     let path = log.path(LOG_12);
     let good = log.disk.contents(&path).unwrap();
@@ -242,7 +244,8 @@ fn flipped_bit_in_middle_batch_is_corruption_or_outside_crc() {
     let path = log.path(LOG_0);
     let good = log.disk.contents(&path).unwrap();
     let size = good.len() as u64 / 3;
-    let (mut corrupt, mut outside) = (0, 0);
+    let mut corrupt = 0;
+    let mut outside = 0;
     for bit in size * 8..2 * size * 8 {
         log.disk.corrupt(&path, |bytes| bytes.clone_from(&good));
         log.disk.flip_bit(&path, bit);
@@ -388,7 +391,8 @@ fn everything(log: &mut Fixture) -> String {
     };
     let times: Vec<_> = [0, 1, 100, 150, 300, 301].into_iter().map(&mut found).collect();
     let max = log.log().offset_of_max_timestamp().unwrap().run().unwrap();
-    let (epochs, producers) = (log.log().leader_epochs().to_vec(), log.log().producers());
+    let epochs = log.log().leader_epochs().to_vec();
+    let producers = log.log().producers();
     let stable = log.log().last_stable_offset(end);
     let topic_id = log.log().topic_id();
     format!(

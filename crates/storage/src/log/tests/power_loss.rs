@@ -86,7 +86,8 @@ fn truncated_tail_does_not_return_after_kill_and_roll() {
     let path = log.path("00000000000000000000.log");
     drop(log.log().truncate_to(Offset(2), at(0).wall).unwrap());
     let truncated = log.disk.contents(&path);
-    (log.open.had_clean_shutdown, log.open.recovery_point) = (false, Offset(8));
+    log.open.had_clean_shutdown = false;
+    log.open.recovery_point = Offset(8);
     log.reopen().unwrap();
     log.log().roll(at(0).wall).unwrap();
     log.disk.crash(CrashMode::LoseUnsynced);
@@ -135,7 +136,8 @@ fn transaction_index_entry_beyond_log_end_is_discarded() {
     let mut log = with_open_transaction();
     let file = log.disk.open(&index, OpenMode::Create).unwrap();
     file.write_at(&[IoSlice::new(&aborted.disk.contents(&index).unwrap())], 0).unwrap();
-    (log.open.had_clean_shutdown, log.open.recovery_point) = (false, Offset(2));
+    log.open.had_clean_shutdown = false;
+    log.open.recovery_point = Offset(2);
     log.reopen().unwrap();
     log.mark(&marker(1, 0, TransactionResult::Commit));
     assert_eq!(log.log().aborted_transactions(Offset(0), Offset(3)).unwrap(), []);
@@ -149,7 +151,8 @@ fn transaction_index_of_log_that_lost_all_batches_is_discarded() {
     log.restart_cleanly();
     log.disk.corrupt(&log.path(LOG_0), Vec::clear);
     log.disk.remove_file(&log.path("00000000000000000003.snapshot")).unwrap();
-    (log.open.had_clean_shutdown, log.open.recovery_point) = (false, Offset::ZERO);
+    log.open.had_clean_shutdown = false;
+    log.open.recovery_point = Offset::ZERO;
     log.reopen().unwrap();
     log.append(&transactional(1, 0, 0, 2));
     log.mark(&marker(1, 0, TransactionResult::Commit));

@@ -45,7 +45,8 @@ fn truncation_ends_at_batch_boundary() {
 
 #[test]
 fn log_with_later_epoch_is_newer_than_longer_log() {
-    let (mut old, mut log) = (nine_batches(), nine_batches());
+    let mut old = nine_batches();
+    let mut log = nine_batches();
     assert!(!log.log().is_newer_than(old.log()), "they are equal");
     let _ = log.log().truncate_to(Offset(12), at(0).wall).unwrap();
     assert!(old.log().is_newer_than(log.log()));

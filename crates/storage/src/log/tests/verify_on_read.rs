@@ -64,7 +64,8 @@ fn flipped_bit_is_never_served() {
         for bit in (0..good.len() as u64 * 8).filter(|bit| !is_unknown(*bit)) {
             log.disk.flip_bit(&path, bit);
             log.disk.evict();
-            let (mut offset, mut errors) = (first, 0);
+            let mut offset = first;
+            let mut errors = 0;
             while offset < first + 8 {
                 match fetch(&mut log, offset, 150) {
                     Ok(bytes) => {
@@ -120,8 +121,9 @@ fn only_data_near_evicted_page_is_verified_again() {
         log.append(&batch(index, &["the last ones are known without a look"]));
     }
     let path = log.path("00000000000000000000.log");
-    let (mut cold, mut request) =
-        (0, ReadRequest { offset: Offset(0), upper_bound: Offset(40), max_bytes: 1, min_one_batch: true });
+    let mut cold = 0;
+    let mut request =
+        ReadRequest { offset: Offset(0), upper_bound: Offset(40), max_bytes: 1, min_one_batch: true };
     log.disk.evict();
     let mut read_all = |log: &mut Fixture| {
         for offset in 0..40 {
@@ -146,14 +148,16 @@ fn only_data_near_evicted_page_is_verified_again() {
 fn read_succeeds_despite_many_evicted_pages() {
     let mut log = Fixture::new(small_segments(128 << 20));
     let value = "x".repeat(400_000);
-    let (batches, apart) = (160, 8);
+    let batches = 160;
+    let apart = 8;
     for index in 0..batches {
         log.append(&batch(index, &[&value]));
     }
     for index in batches..batches + 100 {
         log.append(&batch(index, &["the last ones are known without a look"]));
     }
-    let (path, size) = (log.path("00000000000000000000.log"), batch(0, &[&value]).len() as u64);
+    let path = log.path("00000000000000000000.log");
+    let size = batch(0, &[&value]).len() as u64;
     for number in (apart..batches as u64).step_by(apart as usize) {
         log.disk.evict_page(&path, number * size + (256 << 10));
     }

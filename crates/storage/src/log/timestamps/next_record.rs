@@ -86,7 +86,8 @@ impl NextRecordLookup {
         let mut candidates = VecDeque::<(Option<ProducerId>, NextRecord)>::new();
         let first_or =
             |candidates: &VecDeque<(_, NextRecord)>, other| candidates.front().map_or(other, |it| it.1);
-        let (mut buffer, mut batch_count) = (vec![0; BUFFER_SIZE], 0);
+        let mut buffer = vec![0; BUFFER_SIZE];
+        let mut batch_count = 0;
         for segment in &self.files.segments {
             let Some(file) = self.files.open(segment, FileKind::Log)? else { return Ok(NextRecord::Unknown) };
             let is_first = segment.base_offset < offset;
@@ -130,7 +131,8 @@ impl NextRecordLookup {
 fn first_record(header: &AnyHeader, offset: Offset) -> NextRecord {
     let AnyHeader::Current(batch) = header else { return NextRecord::At(offset, header.max_timestamp()) };
     let offset = offset.max(batch.base_offset);
-    let (first, last) = (batch.base_timestamp.0, batch.max_timestamp.0);
+    let first = batch.base_timestamp.0;
+    let last = batch.max_timestamp.0;
     if batch.log_append_time().is_some() || batch.attributes.has_delete_horizon() || first < 0 {
         return NextRecord::At(offset, batch.max_timestamp);
     }

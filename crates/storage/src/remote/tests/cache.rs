@@ -38,8 +38,10 @@ fn blocks_are_evicted_after_one_idle_period() {
 #[allow(clippy::disallowed_methods)]
 #[test]
 fn concurrent_readers_share_one_download() {
-    let (cache, barrier) = (Cache::new(4000), Barrier::new(4));
-    let (readers, downloads) = (AtomicU32::new(0), AtomicU32::new(0));
+    let cache = Cache::new(4000);
+    let barrier = Barrier::new(4);
+    let readers = AtomicU32::new(0);
+    let downloads = AtomicU32::new(0);
     let download = || {
         downloads.fetch_add(1, Ordering::SeqCst);
         while readers.load(Ordering::SeqCst) < 4 {

@@ -40,7 +40,8 @@ fn flipped_bit_in_any_object_never_gives_wrong_or_skipped_records() {
     let expected = results(&mut log);
     assert!(expected.iter().all(Result::is_ok));
     for suffix in [LOG, INDEXES, MANIFEST] {
-        let (key, original) = (log.key(0, suffix), log.object(0, suffix));
+        let key = log.key(0, suffix);
+        let original = log.object(0, suffix);
         // The inside of the large value is all alike.
         let is_filler = |at: usize| original[at..].starts_with(b"vvvv");
         for (at, bytes) in flipped(&original).filter(|(at, _)| !is_filler(*at)) {
@@ -59,7 +60,8 @@ fn flipped_bit_in_any_object_never_gives_wrong_or_skipped_records() {
 fn missing_or_truncated_object_fails_only_its_segment_until_it_is_restored() {
     for suffix in [LOG, INDEXES, MANIFEST] {
         let mut log = small_log();
-        let (key, original) = (log.key(0, suffix), log.object(0, suffix));
+        let key = log.key(0, suffix);
+        let original = log.object(0, suffix);
         let half = original[..original.len() / 2].to_vec();
         for (bytes, kind) in [(None, RemoteErrorKind::Missing), (Some(half.into()), RemoteErrorKind::Corrupt)]
         {
@@ -76,7 +78,8 @@ fn missing_or_truncated_object_fails_only_its_segment_until_it_is_restored() {
 #[test]
 fn read_ends_before_corrupt_batch_and_repair_takes_effect() {
     let mut log = small_log();
-    let (key, original) = (log.key(0, LOG), log.object(0, LOG));
+    let key = log.key(0, LOG);
+    let original = log.object(0, LOG);
     let mut corrupt = original.clone();
     corrupt[1000] ^= 1;
     log.store.set(&key, Some(corrupt.into()));
@@ -148,7 +151,8 @@ fn missing_or_corrupt_producer_snapshot_is_rebuilt() {
     let expected = Tiered::with_three_segments().offload().store.objects();
     for is_missing in [true, false] {
         let mut log = Tiered::with_three_segments();
-        let (path, segment) = (log.local.path("00000000000000000004.snapshot"), log.next_segment().unwrap());
+        let path = log.local.path("00000000000000000004.snapshot");
+        let segment = log.next_segment().unwrap();
         if is_missing {
             assert!(log.local.disk.remove_file(&path).unwrap());
         } else {

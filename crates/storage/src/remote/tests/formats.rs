@@ -28,7 +28,8 @@ fn set_manifest(log: &mut Tiered, manifest: &Value) {
 
 /// Replaces the first segment's objects with those of a plug-in that compresses chunks.
 fn compress_chunks(log: &mut Tiered, chunk_size: usize) {
-    let (plain, indexes) = (log.object(0, LOG), log.object(0, INDEXES));
+    let plain = log.object(0, LOG);
+    let indexes = log.object(0, INDEXES);
     let chunks: Vec<_> = plain.chunks(chunk_size).map(|it| compress(Compression::Zstd, None, it)).collect();
     let (last, others) = chunks.split_last().unwrap();
     let mut sizes = (chunks.len() as u32).to_be_bytes().to_vec();
@@ -99,10 +100,12 @@ fn mutated_record_is_rejected_or_usable() {
 fn objects_have_layout_of_plug_in() {
     let mut log = Tiered::with_three_segments();
     let file = |log: &Tiered, name| log.local.disk.contents(&log.local.path(name)).unwrap();
-    let (batches, snapshot) =
-        (file(&log, "00000000000000000000.log"), file(&log, "00000000000000000004.snapshot"));
+    let batches = file(&log, "00000000000000000000.log");
+    let snapshot = file(&log, "00000000000000000004.snapshot");
     log.copy_all();
-    let (id, size, epochs_at) = (log.segments[0].id, batches.len(), 12 + snapshot.len());
+    let id = log.segments[0].id;
+    let size = batches.len();
+    let epochs_at = 12 + snapshot.len();
     assert_eq!(log.key(0, LOG), format!("prefix/orders-{TOPIC_ID}/0/00000000000000000000-{id}.log"));
     assert_eq!(log.object(0, LOG), batches);
     let time_index = [&1_i64.to_be_bytes()[..], &3_i32.to_be_bytes()].concat();
@@ -153,7 +156,8 @@ fn mutated_objects_of_compressed_segment_never_give_wrong_records() {
     let expected = records(&log.read(0..14, 1).unwrap().0);
     compress_chunks(&mut log, 64);
     for suffix in [LOG, INDEXES, MANIFEST] {
-        let (key, original) = (log.key(0, suffix), log.object(0, suffix));
+        let key = log.key(0, suffix);
+        let original = log.object(0, suffix);
         for (at, bytes) in flipped(&original) {
             log.store.set(&key, Some(bytes.into()));
             log.set_block_size(1000);

@@ -17,7 +17,8 @@ fn set_config(log: &mut Fixture, config: LogConfig) {
 fn lose_power(log: &mut Fixture) {
     log.log = None;
     log.disk.crash(CrashMode::LoseUnsynced);
-    (log.open.log_start_offset, log.open.had_clean_shutdown) = (Offset::ZERO, false);
+    log.open.log_start_offset = Offset::ZERO;
+    log.open.had_clean_shutdown = false;
     log.reopen().unwrap();
 }
 

@@ -9,7 +9,8 @@ fn owner(cluster_id: &str, metadata_topic_id: &str) -> Owner {
 
 #[test]
 fn prefix_belongs_to_first_cluster_until_it_is_taken_over() {
-    let (storage, first) = (Tiered::new().storage, owner("a", "x"));
+    let storage = Tiered::new().storage;
+    let first = owner("a", "x");
     assert_eq!(storage.owner(), Ok(None));
     assert_eq!([storage.claim(&first), storage.claim(&first)], [Ok(()), Ok(())]);
     for (other, reason) in [(owner("b", "x"), "cluster a"), (owner("a", "y"), "the same id")] {
@@ -29,7 +30,8 @@ fn unreadable_owner_is_not_replaced() {
 
 #[test]
 fn backup_with_highest_number_counts_and_three_are_kept() {
-    let (Tiered { storage, store, .. }, own) = (Tiered::new(), owner("a", "x"));
+    let Tiered { storage, store, .. } = Tiered::new();
+    let own = owner("a", "x");
     let cluster = |timestamp_ms| ClusterBackup { timestamp_ms, ..ClusterBackup::default() };
     let offsets = |timestamp_ms| OffsetsBackup { timestamp_ms, ..OffsetsBackup::default() };
     for number in [8, 9, 10, 11, 2] {

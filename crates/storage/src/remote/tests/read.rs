@@ -6,14 +6,17 @@ use super::*;
 
 /// Returns a log of five segments with unordered timestamps, and transactions that span segments.
 fn random_log(seed: u64) -> Tiered {
-    let (mut log, mut random) = (Tiered::new(), Random::new(seed));
-    let (mut sequences, mut is_open) = ([0; 4], [false; 4]);
+    let mut log = Tiered::new();
+    let mut random = Random::new(seed);
+    let mut sequences = [0; 4];
+    let mut is_open = [false; 4];
     for step in 0..60 {
         if step % 12 == 0 {
             log.roll();
         }
         log.local.epoch = step / 17;
-        let (at, count) = (random.below(4), 1 + random.below(3));
+        let at = random.below(4);
+        let count = 1 + random.below(3);
         if random.below(2) == 0 {
             let value = "v".repeat(random.below(1500));
             log.local.append(&batch(i64::from(step) + random.below(20) as i64, &vec![&*value; count]));
@@ -22,7 +25,8 @@ fn random_log(seed: u64) -> Tiered {
             is_open[at] = false;
         } else {
             log.local.append(&transactional(at as i64, 0, sequences[at], count));
-            (sequences[at], is_open[at]) = (sequences[at] + count as i32, true);
+            sequences[at] = sequences[at] + count as i32;
+            is_open[at] = true;
         }
     }
     log
@@ -31,7 +35,8 @@ fn random_log(seed: u64) -> Tiered {
 #[test]
 fn read_at_every_offset_equals_local_read() {
     for (seed, block_size) in [(1, 61), (2, 500), (3, 4096), (4, 1 << 16)] {
-        let (mut local, mut remote) = (random_log(seed).local, random_log(seed).offload());
+        let mut local = random_log(seed).local;
+        let mut remote = random_log(seed).offload();
         remote.set_block_size(block_size);
         let (_, local_start, end, _) = state(&mut remote.local);
         assert_eq!(remote.segments.len(), 4);
@@ -60,7 +65,8 @@ fn read_at_every_offset_equals_local_read() {
 #[test]
 fn search_for_every_timestamp_equals_local_search() {
     for (seed, start) in [(1, 0), (2, 7), (3, 40)] {
-        let (mut local, mut remote) = (random_log(seed).local, random_log(seed).offload());
+        let mut local = random_log(seed).local;
+        let mut remote = random_log(seed).offload();
         let local_start = state(&mut remote.local).1;
         local.log().advance_log_start_offset(Offset(start));
         for target in 0..85 {
@@ -107,8 +113,10 @@ fn read_ends_at_the_local_log_whose_aborts_it_does_not_know() {
         log.local.mark(&marker(1, 0, Abort));
         log.offload()
     };
-    let (leader, mut follower) = (write(2), write(1));
-    (follower.segments, follower.storage) = (leader.segments, leader.storage);
+    let leader = write(2);
+    let mut follower = write(1);
+    follower.segments = leader.segments;
+    follower.storage = leader.storage;
     let (bytes, aborted) = follower.read(0..3, u32::MAX).unwrap();
     assert_eq!((batches(&bytes).count(), aborted), (1, vec![]));
 }

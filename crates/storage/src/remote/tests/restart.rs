@@ -18,8 +18,9 @@ fn check_crashes(log: &Fixture, mut check: impl FnMut(&mut Fixture, &str)) {
     for fork in log.disk.take_forks() {
         for (torn, mode, seed) in crashes(&fork) {
             let name = format!("operation {}, {torn} bytes, {mode:?}, seed {seed}", fork.operation);
-            let (disk, config, open) =
-                (fork.crash(torn, mode, seed), Arc::clone(&log.config), log.open.clone());
+            let disk = fork.crash(torn, mode, seed);
+            let config = Arc::clone(&log.config);
+            let open = log.open.clone();
             let mut log = Fixture { disk, config, log: None, open, epoch: 9 };
             log.reopen().expect(&name);
             check(&mut log, &name);
