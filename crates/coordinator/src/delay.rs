@@ -264,8 +264,8 @@ impl Scheduler {
     /// Returns the next transaction, if there is work at `now`.
     pub fn take_release(&mut self, now: Timestamp) -> Option<Release> {
         self.next_release().filter(|at| *at <= now)?;
-        let (mut records, mut size) =
-            (std::mem::take(&mut self.overdue), std::mem::take(&mut self.held_size));
+        let mut records = std::mem::take(&mut self.overdue);
+        let mut size = std::mem::take(&mut self.held_size);
         records.sort_by_key(|(rank, _)| *rank);
         let limit = self.first_uncached().map(|(rank, _)| rank);
         while size < self.settings.block_size
@@ -278,13 +278,15 @@ impl Scheduler {
             let block = self.block_of(rank.offset);
             block.pending_count -= 1;
             block.pending_size -= record.size();
-            (self.cache_size, size) = (self.cache_size - record.size(), size + record.size());
+            self.cache_size = self.cache_size - record.size();
+            size = size + record.size();
             self.checkpoint.released = rank;
             records.push((rank, record));
         }
         self.drop_released_blocks();
         self.checkpoint.advance(self.first_needed(), self.position);
-        (self.checkpoint_at, self.needs_checkpoint) = (now, false);
+        self.checkpoint_at = now;
+        self.needs_checkpoint = false;
         let mut release = Release {
             due: Vec::new(),
             forwarded: Vec::new(),
@@ -344,8 +346,8 @@ impl Scheduler {
     /// Returns `true` if the cache is half empty, or holds records that are due much later than `rank`.
     fn is_worth_caching(&self, rank: Rank, now: Timestamp) -> bool {
         self.cache.last_key_value().is_none_or(|(last, _)| {
-            let (ahead_ms, behind_ms) =
-                (rank.due.0.saturating_sub(now.0), last.due.0.saturating_sub(rank.due.0));
+            let ahead_ms = rank.due.0.saturating_sub(now.0);
+            let behind_ms = last.due.0.saturating_sub(rank.due.0);
             let has_space = self.cache_size + self.settings.block_size <= self.settings.cache_size_max / 2;
             has_space || behind_ms > ahead_ms.max(0) / 2
         })
@@ -386,7 +388,8 @@ impl Scheduler {
         })?;
         let Some(read) = read else { return Ok(false) };
         let block = self.block_of(first);
-        (block.end, block.size) = (read.end, block.size + read.size);
+        block.end = read.end;
+        block.size = block.size + read.size;
         self.position = (read.end, read.leader_epoch);
         Ok(true)
     }
@@ -410,7 +413,8 @@ impl Scheduler {
             }
         })?;
         let Some(read) = read else { return Ok(false) };
-        let (count, size) = (records.len() as u64, records.iter().map(|(_, it)| it.size()).sum::<usize>());
+        let count = records.len() as u64;
+        let size = records.iter().map(|(_, it)| it.size()).sum::<usize>();
         if read.end < old.end {
             let pending_count = old.pending_count.saturating_sub(count);
             let pending_size = old.pending_size.saturating_sub(size);
@@ -443,7 +447,8 @@ impl Scheduler {
 
     /// Counts a pending record in its block, and caches it if it is among the first.
     fn add_pending(&mut self, rank: Rank, record: PendingRecord, now: Timestamp) {
-        let (block, size) = (self.block_of(rank.offset), record.size());
+        let block = self.block_of(rank.offset);
+        let size = record.size();
         block.pending_count += 1;
         block.pending_size += size;
         block.last_due = block.last_due.max(rank.due);

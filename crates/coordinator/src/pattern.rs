@@ -168,8 +168,10 @@ impl Matcher<'_> {
     /// Advances every thread over `input`. At the end of the string only a thread that has matched survives.
     fn step(&mut self, (threads, before): &State, input: Option<char>) -> Result<State, TooManySteps> {
         let Pattern { program, classes } = self.pattern;
-        let (after, folded) = (Neighbor::of(input), input.map(fold));
-        let (mut stack, mut next) = (threads.to_vec(), Vec::new());
+        let after = Neighbor::of(input);
+        let folded = input.map(fold);
+        let mut stack = threads.to_vec();
+        let mut next = Vec::new();
         self.generation += 1;
         self.spend(4 * CACHE_ENTRY_SIZE)?;
         while let Some(at) = stack.pop() {

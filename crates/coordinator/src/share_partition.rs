@@ -179,7 +179,8 @@ impl SharePartition {
             summaries: Summaries::default(),
             events: RecordEvents::default(),
         };
-        let (mut next, mut gap) = (start_offset, None);
+        let mut next = start_offset;
+        let mut gap = None;
         for batch in &state.batches {
             let StateBatch { first_offset: first, last_offset: last, .. } = *batch;
             let delivery_state = RecordState::stored(batch, &limits);

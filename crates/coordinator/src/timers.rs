@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn timer_fires_at_deadline_and_stops() {
-        let (mut timers, mut timer) = (Timers::default(), Timer::default());
+        let mut timers = Timers::default();
+        let mut timer = Timer::default();
         timers.arm(&mut timer, at(100), 50, || "scan");
         assert_eq!(timers.next(), at(150));
         assert_eq!(due(&mut timers, &mut timer, 149), []);
@@ -159,7 +160,8 @@ mod tests {
 
     #[test]
     fn later_deadline_keeps_entry_until_popped() {
-        let (mut timers, mut timer) = (Timers::default(), Timer::default());
+        let mut timers = Timers::default();
+        let mut timer = Timer::default();
         timers.arm(&mut timer, at(0), 100, || "scan");
         for ms in 1..=90 {
             timers.arm(&mut timer, at(ms), 100, || unreachable!("the existing entry is reused"));
@@ -171,7 +173,8 @@ mod tests {
 
     #[test]
     fn earlier_deadline_moves_entry() {
-        let (mut timers, mut timer) = (Timers::default(), Timer::default());
+        let mut timers = Timers::default();
+        let mut timer = Timer::default();
         timers.arm(&mut timer, at(0), 300_000, || "scan");
         timers.arm(&mut timer, at(0), 10_000, || "scan");
         assert_eq!(timers.len(), 1);
@@ -180,7 +183,8 @@ mod tests {
 
     #[test]
     fn canceled_timer_never_fires() {
-        let (mut timers, mut timer) = (Timers::default(), Timer::default());
+        let mut timers = Timers::default();
+        let mut timer = Timer::default();
         timers.arm(&mut timer, at(0), 100, || "scan");
         timers.cancel(&mut timer);
         assert_eq!(timers.len(), 0);
@@ -189,7 +193,8 @@ mod tests {
 
     #[test]
     fn entry_of_previous_owner_does_not_fire() {
-        let (mut timers, mut new) = (Timers::default(), Timer::default());
+        let mut timers = Timers::default();
+        let mut new = Timer::default();
         timers.arm(&mut Timer::default(), at(0), 100, || "scan");
         timers.arm(&mut new, at(0), 100, || "scan");
         assert_eq!(due(&mut timers, &mut new, 100), [false, true]);

@@ -68,7 +68,8 @@ impl Checkpoint {
         let (head, earlier) = metadata.strip_prefix(&format!("{VERSION} {topic_id}"))?.split_once(';')?;
         let numbers =
             |text: &str| -> Option<Vec<i64>> { text.split_whitespace().map(|it| it.parse().ok()).collect() };
-        let (head, earlier) = (numbers(head)?, numbers(earlier)?);
+        let head = numbers(head)?;
+        let earlier = numbers(earlier)?;
         let [own_start, scanned_end, due, offset, defaults @ ..] = &head[..] else { return None };
         let rank = |due, offset| Rank { due: Timestamp(due), offset: Offset(offset) };
         (*own_start == start.0 && start.0 <= *scanned_end).then(|| Self {
@@ -140,7 +141,9 @@ impl Checkpoint {
     pub(super) fn advance(&mut self, start: Offset, (scanned_end, leader_epoch): (Offset, LeaderEpoch)) {
         assert!(start >= self.start, "the start of a delay checkpoint decreased: {} -> {start}", self.start);
         assert!(scanned_end >= self.scanned_end);
-        (self.start, self.scanned_end, self.leader_epoch) = (start, scanned_end, leader_epoch);
+        self.start = start;
+        self.scanned_end = scanned_end;
+        self.leader_epoch = leader_epoch;
         self.earlier_ranks.retain(|(end, rank)| *end > start && *rank > self.released);
         let passed = self.defaults.partition_point(|(from, _)| *from <= start);
         self.defaults.drain(..passed.saturating_sub(1));

@@ -42,13 +42,16 @@ pub(super) fn visit_committed(
     let aborted = data.aborted_transactions.iter().flatten();
     let mut upcoming: BTreeSet<(i64, i64)> =
         aborted.map(|it| (it.first_offset, it.producer_id)).collect_set();
-    let (mut aborting, mut visited, mut size) = (BTreeSet::new(), None, 0);
+    let mut aborting = BTreeSet::new();
+    let mut visited = None;
+    let mut size = 0;
     for (header, batch) in complete_batches(data.records.as_deref().unwrap_or_default()) {
         if size >= size_max || header.base_offset().is_some_and(|first| first >= range.end) {
             break;
         }
         let corrupt = CorruptBatch(header.last_offset());
-        let (mut is_aborted, mut leader_epoch) = (false, LeaderEpoch::UNKNOWN);
+        let mut is_aborted = false;
+        let mut leader_epoch = LeaderEpoch::UNKNOWN;
         if let AnyHeader::Current(header) = &header {
             BatchView::first_of(batch).ok().and_then(|view| view.verify_crc().ok()).ok_or(corrupt)?;
             while let Some((_, producer_id)) =
@@ -67,7 +70,9 @@ pub(super) fn visit_committed(
         if header.last_offset() < range.start {
             continue;
         }
-        let (before, mut next, mut end) = (size, Offset::ZERO, header.next_offset());
+        let before = size;
+        let mut next = Offset::ZERO;
+        let mut end = header.next_offset();
         if !is_aborted {
             let mut visit = |record: StoredRecord<'_>| {
                 // As for a consumer, a record whose offset does not ascend is invisible.

@@ -76,7 +76,9 @@ impl PendingRecord {
             let mut field = rest.split_to(4 + if length == NULL { 0 } else { length as usize });
             Some((length != NULL).then(|| field.split_off(4)))
         };
-        let (origin, key, value) = (next().flatten(), next().flatten(), next().flatten());
+        let origin = next().flatten();
+        let key = next().flatten();
+        let value = next().flatten();
         let mut headers = Vec::new();
         while let Some(name) = next().flatten() {
             headers.push((String::from_utf8_lossy(&name).into_owned(), next().flatten()));

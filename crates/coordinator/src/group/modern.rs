@@ -155,7 +155,8 @@ impl GroupCoordinator {
             self.update_configs::<StreamsGroup>();
             return self.update_configs::<ShareGroup>();
         };
-        let (config, image) = (&self.shared.config, self.topics.image());
+        let config = &self.shared.config;
+        let image = self.topics.image();
         for resource in changes.configs.iter().filter(|resource| resource.kind == ConfigResourceType::Group) {
             match self.groups.get_any_mut(&resource.name) {
                 Some(Group::Consumer(group)) => group.update_config(config, image),

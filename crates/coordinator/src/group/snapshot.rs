@@ -182,7 +182,8 @@ impl GroupCoordinator {
             cursor.member = Some(Arc::clone(id));
             next_member = group.next_member(Some(id));
         }
-        let (mut offsets, mut has_more_offsets) = (Vec::new(), false);
+        let mut offsets = Vec::new();
+        let mut has_more_offsets = false;
         let after = cursor.offset.clone();
         for (index, (topic, partition, offset)) in self.offsets.iter_after(&cursor.group, after).enumerate() {
             if *work == 0 && index > 0 {

@@ -240,7 +240,8 @@ impl<'a> Compiler<'a> {
 
     /// Reads flags such as `i-s`, and returns the `:` or `)` that ends them.
     fn read_flags(&mut self, flags: &mut Flags) -> Result<char> {
-        let (mut value, mut previous) = (true, None);
+        let mut value = true;
+        let mut previous = None;
         loop {
             let next = self.next();
             match next {
@@ -349,7 +350,8 @@ impl<'a> Compiler<'a> {
     /// Compiles the input after `[`.
     fn bracketed_class(&mut self) -> Result<()> {
         let is_negated = self.eat("^");
-        let (mut items, mut ranges) = (Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut ranges = Vec::new();
         // A `]` in first position is a literal.
         while (items.is_empty() && ranges.is_empty()) || !self.eat("]") {
             if let Some(item) = self.nested_class()? {

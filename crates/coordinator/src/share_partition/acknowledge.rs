@@ -269,7 +269,8 @@ impl SharePartition {
                     run.set_state(run.released(&self.limits));
                     run.back_off(self.limits.backoff, now);
                 } else {
-                    (run.state, run.holder) = (state, holder);
+                    run.state = state;
+                    run.holder = holder;
                     if is_unlocked {
                         run.locked_until = now + WRITE_RETRY_DELAY;
                     }
@@ -289,7 +290,8 @@ impl Run {
     /// Starts a transition to `state`, which completes with `write`.
     pub(super) fn begin(&mut self, state: RecordState, write: WriteToken) {
         self.backoff_until = None;
-        let (before, holder) = (self.state, self.holder.take());
+        let before = self.state;
+        let holder = self.holder.take();
         self.transition = Some(Transition { write, state: before, holder });
         self.state = state;
     }

@@ -212,7 +212,8 @@ impl SharePartition {
         if first > last {
             return;
         }
-        let (left, gap) = (acquisition.left(), self.open_gap());
+        let left = acquisition.left();
+        let gap = self.open_gap();
         let mut end = last;
         if left < count(first, last) {
             end = end_of_batch_at(request.fetched, first.plus(left - 1));
@@ -249,7 +250,8 @@ impl SharePartition {
     /// Source: Kafka `SharePartition.filterAbortedTransactionalAcquiredRecords`.
     fn filter_aborted(&mut self, fetched: &[FetchedBatch], acquired: Vec<Acquired>) -> Vec<Acquired> {
         let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else { return acquired };
-        let (first, last) = (first.first, last.last);
+        let first = first.first;
+        let last = last.last;
         let aborted: Vec<(Offset, Offset)> = fetched
             .iter()
             .filter(|batch| batch.is_aborted && batch.last >= first && batch.first <= last)
@@ -270,7 +272,8 @@ impl SharePartition {
 
 /// Splits new records into ranges of about `batch_size` records, at batch boundaries.
 fn parts(request: &Acquire<'_>, first: Offset, last: Offset) -> Vec<(Offset, Offset)> {
-    let (mut parts, mut from) = (Vec::new(), first);
+    let mut parts = Vec::new();
+    let mut from = first;
     if count(first, last) > request.batch_size {
         for batch in request.fetched.iter().take_while(|batch| batch.first <= last) {
             if batch.first.0 - from.0 >= request.batch_size.max(1) {
@@ -296,7 +299,8 @@ fn acquire_batch(
     batch: &mut InFlightBatch,
     delivery_count_max: i16,
 ) -> Flow {
-    let (first, last) = (acquisition.first, acquisition.last);
+    let first = acquisition.first;
+    let last = acquisition.last;
     let throttled_from = throttled_from(delivery_count_max);
     let wanted = batch.runs().iter().filter(|run| run.first <= last && run.last >= first);
     let Some(delivered) = wanted.filter(|run| run.is_available()).map(|run| run.delivery_count).max() else {
@@ -332,16 +336,19 @@ fn acquire_batch(
 /// of others.
 /// Source: KIP-1222; Kafka `SharePartition.acquireSubsetBatchRecords`.
 fn acquire_subset(acquisition: &mut Acquisition<'_>, batch: &mut InFlightBatch, delivery_count_max: i16) {
-    let (size, left) = (batch.len(), acquisition.left());
+    let size = batch.len();
+    let left = acquisition.left();
     let throttled_from = throttled_from(delivery_count_max);
     let isolates_last_delivery = delivery_count_max > 2;
-    let (mut taken, mut throttled_max) = (0_i64, None);
+    let mut taken = 0_i64;
+    let mut throttled_max = None;
     let mut acquired = Vec::<Acquired>::new();
     let mut at = acquisition.first.max(batch.first());
     while at <= acquisition.last.min(batch.last()) {
         let index = batch.runs().partition_point(|run| run.last < at);
         let Some(run) = batch.runs().get(index) else { break };
-        let (end, delivered) = (run.last.min(acquisition.last), run.delivery_count);
+        let end = run.last.min(acquisition.last);
+        let delivered = run.delivery_count;
         if !run.is_available() {
             at = run.last.next();
             continue;

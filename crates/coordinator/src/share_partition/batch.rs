@@ -91,7 +91,9 @@ pub(super) struct Run {
 
 impl Run {
     pub(super) fn new(first: Offset, last: Offset, state: RecordState, delivery_count: i16) -> Self {
-        let (holder, locked_until, transition) = (None, Monotonic::NEVER, None);
+        let holder = None;
+        let locked_until = Monotonic::NEVER;
+        let transition = None;
         Self { first, last, state, delivery_count, holder, locked_until, backoff_until: None, transition }
     }
 

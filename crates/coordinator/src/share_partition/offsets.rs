@@ -109,7 +109,8 @@ impl SharePartition {
     pub(super) fn advance_start(&mut self) -> bool {
         let before = self.start_offset;
         while let Some((first, batch)) = self.batches.first_key_value() {
-            let (first, last) = (*first, batch.last());
+            let first = *first;
+            let last = batch.last();
             // Offsets between two batches that are not in a gap have no records.
             let mut done = first.max(self.start_offset);
             if let Some(gap) = self.open_gap()

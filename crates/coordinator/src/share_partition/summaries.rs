@@ -79,7 +79,8 @@ impl SharePartition {
     pub fn wanted_summaries(&self, bound: Offset, is_frugal: bool) -> Option<(Offset, usize)> {
         const FRUGAL_COUNT: usize = 16;
         let window = if is_frugal { FRUGAL_COUNT } else { self.limits.in_flight_max as usize };
-        let (from, held) = (self.summaries.end.max(self.start_offset), self.summaries.records.len());
+        let from = self.summaries.end.max(self.start_offset);
+        let held = self.summaries.records.len();
         (from < bound && held < window).then(|| (from, 2 * window - held))
     }
 
@@ -108,7 +109,8 @@ impl SharePartition {
         let is_waiting = |run: &Run| run.state == RecordState::Available && run.transition.is_none();
         let expired = self.summarized().filter(|(record, run)| record.expires_at <= now && is_waiting(run));
         let expired: Vec<Offset> = expired.map(|(record, _)| record.offset).collect();
-        let (write, mut changed) = (WriteToken(self.write_count), Vec::new());
+        let write = WriteToken(self.write_count);
+        let mut changed = Vec::new();
         self.update_runs(&expired, |run| {
             run.begin(state, write);
             changed.push(run.to_state());
@@ -145,7 +147,8 @@ impl SharePartition {
                 *offset <= last_batch.last && (*index == 0 || *delivery_count < throttled_from)
             });
         let chosen: Vec<Offset> = chosen.map(|(_, (offset, _))| *offset).collect();
-        let (until, mut acquired) = (request.now + self.limits.lock_duration, Vec::new());
+        let until = request.now + self.limits.lock_duration;
+        let mut acquired = Vec::new();
         self.update_runs(&chosen, |run| {
             run.acquire(&request.member, until);
             acquired.push(Acquired { first: run.first, last: run.last, delivery_count: run.delivery_count });
@@ -163,10 +166,12 @@ impl SharePartition {
         records.drain(..records.partition_point(|record| record.offset < self.start_offset));
         if self.batches.is_empty() {
             let first = records.front().map_or(*end, |record| record.offset).max(self.end_offset);
-            (self.start_offset, self.end_offset) = (first, first);
+            self.start_offset = first;
+            self.end_offset = first;
         }
         let window_end = self.start_offset.plus(self.limits.in_flight_max);
-        let (from, to) = ((*admitted_end).max(self.start_offset), (*end).min(window_end));
+        let from = (*admitted_end).max(self.start_offset);
+        let to = (*end).min(window_end);
         if from >= to {
             return;
         }
@@ -215,7 +220,8 @@ impl SharePartition {
                     && run.state != RecordState::Acquired
                     && !run.is_available())
         };
-        let (is_key_ordered, mut blocked) = (self.limits.is_key_ordered, BTreeSet::new());
+        let is_key_ordered = self.limits.is_key_ordered;
+        let mut blocked = BTreeSet::new();
         self.summarized().filter(move |(_, run)| !is_complete(run)).filter_map(move |(record, run)| {
             let is_first_of_key = !is_key_ordered || record.key == 0 || blocked.insert(record.key);
             (is_first_of_key && run.is_available()).then_some((record.offset, run.delivery_count))
@@ -225,7 +231,8 @@ impl SharePartition {
     /// Calls `update` for the runs that consist of the sorted in-flight `offsets`.
     fn update_runs(&mut self, offsets: &[Offset], mut update: impl FnMut(&mut Run)) {
         for range in offsets.chunk_by(|a, b| a.next() == *b) {
-            let (first, last) = (range[0], range[range.len() - 1]);
+            let first = range[0];
+            let last = range[range.len() - 1];
             let from = self.floor(first).map_or(first, |(key, _)| key);
             let mut updated = 0;
             for key in self.keys(from, last) {

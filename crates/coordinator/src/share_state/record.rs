@@ -65,7 +65,9 @@ batches!(to_update, from_update, UpdateBatch);
 
 /// Encodes a change of the share partition `key`.
 pub(super) fn to_record(key: &SharePartitionKey, change: &Change) -> Record {
-    let (group_id, topic_id, partition) = (key.group.to_string(), key.topic_id.0, key.partition);
+    let group_id = key.group.to_string();
+    let topic_id = key.topic_id.0;
+    let partition = key.partition;
     match change {
         Change::Snapshot(state) => {
             let value = ShareSnapshotValue {

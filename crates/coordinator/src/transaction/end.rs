@@ -194,7 +194,8 @@ fn end_with_epoch_bump(
     producer_ids: &mut dyn ProducerIds,
 ) -> Result<Action, ErrorCode> {
     let metadata = &transaction.metadata;
-    let (producer_id, epoch) = (ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch));
+    let producer_id = ProducerId(request.producer_id);
+    let epoch = ProducerEpoch(request.producer_epoch);
     // A retry after an epoch overflow has the last epoch of the previous producer id.
     let is_retry_over_overflow = metadata.previous_producer_id == producer_id
         && epoch == ProducerEpoch(i16::MAX - 1)

@@ -39,7 +39,8 @@ impl TransactionCoordinator {
         match self.decide_init(request, producer_ids) {
             Err(error) => self.respond(token, init_error(error, api_version)),
             Ok((id, Action::Write(metadata))) => {
-                let (producer_id, producer_epoch) = (metadata.producer_id, metadata.producer_epoch);
+                let producer_id = metadata.producer_id;
+                let producer_epoch = metadata.producer_epoch;
                 let request = Some((token, api_version));
                 self.write(&id, metadata, Done::Initialized { request, producer_id, producer_epoch });
             }

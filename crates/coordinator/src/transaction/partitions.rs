@@ -63,7 +63,8 @@ impl TransactionCoordinator {
     fn queue_add(&mut self, add: QueuedAdd) {
         let found = self.transactions.get_key_value(add.partitions.transactional_id.as_str());
         let Some(id) = found.map(|(id, _)| Arc::clone(id)) else { return };
-        let (now, hold_ms) = (self.now.mono, self.config.add_partitions_retry_backoff_ms_max.into());
+        let now = self.now.mono;
+        let hold_ms = self.config.add_partitions_retry_backoff_ms_max.into();
         if let Some(transaction) = self.transactions.get_mut(&id) {
             if transaction.queued.is_empty() {
                 self.timers.arm(&mut transaction.queue_timer, now, hold_ms, || {

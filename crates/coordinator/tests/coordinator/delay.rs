@@ -258,7 +258,8 @@ proptest! {
         block_size in prop::sample::select(&[1, 600, 5_000][..]),
     ) {
         let settings = Settings { cache_size_max, block_size, slack_size: 0, forward_after_ms: 20, ..SETTINGS };
-        let (mut world, mut dues) = (World::new(settings), Vec::new());
+        let mut world = World::new(settings);
+        let mut dues = Vec::new();
         world.now = 100;
         for (kind, number) in steps {
             match kind {

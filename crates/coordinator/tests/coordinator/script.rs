@@ -55,7 +55,8 @@ pub struct Words<'a> {
 
 impl<'a> Words<'a> {
     pub fn of(command: &'a str) -> Self {
-        let (mut plain, mut keyed) = (Vec::new(), Vec::new());
+        let mut plain = Vec::new();
+        let mut keyed = Vec::new();
         for word in command.split(' ').skip(1) {
             match word.split_once('=') {
                 Some(pair) => keyed.push(pair),

@@ -93,7 +93,8 @@ impl ClassicGroup {
             let is_waiting = member.waiting_join.is_some() || member.waiting_sync.is_some();
             !is_waiting && member.session.expires_before(now + Duration::from_millis(rest_ms))
         });
-        let (pending, mut records): (Vec<_>, _) = (self.pending_joins.keys().cloned().collect(), Vec::new());
+        let pending: Vec<_> = self.pending_joins.keys().cloned().collect();
+        let mut records = Vec::new();
         for id in silent.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {
             // The removal of one member may complete a rebalance, which removes others.
             if self.members.contains_key(&id) {

@@ -255,7 +255,8 @@ impl ClassicGroup {
     /// Updates a known member and starts or advances the rebalance. Source: Kafka
     /// `updateMemberThenRebalanceOrCompleteJoin`.
     fn rejoin(&mut self, shared: &mut Shared, join: Join<'_>, member_id: &Arc<str>) -> EmptyGroupRecord {
-        let (waiting, rebalance_timeout_ms) = (join.waiting(), join.rebalance_timeout_ms());
+        let waiting = join.waiting();
+        let rebalance_timeout_ms = join.rebalance_timeout_ms();
         let JoinGroupRequest { protocols, session_timeout_ms, reason, .. } = join.request;
         if self.state != ClassicState::PreparingRebalance {
             let cause = self.rejoin_cause(member_id, &protocols);

@@ -74,7 +74,8 @@ pub(in super::super) fn response(members: Vec<MemberResponse>, api_version: i16)
 impl ClassicGroup {
     /// Removes one member. An administrator may identify a static member by its instance id alone.
     fn leave(&mut self, shared: &mut Shared, identity: &MemberIdentity) -> Result<(), ErrorCode> {
-        let (member_id, group_instance_id) = (&*identity.member_id, identity.group_instance_id.as_deref());
+        let member_id = &*identity.member_id;
+        let group_instance_id = identity.group_instance_id.as_deref();
         let reason = identity.reason.as_deref();
         let by_instance = || group_instance_id.and_then(|id| self.static_members.get(id));
         let member_id: Arc<str> = if member_id.is_empty() {

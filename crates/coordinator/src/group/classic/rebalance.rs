@@ -258,7 +258,8 @@ impl ClassicGroup {
         }
         let protocol_name = self.protocol_name.as_deref()?;
         let subscriptions = self.members.values().map(|it| it.metadata(protocol_name)).collect_set();
-        let (mut topics, mut count) = (BTreeSet::new(), 0);
+        let mut topics = BTreeSet::new();
+        let mut count = 0;
         for subscription in subscriptions {
             let names = super::record::subscribed_topics(&subscription)?;
             count += names.len();

@@ -73,7 +73,8 @@ impl ClassicGroup {
             RebalanceEvent::new(self, RebalanceCause::StaticMemberReplaced, Some(new_member_id))
         };
         // The member keeps the client id and the host of its first process.
-        let (instance_id, context) = (join.request.group_instance_id.as_deref(), join.context);
+        let instance_id = join.request.group_instance_id.as_deref();
+        let context = join.context;
         event.member =
             Some(MemberLabel::new(new_member_id, instance_id, &context.client_id, &context.client_host));
         shared.rebalances.record(&self.id, event, shared.now.wall);
@@ -160,7 +161,8 @@ impl ClassicGroup {
         if !self.members.contains_key(new_member_id) || self.members.contains_key(old_member_id) {
             return;
         }
-        let (old_member_id, new_member_id) = (Arc::clone(old_member_id), Arc::clone(new_member_id));
+        let old_member_id = Arc::clone(old_member_id);
+        let new_member_id = Arc::clone(new_member_id);
         self.update_member(
             &new_member_id,
             replacement.protocols_before,

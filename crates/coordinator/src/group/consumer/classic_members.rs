@@ -161,7 +161,9 @@ impl GroupCoordinator {
         } else {
             vec![MemberIdentity { member_id: request.member_id, ..MemberIdentity::default() }]
         };
-        let (mut leaving, mut rebalances, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut leaving = Vec::new();
+        let mut rebalances = Vec::new();
+        let mut seen = BTreeSet::new();
         let members = identities.into_iter().map(|identity| {
             let left = group.find_leaving(&identity);
             let error = left.as_ref().err().map_or(ErrorCode::NONE, |error| error.code);

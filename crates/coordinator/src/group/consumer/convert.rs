@@ -295,7 +295,8 @@ impl ConsumerGroup {
         let leaving = leaving.iter().collect_set();
         let staying = self.members.iter().filter(|(id, _)| !leaving.contains(id));
         let members = staying.filter_map(|(id, member)| {
-            let (metadata, classic) = (member.metadata(), member.classic()?);
+            let metadata = member.metadata();
+            let classic = member.classic()?;
             let first = classic.supported_protocols.first();
             let version = first.map(|protocol| protocol.metadata.clone()).unwrap_or_default();
             let protocols = classic.supported_protocols.iter();

@@ -50,7 +50,8 @@ impl Decision<'_> {
         if !is_classic && old.classic().is_none() && old.epoch() != LEAVE_STATIC_EPOCH {
             return Err(unreleased_instance(&member_id, instance_id, old_id));
         }
-        let (old_id, old) = (Arc::clone(old_id), old.clone());
+        let old_id = Arc::clone(old_id);
+        let old = old.clone();
         let current = CurrentAssignment {
             member_epoch: JOIN_EPOCH,
             previous_member_epoch: JOIN_EPOCH,

@@ -61,8 +61,10 @@ impl<'a, G: ModernGroup> Decision<'a, G> {
         budget: &MemoryBudget,
         growth: Growth,
     ) -> Result<(), ApiError> {
-        let (memory_size, records_size) = (self.group.memory().amount(), self.records_size);
-        let (record_count, change_count) = (self.records.len(), self.undo.len());
+        let memory_size = self.group.memory().amount();
+        let records_size = self.records_size;
+        let record_count = self.records.len();
+        let change_count = self.undo.len();
         changes.into_iter().for_each(|change| self.apply(change));
         if self.group.memory().amount() <= memory_size || !budget.is_full_for(self.group.memory(), growth) {
             return Ok(());
@@ -135,8 +137,10 @@ impl GroupCoordinator {
     /// An update without records waits for the group's earlier records, which its response may reflect. It
     /// does not wait for offset commits or other groups, so slow replication does not delay heartbeats.
     pub(in super::super) fn write_update<G: ModernGroup>(&mut self, mut update: GroupUpdate<G>) {
-        let (group, records) = (Arc::clone(&update.group), std::mem::take(&mut update.records));
-        let (mut done, now) = (G::done(Box::new(update)), self.shared.now);
+        let group = Arc::clone(&update.group);
+        let records = std::mem::take(&mut update.records);
+        let mut done = G::done(Box::new(update));
+        let now = self.shared.now;
         if records.is_empty() {
             if !self.uncommitted_groups.contains_key(&group) {
                 self.finish(&mut done, WriteResult::Committed);

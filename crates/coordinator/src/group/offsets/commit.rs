@@ -85,8 +85,8 @@ impl GroupCoordinator {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
-                let (leader_epoch, offset) =
-                    (LeaderEpoch(partition.committed_leader_epoch), Offset(partition.committed_offset));
+                let leader_epoch = LeaderEpoch(partition.committed_leader_epoch);
+                let offset = Offset(partition.committed_offset);
                 let mut checked = self.check_metadata(metadata);
                 if group.starts_with(MIRROR_ID_PREFIX) {
                     let key = (&*topic.name, partition.partition_index);
@@ -109,7 +109,8 @@ impl GroupCoordinator {
                     error_code: error.into(),
                 });
             }
-            let (name, topic_id) = (topic.name.clone(), topic.topic_id);
+            let name = topic.name.clone();
+            let topic_id = topic.topic_id;
             topics.push(OffsetCommitResponseTopic { name, topic_id, partitions });
         }
         let response = OffsetCommitResponse { topics, ..OffsetCommitResponse::default() };
@@ -178,7 +179,8 @@ impl GroupCoordinator {
                     error_code: error.into(),
                 });
             }
-            let (name, topic_id) = (topic.name.clone(), topic.topic_id);
+            let name = topic.name.clone();
+            let topic_id = topic.topic_id;
             topics.push(TxnOffsetCommitResponseTopic { name, topic_id, partitions });
         }
         let response = TxnOffsetCommitResponse { topics, ..TxnOffsetCommitResponse::default() };

@@ -133,7 +133,8 @@ impl GroupCoordinator {
                 let is_expired = |offset| self.is_expired(offset, clock);
                 let committed = slot.committed.as_ref().map(|logged| &logged.offset);
                 if !is_subscribed && is_stable && committed.is_some_and(is_expired) {
-                    let (group, topic) = (Arc::clone(group_id), Arc::clone(topic));
+                    let group = Arc::clone(group_id);
+                    let topic = Arc::clone(topic);
                     expired.push(OffsetKey { group, topic, partition });
                 } else {
                     keeps_any = true;

@@ -133,7 +133,8 @@ impl GroupCoordinator {
             return Err(no_group(group_id, self.groups.contains_any(group_id)));
         };
         let (member_id, _) = group.member(&request.member_id)?;
-        let (group_id, member_id) = (Arc::clone(&group.id), Arc::clone(member_id));
+        let group_id = Arc::clone(&group.id);
+        let member_id = Arc::clone(member_id);
         let response = ShareGroupHeartbeatResponse {
             member_id: Some(member_id.to_string()),
             member_epoch: request.member_epoch,
@@ -216,7 +217,8 @@ impl Heartbeat<'_> {
         let has_new_epoch = decision.update_epoch(has_changed || is_pending, self.topics);
         decision.update_target(self.shared.now.wall, self.topics, &self.shared.memory);
         decision.apply_target(&member_id, has_new_epoch, self.topics);
-        let (config, now_ms) = (&self.shared.config.share_groups, self.shared.now.wall.0);
+        let config = &self.shared.config.share_groups;
+        let now_ms = self.shared.now.wall.0;
         let operation = if self.shared.memory.is_full(Growth::Existing) {
             None
         } else {
@@ -240,7 +242,8 @@ impl Heartbeat<'_> {
 
     /// Checks the group's capacity and the member epoch, and returns the member id.
     fn admit(&self, group: &ShareGroup) -> Result<Arc<str>, ApiError> {
-        let (member_id, epoch) = (self.request.member_id.as_str(), self.request.member_epoch);
+        let member_id = self.request.member_id.as_str();
+        let epoch = self.request.member_epoch;
         let size_max = self.shared.config.share_groups.size_max;
         if group.members.len() >= size_max && !group.members.contains_key(member_id) {
             return Err(ApiError::new(

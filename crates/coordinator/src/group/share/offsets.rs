@@ -50,7 +50,9 @@ impl GroupCoordinator {
         }
         let mut update = self.open_share_group(group_id);
         let now_ms = self.shared.now.wall.0;
-        let (mut responses, mut initializing, mut offsets) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+        let mut responses = Vec::new();
+        let mut initializing = BTreeMap::new();
+        let mut offsets = BTreeMap::new();
         for requested in &request.topics {
             let topic = self.topics.topic(&requested.topic_name);
             let mut starts = BTreeMap::new();

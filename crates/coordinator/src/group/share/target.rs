@@ -74,7 +74,8 @@ impl Decision<'_> {
             assigned: group.target.members.get(id).map_or(&nothing, |target| target),
         });
         let targets = assign(&group.initialized(), &members.collect::<Vec<_>>());
-        let (changed, epoch) = (group.target.changed(group.members.keys(), targets), group.group_epoch);
+        let changed = group.target.changed(group.members.keys(), targets);
+        let epoch = group.group_epoch;
         let targets = changed.into_iter().map(|(id, target)| Change::Target(id, Some(Arc::new(target))));
         // Without memory the members keep the previous target, and a later heartbeat tries again.
         if self.try_apply(targets, budget, Growth::Existing).is_ok() {
@@ -90,7 +91,8 @@ impl Decision<'_> {
         topics: &TopicsView,
     ) {
         let Some(member) = self.group.members.get(member_id) else { return };
-        let (current, target_epoch) = (member.current(), self.group.target.epoch);
+        let current = member.current();
+        let target_epoch = self.group.target.epoch;
         let is_behind = current.member_epoch != target_epoch;
         if !is_behind && !has_subscription_changed {
             return;

@@ -46,7 +46,8 @@ pub(super) fn assign(
         let wanted = subtopologies.iter().enumerate().filter(move |(_, subtopology)| is_wanted(subtopology));
         wanted.flat_map(|(index, s)| (0..s.task_count).map(move |partition| (index, partition))).collect()
     };
-    let (active, stateful) = (tasks_of(|_| true), tasks_of(|subtopology| subtopology.is_stateful));
+    let active = tasks_of(|_| true);
+    let stateful = tasks_of(|subtopology| subtopology.is_stateful);
     let previous = Previous::new(subtopologies, members);
     let mut load = Load::new(members, active.len(), active.len() + stateful.len() * standby_replicas);
     load.assign_active(active, &previous);
@@ -360,7 +361,8 @@ mod tests {
                 let counts: Vec<usize> =
                     result.iter().map(|a| a.active.values().map(BTreeSet::len).sum::<usize>()).collect();
                 assert_eq!(counts.iter().sum::<usize>(), tasks as usize);
-                let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
+                let least = counts.iter().min().unwrap();
+                let most = counts.iter().max().unwrap();
                 assert!(most - least <= 1, "{counts:?}");
             }
         }

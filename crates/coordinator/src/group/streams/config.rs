@@ -50,7 +50,8 @@ impl EffectiveConfig {
 
     /// Returns the configs that affect the assignment, as stored with the group epoch.
     pub(super) fn assignment_configs(&self) -> Vec<StreamsAssignmentConfig> {
-        let (key, value) = (STANDBY_REPLICAS.to_owned(), self.standby_replicas.to_string());
+        let key = STANDBY_REPLICAS.to_owned();
+        let value = self.standby_replicas.to_string();
         vec![StreamsAssignmentConfig { key, value }]
     }
 }

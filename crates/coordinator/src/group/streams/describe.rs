@@ -110,7 +110,8 @@ impl StreamsGroup {
     }
 
     fn describe_member(&self, id: &Arc<str>, member: &Member) -> StreamsDescribedMember {
-        let (metadata, current) = (member.metadata(), member.current());
+        let metadata = member.metadata();
+        let current = member.current();
         let endpoint = metadata.user_endpoint.as_ref();
         let reported = self.task_offsets.get(id);
         StreamsDescribedMember {

@@ -92,8 +92,8 @@ impl Decision<'_> {
         budget: &MemoryBudget,
     ) -> Result<(), ApiError> {
         self.group.member(&request.member_id)?;
-        let (received, epoch) =
-            (request.topology_epoch, self.group.topology.as_ref().map_or(-1, |it| it.epoch));
+        let received = request.topology_epoch;
+        let epoch = self.group.topology.as_ref().map_or(-1, |it| it.epoch);
         if received != epoch {
             return Err(ApiError::invalid_request(format!(
                 "Topology epoch {received} does not match the group's current topology epoch {epoch}."

@@ -191,7 +191,8 @@ fn equalize<'a>(
         let topics = topics.iter().filter(|topic| internal.contains(**topic) == is_internal);
         topics.map(|topic| Ok((*topic, count(topic)?))).collect()
     };
-    let (repartition, external) = (with_counts(true)?, with_counts(false)?);
+    let repartition = with_counts(true)?;
+    let external = with_counts(false)?;
     let common = if !external.is_empty() {
         common_count(&external, external.values().copied())?
     } else if fixed.is_empty() {

@@ -71,7 +71,9 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     reject_if(is_blank(&request.group_id), "GroupId can't be empty.")?;
     reject_if(request.instance_id.as_deref().is_some_and(is_blank), "InstanceId can't be empty.")?;
     reject_if(request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty.")?;
-    let (active, standby, warmup) = (&request.active_tasks, &request.standby_tasks, &request.warmup_tasks);
+    let active = &request.active_tasks;
+    let standby = &request.standby_tasks;
+    let warmup = &request.warmup_tasks;
     match request.member_epoch {
         JOIN_EPOCH => {
             let no_timeout = request.rebalance_timeout_ms == -1;

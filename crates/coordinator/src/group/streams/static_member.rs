@@ -56,7 +56,8 @@ impl Decision<'_> {
                 Err(unreleased_instance(member_id, instance_id, old_id))
             };
         }
-        let (member_epoch, previous_member_epoch) = (JOIN_EPOCH, JOIN_EPOCH);
+        let member_epoch = JOIN_EPOCH;
+        let previous_member_epoch = JOIN_EPOCH;
         let current = CurrentAssignment { member_epoch, previous_member_epoch, ..old.current().clone() };
         let new_id = Arc::<str>::from(member_id);
         let changes = [

@@ -235,7 +235,8 @@ fn dynamic_member_records_match_kafka() {
 #[test]
 fn static_member_rejoin_records_match_kafka() {
     let kafkas: Vec<Record> = [5, 6, 9].map(kafka_record).into();
-    let (first, second) = (group_value(&kafkas[1]), group_value(&kafkas[2]));
+    let first = group_value(&kafkas[1]);
+    let second = group_value(&kafkas[2]);
     let mut twin = Twin::new();
 
     twin.now.wall = Timestamp(group_value(&kafkas[0]).current_state_timestamp);
@@ -347,7 +348,8 @@ fn kafka_log_loads() {
         let partitions = group.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| {
                 let metadata = partition.metadata.as_deref().unwrap();
-                let (index, offset) = (partition.partition_index, partition.committed_offset);
+                let index = partition.partition_index;
+                let offset = partition.committed_offset;
                 format!("{}-{index}={offset}@{} {metadata}", topic.name, partition.committed_leader_epoch)
             })
         });

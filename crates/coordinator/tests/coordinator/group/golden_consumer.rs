@@ -351,9 +351,11 @@ fn responses_and_records_match_kafka() {
     let mut kafka_end = 0;
     for (number, line) in REQUESTS.lines().filter(|line| !line.starts_with("topic ")).enumerate() {
         let words: Vec<&str> = line.split(' ').collect();
-        let (api, version, end) =
-            (words[0].parse().unwrap(), words[1].parse().unwrap(), words[2].parse().unwrap());
-        let (mut request, response) = (from_hex(words[3]), from_hex(words[4]));
+        let api = words[0].parse().unwrap();
+        let version = words[1].parse().unwrap();
+        let end = words[2].parse().unwrap();
+        let mut request = from_hex(words[3]);
+        let response = from_hex(words[4]);
         let step = &kafka[kafka_end..end];
         kafka_end = end;
         if let Some((ours, kafkas)) = &ids {

@@ -232,16 +232,19 @@ fn responses_and_records_match_kafka() {
     coordinator.handle(Input::Metadata { image: topics.image(), changes: None }, Now::default());
     coordinator.loaded(Now::default());
     let now = Now { wall: Timestamp(0), mono: Monotonic(0) };
-    let (names, written) = (BTreeMap::new(), Vec::new());
+    let names = BTreeMap::new();
+    let written = Vec::new();
     let mut twin = Twin { coordinator, topics, names, now, log_end: Offset::ZERO, written };
-    let (mut kafka_end, mut differences) = (0, Vec::new());
+    let mut kafka_end = 0;
+    let mut differences = Vec::new();
     for (number, line) in REQUESTS.lines().enumerate() {
         let words: Vec<&str> = line.split(' ').collect();
         let Ok(api) = words[0].parse::<i16>() else {
             twin.apply_metadata(&words);
             continue;
         };
-        let (version, end): (i16, usize) = (words[1].parse().unwrap(), words[2].parse().unwrap());
+        let version: i16 = words[1].parse().unwrap();
+        let end: usize = words[2].parse().unwrap();
         let step = &kafka[kafka_end..end];
         kafka_end = end;
         if let Some(at) = step.iter().find_map(timestamp_of) {
@@ -264,7 +267,8 @@ fn responses_and_records_match_kafka() {
             let theirs = String::from_utf8_lossy(&kafkas);
             differences.push(format!("line {}, API {api}: {actual:?}\nKafka's: {theirs:?}", number + 1));
         }
-        let (written, expected) = (normalize(&twin.written[written_before..]), normalize(step));
+        let written = normalize(&twin.written[written_before..]);
+        let expected = normalize(step);
         if written != expected {
             differences.push(format!("line {}, API {api}: {written:?}\nKafka's: {expected:?}", number + 1));
         }

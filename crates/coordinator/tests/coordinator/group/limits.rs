@@ -103,7 +103,8 @@ fn commit_that_cannot_fit_a_batch_is_rejected_before_its_records_are_built() {
 
 #[test]
 fn large_deletion_is_written_as_fast_as_it_is_committed_and_frees_all_memory() {
-    let (mut groups, group) = (Budgeted::new("1"), "g".repeat(32_000));
+    let mut groups = Budgeted::new("1");
+    let group = "g".repeat(32_000);
     (0..30).for_each(|step| assert_eq!(groups.commit(&group, 30 * step..30 * (step + 1)), 0));
     assert!(groups.budget.usage.used() > 900 * 100);
     groups.host.log.clear();
@@ -137,7 +138,8 @@ fn member_leaves_without_a_downgrade_whose_records_exceed_a_batch() {
 
 #[test]
 fn decision_above_the_size_limit_is_rejected_and_rolled_back() {
-    let (mut groups, group) = (Budgeted::new("1"), "g".repeat(32_000));
+    let mut groups = Budgeted::new("1");
+    let group = "g".repeat(32_000);
     let join = |groups: &mut Budgeted, member: usize, ms: i64| {
         let request = ConsumerGroupHeartbeatRequest {
             group_id: group.clone(),

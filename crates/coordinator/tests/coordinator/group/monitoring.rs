@@ -26,7 +26,8 @@ fn show(event: &RebalanceEvent) -> String {
 
 /// Returns the pages of a snapshot.
 fn pages(world: &mut World, work: usize) -> Vec<Vec<GroupSnapshot>> {
-    let (mut pages, mut cursor) = (Vec::new(), None);
+    let mut pages = Vec::new();
+    let mut cursor = None;
     loop {
         let mut page = Vec::new();
         cursor = world.coordinator().unwrap().snapshot(cursor, &mut { work }, &mut page);

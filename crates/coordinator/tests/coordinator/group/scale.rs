@@ -132,7 +132,8 @@ fn thousand_members_rebalance_in_seconds() {
     assert!(world.clients.iter().all(|client| client.owned.values().map(Vec::len).sum::<usize>() == 1));
 
     // A hundred more members join, and the existing members revoke partitions as needed.
-    let (records, heartbeats) = (world.host.log_end.0, world.heartbeats);
+    let records = world.host.log_end.0;
+    let heartbeats = world.heartbeats;
     (0..100).for_each(|_| world.add(world.host.now_ms));
     let grown_ms = world.run_until_stable();
     println!(

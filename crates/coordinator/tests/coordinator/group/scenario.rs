@@ -279,7 +279,8 @@ impl World {
             "delete" => (2, GroupRequest::DeleteGroups { groups: owned(&words.plain, 'v') }),
             "list" => {
                 let filter = |key| words.get(key).map(str::to_owned).into_iter().collect();
-                let (states_filter, types_filter) = (filter("state"), filter("type"));
+                let states_filter = filter("state");
+                let types_filter = filter("type");
                 (5, GroupRequest::ListGroups(ListGroupsRequest { states_filter, types_filter }))
             }
             "offset-delete" => {

@@ -147,7 +147,8 @@ pub fn show_response(names: &mut Names, topics: &Topics, response: &GroupRespons
                 });
                 let members = members.collect::<Vec<_>>().join(" ");
                 let error = if group.error_code == 0 { "" } else { error(group.error_code) };
-                let (type_, data) = (&group.protocol_type, &group.protocol_data);
+                let type_ = &group.protocol_type;
+                let data = &group.protocol_data;
                 format!("{error} {} {} {type_} {data} ({members})", group.group_id, group.group_state)
             });
             groups.collect::<Vec<_>>().join(" | ")
@@ -157,7 +158,8 @@ pub fn show_response(names: &mut Names, topics: &Topics, response: &GroupRespons
         }
         GroupResponse::ListGroups(response) => {
             let groups = response.groups.iter().map(|group| {
-                let (id, type_) = (&group.group_id, &group.protocol_type);
+                let id = &group.group_id;
+                let type_ = &group.protocol_type;
                 format!("{id} {} {type_} {}", group.group_state, group.group_type)
             });
             groups.collect::<Vec<_>>().join(" | ")
@@ -198,13 +200,15 @@ fn show_consumer_group(names: &mut Names, topics: &Topics, group: &ConsumerDescr
         topics.show(assignment.topic_partitions.iter().map(|t| (t.topic_id, t.partitions.as_slice())))
     };
     let members = group.members.iter().map(|member| {
-        let (has, wants) = (list(&member.assignment), list(&member.target_assignment));
+        let has = list(&member.assignment);
+        let wants = list(&member.target_assignment);
         let wants = if has == wants { String::new() } else { format!(" wants {wants}") };
         let classic = if member.member_type == 0 { " classic" } else { "" };
         format!("{} @{}{classic} {has}{wants}", names.name(&member.member_id), member.member_epoch)
     });
     let members = members.collect::<Vec<_>>().join(", ");
-    let (state, assignor) = (&group.group_state, &group.assignor_name);
+    let state = &group.group_state;
+    let assignor = &group.assignor_name;
     format!(
         "{} {state} {}/{} {assignor} ({members})",
         group.group_id, group.assignment_epoch, group.group_epoch
@@ -230,7 +234,8 @@ fn show_fetch(response: &OffsetFetchResponseGroup) -> String {
     }
     let topics = response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
-            let (name, index) = (&topic.name, partition.partition_index);
+            let name = &topic.name;
+            let index = partition.partition_index;
             if partition.error_code != 0 {
                 return format!("{name}-{index} {}", error(partition.error_code));
             }
@@ -265,7 +270,9 @@ fn show_record(names: &mut Names, topics: &Topics, record: &Record) -> String {
     match number(&record.key) {
         1 => {
             let key = OffsetCommitKey::from_bytes(&record.key[2..], 0).unwrap();
-            let (group, topic, partition) = (&key.group, &key.topic, key.partition);
+            let group = &key.group;
+            let topic = &key.topic;
+            let partition = key.partition;
             let Some(value) = &record.value else { return format!("{group} {topic}-{partition} gone") };
             let value = OffsetCommitValue::from_bytes(&value[2..], number(value)).unwrap();
             format!("{group} {topic}-{partition}={}", value.offset)
@@ -293,7 +300,8 @@ pub fn read<M: Message>(bytes: &[u8]) -> M {
 
 /// Renders one record of a consumer group.
 fn show_consumer_record(names: &mut Names, topics: &Topics, record: &Record) -> String {
-    let (key, value) = (&record.key[..], record.value.as_deref());
+    let key = &record.key[..];
+    let value = record.value.as_deref();
     match i16::from_be_bytes([key[0], key[1]]) {
         3 => {
             let group = read::<ConsumerGroupMetadataKey>(key).group_id;

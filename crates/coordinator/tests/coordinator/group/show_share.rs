@@ -78,7 +78,9 @@ pub fn show_share_response(topics: &Topics, response: &GroupResponse) -> String 
                     format!("{} @{} {has}", member.member_id, member.member_epoch)
                 });
                 let members = members.collect::<Vec<_>>().join(", ");
-                let (id, state, assignor) = (&group.group_id, &group.group_state, &group.assignor_name);
+                let id = &group.group_id;
+                let state = &group.group_state;
+                let assignor = &group.assignor_name;
                 format!(
                     "{id} {state} {}/{} {assignor} ({members})",
                     group.assignment_epoch, group.group_epoch
@@ -111,7 +113,8 @@ pub fn show_share_response(topics: &Topics, response: &GroupResponse) -> String 
 
 /// Renders one record.
 pub fn show_share_record(topics: &Topics, record: &Record) -> String {
-    let (key, value) = (&record.key[..], record.value.as_deref());
+    let key = &record.key[..];
+    let value = record.value.as_deref();
     match i16::from_be_bytes([key[0], key[1]]) {
         10 => {
             let name = read::<ShareGroupMemberMetadataKey>(key).member_id;

@@ -51,7 +51,8 @@ fn subtopology(text: &str) -> Subtopology {
     let part = |mark: char| {
         parts.iter().filter(|(c, _)| *c == mark).map(|(_, text)| text.as_str()).collect::<Vec<_>>().join("+")
     };
-    let (source_topics, repartition) = (names(&part(' ')), topics(&part('<')));
+    let source_topics = names(&part(' '));
+    let repartition = topics(&part('<'));
     let all = |count: usize| (0..i16::try_from(count).unwrap()).collect();
     let joined = CopartitionGroup {
         source_topics: all(source_topics.len()),
@@ -169,7 +170,8 @@ pub fn show_group(group: &DescribedGroup) -> String {
         joined(tasks(&assignment.active_tasks), &tasks(&assignment.standby_tasks))
     };
     let members = group.members.iter().map(|member| {
-        let (has, wants) = (list(&member.assignment), list(&member.target_assignment));
+        let has = list(&member.assignment);
+        let wants = list(&member.target_assignment);
         let wants = if has == wants { String::new() } else { format!(" wants {wants}") };
         format!("{} @{} {has}{wants}", member.member_id, member.member_epoch)
     });

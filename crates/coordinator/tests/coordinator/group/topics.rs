@@ -59,7 +59,8 @@ impl Topics {
         }
         let mut records = vec![MetadataRecord::from(TopicRecord { name: name.to_owned(), topic_id })];
         records.extend((0..partitions).map(|partition_id| {
-            let (replicas, isr) = (vec![1], vec![1]);
+            let replicas = vec![1];
+            let isr = vec![1];
             PartitionRecord { partition_id, topic_id, replicas, isr, leader: 1, ..PartitionRecord::default() }
                 .into()
         }));

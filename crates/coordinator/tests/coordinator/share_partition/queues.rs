@@ -85,7 +85,8 @@ fn backoff_continues_after_a_reload() {
 
 #[test]
 fn next_record_of_a_key_waits_until_the_previous_is_persisted() {
-    let (mut world, log) = (World::new(ORDERED), "ab_a..b");
+    let mut world = World::new(ORDERED);
+    let log = "ab_a..b";
     assert_eq!(world.fetch_keys("x", log, 1), [0, 1, 4, 5]);
     let write = world.begin_acknowledge("x", 0, 0, Acknowledgement::Accept).unwrap().unwrap();
     assert_eq!(world.fetch_keys("y", log, 1), []);
@@ -114,7 +115,8 @@ fn exhausted_record_blocks_its_key_until_that_is_persisted() {
 
 #[test]
 fn new_leader_fills_the_gaps_of_its_state_in_key_order() {
-    let (mut world, log) = (World::loaded(ORDERED, &[(1, 1, 2, 1), (4, 4, 2, 1)]), "abaabb");
+    let mut world = World::loaded(ORDERED, &[(1, 1, 2, 1), (4, 4, 2, 1)]);
+    let log = "abaabb";
     assert_eq!(world.fetch_keys("x", log, 1), [0, 5]);
     for (accepted, next) in [(0, vec![2]), (2, vec![3]), (3, vec![]), (5, vec![])] {
         world.acknowledge("x", accepted, accepted, Acknowledgement::Accept).unwrap();

@@ -217,7 +217,8 @@ fn kafka_log_loads() {
     let Some(Effect::Respond { response, .. }) = coordinator.poll_effect() else { panic!() };
     let TransactionResponse::DescribeTransactions(described) = response else { panic!() };
     let shown = described.iter().map(|transaction| {
-        let (id, epoch) = (transaction.producer_id, transaction.producer_epoch);
+        let id = transaction.producer_id;
+        let epoch = transaction.producer_epoch;
         format!("{} {} {id}/{epoch}", transaction.transactional_id, transaction.transaction_state)
     });
     let shown: Vec<_> = shown.collect();

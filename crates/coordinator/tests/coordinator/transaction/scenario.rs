@@ -158,7 +158,8 @@ impl World {
             "verify" => (4, TransactionRequest::VerifyPartitions(partitions(words))),
             "commit" | "abort" => {
                 let (producer_id, producer_epoch) = words.producer();
-                let (transactional_id, committed) = (words.id(), verb == "commit");
+                let transactional_id = words.id();
+                let committed = verb == "commit";
                 let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
                 (5, TransactionRequest::EndTxn(request))
             }
@@ -314,8 +315,9 @@ fn ok_or(code: i16) -> String {
 fn show_response(response: &TransactionResponse) -> String {
     match response {
         TransactionResponse::InitProducerId(response) => {
-            let (error, id, epoch) =
-                (ok_or(response.error_code), response.producer_id, response.producer_epoch);
+            let error = ok_or(response.error_code);
+            let id = response.producer_id;
+            let epoch = response.producer_epoch;
             if id < 0 { error } else { format!("{error} {id}/{epoch}") }
         }
         TransactionResponse::AddPartitions(error) => ok_or(error.0),
@@ -323,8 +325,9 @@ fn show_response(response: &TransactionResponse) -> String {
             verified.iter().map(|verified| ok_or(verified.error.0)).collect::<Vec<_>>().join(" ")
         }
         TransactionResponse::EndTxn(response) => {
-            let (error, id, epoch) =
-                (ok_or(response.error_code), response.producer_id, response.producer_epoch);
+            let error = ok_or(response.error_code);
+            let id = response.producer_id;
+            let epoch = response.producer_epoch;
             if id < 0 { error } else { format!("{error} {id}/{epoch}") }
         }
         TransactionResponse::DescribeTransactions(described) => {
@@ -336,8 +339,9 @@ fn show_response(response: &TransactionResponse) -> String {
                     topic.partitions.iter().map(move |partition| format!(" {}-{partition}", topic.topic))
                 });
                 let partitions: String = partitions.collect();
-                let (state, id, epoch) =
-                    (&transaction.transaction_state, transaction.producer_id, transaction.producer_epoch);
+                let state = &transaction.transaction_state;
+                let id = transaction.producer_id;
+                let epoch = transaction.producer_epoch;
                 format!("{state} {id}/{epoch}{partitions}")
             });
             described.collect::<Vec<_>>().join(" | ")
@@ -373,7 +377,8 @@ fn show_record(record: &Record) -> String {
     let partitions: String = partitions.collect();
     let next =
         if value.next_producer_id < 0 { String::new() } else { format!(" next {}", value.next_producer_id) };
-    let (id, epoch) = (value.producer_id, value.producer_epoch);
+    let id = value.producer_id;
+    let epoch = value.producer_epoch;
     format!("writes {} {state} {id}/{epoch}{partitions}{next}", key.transactional_id)
 }
 

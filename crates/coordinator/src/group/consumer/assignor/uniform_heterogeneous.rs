@@ -85,7 +85,8 @@ impl<'a> Work<'a> {
 
     fn compare(&self, a: usize, b: usize) -> Ordering {
         let size = |topic: usize| (self.owners[topic].len(), self.subscribers[topic].len());
-        let ((partitions_a, subscribers_a), (partitions_b, subscribers_b)) = (size(a), size(b));
+        let (partitions_a, subscribers_a) = size(a);
+        let (partitions_b, subscribers_b) = size(b);
         // Cross-multiplication compares partitions per subscriber without a division.
         (partitions_b * subscribers_a)
             .cmp(&(partitions_a * subscribers_b))
