@@ -81,9 +81,10 @@ impl BrokerBudgets {
     /// Returns the budgets that clients can fill, with their limits under `config`.
     #[must_use]
     pub fn table(&self, config: &BrokerConfig) -> Vec<NamedBudget<'_>> {
-        let (memory, count) = (self.process_memory, |value: i32| usize::try_from(value).unwrap_or(0));
-        let (slots, share_slots) =
-            (config.network.fetch_session_cache_slots, config.share_groups.sessions_max);
+        let memory = self.process_memory;
+        let count = |value: i32| usize::try_from(value).unwrap_or(0);
+        let slots = config.network.fetch_session_cache_slots;
+        let share_slots = config.share_groups.sessions_max;
         let table = [
             (
                 "coordinator_bytes",

@@ -323,7 +323,8 @@ impl Node {
             return Err(BootError::NoLogDirs(config.node.log_dirs.clone()));
         }
         resolve_duplicate_replicas(&*self.disk, image, self.identity.node_id, &mut booted, &mut self.random)?;
-        let (mut checkpoint_dirs, mut to_remove) = (Vec::new(), Vec::new());
+        let mut checkpoint_dirs = Vec::new();
+        let mut to_remove = Vec::new();
         for (directory, inventory) in directories.online.into_iter().zip(inventories) {
             let path = directory.dir.path();
             self.log_dirs.push(LogDirHandle {
@@ -818,7 +819,8 @@ impl Node {
             want_shut_down: desired == DesiredBrokerState::ShutDown,
             ..Default::default()
         };
-        let (now, seed) = (self.now, self.random.next_u64());
+        let now = self.now;
+        let seed = self.random.next_u64();
         let controller = &mut self.control().controller;
         let outcome = with_context(now, seed, 0, |context| controller.broker_heartbeat(&request, context));
         self.append(outcome)

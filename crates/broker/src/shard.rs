@@ -272,12 +272,14 @@ impl Shard {
         now: Now,
         elapsed: impl FnOnce() -> Duration,
     ) -> Dispatch {
-        let (start, first_effect) = (sink.bytes.len(), self.cx.rpc.effect_count());
+        let start = sink.bytes.len();
+        let first_effect = self.cx.rpc.effect_count();
         self.cx.authorizer.tick(now.mono);
         self.cx.rejections.tick(now.mono);
         let dispatch = api::pipeline::process(&mut self.apis(), connection, request, frame, sink, now);
         self.dispatch_events(now);
-        let (Self { cx, api, .. }, elapsed) = (self, elapsed());
+        let Self { cx, api, .. } = self;
+        let elapsed = elapsed();
         if let Some(account) =
             api.metered.on_dispatched(cx, (request, dispatch), (sink, start), elapsed, now.mono)
         {
@@ -771,7 +773,8 @@ impl Shard {
                 api::list_offsets::on_search_done(&mut self.apis(), waiter, index, result)
             }
             JobDone::RemoteRead(done) => {
-                let (reader, offset) = (done.reader, done.offset);
+                let reader = done.reader;
+                let offset = done.offset;
                 let result = replicas.on_remote_read(cx, *done, now);
                 match reader {
                     RemoteReader::Fetch(waiter, index) => {

@@ -115,7 +115,8 @@ impl EffectiveTopicConfig {
         topic.delay_target = topic.delay_target.trim().to_owned();
         if !topic.delay_target.is_empty() {
             // Only their release deletes delayed records. Small segments then free the disk soon.
-            (topic.retention_ms, topic.retention_bytes) = (-1, -1);
+            topic.retention_ms = -1;
+            topic.retention_bytes = -1;
             topic.cleanup_policy = CleanupPolicy { compact: false, delete: true };
             if !overrides.contains_key("segment.bytes") {
                 topic.segment_bytes =

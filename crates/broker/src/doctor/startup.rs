@@ -82,7 +82,8 @@ pub(super) const fn log_dir_remedy(error: &LogDirError) -> &'static str {
 }
 
 fn path_and_remedy(error: &BootError, metadata_dir: &Path) -> (PathBuf, &'static str) {
-    let (dir, log) = (metadata_dir.to_path_buf(), metadata_dir.join(CLUSTER_METADATA_DIR));
+    let dir = metadata_dir.to_path_buf();
+    let log = metadata_dir.join(CLUSTER_METADATA_DIR);
     match error {
         BootError::Config(_) => (dir, "correct or remove that config"),
         BootError::LogDir(error) => (dir, log_dir_remedy(error)),

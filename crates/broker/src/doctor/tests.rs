@@ -115,7 +115,8 @@ fn records_that_are_only_in_journal_are_no_problem() {
 
 #[test]
 fn corrupt_journal_stops_start_until_it_is_repaired() {
-    let (disk, dir) = (directory_after_power_loss(), Path::new("/data"));
+    let disk = directory_after_power_loss();
+    let dir = Path::new("/data");
     let path = JournalContents::read(&disk, dir).unwrap().files[0].in_dir(dir);
     disk.corrupt(&path, |bytes| bytes[2 * 4096 + 70] ^= 1);
     let start = || crate::node::read_journal(&disk, dir, &MetadataImage::default(), false);
@@ -133,7 +134,8 @@ fn corrupt_journal_stops_start_until_it_is_repaired() {
 
 #[test]
 fn corrupt_last_commit_loses_only_its_own_records() {
-    let (disk, dir) = (directory_after_power_loss(), Path::new("/data"));
+    let disk = directory_after_power_loss();
+    let dir = Path::new("/data");
     let path = JournalContents::read(&disk, dir).unwrap().files[0].in_dir(dir);
     disk.corrupt(&path, |bytes| bytes[4 * 4096 + 70] ^= 1);
     let segment = disk.open(Path::new(LOG), OpenMode::Create).unwrap();
@@ -193,7 +195,8 @@ fn unreadable_log_directory_files_are_reported() {
 /// in the leader epoch 1. `epochs` is its leader epoch checkpoint.
 fn tiered_directory(epochs: &str) -> SimulatedDisk {
     let (disk, dir, mut log) = running_directory(|_| {});
-    let (now, leader_epoch) = (Now::default(), ottla_protocol::types::LeaderEpoch(1));
+    let now = Now::default();
+    let leader_epoch = ottla_protocol::types::LeaderEpoch(1);
     log.roll(now.wall).unwrap();
     for at in 5..10 {
         let mut batch = BatchBuilder::new(BatchOptions {

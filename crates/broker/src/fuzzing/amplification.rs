@@ -83,7 +83,8 @@ impl Fixture {
             }
             Plane::Control(host) => {
                 let id = RequestId { connection: ConnectionId(0), sequence: 0 };
-                let (api, body) = ((head.api_key, head.api_version), Bytes::copy_from_slice(body));
+                let api = (head.api_key, head.api_version);
+                let body = Bytes::copy_from_slice(body);
                 host.handle(node::request_input(ShardId(0), id, api, "CONTROLLER", body));
                 host.run();
                 let sizes = host.effects.drain(..).map(|effect| match effect {

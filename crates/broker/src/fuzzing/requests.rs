@@ -75,7 +75,8 @@ fn any(random: &mut Random) -> Vec<u8> {
 }
 
 fn version(random: &mut Random, api: ApiKey) -> i16 {
-    let (least, most) = (api.min_version(), api.max_version());
+    let least = api.min_version();
+    let most = api.max_version();
     least + i16::try_from(random.below(usize::try_from(most - least + 1).unwrap_or(1))).unwrap_or(0)
 }
 
@@ -138,7 +139,8 @@ fn batch(random: &mut Random, is_transactional: bool) -> Bytes {
     let mut builder = BatchBuilder::new(options);
     for _ in 0..=random.below(4) {
         let timestamp = if random.one_in(8) { random.below(1 << 40) as i64 } else { START.wall.0 };
-        let (key, value) = (random.bytes(), random.bytes());
+        let key = random.bytes();
+        let value = random.bytes();
         let key = random.bool().then_some(&key[..]);
         let headers = [RecordHeader { key: b"h", value: Some(b"v") }];
         let headers = if random.one_in(4) { &headers[..] } else { &[] };

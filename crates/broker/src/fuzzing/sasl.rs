@@ -50,10 +50,14 @@ fn run(mut input: &[u8]) -> bool {
 /// Returns the action for the last frame.
 fn exchange<'a>(frames: impl Iterator<Item = &'a [u8]>) -> Option<Action> {
     let session = SharedSession::new(sasl::listener(Some(Duration::from_secs(60))));
-    let (mut session, secrets) = (session.lock(), &mut SecretRandom::new([0; 32]));
-    let (scram, tokens) = (&IMAGE.scram, &IMAGE.delegation_tokens);
+    let mut session = session.lock();
+    let secrets = &mut SecretRandom::new([0; 32]);
+    let scram = &IMAGE.scram;
+    let tokens = &IMAGE.delegation_tokens;
     let mut cx = LoginContext { scram, tokens, token_secret: None, secrets, now: START };
-    let (mut last, mut has_failed, mut has_bearer_token) = (None, false, false);
+    let mut last = None;
+    let mut has_failed = false;
+    let mut has_bearer_token = false;
     for frame in frames {
         let mut action = session.receive(frame, &mut cx);
         if let Action::Verify(verification) = action {

@@ -85,7 +85,8 @@ impl Histogram {
         for (index, count) in self.counts.iter().enumerate().filter(|(_, count)| **count > 0) {
             let count = *count as f64;
             if rest <= count {
-                let (lower, upper) = (BOUNDS[index.saturating_sub(1)] as f64, BOUNDS[index] as f64);
+                let lower = BOUNDS[index.saturating_sub(1)] as f64;
+                let upper = BOUNDS[index] as f64;
                 return (lower + (upper - lower) * rest / count).round() / 1e6;
             }
             rest -= count;

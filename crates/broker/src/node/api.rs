@@ -216,7 +216,8 @@ impl Node {
             return Ok(());
         }
         if is_on_controller_listener && route(api).handler(Listener::Controller) == Some(Handler::Quorum) {
-            let (published, now) = (Arc::clone(&self.published), self.now);
+            let published = Arc::clone(&self.published);
+            let now = self.now;
             let metadata_log = &mut self.control().metadata_log;
             metadata_log.add_known_controllers(published.cluster.controllers.keys().copied());
             return Ok(metadata_log.request(request, now)?);
@@ -386,7 +387,8 @@ impl Node {
 
     /// Returns `true` if this broker responds to the client's request without the active controller.
     fn responds_without_controller(&mut self, request: &NodeRequest) -> bool {
-        let (mut reader, version) = (Reader::new(&request.body), request.context.api_version);
+        let mut reader = Reader::new(&request.body);
+        let version = request.context.api_version;
         match request.context.api_key {
             ApiKey::IncrementalAlterConfigs => IncrementalAlterConfigsRequest::decode(&mut reader, version)
                 .is_ok_and(|body| configs::is_for_broker_alone(&body, &self.local_configs(request, true))),
@@ -397,8 +399,10 @@ impl Node {
     }
 
     fn local_configs(&mut self, request: &NodeRequest, is_from_client: bool) -> configs::Local {
-        let (node_id, log_levels) = (self.identity.node_id, Arc::clone(&self.log_levels));
-        let (published, access) = (Arc::clone(&self.published), self.access(request));
+        let node_id = self.identity.node_id;
+        let log_levels = Arc::clone(&self.log_levels);
+        let published = Arc::clone(&self.published);
+        let access = self.access(request);
         let control = self.control();
         let is_active = control.is_active();
         let layers = control.layers(if is_active { control.controller.image() } else { &published });
@@ -478,7 +482,8 @@ impl Node {
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         };
-        let (now, seed) = (self.now, self.random.next_u64());
+        let now = self.now;
+        let seed = self.random.next_u64();
         let sender = self.authorizer.tenant(&request.context.principal, request.context.client_address);
         let restricted = Some(&sender).filter(|_| self.authorizer.is_restricted(&request.context));
         let mut quota =

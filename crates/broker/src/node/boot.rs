@@ -312,7 +312,8 @@ pub(super) fn resolve_duplicate_replicas(
             } else if assigned == Some(first.directory_id) {
                 strays.push((dir.index, replica.name.clone()));
             } else {
-                let (first, second) = (first.path.clone(), dir.path.clone());
+                let first = first.path.clone();
+                let second = dir.path.clone();
                 return Err(BootError::DuplicateReplica { replica: replica.name.clone(), first, second });
             }
         }

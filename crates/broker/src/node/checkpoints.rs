@@ -169,7 +169,8 @@ impl CheckpointWriter {
     pub(super) fn write_again(&mut self, log_dir: usize) {
         let directories = self.directories.iter_mut().filter(|directory| directory.index == log_dir);
         for file in directories.flat_map(|directory| &mut directory.files) {
-            (file.written, file.is_dirty) = (None, true);
+            file.written = None;
+            file.is_dirty = true;
         }
     }
 

@@ -601,8 +601,9 @@ fn quorum_config(setup: &NodeSetup, config: &BrokerConfig, directories: &Directo
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         Some((host.to_string(), port.parse().ok()?))
     };
-    let (quorum, detection, defaults) =
-        (&config.quorum, config.node.failure_detection, QuorumLimits::default());
+    let quorum = &config.quorum;
+    let detection = config.node.failure_detection;
+    let defaults = QuorumLimits::default();
     QuorumReplicaConfig {
         cluster_id: directories.cluster_id.clone(),
         local: Voter {

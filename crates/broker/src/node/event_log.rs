@@ -85,7 +85,8 @@ impl Node {
         if !voters.ids().eq(log.voters.iter().copied()) {
             let before = std::mem::replace(&mut log.voters, voters.ids().collect());
             if log.is_started {
-                let (from, to) = (change::list(&before), change::list(&log.voters));
+                let from = change::list(&before);
+                let to = change::list(&log.voters);
                 tracing::info!(target: CLUSTER_EVENT_TARGET, %from, %to, "quorum voters changed");
             }
         }

@@ -276,7 +276,8 @@ fn agreed_cluster_id(dirs: &[&mut LogDir], options: &FormatOptions) -> Result<Op
         }
         match (&agreed, &properties.cluster_id) {
             (Some(expected), Some(found)) if expected != found => {
-                let (expected, found) = (expected.clone(), found.clone());
+                let expected = expected.clone();
+                let found = found.clone();
                 return Err(FormatError::OtherCluster { path, expected, found });
             }
             (None, Some(found)) => agreed = Some(found.clone()),

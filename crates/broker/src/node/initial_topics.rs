@@ -37,7 +37,8 @@ impl Node {
         for (topic, is_required) in required.chain(optional) {
             let name = topic.name.clone();
             let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-            let (now, seed) = (self.now, self.random.next_u64());
+            let now = self.now;
+            let seed = self.random.next_u64();
             let control = self.control();
             let outcome = with_context(now, seed, *CreateTopicsRequest::VERSIONS.end(), |context| {
                 control.controller.create_topics(&request, context)

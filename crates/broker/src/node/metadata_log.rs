@@ -273,7 +273,8 @@ impl MetadataLog {
     ) -> Result<Appended, TooLarge> {
         assert!(self.quorum.is_leader(), "only the leader appends");
         let values = record::encode_all(records, metadata_version);
-        let (count, size) = (values.len(), batch::size_of(&values));
+        let count = values.len();
+        let size = batch::size_of(&values);
         if count > BATCH_RECORDS_MAX || size > BATCH_SIZE_MAX {
             return Err(TooLarge { count, size });
         }
@@ -314,7 +315,8 @@ impl MetadataLog {
     }
 
     fn write_data(&mut self, now: Now) -> Result<(), StorageError> {
-        let (mut total, mut count) = (0, 0);
+        let mut total = 0;
+        let mut count = 0;
         let mut batch = Vec::new();
         let mut last_appended_at = Timestamp::NONE;
         for pending in &self.pending {
@@ -475,7 +477,8 @@ impl MetadataLog {
     /// Records the end of the records that are both committed and synced.
     fn record_committed(&mut self) {
         let Some(high_watermark) = self.quorum.high_watermark() else { return };
-        let (offset, recorded) = (high_watermark.min(self.log.recovery_point()), self.committed.end().offset);
+        let offset = high_watermark.min(self.log.recovery_point());
+        let recorded = self.committed.end().offset;
         // The log had lost records, and the leader lacks them too.
         let is_given_up = self.quorum.is_caught_up() && self.quorum.log().end_offset() < recorded;
         if offset > recorded || is_given_up {

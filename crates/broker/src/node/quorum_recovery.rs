@@ -169,7 +169,8 @@ impl QuorumRecovery {
     /// Errors: the disk failed. The snapshot appears atomically, so the recovery can be repeated.
     pub fn apply(self, now: Timestamp) -> Result<(), StorageError> {
         let disk = &**self.dir.disk();
-        let (log_path, backup) = (self.dir.path().join(CLUSTER_METADATA_DIR), self.backup_path());
+        let log_path = self.dir.path().join(CLUSTER_METADATA_DIR);
+        let backup = self.backup_path();
         disk.create_dir_all(&backup)?;
         for entry in disk.list(&log_path)?.iter().filter(|entry| entry.kind == EntryKind::File) {
             copy_durably(disk, &log_path.join(&entry.name), &backup.join(&entry.name))?;
@@ -256,8 +257,10 @@ fn stranded_partitions(image: &MetadataImage, lost: &[BrokerId]) -> Vec<String> 
 }
 
 fn copy_durably(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), StorageError> {
-    let (from, to) = (disk.open(from, OpenMode::ReadOnly)?, disk.open(to, OpenMode::Truncate)?);
-    let (mut buffer, mut position) = (vec![0; COPY_SIZE], 0);
+    let from = disk.open(from, OpenMode::ReadOnly)?;
+    let to = disk.open(to, OpenMode::Truncate)?;
+    let mut buffer = vec![0; COPY_SIZE];
+    let mut position = 0;
     loop {
         let size = from.read_at(&mut buffer, position)?;
         if size == 0 {

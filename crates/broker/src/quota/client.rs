@@ -32,7 +32,8 @@ impl QuotaAccount {
         if !quotas.has(quota_type) || context.principal == Principal::Internal {
             return None;
         }
-        let (user_name, client_name) = (context.principal.name(), context.client_id.as_deref().unwrap_or(""));
+        let user_name = context.principal.name();
+        let client_name = context.client_id.as_deref().unwrap_or("");
         let ClientQuota { limit, user, client_id } = quotas.find(quota_type, user_name, client_name)?;
         let key = BucketKey::new(
             (user != EntityMatch::Absent).then_some(user_name),

@@ -114,7 +114,8 @@ impl ConnectionQuota {
     /// Releases a connection that was admitted.
     pub fn release(&mut self, listener: &str, ip: IpAddr) {
         let ip = ip.to_canonical();
-        let (of_listener, of_ip) = (self.by_listener.get_mut(listener), self.by_ip.get_mut(&ip));
+        let of_listener = self.by_listener.get_mut(listener);
+        let of_ip = self.by_ip.get_mut(&ip);
         let (Some(of_listener), Some(of_ip)) = (of_listener, of_ip) else {
             debug_assert!(false, "a connection of {ip} on {listener} was not admitted");
             return;

@@ -112,7 +112,8 @@ impl ConnectionRates {
     /// Records a connection from `ip` on `listener`, an upper-case name. A rejected connection is not
     /// recorded. No delay is longer than one window.
     pub fn record(&mut self, listener: &str, ip: IpAddr, now: Monotonic) -> ConnectionThrottle {
-        let (windows, ip) = (self.windows, ip.to_canonical());
+        let windows = self.windows;
+        let ip = ip.to_canonical();
         let listener = self.listeners.get_mut(listener);
         if let Some(limit) = self.ip_limits.get(&Some(ip)).or_else(|| self.ip_limits.get(&None)) {
             // As in Kafka, the controller counts separately: clients must not lock out a voter on their host.

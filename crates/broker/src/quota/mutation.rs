@@ -105,10 +105,13 @@ impl MutationQuota for RequestMutationQuota {
     /// than the burst can be created too.
     fn charge(&mut self, partitions: usize) -> Result<(), QuotaExceeded> {
         let Some((account, buckets)) = &self.account else { return Ok(()) };
-        let (now, burst, is_strict) = (self.now, self.burst, self.is_strict || self.topics_left.is_some());
+        let now = self.now;
+        let burst = self.burst;
+        let is_strict = self.is_strict || self.topics_left.is_some();
         let throttle = buckets.update(account.key, now, |bucket| {
             bucket.rate = account.limit;
-            (bucket.taken, bucket.updated_at) = (bucket.taken_at(now), now);
+            bucket.taken = bucket.taken_at(now);
+            bucket.updated_at = now;
             if let Some(topics_left) = &mut self.topics_left {
                 return bucket.take_default(partitions, topics_left);
             }
@@ -131,7 +134,8 @@ impl TokenBucket {
         if taken > DEFAULT_BURST || *topics_left == 0 {
             return throttle_time((taken - DEFAULT_BURST).max(0.0) / self.rate).max(NEXT_TOPICS_DELAY);
         }
-        (self.taken, *topics_left) = (taken, *topics_left - 1);
+        self.taken = taken;
+        *topics_left = *topics_left - 1;
         Duration::ZERO
     }
 

@@ -40,7 +40,8 @@ impl SampledRate {
 
     /// Records that a connection is throttled until `end` under this `limit`.
     pub fn throttle(&mut self, end: Monotonic, limit: f64) {
-        (self.throttled_until, self.throttled_limit) = (self.throttled_until(limit).max(end), limit);
+        self.throttled_until = self.throttled_until(limit).max(end);
+        self.throttled_limit = limit;
     }
 
     /// Adds `amount` to the current sample.

@@ -152,7 +152,8 @@ impl ConnectionState {
     /// Makes all later requests those of `principal`, from `address`.
     pub(crate) fn impersonate(&mut self, principal: Principal, address: IpAddr) {
         assert!(!self.is_impersonating(), "an impersonation is irreversible");
-        (self.principal, self.impersonated_address) = (principal, Some(address));
+        self.principal = principal;
+        self.impersonated_address = Some(address);
     }
 
     pub(crate) fn is_impersonating(&self) -> bool {

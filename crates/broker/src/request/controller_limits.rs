@@ -18,7 +18,8 @@ pub(crate) fn is_too_large(
     log: &mut LogThrottle,
     now: Monotonic,
 ) -> bool {
-    let (api, version) = (context.api_key, context.api_version);
+    let api = context.api_key;
+    let version = context.api_version;
     let (elements_max, bytes_max) = match api {
         ApiKey::CreateTopics
         | ApiKey::DeleteTopics

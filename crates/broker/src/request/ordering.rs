@@ -86,7 +86,8 @@ fn produce(body: &[u8], version: i16) -> Option<RequestClass> {
     if let Some(acks) = ProduceView::acks_without_transaction(body, version) {
         return Some(RequestClass::Produce { has_response: acks != 0, transactional_producer: None });
     }
-    let (request, mut transactional_producer) = (ProduceView::new(body, 0, version).ok()?, None);
+    let request = ProduceView::new(body, 0, version).ok()?;
+    let mut transactional_producer = None;
     for partition in request.topics().flat_map(|topic| topic.partitions()) {
         let header = BatchHeader::parse(partition.records?).ok()?;
         let producer = *transactional_producer.get_or_insert(header.producer_id);

@@ -89,7 +89,8 @@ impl RejectionLog {
     }
 
     fn admit(&self, context: &RequestContext, error: ErrorCode) -> bool {
-        let (api, address) = (context.api_key, context.client_address.to_canonical());
+        let api = context.api_key;
+        let address = context.client_address.to_canonical();
         let key = Key { api, error, address, client_id: context.client_id.clone() };
         let window = &mut *self.window.borrow_mut();
         if let Some((_, count)) = window.entries.iter_mut().find(|(known, _)| *known == key) {

@@ -78,7 +78,8 @@ impl ResponseSink {
         if self.splices.is_empty() {
             return Some(self.bytes);
         }
-        let (mut all, mut copied) = (Vec::with_capacity(self.size() as usize), 0);
+        let mut all = Vec::with_capacity(self.size() as usize);
+        let mut copied = 0;
         for Splice { at, file, position, size } in &self.splices {
             all.extend_from_slice(&self.bytes[copied..*at]);
             let start = all.len();

@@ -100,7 +100,8 @@ impl Authorizer {
     pub fn update(&mut self, image: &MetadataImage) {
         if let Some(policy) = &mut self.0 {
             let policy = Arc::make_mut(policy);
-            (policy.acls, policy.local_acls) = (Some(image.acls.clone()), None);
+            policy.acls = Some(image.acls.clone());
+            policy.local_acls = None;
         }
     }
 
@@ -250,7 +251,8 @@ impl Authorizer {
             && !policy.is_from_client
             && is_needed_by_node(event)
         {
-            let (operation, cluster) = (AclOperation::ClusterAction, ResourceType::Cluster);
+            let operation = AclOperation::ClusterAction;
+            let cluster = ResourceType::Cluster;
             let as_node = authorizer::decide(config, acls, requester, operation, cluster, CLUSTER_NAME);
             // `allow.everyone.if.no.acl.found` would make every client a node.
             if let Rule::Allow(_) = as_node {

@@ -681,7 +681,8 @@ impl CoordinatorRuntime {
         if table.deadline > now.mono {
             return;
         }
-        let (mut to_load, mut to_reload) = (None, Vec::new());
+        let mut to_load = None;
+        let mut to_reload = Vec::new();
         for (index, slot) in &mut table.slots {
             match &mut slot.state {
                 CoordinatorState::Active if slot.coordinator.poll_deadline() <= now.mono => {
@@ -794,7 +795,8 @@ impl CoordinatorRuntime {
             }
             Step::Loaded => {
                 if let Some(count @ 1..) = loader.skipped_count {
-                    let (topic, partition) = (C::TOPIC, id.partition);
+                    let topic = C::TOPIC;
+                    let partition = id.partition;
                     tracing::warn!(
                         topic,
                         partition,
@@ -802,7 +804,8 @@ impl CoordinatorRuntime {
                         "skipped coordinator records that cannot be decoded"
                     );
                 }
-                let (end, topics) = (log.log_end_offset(), std::mem::take(deleted));
+                let end = log.log_end_offset();
+                let topics = std::mem::take(deleted);
                 // The loaded state must be as durable as later writes: records that only this replica has may
                 // be lost.
                 partition.request_flush_if_required(end);
@@ -828,7 +831,8 @@ impl CoordinatorRuntime {
         let Some(slot) = table.slots.get_mut(&index) else { return };
         let backoff = ExponentialBackoff::new(RELOAD_BACKOFF, RELOAD_BACKOFF_MAX).delay(slot.failures);
         slot.failures = slot.failures.saturating_add(1);
-        let (topic, cause) = (C::TOPIC, error.to_string());
+        let topic = C::TOPIC;
+        let cause = error.to_string();
         let read = FailedRead { topic: topic.to_owned(), partition: index, offset: None, cause };
         let event = matches!(error, loader::LoadError::Replay(_)).then_some(LogEvent::UnreadableRecord(read));
         tracing::error!(

@@ -152,7 +152,8 @@ impl LogManager {
     pub fn close_logs(&mut self, cx: &mut ShardContext, at: usize, mut logs: Vec<Log>) {
         let job_size = logs.len().div_ceil(CLOSE_JOBS_MAX).max(CLOSE_JOB_LOGS_MIN);
         while !logs.is_empty() {
-            let (disk, path) = (Arc::clone(&cx.disk), self.log_dirs.get(at).path.clone());
+            let disk = Arc::clone(&cx.disk);
+            let path = self.log_dirs.get(at).path.clone();
             let logs = logs.split_off(logs.len().saturating_sub(job_size));
             self.closing += 1;
             cx.rpc.push(ShardEffect::Run(Job::Close { disk, path, logs }));

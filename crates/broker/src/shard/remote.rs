@@ -266,7 +266,8 @@ impl RemoteLogManager {
         let barrier = self.follower_barriers.remove(&id);
         let Some(replica) = replica else { return };
         let partition = RemotePartition { topic: Arc::clone(replica.topic()), id };
-        let (leader_epoch, is_tiered) = (replica.leader_epoch(), replica.remote().is_some());
+        let leader_epoch = replica.leader_epoch();
+        let is_tiered = replica.remote().is_some();
         if let Some(remote) = replica.remote_mut() {
             remote.set_finished(self.segments.finished(&partition));
             if led.is_none() && remote.loaded_in != Some(leader_epoch) {
@@ -283,7 +284,8 @@ impl RemoteLogManager {
             if let Some(remote) = replica.remote_mut() {
                 (remote.loaded_in, remote.copy_status) = Default::default();
             }
-            let (barrier, next_run) = (self.consumer.barrier(id), Monotonic::NEVER);
+            let barrier = self.consumer.barrier(id);
+            let next_run = Monotonic::NEVER;
             let (copy, expiration, sweep) = Default::default();
             let task =
                 LeaderTask { partition, leader_epoch, is_tiered, barrier, next_run, copy, expiration, sweep };

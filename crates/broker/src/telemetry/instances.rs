@@ -109,7 +109,8 @@ impl ClientInstance {
         if !std::mem::take(&mut self.needs_subscription) && self.is_early(interval, now) {
             return Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED);
         }
-        (self.accepted_at, self.has_pushed) = (Some(now), false);
+        self.accepted_at = Some(now);
+        self.has_pushed = false;
         Ok(())
     }
 
@@ -130,7 +131,8 @@ impl ClientInstance {
         } else if self.has_pushed && self.is_early(interval, now) && !is_terminating {
             Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED)
         } else {
-            (self.accepted_at, self.has_pushed) = (Some(now), true);
+            self.accepted_at = Some(now);
+            self.has_pushed = true;
             validity
         };
         self.is_terminating |= is_terminating;
@@ -155,7 +157,8 @@ mod tests {
         let instances = ClientInstances::default();
         let subscription = ClientSubscription { id: 0, metrics: BTreeSet::new(), interval_ms: 300_000 };
         let get = |number: u64| {
-            let (id, now) = (Uuid::from_u128(number.into()), Monotonic(number));
+            let id = Uuid::from_u128(number.into());
+            let now = Monotonic(number);
             let on_get = |instance: &mut ClientInstance| instance.on_get(subscription.interval(), now);
             instances.update(id, ConnectionId(number), &subscription, now, on_get).is_ok()
         };

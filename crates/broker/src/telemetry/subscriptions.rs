@@ -82,7 +82,8 @@ impl Subscriptions {
 
     /// Returns the metrics that a client must push, and its interval.
     pub fn of(&self, client: &ClientProperties<'_>) -> ClientSubscription<'_> {
-        let (mut metrics, mut interval_ms) = (BTreeSet::new(), INTERVAL_MS_DEFAULT);
+        let mut metrics = BTreeSet::new();
+        let mut interval_ms = INTERVAL_MS_DEFAULT;
         for subscription in self.0.iter().filter(|it| it.matches(client)) {
             metrics.extend(subscription.metrics.iter().map(String::as_str));
             interval_ms = interval_ms.min(subscription.interval_ms);

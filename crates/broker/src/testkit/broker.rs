@@ -268,7 +268,8 @@ impl BrokerHost {
         self.responses.clear();
         self.stopped_count = 0;
         self.boot_count = self.boot_count.wrapping_add(1);
-        let (options, node_id) = (&self.options, BrokerId(self.options.node_id));
+        let options = &self.options;
+        let node_id = BrokerId(self.options.node_id);
         let mut dirs: Vec<_> = (0..options.log_dirs).map(|index| self.scan_dir(index, is_clean)).collect();
         for unneeded in recover_interrupted_moves(&self.disk, &self.image, node_id, &mut dirs).unwrap() {
             assert!(self.disk.remove_dir_all(&unneeded).unwrap());
@@ -342,7 +343,8 @@ impl BrokerHost {
                 cleaned_up_to: known.and_then(|entry| entry.cleaned_up_to),
             }
         };
-        let (mut replicas, mut copies) = (Vec::new(), Vec::new());
+        let mut replicas = Vec::new();
+        let mut copies = Vec::new();
         for topic in self.image.topics.iter() {
             let found = topic.partitions.keys().filter(|index| exists(&topic.name, **index));
             replicas
@@ -434,7 +436,8 @@ impl BrokerHost {
 
     /// Returns the metrics of all shards together, and the counters of each topic.
     pub fn metrics(&self) -> (ShardMetrics, BTreeMap<TopicId, TopicCounters>) {
-        let (mut total, mut topics) = (ShardMetrics::default(), BTreeMap::<_, TopicCounters>::new());
+        let mut total = ShardMetrics::default();
+        let mut topics = BTreeMap::<_, TopicCounters>::new();
         for shard in &self.shards {
             total.add(&shard.metrics());
             shard.topic_metrics(None).for_each(|(id, counters)| topics.entry(id).or_default().add(&counters));
@@ -607,7 +610,8 @@ impl BrokerHost {
     pub fn publish_shard_by_shard(&mut self, records: &[MetadataRecord]) {
         let (image, changes) = metadata::replay(&self.image, records);
         for shard in (0..self.options.shard_count).map(ShardId) {
-            let (image, changes) = (Arc::clone(&image), Arc::clone(&changes));
+            let image = Arc::clone(&image);
+            let changes = Arc::clone(&changes);
             self.handle_at(shard, ShardInput::Publish { image, changes });
             self.handle_at(shard, ShardInput::Tick);
         }
@@ -730,7 +734,8 @@ impl BrokerHost {
 
     /// Sends a request frame, and ends the round.
     pub fn send_frame(&mut self, frame: &[u8]) -> Outcome<Vec<u8>> {
-        let (outcome, log_job_count) = (self.send_in_round(frame), self.log_job_count);
+        let outcome = self.send_in_round(frame);
+        let log_job_count = self.log_job_count;
         self.drain();
         let may_have_waited = self.shards.len() > 1 || self.log_job_count > log_job_count;
         let api = frame.first_chunk().and_then(|api| ApiKey::try_from(i16::from_be_bytes(*api)).ok());

@@ -158,7 +158,8 @@ pub fn quota(entity: &[(&str, Option<&str>)], key: &str, value: f64) -> Metadata
         entity_type: (*entity_type).to_owned(),
         entity_name: name.map(str::to_owned),
     });
-    let (entity, key) = (entity.collect(), key.to_owned());
+    let entity = entity.collect();
+    let key = key.to_owned();
     client_quota_record::ClientQuotaRecord { entity, key, value, remove: value == 0.0 }.into()
 }
 

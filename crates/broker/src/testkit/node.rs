@@ -176,7 +176,8 @@ impl NodeHost {
     pub fn send<R: Request>(&mut self, request: &R, version: i16) -> RequestId {
         let id = RequestId { connection: ConnectionId(7), sequence: self.next_sequence };
         self.next_sequence += 1;
-        let (shard, body) = (ShardId(self.shard_count - 1), request.to_vec(version).into());
+        let shard = ShardId(self.shard_count - 1);
+        let body = request.to_vec(version).into();
         self.handle(request_input(shard, id, (R::API_KEY, version), "PLAINTEXT", body));
         id
     }

@@ -24,7 +24,8 @@ pub fn idempotent(
     base_sequence: i32,
     values: &[&str],
 ) -> Bytes {
-    let (producer_id, producer_epoch) = (ProducerId(producer_id), ProducerEpoch(producer_epoch));
+    let producer_id = ProducerId(producer_id);
+    let producer_epoch = ProducerEpoch(producer_epoch);
     build(now, BatchOptions { producer_id, producer_epoch, base_sequence, ..BatchOptions::default() }, values)
 }
 
@@ -35,7 +36,8 @@ pub fn transactional(
     base_sequence: i32,
     values: &[&str],
 ) -> Bytes {
-    let (producer_id, producer_epoch) = (ProducerId(producer_id), ProducerEpoch(producer_epoch));
+    let producer_id = ProducerId(producer_id);
+    let producer_epoch = ProducerEpoch(producer_epoch);
     let options = BatchOptions {
         producer_id,
         producer_epoch,

@@ -65,7 +65,8 @@ pub fn assemble(sink: &ResponseSink) -> Vec<u8> {
 
 /// Encodes the control plane's response to a shard's request.
 pub fn node_response<M: Response>(request: &NodeRequest, response: &M) -> NodeResponse {
-    let (mut writer, context) = (Writer::new(), &request.context);
+    let mut writer = Writer::new();
+    let context = &request.context;
     let start = frame::begin_response(&mut writer, M::API_KEY, context.api_version, context.correlation_id);
     response.encode(&mut writer, context.api_version);
     frame::end_frame(&mut writer, start, 0).unwrap();
@@ -86,7 +87,8 @@ pub struct PeerCall {
 impl PeerCall {
     /// Returns the call and the encoded request body.
     pub fn new(request: &PeerRequest) -> (Self, Vec<u8>) {
-        let (api_key, version) = (request.body.api_key(), *request.body.versions().end());
+        let api_key = request.body.api_key();
+        let version = *request.body.versions().end();
         let mut writer = Writer::new();
         request.body.encode(&mut writer, version);
         (Self { channel: request.channel, id: request.id, api_key, version }, writer.into_vec())

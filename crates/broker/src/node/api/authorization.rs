@@ -42,7 +42,8 @@ impl Node {
     ///
     /// Errors: `CLUSTER_AUTHORIZATION_FAILED`; `UNKNOWN_SERVER_ERROR` before the ACLs are loaded.
     pub(super) fn authorize(&self, request: &NodeRequest, listener: Listener) -> Result<(), ErrorCode> {
-        let (authorizer, context) = (self.authorizer_for(request), &request.context);
+        let authorizer = self.authorizer_for(request);
+        let context = &request.context;
         authorizer.check_ready(context)?;
         match *route(context.api_key).permissions(listener) {
             [Permission { operation, resource_type: cluster @ ResourceType::Cluster }]

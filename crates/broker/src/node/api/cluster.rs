@@ -22,8 +22,10 @@ use crate::node::{Node, NodeFailure};
 impl Node {
     pub(super) fn register_broker(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
         let now = self.now.mono;
-        let (mut registered, mut duplicate) = (None, None);
-        let (origin, mut cluster_id) = (request.context.clone(), None);
+        let mut registered = None;
+        let mut duplicate = None;
+        let origin = request.context.clone();
+        let mut cluster_id = None;
         // In single-node mode the local broker sends no heartbeats, and is alive as long as this process.
         let local_broker = self.controller_channel.is_none().then_some(self.identity.node_id);
         let failure_detector = std::mem::take(&mut self.failure_detector);
@@ -90,7 +92,8 @@ impl Node {
 
     /// Returns the lease for the sender of an accepted heartbeat, or `None` if it may rely on its session.
     fn grant_lease(&mut self, request: &BrokerHeartbeatRequest) -> Option<Duration> {
-        let (control, now) = (self.control.as_ref()?, self.now.mono);
+        let control = self.control.as_ref()?;
+        let now = self.now.mono;
         let broker = control.controller.image().cluster.broker(BrokerId(request.broker_id))?;
         let quorum = control.metadata_log.quorum();
         let lease =
@@ -115,7 +118,8 @@ impl Node {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         };
-        let (now, seed) = (self.now, self.random.next_u64());
+        let now = self.now;
+        let seed = self.random.next_u64();
         let control = self.control();
         let next_offset = control.metadata_log.next_offset();
         let controller = &mut control.controller;

@@ -105,7 +105,8 @@ pub(super) fn alter_configs(
                 .unwrap_or_default(),
             rejected => code_and_message(&rejected),
         };
-        let (resource_type, resource_name) = (resource.resource_type, resource.resource_name.clone());
+        let resource_type = resource.resource_type;
+        let resource_name = resource.resource_name.clone();
         LegacyResponse { error_code, error_message, resource_type, resource_name }
     };
     let responses = request.resources.iter().zip(results).map(response).collect();
@@ -224,7 +225,8 @@ pub(super) fn incremental_alter_configs(
         request.resources.iter().map(|resource| (resource.resource_type, resource.resource_name.as_str()));
     let repeated = repeated(keys);
     let checked = |resource: &AlterConfigsResource| {
-        let (kind, name) = (resource.resource_type, resource.resource_name.as_str());
+        let kind = resource.resource_type;
+        let name = resource.resource_name.as_str();
         if let Err(error) =
             local.authorize(kind, name).and_then(|()| check_appears_once(&repeated, kind, name))
         {
@@ -255,7 +257,8 @@ pub(super) fn incremental_alter_configs(
                 .unwrap_or_default(),
             Preprocessed::Done(result) => code_and_message(&result),
         };
-        let (resource_type, resource_name) = (resource.resource_type, resource.resource_name.clone());
+        let resource_type = resource.resource_type;
+        let resource_name = resource.resource_name.clone();
         IncrementalResponse { error_code, error_message, resource_type, resource_name }
     };
     let responses = request.resources.iter().zip(results).map(response).collect();
@@ -330,7 +333,8 @@ fn alter_loggers(
         let reason = format!("Null value not supported for : {}", nulls.join(", "));
         return Err(ApiError::invalid_request(reason));
     }
-    let (name, expected) = (&resource.resource_name, local.node_id);
+    let name = &resource.resource_name;
+    let expected = local.node_id;
     let id: i32 = name
         .parse()
         .map_err(|_| ApiError::invalid_request(format!("Node id must be an integer, but it is: {name}")))?;
@@ -340,7 +344,8 @@ fn alter_loggers(
     }
     let mut changes = Vec::new();
     for config in &resource.configs {
-        let (logger, change) = (config.name.as_str(), level_change(config)?);
+        let logger = config.name.as_str();
+        let change = level_change(config)?;
         local.log_levels.check(logger, change)?;
         changes.push((logger, change));
     }

@@ -36,10 +36,12 @@ impl Node {
     pub(super) fn token_rejection(&self, request: &NodeRequest) -> Option<NodeEffect> {
         let context = &request.context;
         let is_user = matches!(context.principal, Principal::User(_));
-        let (error_code, expiry_timestamp_ms) = (NOT_ALLOWED.into(), -1);
+        let error_code = NOT_ALLOWED.into();
+        let expiry_timestamp_ms = -1;
         let frame = match context.api_key {
             ApiKey::CreateDelegationToken => {
-                let (mut reader, requester) = (Reader::new(&request.body), context.principal.name());
+                let mut reader = Reader::new(&request.body);
+                let requester = context.principal.name();
                 let body = CreateDelegationTokenRequest::decode(&mut reader, context.api_version).ok()?;
                 let (owner_type, owner_name) = token_owner(&body, requester);
                 let owner = format!("{owner_type}:{owner_name}");
@@ -71,9 +73,11 @@ impl Node {
 
     /// Lists the committed tokens that the principal may see. A result includes the token's HMAC.
     pub(super) fn describe_delegation_tokens(&mut self, request: &NodeRequest) {
-        let (image, authorizer) = (self.published.clone(), self.authorizer.clone());
+        let image = self.published.clone();
+        let authorizer = self.authorizer.clone();
         let secret = DelegationTokenConfig::resolve(&self.control().layers(&image)).secret;
-        let (context, principal) = (&request.context, request.context.principal.to_string());
+        let context = &request.context;
+        let principal = request.context.principal.to_string();
         let is_visible = |id: &str, token: &DelegationToken| {
             token.principals().any(|related| *related == principal)
                 || authorizer.is_allowed(context, AclOperation::Describe, ResourceType::DelegationToken, id)

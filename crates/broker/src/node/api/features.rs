@@ -13,7 +13,8 @@ use crate::node::{Node, NodeFailure};
 
 impl Node {
     pub(super) fn update_features(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
-        let (now, version) = (self.now, request.context.api_version);
+        let now = self.now;
+        let version = request.context.api_version;
         let Ok(body) = UpdateFeaturesRequest::decode(&mut Reader::new(&request.body), version) else {
             self.effects.push_back(respond(&request, None));
             return Ok(());

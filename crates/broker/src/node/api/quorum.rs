@@ -26,7 +26,8 @@ impl Node {
 
     pub(super) fn describe_controllers(&mut self, request: &NodeRequest) {
         let Some(control) = &self.control else { return };
-        let (leader, image) = (control.metadata_log.quorum().leader(), Arc::clone(&self.published));
+        let leader = control.metadata_log.quorum().leader();
+        let image = Arc::clone(&self.published);
         let cluster_id = self.identity.cluster_id.clone();
         let authorizer = self.authorizer.clone();
         self.read(request, |body| {

@@ -40,7 +40,8 @@ impl Node {
             return None;
         }
         let local = self.local_configs(request, is_from_client);
-        let (mut reader, version) = (Reader::new(&request.body), request.context.api_version);
+        let mut reader = Reader::new(&request.body);
+        let version = request.context.api_version;
         let (configs, mut keys): (_, Vec<_>) = if api == ApiKey::AlterConfigs {
             let request = AlterConfigsRequest::decode(&mut reader, version).ok()?;
             let named = request.resources.iter().flat_map(|it| &it.configs).map(|it| it.name.clone());

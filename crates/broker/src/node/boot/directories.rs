@@ -130,7 +130,8 @@ fn lock(disk: &Arc<dyn Disk>, config: &BrokerConfig, metadata: &Path) -> Result<
             paths.push(path);
         }
     }
-    let (mut opened, mut offline) = (Vec::new(), Vec::new());
+    let mut opened = Vec::new();
+    let mut offline = Vec::new();
     for (index, path) in paths.iter().enumerate() {
         let created = create_durably(&**disk, path).map_err(LogDirError::from);
         match created.and_then(|()| LogDir::open(Arc::clone(disk), path)) {
@@ -238,7 +239,8 @@ fn format_if_needed(
     let is_metadata_formatted =
         opened.iter().any(|(_, dir)| dir.path() == metadata && dir.meta_properties().is_some());
     if let Some((_, other)) = formatted.filter(|_| !is_metadata_formatted) {
-        let (metadata, other) = (metadata.to_path_buf(), other.path().to_path_buf());
+        let metadata = metadata.to_path_buf();
+        let other = other.path().to_path_buf();
         return Err(BootError::MetadataDirectoryMissing { metadata, other });
     }
     for (_, dir) in opened.iter().filter(|(_, dir)| dir.meta_properties().is_none()) {
@@ -338,7 +340,8 @@ pub(in crate::node) fn take_inventory(
     clean_shutdown: Option<CleanShutdown>,
     random: &mut Random,
 ) -> Result<Inventory, StorageError> {
-    let (dir, node_id) = (&directory.dir, config.node.id);
+    let dir = &directory.dir;
+    let node_id = config.node.id;
     let mut journaled = read_journal(&**dir.disk(), dir.path(), image, clean_shutdown.is_some())?;
     let mut checkpoints = dir.checkpoints()?;
     let replica_dirs = dir.replicas()?.dirs;
@@ -352,7 +355,8 @@ pub(in crate::node) fn take_inventory(
     for (path, reason) in &checkpoints.unreadable {
         tracing::warn!(path = %path.display(), reason, "checkpoint file is unreadable; recovering all segments");
     }
-    let (mut replicas, mut copies) = (Vec::new(), Vec::new());
+    let mut replicas = Vec::new();
+    let mut copies = Vec::new();
     let mut to_remove = Vec::new();
     let mut strays = Vec::new();
     // After a reboot, each of these files would otherwise wait for the disk in turn.

@@ -33,7 +33,8 @@ pub fn recover_interrupted_moves(
     let has_offline = dirs.iter().any(|dir| dir.is_offline);
     let key = |replica: &ReplicaDir| (replica.topic.clone(), replica.partition);
     let mut present = dirs.iter().flat_map(|dir| dir.replicas.iter().map(key)).collect_set();
-    let (mut copied, mut to_remove) = (BTreeSet::new(), Vec::new());
+    let mut copied = BTreeSet::new();
+    let mut to_remove = Vec::new();
     let known: Vec<_> = dirs.iter().map(|dir| dir.directory_id).collect();
     let is_gone = |id| {
         ![DirectoryId::MIGRATING, DirectoryId::UNASSIGNED, DirectoryId::LOST].contains(&id)

@@ -27,7 +27,8 @@ const CHUNK_SIZE: usize = 8 << 20;
 /// Rejects a metadata directory with unknown records or feature levels, and a ZooKeeper-era directory that
 /// has replicas but no metadata log. Returns the names of the topics that use tiered storage.
 pub(super) fn check_compatibility(dir: &LogDir) -> Result<BTreeSet<String>, BootError> {
-    let (disk, metadata) = (&**dir.disk(), dir.path().join(CLUSTER_METADATA_DIR));
+    let disk = &**dir.disk();
+    let metadata = dir.path().join(CLUSTER_METADATA_DIR);
     let names: Vec<String> = match disk.list(&metadata) {
         Ok(entries) => entries.into_iter().map(|entry| entry.name).collect(),
         Err(error) if error.is_not_found() => Vec::new(),

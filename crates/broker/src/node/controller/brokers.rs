@@ -37,7 +37,8 @@ impl Node {
         if self.periodic_tasks_deadline() > self.now.mono {
             return;
         }
-        let (id, now) = (self.identity.node_id, self.now.mono);
+        let id = self.identity.node_id;
+        let now = self.now.mono;
         if self.controller_channel.is_none() {
             // In single-node mode the local broker sends no heartbeats, so its session is renewed here.
             self.control().controller.broker_registered(id, now);
@@ -113,7 +114,8 @@ impl Node {
     pub(in crate::node) fn suspect_brokers(&mut self) {
         // Connections recorded in an earlier epoch are out of date.
         self.failure_detector = FailureDetector::default();
-        let (own, now) = (self.identity.node_id, self.now.mono);
+        let own = self.identity.node_id;
+        let now = self.now.mono;
         let control = self.control.as_ref().expect("the metadata log is open");
         let cluster = &control.controller.image().cluster;
         let predecessor = control.metadata_log.quorum().predecessor().and_then(|id| cluster.broker(id));
@@ -198,10 +200,8 @@ impl Node {
             }
             return;
         }
-        let (is_reachability_probe, endpoint) = (
-            response.id >= REACHABILITY_PROBE_ID_BASE,
-            response.id % REACHABILITY_PROBE_ID_BASE / ENDPOINT_ID_STEP,
-        );
+        let is_reachability_probe = response.id >= REACHABILITY_PROBE_ID_BASE;
+        let endpoint = response.id % REACHABILITY_PROBE_ID_BASE / ENDPOINT_ID_STEP;
         let is_repeated = response.id >= REPEATED_PROBE_ID_BASE;
         match response.result {
             Ok(_) | Err(PeerError::UnsupportedVersion) => self.reachable_brokers.mark_reached(id, endpoint),

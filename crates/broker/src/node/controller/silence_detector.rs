@@ -130,7 +130,8 @@ impl SilenceDetector {
             && fence.returned_at.is_none()
         {
             if fence.silence + now.since(fence.at) < self.config.session_timeout {
-                (fence.returned_at, fence.false_count) = (Some(now), fence.false_count + 1);
+                fence.returned_at = Some(now);
+                fence.false_count = fence.false_count + 1;
                 self.false_fence_count += 1;
             } else {
                 // Its session would have expired too, so a higher threshold would only have delayed that.
@@ -141,7 +142,8 @@ impl SilenceDetector {
             self.watches.remove(&broker.id);
             return None;
         }
-        let (clock, session) = (self.clock, self.config.session_timeout);
+        let clock = self.clock;
+        let session = self.config.session_timeout;
         let min = self.threshold_min(broker, now).filter(|_| is_current);
         let new = || Watch::new(broker, Duration::ZERO, clock);
         let watch = self.watches.entry(broker.id).or_insert_with(new);
@@ -154,7 +156,9 @@ impl SilenceDetector {
         }
         watch.threshold = min.map_or(session, |min| watch.gaps.timeout(min, now).min(session));
         watch.promised_until = watch.promised_until.max(clock + watch.threshold);
-        (watch.heartbeat_at, watch.silent_since, watch.is_probed) = (Some(clock), clock, false);
+        watch.heartbeat_at = Some(clock);
+        watch.silent_since = clock;
+        watch.is_probed = false;
         min.map(|_| lease_within(watch.threshold))
     }
 
@@ -168,7 +172,8 @@ impl SilenceDetector {
     pub fn on_probe_response(&mut self, id: BrokerId, now: Monotonic) {
         self.advance(now);
         if let Some(watch) = self.watches.get_mut(&id) {
-            (watch.silent_since, watch.is_probed) = (self.clock, false);
+            watch.silent_since = self.clock;
+            watch.is_probed = false;
         }
     }
 

@@ -53,7 +53,8 @@ pub(in crate::node) enum Item {
 
 impl MetadataSizeLimit {
     pub(in crate::node) fn new(budgets: &BrokerBudgets) -> Self {
-        let (budget, bytes_max) = (budgets.metadata_bytes.clone(), budgets.process_memory.for_metadata());
+        let budget = budgets.metadata_bytes.clone();
+        let bytes_max = budgets.process_memory.for_metadata();
         Self { budget, bytes_max, items: None, log: LogThrottle::default() }
     }
 

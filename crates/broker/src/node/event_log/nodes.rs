@@ -29,7 +29,8 @@ pub(super) fn log(before: &MetadataImage, after: &MetadataImage, changes: &Metad
         let mut names = before.features.finalized();
         names.append(&mut after.features.finalized());
         for feature in names.keys() {
-            let (from, to) = (before.features.level(feature), after.features.level(feature));
+            let from = before.features.level(feature);
+            let to = after.features.level(feature);
             if from != to {
                 info!(target: TARGET, feature = feature.as_str(), from, to, "feature level changed");
             }
@@ -48,7 +49,8 @@ fn log_broker(old: Option<&BrokerRegistration>, new: &BrokerRegistration) {
         }
     }
     if same.is_none() {
-        let (listeners, rack) = (listeners(&new.endpoints), new.rack.as_deref().filter(|it| !it.is_empty()));
+        let listeners = listeners(&new.endpoints);
+        let rack = new.rack.as_deref().filter(|it| !it.is_empty());
         info!(target: TARGET, %broker, epoch = new.epoch.0, listeners, rack, "broker registered");
     }
     if !new.fenced && same.is_none_or(|old| old.fenced) {

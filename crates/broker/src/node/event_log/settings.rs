@@ -18,7 +18,8 @@ pub(super) fn collect(
     changes: &MetadataChanges,
 ) {
     for resource in &changes.configs {
-        let (old, new) = (before.configs.get(resource), after.configs.get(resource));
+        let old = before.configs.get(resource);
+        let new = after.configs.get(resource);
         let topic_id = |image: &MetadataImage| image.topics.by_name(&resource.name).map(|topic| topic.id);
         // The creation and the deletion of a topic include its configs.
         let is_of_other_topic =
@@ -32,7 +33,8 @@ pub(super) fn collect(
         }
     }
     for entity in &changes.client_quotas {
-        let (old, new) = (before.client_quotas.get(entity), after.client_quotas.get(entity));
+        let old = before.client_quotas.get(entity);
+        let new = after.client_quotas.get(entity);
         if old != new {
             burst.add(Kind::QuotaChanged, || quota_change(entity, new));
         }
@@ -80,7 +82,8 @@ pub(super) fn config_differences(
         ConfigResourceType::ClientMetrics => client_metrics_def,
         ConfigResourceType::Broker | ConfigResourceType::BrokerLogger => broker_def,
     };
-    let (old, new) = (old.cloned().unwrap_or_default(), new.cloned().unwrap_or_default());
+    let old = old.cloned().unwrap_or_default();
+    let new = new.cloned().unwrap_or_default();
     let differences = old.diff(&new).map(|difference| match difference {
         DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => {
             let is_public = definition(key).is_some_and(|definition| !definition.is_sensitive());

@@ -64,7 +64,8 @@ fn change(edit: impl FnOnce(&mut PartitionChangeRecord)) -> [MetadataRecord; 1] 
 fn reassign(replicas: &[i32], adding: &[i32], removing: &[i32]) -> [MetadataRecord; 1] {
     change(|it| {
         it.replicas = Some(replicas.to_vec());
-        (it.adding_replicas, it.removing_replicas) = (Some(adding.to_vec()), Some(removing.to_vec()));
+        it.adding_replicas = Some(adding.to_vec());
+        it.removing_replicas = Some(removing.to_vec());
     })
 }
 
@@ -101,19 +102,26 @@ fn partition_changes_are_classified() {
     log.check(&change(|it| it.isr = Some(vec![1, 2])), &["IsrExpanded orders-0 | [1] | [1,2]"]);
     log.check(&reassign(&[1, 2], &[], &[]), &["ReassignmentCompleted orders-0 | [1] | [1,2]"]);
     log.check(
-        &change(|it| (it.leader, it.isr) = (2, Some(vec![2]))),
+        &change(|it| {
+            it.leader = 2;
+            it.isr = Some(vec![2]);
+        }),
         &["LeaderChanged orders-0 | 1 | 2", "IsrShrank orders-0 | [1,2] | [2]"],
     );
     log.check(&change(|it| it.leader = -1), &["Offline orders-0 | 2"]);
     log.check(
-        &change(|it| (it.leader, it.leader_recovery_state) = (1, 1)),
+        &change(|it| {
+            it.leader = 1;
+            it.leader_recovery_state = 1;
+        }),
         &["Online orders-0 | 1", "UncleanElection orders-0 | 1"],
     );
 }
 
 #[test]
 fn topic_is_created_and_deleted_with_its_configs() {
-    let (mut log, id) = (Log::new(ORDERS), PAYMENTS.id);
+    let mut log = Log::new(ORDERS);
+    let id = PAYMENTS.id;
     let mut records = metadata::create(PAYMENTS);
     records.push(metadata::topic_config("payments", "retention.ms", Some("5")));
     let created =

@@ -53,8 +53,8 @@ fn collect_partition(
     let mut add = |kind, describe: &dyn Fn(Change) -> Change| {
         burst.add_to_topic(kind, topic, || describe(Change::of(format_args!("{topic}-{index}"))));
     };
-    let (reassignment, source) =
-        (reassignment_change(old, new), without(&old.replicas, &old.adding_replicas));
+    let reassignment = reassignment_change(old, new);
+    let source = without(&old.replicas, &old.adding_replicas);
     let replicas =
         |it: Change| it.from(list(&source)).to(list(without(&new.replicas, &new.removing_replicas)));
     if reassignment == Some(Kind::ReassignmentStarted) {

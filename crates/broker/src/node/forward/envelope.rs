@@ -30,7 +30,8 @@ const USER_TYPE: &str = "User";
 pub fn seal(request: &NodeRequest) -> EnvelopeRequest {
     let context = &request.context;
     let mut data = Writer::new();
-    let (key, version) = (context.api_key, context.api_version);
+    let key = context.api_key;
+    let version = context.api_version;
     let _ =
         frame::begin_request(&mut data, key, version, context.correlation_id, context.client_id.as_deref());
     data.raw(&request.body);

@@ -248,12 +248,13 @@ impl Node {
     /// has lost its pending requests and broker sessions.
     pub(in crate::node) fn track_active_controller(&mut self) {
         let (Some(control), Some(channel)) = (&self.control, &mut self.controller_channel) else { return };
-        let (active, epoch) =
-            (control.metadata_log.active_controller(), control.metadata_log.quorum().epoch());
+        let active = control.metadata_log.active_controller();
+        let epoch = control.metadata_log.quorum().epoch();
         if channel.active == active && (active.is_none() || channel.active_epoch == epoch) {
             return;
         }
-        (channel.active, channel.active_epoch) = (active, epoch);
+        channel.active = active;
+        channel.active_epoch = epoch;
         channel.active_since = self.now.mono;
         channel.forwarder.controller_changed();
         if let Some(broker) = channel.broker.as_mut().filter(|_| channel.active.is_some()) {
@@ -292,7 +293,8 @@ impl Node {
 
     /// Handles expired lifecycle deadlines and forwarded requests.
     pub(in crate::node) fn tick_controller_channel(&mut self) -> Result<(), NodeFailure> {
-        let (now, suppresses_heartbeats) = (self.now.mono, self.suppresses_heartbeats());
+        let now = self.now.mono;
+        let suppresses_heartbeats = self.suppresses_heartbeats();
         let Some(channel) = &mut self.controller_channel else { return Ok(()) };
         if let Some(broker) = channel.broker.as_mut().filter(|_| suppresses_heartbeats) {
             broker.extend_registration_deadline(now);
@@ -483,7 +485,8 @@ impl Node {
     /// registration lists no directories, so their failures could not be reported. Source: Kafka
     /// `BrokerRegistrationTracker`.
     pub(in crate::node) fn register_directories(&mut self) {
-        let (own, now) = (self.identity.node_id, self.now.mono);
+        let own = self.identity.node_id;
+        let now = self.now.mono;
         let image = &self.published;
         let unknown = image.cluster.broker(own).filter(|broker| broker.log_dirs.is_empty());
         let Some(epoch) = unknown.map(|broker| broker.epoch.0) else { return };
@@ -500,7 +503,8 @@ impl Node {
     /// Sends a heartbeat at once if another broker is in controlled shutdown, which completes only when all
     /// brokers have seen its leaderships move.
     pub(in crate::node) fn acknowledge_controlled_shutdowns(&mut self) {
-        let (own, now) = (self.identity.node_id, self.now.mono);
+        let own = self.identity.node_id;
+        let now = self.now.mono;
         let mut brokers = self.published.cluster.unfenced_brokers();
         if let Some(broker) = self.controller_channel.as_mut().and_then(|channel| channel.broker.as_mut())
             && brokers.any(|broker| broker.in_controlled_shutdown && broker.id != own)

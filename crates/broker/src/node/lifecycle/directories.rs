@@ -88,7 +88,9 @@ impl Node {
 
     /// Reports the failed and the cordoned directories to the controller.
     pub(in crate::node) fn report_directories(&mut self) {
-        let (now, cordoned, failed) = (self.now.mono, self.cordoned_log_dirs(), self.failed_log_dirs());
+        let now = self.now.mono;
+        let cordoned = self.cordoned_log_dirs();
+        let failed = self.failed_log_dirs();
         match &mut self.controller_channel {
             None => {
                 self.heartbeat(DesiredBrokerState::Unfenced);
@@ -165,7 +167,8 @@ impl Node {
         if !matches!(self.phase, Phase::Starting | Phase::Running) {
             return;
         }
-        let (id, epoch) = (self.identity.node_id, self.broker_epoch);
+        let id = self.identity.node_id;
+        let epoch = self.broker_epoch;
         let mut topics: BTreeMap<TopicId, Vec<AlteredPartition>> = BTreeMap::new();
         for partition in partitions {
             let entry = self.recovered(*partition);
@@ -181,7 +184,8 @@ impl Node {
             self.send_to_controller(None, &request);
             return;
         }
-        let (now, version) = (self.now, *AlterPartitionRequest::VERSIONS.end());
+        let now = self.now;
+        let version = *AlterPartitionRequest::VERSIONS.end();
         let seed = self.random.next_u64();
         let controller = &self.control().controller;
         let outcome =

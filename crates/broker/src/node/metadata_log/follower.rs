@@ -157,7 +157,8 @@ impl MetadataLog {
         let file = &receiving.expect("a snapshot begins with its first chunk").file;
         file.write_at(&[IoSlice::new(bytes)], position)?;
         if is_last && let Some(Receiving { name, part, file }) = self.receiving.take() {
-            let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
+            let disk = Arc::clone(&self.disk);
+            let dir = self.dir.clone();
             let task = ReceivedTask { disk, dir, name, part, file, known: Registrations::default() };
             self.jobs.push_back(QuorumJob::Received(task));
         }

@@ -86,10 +86,13 @@ impl MetadataLog {
             self.history.is_done = true;
             return;
         };
-        (partition.fetch_offset, partition.last_fetched_epoch) = (batch.base_offset.0, batch.leader_epoch.0);
+        partition.fetch_offset = batch.base_offset.0;
+        partition.last_fetched_epoch = batch.leader_epoch.0;
         // The leader must not count the request as this replica's progress.
-        (request.replica_id, request.replica_state.replica_id) = (-1, -1);
-        (request.max_wait_ms, request.max_bytes) = (0, i32::try_from(batch.size_bytes).unwrap_or(i32::MAX));
+        request.replica_id = -1;
+        request.replica_state.replica_id = -1;
+        request.max_wait_ms = 0;
+        request.max_bytes = i32::try_from(batch.size_bytes).unwrap_or(i32::MAX);
         self.history.in_flight.insert(id, batch);
     }
 
@@ -121,7 +124,8 @@ impl MetadataLog {
 
     /// Returns the fault of a leader whose log has another record at `offset`.
     pub(super) fn lacks_committed(&self, offset: Offset) -> Fault {
-        let (epoch, high_watermark) = (self.quorum.epoch(), self.committed.end().offset);
+        let epoch = self.quorum.epoch();
+        let high_watermark = self.committed.end().offset;
         Fault::TruncationBelowHighWatermark { epoch, offset, high_watermark }
     }
 
@@ -136,7 +140,8 @@ impl MetadataLog {
 
     /// Logs that the leader rejects this node's epoch, if it has done so for long.
     fn report_lower_epoch(&mut self, partition: &PartitionData, now: Monotonic) {
-        let (history, leader) = (&mut self.history, &partition.current_leader);
+        let history = &mut self.history;
+        let leader = &partition.current_leader;
         if ErrorCode::from(partition.error_code) != ErrorCode::UNKNOWN_LEADER_EPOCH || leader.leader_id < 0 {
             history.ahead_since = None;
         } else if now.since(*history.ahead_since.get_or_insert(now)) > STALE_LEADER_TIME

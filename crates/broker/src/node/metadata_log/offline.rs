@@ -66,7 +66,8 @@ pub fn read_stored(
     };
     let (mut log, report) = Log::open(Arc::clone(disk), dir, Arc::new(LogConfig::default()), &context)?;
     let mut delta = MetadataDelta::new(&image);
-    let (mut offset, end) = (covered.max(log.log_start_offset()), log.log_end_offset());
+    let mut offset = covered.max(log.log_start_offset());
+    let end = log.log_end_offset();
     while offset < end {
         let before = offset;
         let corrupt =
@@ -101,7 +102,8 @@ pub fn read_stored(
                 };
                 delta.replay(provenance, record).map_err(|error| corrupt(error.to_string()))?;
             }
-            (offset, epoch) = (header.next_offset(), header.leader_epoch);
+            offset = header.next_offset();
+            epoch = header.leader_epoch;
         }
         if offset == before {
             return Err(corrupt("incomplete batch".into()).into());

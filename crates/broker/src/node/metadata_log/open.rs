@@ -216,7 +216,8 @@ impl MetadataLog {
         // The last voter that remains would commit alone, whatever the others do.
         let changes_max = usize::from(configured.len() > 1);
         if was_voter && is_static && configured.symmetric_difference(&previous).count() > changes_max {
-            let (previous, configured) = (previous.into_iter().collect(), configured.into_iter().collect());
+            let previous = previous.into_iter().collect();
+            let configured = configured.into_iter().collect();
             return Err(OpenMetadataLogError::VotersChanged { previous, configured });
         }
         Ok(())

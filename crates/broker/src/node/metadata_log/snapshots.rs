@@ -230,7 +230,8 @@ impl SnapshotTask {
 
     /// Writes the snapshot. Blocks on disk I/O. On failure the temporary file is removed.
     pub fn run(self) -> Result<SnapshotWritten, StorageError> {
-        let (disk, part) = (Arc::clone(&self.disk), self.dir.join(format!("{}{PART_SUFFIX}", self.name)));
+        let disk = Arc::clone(&self.disk);
+        let part = self.dir.join(format!("{}{PART_SUFFIX}", self.name));
         let written = self.write(&part);
         if written.is_err() {
             let _ = disk.remove_file(&part);

@@ -77,7 +77,8 @@ pub(super) fn call<R: Request>(
 ) -> R::Response {
     let request =
         request_of(principal, if via == Via::Controller { "CONTROLLER" } else { "PLAINTEXT" }, body);
-    let (id, version) = (request.request, request.context.api_version);
+    let id = request.request;
+    let version = request.context.api_version;
     if via == Via::Envelope {
         let response = call(harness, Via::Controller, &user("admin"), &envelope::seal(&request));
         let data = response.response_data.expect("the envelope is accepted");
@@ -144,7 +145,10 @@ fn check_cluster_api<R: Request<Response: std::fmt::Debug>>(needed: AclOperation
 
 #[test]
 fn every_cluster_api_needs_exactly_its_operation() {
-    let (resource_type_filter, pattern_type_filter, operation, permission_type) = (2, 1, 1, 1);
+    let resource_type_filter = 2;
+    let pattern_type_filter = 1;
+    let operation = 1;
+    let permission_type = 1;
     let filter = DeleteAclsFilter {
         resource_type_filter,
         pattern_type_filter,
@@ -253,7 +257,8 @@ fn host_of_forwarded_request_is_that_of_client() {
 #[test]
 fn topics_are_created_and_extended_per_item() {
     for via in EVERY_WAY {
-        let (harness, alice) = (&mut start(""), user("alice"));
+        let harness = &mut start("");
+        let alice = user("alice");
         harness.create_topic("hidden", 1);
         for (operation, topic) in [(Create, "a"), (Create, "b"), (DescribeConfigs, "b"), (Alter, "b")] {
             grant(harness, operation, ResourceType::Topic, topic);
@@ -362,7 +367,8 @@ fn config_resources_are_authorized_before_validation() {
     });
     let legacy = AlterConfigsRequest { resources: resources.collect(), validate_only: false };
     for via in EVERY_WAY {
-        let (harness, alice) = (&mut start(""), user("alice"));
+        let harness = &mut start("");
+        let alice = user("alice");
         harness.create_topic("orders", 1);
         let check = |harness: &mut Harness, expected: [i16; 5]| {
             let results = call(harness, via, &alice, &incremental).responses;
@@ -404,7 +410,8 @@ fn malformed_super_user_fails_startup() {
 
 #[test]
 fn restricted_user_has_a_default_mutation_quota() {
-    let (harness, alice) = (&mut start(""), user("alice"));
+    let harness = &mut start("");
+    let alice = user("alice");
     grant(harness, Create, ResourceType::Topic, "*");
     let throttled = |harness: &mut Harness, prefix: &str, count: usize, partitions: i32| {
         let names: Vec<_> = (0..count).map(|index| format!("{prefix}{index}")).collect();

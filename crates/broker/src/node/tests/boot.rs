@@ -134,7 +134,8 @@ fn restart_keeps_state_and_starts_new_epoch() {
     assert!(harness.booted.broker_epoch > first_epoch);
     assert!(harness.booted.log_dirs.iter().all(|dir| dir.clean_shutdown));
     assert_eq!(after.provenance.last_contained_epoch.0, 2);
-    let (old, new) = (before.topics.by_name("orders").unwrap(), after.topics.by_name("orders").unwrap());
+    let old = before.topics.by_name("orders").unwrap();
+    let new = after.topics.by_name("orders").unwrap();
     assert_eq!(old.id, new.id);
     for (index, partition) in &new.partitions {
         let old = old.partition(*index).unwrap();

@@ -95,7 +95,8 @@ fn tiered_replica_is_accepted_with_remote_storage() {
 
 #[test]
 fn doctor_reports_tiered_replica_only_without_remote_storage() {
-    let (disk, paths) = (tiered_node(&["true"]).shared(), ["/a".into(), "/b".into()]);
+    let disk = tiered_node(&["true"]).shared();
+    let paths = ["/a".into(), "/b".into()];
     for (properties, prevents_start) in [("", true), ("ottla.remote.storage.url=file:///bucket", false)] {
         let mut found = doctor::examine(&disk, &paths, ScanDepth::Thorough, start_time(), &mut |_| {});
         let overlay = ottla_storage::io::overlay::OverlayDisk::new(Arc::clone(&disk)).shared();
@@ -177,7 +178,8 @@ fn additions_are_rejected_while_metadata_exceeds_size_limit() {
         request.resources[0].configs[0].config_operation = config_operation;
         ErrorCode(harness.call(&request, 1).responses[0].error_code)
     };
-    let (set, delete) = (0, 1);
+    let set = 0;
+    let delete = 1;
     assert_eq!([0, 1, 2, 3].map(|group| alter(group, set)), [ErrorCode::NONE; 4]);
     assert_eq!(alter(4, set), ErrorCode::POLICY_VIOLATION);
     assert_eq!([alter(0, delete), alter(4, set)], [ErrorCode::NONE; 2]);

@@ -34,13 +34,15 @@ fn formatted_disk() -> SimulatedDisk {
     let topic_id = Uuid::from_u128(500);
     bootstrap.records.push(TopicRecord { name: "large".into(), topic_id }.into());
     for partition_id in (0..).take(PARTITION_COUNT) {
-        let (replicas, isr) = (vec![2], vec![2]);
+        let replicas = vec![2];
+        let isr = vec![2];
         let record =
             PartitionRecord { partition_id, topic_id, replicas, isr, leader: -1, ..Default::default() };
         bootstrap.records.push(record.into());
     }
     for index in 0..CONFIG_COUNT {
-        let (name, value) = (format!("old.{index}"), Some("x".repeat(32_000)));
+        let name = format!("old.{index}");
+        let value = Some("x".repeat(32_000));
         bootstrap
             .records
             .push(ConfigRecord { resource_type: 2, resource_name: "large".into(), name, value }.into());

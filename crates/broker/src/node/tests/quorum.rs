@@ -123,7 +123,8 @@ fn unregistered_controller_registers_again_only_while_it_runs() {
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     cluster.run_until("all controllers are registered", |cluster| have_controllers(cluster, 3));
     let leader = cluster.leader().unwrap();
-    let (through, controller_id) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let through = leader % 3 + 1;
+    let controller_id = (leader + 1) % 3 + 1;
     let request = UnregisterControllerRequest { controller_id };
     assert_eq!(cluster.call(through, &request, 0).error_code, 0);
     assert!(!have_controllers(&cluster, 3));
@@ -287,7 +288,8 @@ fn active_controller_does_not_spin_while_shards_stop_slowly() {
     // A closed heartbeat connection schedules a probe.
     cluster
         .handle(leader, NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(9) }));
-    let (until, steps) = (cluster.now.mono + Duration::from_secs(15), std::cell::Cell::new(0));
+    let until = cluster.now.mono + Duration::from_secs(15);
+    let steps = std::cell::Cell::new(0);
     cluster.run_until("time passes", |cluster| {
         steps.set(steps.get() + 1);
         cluster.now.mono >= until || steps.get() > 100_000
@@ -301,7 +303,8 @@ fn controller_failover_is_hidden_from_clients() {
         let mut cluster = three_node_cluster();
         let leader = cluster.leader().unwrap();
         let through = if through_leader { leader } else { leader % 3 + 1 };
-        let (id, body) = (cluster.request_id(), create_topics(&[("a", 1)]).to_vec(7));
+        let id = cluster.request_id();
+        let body = create_topics(&[("a", 1)]).to_vec(7);
         cluster.handle(through, node_request(id, (ApiKey::CreateTopics, 7), "PLAINTEXT", body.into()));
         if !through_leader {
             cluster
@@ -351,7 +354,8 @@ fn nodes_with_full_disks_stay_up_and_recover_when_space_is_freed() {
     }
     let response = cluster.call(1, &create_topics(&[("rejected", 1)]), 7);
     assert_ne!(response.topics[0].error_code, 0, "the record could not be written");
-    let (until, steps) = (cluster.now.mono + Duration::from_secs(25), std::cell::Cell::new(0));
+    let until = cluster.now.mono + Duration::from_secs(25);
+    let steps = std::cell::Cell::new(0);
     cluster.run_until("time passes", |cluster| {
         steps.set(steps.get() + 1);
         cluster.now.mono >= until
@@ -373,7 +377,8 @@ fn full_disk_at_any_write_is_not_fatal() {
         }
         // Without an active controller a request waits longer than this test runs, so no response is awaited.
         for name in ["a", "b", "c"] {
-            let (id, body) = (cluster.request_id(), create_topics(&[(name, 1)]).to_vec(7));
+            let id = cluster.request_id();
+            let body = create_topics(&[(name, 1)]).to_vec(7);
             cluster.handle(1, node_request(id, (ApiKey::CreateTopics, 7), "PLAINTEXT", body.into()));
         }
         let until = cluster.now.mono + Duration::from_secs(5);
@@ -464,7 +469,8 @@ fn requests_to_controllers_use_configured_timeouts() {
         node_setup(id, if id == 1 { "controller" } else { "broker" }, keys)
     });
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
-    let (id, body) = (cluster.request_id(), create_topics(&[("a", 1)]).to_vec(7));
+    let id = cluster.request_id();
+    let body = create_topics(&[("a", 1)]).to_vec(7);
     cluster.handle(2, node_request(id, (ApiKey::CreateTopics, 7), "PLAINTEXT", body.into()));
     let timeouts = std::cell::RefCell::new(BTreeMap::new());
     cluster.run_until("each channel is used", |cluster| {

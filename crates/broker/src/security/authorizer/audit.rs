@@ -112,7 +112,8 @@ mod tests {
 
     #[test]
     fn flood_of_denials_is_limited_and_counted() {
-        let (log, start) = (AuditLog::default(), Monotonic(0));
+        let log = AuditLog::default();
+        let start = Monotonic(0);
         log.tick(start);
         assert_eq!((0..1_000).filter(|_| log.admit_denial()).count(), 200);
         assert_eq!([log.advance(start + INTERVAL / 2), log.advance(start + INTERVAL)], [0, 800]);

@@ -42,7 +42,8 @@ pub(super) fn first(
     if !scheme.eq_ignore_ascii_case("bearer") {
         return Err(Failure::without_response("the scheme is not Bearer"));
     }
-    let (validator, token) = (Arc::clone(validator), token.to_owned());
+    let validator = Arc::clone(validator);
+    let token = token.to_owned();
     Ok(Step::verify(move || match validator.validate(&token, now) {
         Ok(jwt) => accept(&jwt, authorization_id),
         Err(error) => challenge(&error),

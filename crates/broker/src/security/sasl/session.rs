@@ -209,7 +209,8 @@ impl Session {
     }
 
     fn on_handshake(&mut self, head: &RequestHead<'_>, frame: &[u8]) -> Action {
-        let (version, mut body) = (head.api_version, Reader::new(&frame[head.body_start..]));
+        let version = head.api_version;
+        let mut body = Reader::new(&frame[head.body_start..]);
         let request = (frame.len() <= SMALL_FRAME_SIZE_MAX)
             .then(|| SaslHandshakeRequest::decode(&mut body, version).ok());
         let Some(request) = request.flatten() else { return close("malformed SaslHandshake request") };

@@ -47,7 +47,8 @@ impl StandaloneLogin {
 
     /// Handles a frame without its size field.
     pub fn receive(&mut self, frame: &[u8], now: Now) -> LoginStep {
-        let (scram, tokens) = (&ScramImage::default(), &DelegationTokensImage::default());
+        let scram = &ScramImage::default();
+        let tokens = &DelegationTokensImage::default();
         let mut cx = LoginContext { scram, tokens, token_secret: None, secrets: &mut self.secrets, now };
         let mut session = self.session.lock();
         let delay = session.failure_delay();

@@ -94,7 +94,8 @@ pub fn credential_of_argument(
         Some(text) => text.parse::<i32>().map_err(|_| Error::Iterations(text.to_owned()))?.into(),
         None => ITERATIONS_DEFAULT,
     };
-    let (password, salted_password) = (parts.remove("password").or(password), parts.remove("saltedpassword"));
+    let password = parts.remove("password").or(password);
+    let salted_password = parts.remove("saltedpassword");
     let salted_password = match (password, salted_password, &salt) {
         (Some(_), _, _) => None,
         (None, None, _) => return Err(Error::NoPassword { user: name.to_owned() }),
@@ -130,7 +131,8 @@ fn mechanism_and_parts(argument: &str) -> Result<(ScramMechanism, Parts<'_>), Sc
 }
 
 fn checked(mechanism: ScramMechanism, iterations: i64) -> Result<u32, ScramArgumentError> {
-    let (min, max) = (ScramMechanism::ITERATIONS_MIN, ScramMechanism::ITERATIONS_MAX);
+    let min = ScramMechanism::ITERATIONS_MIN;
+    let max = ScramMechanism::ITERATIONS_MAX;
     let out_of_range = |bound| {
         let mechanism = mechanism.name().replace('-', "_");
         ScramArgumentError::IterationsOutOfRange { bound, mechanism }

@@ -53,8 +53,8 @@ pub(crate) fn handle(
         let response = ApiVersionsResponse::from_error(error);
         return response::encode(sink, context, &response);
     }
-    let (listener, kraft_version) =
-        (listener_kind(apis.cx, &context.listener), apis.cx.identity.kraft_version.get());
+    let listener = listener_kind(apis.cx, &context.listener);
+    let kraft_version = apis.cx.identity.kraft_version.get();
     // Other clients have no use for Ottla's own APIs, and some size a table by the highest key.
     let has_extensions = request.client_software_name == "ottla-client";
     let is_match = |cached: &CachedResponse| {

@@ -63,7 +63,8 @@ pub(crate) fn require_login(
     listener: Arc<SaslListener>,
     now: Now,
 ) {
-    let (id, session) = (connection.id(), SharedSession::new(listener));
+    let id = connection.id();
+    let session = SharedSession::new(listener);
     connection.sasl = Some(session.clone());
     park(apis, id, DelayedLogin::Deadline(id, session), now.mono + LOGIN_TIMEOUT);
 }
@@ -109,7 +110,8 @@ pub(super) fn authenticate(
     let Some(session) = connection.sasl.clone().filter(|_| !apis.cx.is_stopping) else {
         return Some(Dispatch::Close);
     };
-    let (remote_addr, listener) = (connection.remote_addr(), Arc::clone(connection.listener()));
+    let remote_addr = connection.remote_addr();
+    let listener = Arc::clone(connection.listener());
     defer(apis, LoginRequest { id, session, remote_addr, listener }, action, now);
     Some(Dispatch::Deferred)
 }
@@ -157,7 +159,8 @@ fn defer(apis: &mut Apis<'_>, request: LoginRequest, action: Action, now: Now) {
         Action::Fail { response, reason } => {
             apis.cx.metrics.listener_mut(&request.listener).failed_logins += 1;
             if let Some(suppressed) = apis.state.logins.failure_log.allow(now.mono) {
-                let (address, listener) = (request.remote_addr, &*request.listener);
+                let address = request.remote_addr;
+                let listener = &*request.listener;
                 tracing::warn!(%address, listener, reason, suppressed, "authentication failed");
             }
             let deadline = now.mono + request.session.lock().failure_delay();
@@ -224,7 +227,8 @@ fn illegal_state_response(connection: &mut ConnectionState, frame: &[u8]) -> Res
         && let Ok(head) = frame::decode_request_head(frame)
         && head.is_version_known()
     {
-        let (context, body) = (connection.request_context(&head), &frame[head.body_start..]);
+        let context = connection.request_context(&head);
+        let body = &frame[head.body_start..];
         error_response::respond(&mut sink, &context, body, ErrorCode::ILLEGAL_SASL_STATE);
     }
     sink

@@ -65,7 +65,8 @@ pub(super) fn authorize(
         // The node checks every request that it handles.
         return Ok(Authorization::Allowed);
     }
-    let (access, permissions) = (apis.cx.access(context), route.permissions(listener));
+    let access = apis.cx.access(context);
+    let permissions = route.permissions(listener);
     if let Err(error) = apis.cx.authorizer.check_ready(context)
         && !permissions.is_empty()
     {

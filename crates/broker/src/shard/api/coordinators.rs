@@ -92,7 +92,8 @@ fn send<R>(
     let tenant = if is_from_broker { Tenant::Cluster } else { apis.cx.tenant(context) };
     apis.state.coordinator_fan_outs.insert(fan_out, pending);
     for (id, (partition, request)) in ids.zip(parts) {
-        let (request, sender) = (wrap(request), tenant.clone());
+        let request = wrap(request);
+        let sender = tenant.clone();
         let owner = apis.cx.coordinator_shard(&request, partition);
         if owner == apis.cx.id {
             // Not queued: a TxnOffsetCommit must reach the log while its verification is valid.

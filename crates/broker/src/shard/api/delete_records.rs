@@ -62,7 +62,8 @@ pub(crate) fn handle(
             let result = topic_id
                 .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
                 .and_then(|_| delete(apis, &topic.name, id, offset, now));
-            let (mut error, mut low_watermark) = (result.err().unwrap_or(ErrorCode::NONE), -1);
+            let mut error = result.err().unwrap_or(ErrorCode::NONE);
+            let mut low_watermark = -1;
             if let Ok(log_start) = result {
                 let reached = apis.replicas.partition(id).map_or(Offset::UNKNOWN, Partition::low_watermark);
                 low_watermark = reached.0;
@@ -88,7 +89,8 @@ pub(crate) fn handle(
     if waiting.keys().all(|id| apis.replicas.partition(*id).is_some_and(|it| it.replicas().is_none())) {
         timeout = timeout.max(LOCAL_SYNC_TIMEOUT);
     }
-    let (connection, deadline) = (origin.request.connection, now.mono + timeout);
+    let connection = origin.request.connection;
+    let deadline = now.mono + timeout;
     let delayed = Box::new(DelayedDeleteRecords { origin, response, waiting });
     let waiter =
         apis.state.purgatory.park(DelayedOperation::DeleteRecords(delayed), deadline, Some(connection));
@@ -123,7 +125,8 @@ fn complete_partition(
     let Some(DelayedOperation::DeleteRecords(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     let Some((topic, partition)) = delayed.waiting.remove(&id) else { return };
     let slot = &mut delayed.response.topics[topic].partitions[partition];
-    (slot.low_watermark, slot.error_code) = (low_watermark, error.into());
+    slot.low_watermark = low_watermark;
+    slot.error_code = error.into();
     if delayed.waiting.is_empty()
         && let Some(DelayedOperation::DeleteRecords(delayed)) = apis.state.purgatory.take(waiter)
     {

@@ -20,7 +20,8 @@ pub(crate) fn handle(
         let info = CredentialInfo { mechanism: mechanism.0, iterations: credential.iterations };
         known.entry(user).or_default().push(info);
     }
-    let (mut requested, mut duplicates) = (BTreeSet::new(), BTreeSet::new());
+    let mut requested = BTreeSet::new();
+    let mut duplicates = BTreeSet::new();
     for user in request.users.into_iter().flatten() {
         if let Some(again) = requested.replace(user.name) {
             duplicates.insert(again);

@@ -163,7 +163,8 @@ pub(crate) fn handle(
     let deadline = now.mono + Duration::from_millis(u64::try_from(params.wait_ms_max).unwrap_or(0));
     let shard_parts = inter_shard::parts(apis.cx, apis.replicas, &targets);
     let requester = Requester::Client(origin, context);
-    let (refilled_at, is_warming) = (Monotonic::NEVER, false);
+    let refilled_at = Monotonic::NEVER;
+    let is_warming = false;
     let remote = RemoteReads::default();
     let mut delayed =
         DelayedFetch { requester, params, targets, shard_parts, deadline, refilled_at, is_warming, remote };
@@ -220,7 +221,8 @@ impl DelayedFetch {
 
 fn park(apis: &mut Apis<'_>, mut delayed: DelayedFetch, cold: Option<Cold>, now: Now) -> DelayedOperationId {
     delayed.is_warming = cold.as_ref().is_some_and(Cold::is_local);
-    let (deadline, reader) = (delayed.next_check(now), delayed.params.reader());
+    let deadline = delayed.next_check(now);
+    let reader = delayed.params.reader();
     let (connection, ids) = match &delayed.requester {
         Requester::Client(origin, _) => {
             (Some(origin.request.connection), local_partitions(apis.cx, apis.replicas, &delayed.targets))
@@ -429,7 +431,9 @@ fn read_all(
     let mut unknown = 0;
     // A follower backs off for the one partition instead, so that its others keep replicating.
     let awaits_logs = access == Access::Cached && delayed.params.reader() == ReaderKind::Consumer;
-    let (mut copied, mut awaited_log, mut remote_reads) = (0, None, Vec::new());
+    let mut copied = 0;
+    let mut awaited_log = None;
+    let mut remote_reads = Vec::new();
     // The space that the first reads leave would otherwise start a read of one partition after another.
     let may_read_remote = access == Access::Cached && delayed.remote.results.is_empty();
     for (index, target) in delayed.targets.iter().enumerate() {

@@ -21,7 +21,8 @@ pub(super) fn read(
     view: &FetchView<'_>,
     origin: &RequestOrigin,
 ) -> (FetchParams, SessionRequest) {
-    let (version, connection) = (origin.context.api_version, origin.request.connection);
+    let version = origin.context.api_version;
+    let connection = origin.request.connection;
     let tenant = if view.replica_id >= 0 { Tenant::Cluster } else { cx.tenant(&origin.context) };
     let params = FetchParams {
         tenant: tenant.clone(),

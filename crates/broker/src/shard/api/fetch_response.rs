@@ -90,7 +90,8 @@ pub(super) fn encode(
     let head = FetchResponseHead { session_id: session.session_id(), ..FetchResponseHead::default() };
     let mut frame = FrameWriter::begin(sink, context);
     let mut splices = Vec::new();
-    let (writer, version) = (&mut frame.writer, context.api_version);
+    let writer = &mut frame.writer;
+    let version = context.api_version;
     let mut encoder = FetchResponseEncoder::new(writer, &mut splices, version, head, topics.clone().count());
     for topic in topics {
         encoder.topic(topic[0].0.topic.name(), topic[0].0.topic.id().0, topic.len());

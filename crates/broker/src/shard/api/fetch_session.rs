@@ -132,7 +132,8 @@ impl FetchSessions {
     /// `seed`.
     #[must_use]
     pub fn new(slots_max: usize, bytes_max: usize, budgets: &BrokerBudgets, seed: u64) -> Self {
-        let (slots, bytes) = (budgets.fetch_sessions.clone(), budgets.session_bytes.clone());
+        let slots = budgets.fetch_sessions.clone();
+        let bytes = budgets.session_bytes.clone();
         Self { slots_max, bytes_max, slots, bytes, sessions: BTreeMap::new(), random: Random::new(seed | 1) }
     }
 
@@ -238,7 +239,8 @@ impl FetchSessions {
 
     fn create(&mut self, request: &SessionRequest, now: Monotonic) -> i32 {
         let bytes = request.targets.iter().map(|target| entry_bytes(&target.topic)).sum();
-        let (slots, memory) = (self.slots.of(&request.tenant), self.bytes.of(&request.tenant));
+        let slots = self.slots.of(&request.tenant);
+        let memory = self.bytes.of(&request.tenant);
         let (slot, memory) = loop {
             let slot = slots.try_reserve(1, self.slots_max);
             if let Some(reserved) = slot.zip(memory.try_reserve(bytes, self.bytes_max)) {
@@ -554,7 +556,8 @@ mod tests {
 
     #[test]
     fn consumers_search_a_full_cache_in_parts_and_find_its_only_idle_session() {
-        let (mut sessions, later) = (cache(1_000), AT + 2 * EVICTABLE_AFTER);
+        let mut sessions = cache(1_000);
+        let later = AT + 2 * EVICTABLE_AFTER;
         let idle = open(&mut sessions, vec![target(0, 5)]);
         let begin = |sessions: &mut FetchSessions| {
             sessions.begin(request(0, INITIAL_EPOCH, vec![target(0, 5)]), later).unwrap().0.session_id()

@@ -80,7 +80,8 @@ pub(super) fn run(
             respond(sink, context, sasl::reject_authenticate(&decode(bytes, version)?))
         }
         ShardApi::DescribeCluster => {
-            let (cluster_id, request) = (&apis.cx.identity.cluster_id, decode(bytes, version)?);
+            let cluster_id = &apis.cx.identity.cluster_id;
+            let request = decode(bytes, version)?;
             let mut response = describe_cluster::brokers(cluster_id, &apis.cx.image, context, &request);
             if response.cluster_authorized_operations != NOT_REQUESTED {
                 response.cluster_authorized_operations = apis.cx.access(context).cluster_operations();

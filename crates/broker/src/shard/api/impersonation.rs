@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn repeated_impersonation_is_logged_once_per_interval_and_hides_no_other() {
-        let (mut log, address) = (ImpersonationLog::default(), [10, 0, 0, 1].into());
+        let mut log = ImpersonationLog::default();
+        let address = [10, 0, 0, 1].into();
         let logged = [("node", 0), ("node", 1), ("mallory", 2), ("node", 3599), ("node", 3600)]
             .map(|(name, s)| log.allow(name, address, "admin", Monotonic(0) + Duration::from_secs(s)));
         assert_eq!(logged, [true, false, true, false, true]);

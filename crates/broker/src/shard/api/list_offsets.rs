@@ -212,8 +212,8 @@ fn find(
         let is_known = origin.context.api_version >= NOT_AVAILABLE_FROM;
         if is_known { ErrorCode::OFFSET_NOT_AVAILABLE } else { ErrorCode::LEADER_NOT_AVAILABLE }
     });
-    let (remote, is_loaded) =
-        (partition.remote_log(), partition.is_remote_loaded() || !partition.is_leader());
+    let remote = partition.remote_log();
+    let is_loaded = partition.is_remote_loaded() || !partition.is_leader();
     let log = partition.get_or_open_log(cx, now)?;
     let end = match (request.replica_id, request.isolation_level) {
         (-1, 1) => log.last_stable_offset(high_watermark),
@@ -300,7 +300,8 @@ fn find_in_tiers(
         .remote_reads
         .of(&cx.tenant(context))
         .try_reserve(1, cx.config.remote_storage.pending_reads_max);
-    let (finds_maximum, permit) = (timestamp == MAX_TIMESTAMP, permit.ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?);
+    let finds_maximum = timestamp == MAX_TIMESTAMP;
+    let permit = permit.ok_or(ErrorCode::KAFKA_STORAGE_ERROR)?;
     let remote = RemoteSearch { storage, log: remote, offsets, target: Timestamp(timestamp) };
     Ok(Found::SearchTiers(Box::new(TieredSearch { remote, local, finds_maximum, _permit: permit }), bound))
 }

@@ -58,7 +58,8 @@ pub(super) fn maybe_delay(
 ) -> Result<bool, DecodeError> {
     let Some(id) = open_logs(apis, api, origin.context.api_version, body, now)? else { return Ok(false) };
     let request = WaitingRequest { api, origin: origin.clone(), body: Bytes::copy_from_slice(body) };
-    let (operation, connection) = (DelayedOperation::Log(Box::new(request)), origin.request.connection);
+    let operation = DelayedOperation::Log(Box::new(request));
+    let connection = origin.request.connection;
     let waiter = apis.state.purgatory.park(operation, now.mono + WAIT_MAX, Some(connection));
     apis.state.log_waiters.add(id, waiter);
     Ok(true)
@@ -72,7 +73,9 @@ pub(crate) fn resume(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
             fetch::warmed(apis, waiter, now);
             continue;
         };
-        let (api, version, body) = (request.api, request.origin.context.api_version, request.body.clone());
+        let api = request.api;
+        let version = request.origin.context.api_version;
+        let body = request.body.clone();
         if let Ok(Some(next)) = open_logs(apis, api, version, &body, now) {
             apis.state.log_waiters.add(next, waiter);
         } else if let Some(DelayedOperation::Log(request)) = apis.state.purgatory.take(waiter) {
@@ -83,7 +86,8 @@ pub(crate) fn resume(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
 
 /// Runs the handler of a request that has waited.
 pub(super) fn handle(apis: &mut Apis<'_>, WaitingRequest { api, origin, body }: WaitingRequest, now: Now) {
-    let (id, mut sink) = (origin.request, ResponseSink::default());
+    let id = origin.request;
+    let mut sink = ResponseSink::default();
     match handlers::run(apis, api, origin, &mut RequestBody::new(&body), &mut sink, now) {
         Ok(Dispatch::Done | Dispatch::NoResponse) => apis.cx.respond(id, sink),
         Ok(Dispatch::Deferred) => {}
@@ -121,7 +125,8 @@ fn inspected_partitions(
     version: i16,
     body: &[u8],
 ) -> Result<Vec<PartitionId>, DecodeError> {
-    let (mut ids, mut needs_leader) = (Vec::new(), false);
+    let mut ids = Vec::new();
+    let mut needs_leader = false;
     let mut add = |topic: &str, indexes: &mut dyn Iterator<Item = i32>| {
         if let Some(topic) = apis.cx.image.topics.by_name(topic) {
             ids.extend(indexes.map(|partition| PartitionId { topic_id: topic.id, partition }));

@@ -30,7 +30,8 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: MetadataRequest,
 ) -> MetadataResponse {
-    let (image, authorizer) = (Arc::clone(&cx.image), cx.authorizer.clone());
+    let image = Arc::clone(&cx.image);
+    let authorizer = cx.authorizer.clone();
     let mut response = MetadataResponse {
         brokers: brokers(&image, &context.listener),
         cluster_id: Some(cx.identity.cluster_id.clone()),
@@ -160,7 +161,9 @@ impl View<'_> {
         names: Vec<String>,
         may_create: bool,
     ) -> Vec<MetadataResponseTopic> {
-        let (mut found, mut missing, mut denied) = (Vec::new(), Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut missing = Vec::new();
+        let mut denied = Vec::new();
         for name in names {
             let may_describe = self.access.check_topic(Describe, &name).is_ok();
             match self.image.topics.by_name(&name) {

@@ -162,7 +162,8 @@ fn run_stages(
     });
     // The only request that changes the state of its connection, to which handlers have no access.
     if head.api_key == ApiKey::OttlaImpersonate && authorization == Authorization::Allowed {
-        let (log, context) = (&mut apis.state.impersonation_log, &origin.context);
+        let log = &mut apis.state.impersonation_log;
+        let context = &origin.context;
         let response = super::impersonation::handle(apis.cx, log, connection, context, body.bytes, now.mono)?;
         return Ok(crate::request::response::respond(sink, context, response));
     }
@@ -234,7 +235,8 @@ fn handle(
             Ok(Dispatch::Deferred)
         }
         Handler::Shard(api) => {
-            let (connection, api_key) = (origin.request.connection, origin.context.api_key);
+            let connection = origin.request.connection;
+            let api_key = origin.context.api_key;
             let dispatch = handlers::run(apis, api, origin, body, sink, now)?;
             // The client chooses how long its fetch waits, and would get records after its session has ended.
             if let Some(deadline) = expires_at.filter(|_| route(api_key).quota == Quota::Fetch) {
@@ -270,7 +272,8 @@ fn handle_restricted(
     sink: &mut ResponseSink,
     now: Now,
 ) -> Result<Dispatch, DecodeError> {
-    let (id, mut response) = (request.origin.request, ResponseSink::default());
+    let id = request.origin.request;
+    let mut response = ResponseSink::default();
     let dispatch = handle(apis, request, &mut RequestBody::new(body), &mut response, now)?;
     if dispatch == Dispatch::Done {
         apis.state.amendments.apply(apis.cx, id, &mut response);
@@ -304,7 +307,8 @@ pub(crate) fn complete(state: &mut ApiState, request: RequestId, dispatch: Dispa
 
 /// Handles a request that has waited for its admission. Returns `false` if its connection must be closed.
 pub(super) fn resume(apis: &mut Apis<'_>, request: AuthorizedRequest, body: &[u8], now: Now) -> bool {
-    let (id, mut sink) = (request.origin.request, ResponseSink::default());
+    let id = request.origin.request;
+    let mut sink = ResponseSink::default();
     if let Some(size) = request.uncharged_size {
         apis.state.metered.begin(apis.cx, &request.origin, size, body, now.mono);
     }
@@ -337,7 +341,8 @@ pub(crate) fn handle_sub_request(apis: &mut Apis<'_>, origin: RequestOrigin, bod
 }
 
 fn handle_authorized(apis: &mut Apis<'_>, origin: RequestOrigin, fan_out: FanOut, body: &[u8], now: Now) {
-    let (id, mut sink) = (origin.request, ResponseSink::default());
+    let id = origin.request;
+    let mut sink = ResponseSink::default();
     let dispatch = route(origin.context.api_key).handler(Listener::Broker).and_then(|handler| {
         let request = AuthorizedRequest {
             origin,

@@ -114,7 +114,8 @@ pub(crate) fn handle(
     sink: &mut ResponseSink,
     now: Now,
 ) -> Result<Dispatch, DecodeError> {
-    let (version, buffer) = (origin.context.api_version, body.buffer);
+    let version = origin.context.api_version;
+    let buffer = body.buffer;
     let request = body.as_produce(version)?;
     let access = apis.cx.access(&origin.context);
     let (topics, mut partitions) = resolve(apis.cx, access, request);
@@ -128,7 +129,8 @@ pub(crate) fn handle(
     };
     let mut outcomes = Vec::with_capacity(partitions.len());
     let mut by_shard = Vec::<(ShardId, Vec<ShardBatch>)>::new();
-    let (mut unverified, mut queued) = (Vec::new(), Vec::new());
+    let mut unverified = Vec::new();
+    let mut queued = Vec::new();
     let mut params = AppendParams {
         connection: origin.request.connection,
         tenant: apis.cx.tenant(&origin.context),
@@ -252,9 +254,11 @@ pub(crate) fn append_for_shard(apis: &mut Apis<'_>, from: ShardId, request: Shar
     let ShardAppend { waiter, mut params, timeout, transactional_id, batches } = request;
     let writer = transactional_id.and_then(|id| Writer::of_batches(id, &batches, params.version));
     let mut outcomes = Vec::with_capacity(batches.len());
-    let (mut unverified, mut queued) = (Vec::new(), Vec::new());
+    let mut unverified = Vec::new();
+    let mut queued = Vec::new();
     for batch in batches {
-        let (request_index, id) = (batch.index, batch.id);
+        let request_index = batch.index;
+        let id = batch.id;
         let needs_verification =
             writer.as_ref().is_some_and(|writer| writer.needs_verification(apis, id, &batch.records));
         // A batch that waits must not keep the buffer of its whole request, which no budget would count.
@@ -323,7 +327,8 @@ fn update_outcome(
     };
     let outcome = &mut delayed.outcomes[index];
     debug_assert!(matches!(outcome.pending, Pending::Verification | Pending::Validation), "appended twice");
-    (outcome.response, outcome.pending) = (response, pending);
+    outcome.response = response;
+    outcome.pending = pending;
     match (pending, apis.replicas.partition_mut(outcome.id)) {
         (Pending::Durability(end), Some(partition)) => partition.await_durability(end, waiter),
         _ => delayed.waiting -= 1,

@@ -151,7 +151,8 @@ pub(super) fn admit(
     now: Now,
 ) -> Result<Admission, RequestError> {
     let origin = &request.origin;
-    let (api, connection) = (origin.context.api_key, origin.request.connection);
+    let api = origin.context.api_key;
+    let connection = origin.request.connection;
     let (estimate, elements) = measure(api, origin.context.api_version, body)?;
     let body = body.bytes;
     let limit = apis.cx.budgets.process_memory.for_one_request();
@@ -177,7 +178,8 @@ pub(super) fn admit(
     if apis.cx.is_stopping {
         return Ok(Admission::Stopping);
     }
-    let (state, since) = (&mut apis.state.request_memory, held_until.unwrap_or(now.mono));
+    let state = &mut apis.state.request_memory;
+    let since = held_until.unwrap_or(now.mono);
     let waiting = WaitingRequest { request, body: Bytes::copy_from_slice(body), estimate, pause, since };
     state.waiting.entry(connection).or_default().push_back(waiting);
     state.next_retry = state.next_retry.min(since.max(now.mono + RETRY_INTERVAL));
@@ -200,7 +202,8 @@ fn pause_after(api: ApiKey, size: usize, estimate: usize, elements: usize) -> Op
 /// Errors: a large request of a restricted user has too many `elements`, or all of them would be denied. Even
 /// the error response to such a request would delay other clients.
 fn check_large(cx: &ShardContext, request: &AuthorizedRequest, elements: usize) -> Result<(), RequestError> {
-    let (context, api) = (&request.origin.context, request.origin.context.api_key);
+    let context = &request.origin.context;
+    let api = request.origin.context.api_key;
     if elements > RESTRICTED_ELEMENTS_MAX {
         return Err(RequestError::TooManyItems { api, count: elements, limit: RESTRICTED_ELEMENTS_MAX });
     }
@@ -227,7 +230,8 @@ fn try_start(
     if estimate <= UNRESERVED_MAX && !needs_slot && pause.is_none() {
         return true;
     }
-    let (cx, state) = (&*apis.cx, &mut apis.state.request_memory);
+    let cx = &*apis.cx;
+    let state = &mut apis.state.request_memory;
     let tenant = if request.is_from_node { Tenant::Cluster } else { cx.tenant(&request.origin.context) };
     let slot = needs_slot.then(|| Arc::new(cx.budgets.control_requests.of(&tenant).reserve(1)));
     if slot.as_ref().is_some_and(|slot| slot.budget().own() > CONTROL_REQUESTS_MAX) {

@@ -123,7 +123,8 @@ fn send_parts<R: Split>(
     }
 
     let delayed = DelayedSplit { api, origin: origin.clone(), body: Bytes::copy_from_slice(body) };
-    let (deadline, connection) = (now.mono + request.timeout(), Some(origin.request.connection));
+    let deadline = now.mono + request.timeout();
+    let connection = Some(origin.request.connection);
     let waiter = apis.state.purgatory.park(DelayedOperation::Split(Box::new(delayed)), deadline, connection);
     let sub_request =
         |part: R| SubRequest::Api { context: origin.context.clone(), body: part.to_vec(version).into() };

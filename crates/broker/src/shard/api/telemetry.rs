@@ -139,7 +139,8 @@ impl Telemetry {
         request: &PushView<'_>,
         now: Now,
     ) -> Result<(), ErrorCode> {
-        let (&PushView { instance_id, payload, .. }, connection) = (request, origin.request.connection);
+        let &PushView { instance_id, payload, .. } = request;
+        let connection = origin.request.connection;
         // Kafka's `Uuid.RESERVED`.
         if instance_id.as_u128() <= 1 {
             return Err(ErrorCode::INVALID_REQUEST);
@@ -153,7 +154,8 @@ impl Telemetry {
         if payload.is_empty() || subscription.metrics.is_empty() {
             return Ok(());
         }
-        let (expiry, context) = (subscription.expiry(), origin.context.clone());
+        let expiry = subscription.expiry();
+        let context = origin.context.clone();
         // Only the latest values are kept, so this push replaces the connection's previous one.
         self.queue.pushes.remove(&connection);
         let size = PUSH_OVERHEAD + payload.len() + context.client_id.as_deref().map_or(0, str::len);
@@ -164,7 +166,8 @@ impl Telemetry {
             self.queue.dropped_count += 1;
             return Ok(());
         };
-        let (payload, received_at) = (Bytes::copy_from_slice(payload), now.wall);
+        let payload = Bytes::copy_from_slice(payload);
+        let received_at = now.wall;
         let push = TelemetryPush { context, instance_id, received_at, expiry, compression, payload, _memory };
         self.queue.pushes.insert(connection, push);
         Ok(())
@@ -181,7 +184,9 @@ impl Telemetry {
         if let Some(previous) = sender.instance_id.replace(instance_id).filter(|id| *id != instance_id) {
             cx.budgets.client_instances.release(previous, request.connection);
         }
-        let (client_id, software, address) = (context.client_id.as_deref(), &sender.software, sender.address);
+        let client_id = context.client_id.as_deref();
+        let software = &sender.software;
+        let address = sender.address;
         Ok(self.subscriptions.of(&ClientProperties { instance_id, client_id, software, address }))
     }
 }

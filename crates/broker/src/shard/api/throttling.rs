@@ -85,7 +85,8 @@ pub(super) fn hold(
         end > now + if is_new { Duration::ZERO } else { tolerance(cx) }
     });
     let (end, quota_type) = ends.max_by_key(|(end, _)| *end)?;
-    (sink.muted_until, sink.muted_by) = (sink.muted_until.max(Some(end)), Some(quota_type));
+    sink.muted_until = sink.muted_until.max(Some(end));
+    sink.muted_by = Some(quota_type);
     Some(end)
 }
 
@@ -132,7 +133,9 @@ impl MeteredRequests {
         body: &[u8],
         now: Monotonic,
     ) {
-        let (api, version, quota) = (context.api_key, context.api_version, route(context.api_key).quota);
+        let api = context.api_key;
+        let version = context.api_version;
+        let quota = route(context.api_key).quota;
         let account = |quota_type| QuotaAccount::find(&cx.image.client_quotas, quota_type, context);
         let account_if = |own: Quota, quota_type| if quota == own { account(quota_type) } else { None };
         let has_response =
@@ -251,7 +254,8 @@ impl MeteredRequest {
 
     fn throttle(&mut self, quota_type: ClientQuotaType, time: Duration, now: Monotonic) {
         if now + time > self.throttled_until {
-            (self.throttled_until, self.throttled_by) = (now + time, quota_type);
+            self.throttled_until = now + time;
+            self.throttled_by = quota_type;
         }
     }
 

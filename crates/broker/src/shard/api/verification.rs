@@ -158,7 +158,8 @@ pub(crate) fn needs_verification(
 /// a coordinator hangs.
 pub(crate) fn enqueue(apis: &mut Apis<'_>, write: PendingWrite, now: Now) {
     let producer_id = write.producer_id;
-    let (pending_verifications, purgatory) = (&mut apis.state.pending_verifications, &apis.state.purgatory);
+    let pending_verifications = &mut apis.state.pending_verifications;
+    let purgatory = &apis.state.purgatory;
     let producer = pending_verifications.0.entry(producer_id).or_default();
     producer.waiting.retain(|write| match &write.work {
         Work::Produce(batches) => purgatory.contains(batches.waiter),
@@ -223,7 +224,8 @@ fn check_locally(
     let Some(partition) = replicas.partition_mut(target.id).filter(|partition| partition.is_leader()) else {
         return VerificationResult::Unchecked;
     };
-    let (producer_id, producer_epoch) = (write.producer_id, write.producer_epoch);
+    let producer_id = write.producer_id;
+    let producer_epoch = write.producer_epoch;
     match partition.get_or_open_log(cx, now).map(drop) {
         // The append waits for the job, and then makes the checks that need the log.
         Err(error) if !partition.has_log_job() => return VerificationResult::Rejected(error),

@@ -86,8 +86,10 @@ mod tests {
     fn header(contents: BatchContents) -> (i64, i16, i32, bool, bool, i16) {
         let batch = build(Timestamp(5), contents, Compression::None).unwrap();
         let header = *BatchView::first_of(&batch.bytes).unwrap().header();
-        let (attributes, sequence) = (header.attributes, header.base_sequence);
-        let (is_transactional, is_control) = (attributes.is_transactional(), attributes.is_control());
+        let attributes = header.attributes;
+        let sequence = header.base_sequence;
+        let is_transactional = attributes.is_transactional();
+        let is_control = attributes.is_control();
         let version = batch.transaction_version;
         (header.producer_id.0, header.producer_epoch.0, sequence, is_transactional, is_control, version)
     }
@@ -95,7 +97,8 @@ mod tests {
     #[test]
     fn batches_start_at_sequence_0_and_markers_have_no_sequence() {
         let list = vec![Record { key: Bytes::from_static(b"k"), value: None }];
-        let (producer_id, producer_epoch) = (ProducerId(7), ProducerEpoch(3));
+        let producer_id = ProducerId(7);
+        let producer_epoch = ProducerEpoch(3);
         assert_eq!(header(BatchContents::Records(list.clone())), (-1, -1, 0, false, false, 0));
         let transactional = BatchContents::Transactional { producer_id, producer_epoch, records: list };
         assert_eq!(header(transactional), (7, 3, 0, true, false, 0));

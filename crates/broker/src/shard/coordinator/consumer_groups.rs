@@ -33,7 +33,8 @@ impl CoordinatorRuntime {
                 coordinator.handle(Input::StreamsGroupConfig(Box::new(config.streams_groups)), now);
                 coordinator.handle(Input::ShareGroupConfig(Box::new(config.share_groups)), now);
             }
-            let (image, changes) = (Arc::clone(&cx.image), Some(Arc::clone(&changes)));
+            let image = Arc::clone(&cx.image);
+            let changes = Some(Arc::clone(&changes));
             coordinator.handle(Input::Metadata { image, changes }, now);
         }
     }

@@ -49,7 +49,9 @@ impl CoordinatorRuntime {
     ) -> Option<((i32, Offset), OffsetsBackup)> {
         let partition = collector.queue.last()?;
         let slot = self.groups.slots.get(partition).filter(|it| matches!(it.state, CoordinatorState::Active));
-        let (mut groups, mut work, cursor) = (Vec::new(), PAGE_WORK, collector.cursor.take());
+        let mut groups = Vec::new();
+        let mut work = PAGE_WORK;
+        let cursor = collector.cursor.take();
         if let (Some(slot), None) = (slot, &cursor) {
             collector.end = slot.committed_offset;
         }
@@ -68,7 +70,8 @@ impl CoordinatorRuntime {
     }
 
     pub(crate) fn group_page(&self, mut cursor: GroupPageCursor) -> GroupPage {
-        let (mut groups, mut work) = (Vec::new(), PAGE_WORK);
+        let mut groups = Vec::new();
+        let mut work = PAGE_WORK;
         for (&partition, slot) in self.groups.slots.range(cursor.partition..) {
             let within = cursor.within.take().filter(|_| partition == cursor.partition);
             if let within @ Some(_) = slot.coordinator.snapshot(within, &mut work, &mut groups) {

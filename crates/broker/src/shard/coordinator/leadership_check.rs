@@ -151,7 +151,8 @@ impl CoordinatorRuntime {
         if electable.is_empty() {
             return Some(part);
         }
-        let (epoch, has_lease) = (Self::leader_epoch_of(replicas, id), cx.has_lease(now));
+        let epoch = Self::leader_epoch_of(replicas, id);
+        let has_lease = cx.has_lease(now);
         let confirmations = &mut self.confirmations;
         let has_round = confirmations.rounds.contains_key(&id);
         let state = confirmations.epoch_state(id, epoch);
@@ -263,7 +264,8 @@ impl CoordinatorRuntime {
         let state = self.confirmations.epoch_state(id, epoch);
         state.is_replaced |= round.is_replaced && round.epoch == epoch;
         if round.has_response && round.epoch == epoch {
-            (state.responded, state.is_unreachable) = (Some(round.began), false);
+            state.responded = Some(round.began);
+            state.is_unreachable = false;
         }
         if round.missing > 0 {
             self.confirmations.rounds.insert(id, round);
@@ -272,7 +274,8 @@ impl CoordinatorRuntime {
         if round.epoch == epoch {
             state.is_unreachable = !round.has_response;
             if round.has_in_sync_response || !round.electable.values().any(|is_in_sync| *is_in_sync) {
-                (state.confirmed, state.unconfirmed_since) = (Some(round.began), None);
+                state.confirmed = Some(round.began);
+                state.unconfirmed_since = None;
             } else {
                 state.unconfirmed_since.get_or_insert(round.began);
             }

@@ -154,7 +154,9 @@ impl Loader {
         match region.file.read_cached_at(&mut bytes, region.position)? {
             Some(size) if size == bytes.len() => self.replay(coordinator, next, &bytes),
             _ => {
-                let (file, position, size) = (region.file, region.position, region.size);
+                let file = region.file;
+                let position = region.position;
+                let size = region.size;
                 Ok(self.wait_for(LoadRead::Records { file, position, size }))
             }
         }

@@ -50,7 +50,8 @@ impl CoordinatorRuntime {
     /// Logs a warning from time to time while the state is near its limit: most responses cannot carry the
     /// reason for a rejection.
     pub(super) fn maybe_warn_of_memory(&mut self, cx: &ShardContext, now: Now) {
-        let (used, limit) = (cx.budgets.coordinator_state.used(), cx.coordinator_memory_max());
+        let used = cx.budgets.coordinator_state.used();
+        let limit = cx.coordinator_memory_max();
         if used > limit - limit / 10 && self.next_memory_warning <= now.mono {
             self.next_memory_warning = now.mono + WARNING_INTERVAL;
             tracing::warn!(

@@ -88,7 +88,8 @@ impl DeadLetterBuilder {
     /// Appends the dead letter of the next offset, or completes the batch if it does not fit.
     fn append(&mut self, mut key: Option<&[u8]>, mut value: Option<&[u8]>) {
         let Some(range) = self.pending.front_mut() else { return };
-        let (offset, DeadLetterSource { timestamp, size_max, .. }) = (range.first, &self.source);
+        let offset = range.first;
+        let DeadLetterSource { timestamp, size_max, .. } = &self.source;
         let numbers =
             [self.source.partition.into(), offset.0, range.delivery_count.into()].map(|n| n.to_string());
         let headers = [
@@ -106,7 +107,8 @@ impl DeadLetterBuilder {
             return self.pending.clear();
         }
         if size > *size_max && (key.is_some() || value.is_some()) {
-            (key, value) = (None, None);
+            key = None;
+            value = None;
             self.uncopied_count += 1;
         }
         if self.builder.append(*timestamp, key, value, &headers).is_err() {

@@ -50,7 +50,8 @@ impl DescribeConfigsJob {
 
     /// Encodes each result as soon as it is built: as a value it takes several times its encoded size.
     pub(crate) fn encode(&self, sink: &mut ResponseSink, bytes_max: usize) {
-        let (request, version) = (&self.request, self.origin.context.api_version);
+        let request = &self.request;
+        let version = self.origin.context.api_version;
         let layers = self.source.layers(&self.image);
         let options = DescribeOptions {
             include_synonyms: request.include_synonyms,
@@ -95,7 +96,8 @@ impl DescribeConfigsJob {
     }
 
     fn authorize(&self, resource: &DescribeConfigsResource) -> Result<(), ErrorCode> {
-        let (access, name) = (Access::new(&self.authorizer, &self.origin.context), &resource.resource_name);
+        let access = Access::new(&self.authorizer, &self.origin.context);
+        let name = &resource.resource_name;
         match resource.resource_type {
             id if id == ConfigResourceType::Topic.id() => access.check_topic(DescribeConfigs, name),
             id if id == ConfigResourceType::Group.id() => access.check_group(DescribeConfigs, name),

@@ -107,8 +107,8 @@ impl LogJob {
             LogTask::Open(task) => LogOutcome::Opened(open(task)),
             LogTask::Patch(log, patches, mut task) => {
                 let context = &mut task.context;
-                (context.recovery_point, context.log_start_offset) =
-                    (log.log_end_offset(), log.log_start_offset());
+                context.recovery_point = log.log_end_offset();
+                context.log_start_offset = log.log_start_offset();
                 context.had_clean_shutdown = true;
                 LogOutcome::Opened(
                     log.close_and_patch(patches).map_err(OpenError::from).and_then(|()| open(task)),

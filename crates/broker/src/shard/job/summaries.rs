@@ -100,7 +100,8 @@ impl Summarized {
         decompressed_max: Option<usize>,
     ) {
         for (header, batch) in complete_batches(bytes) {
-            let (from, before) = (self.range.end, self.records.len());
+            let from = self.range.end;
+            let before = self.records.len();
             let mut add = |summary: RecordSummary| {
                 // Offsets that do not ascend, which a producer can cause, get no summary of their own.
                 let is_next = self.records.last().is_none_or(|last| last.offset < summary.offset);

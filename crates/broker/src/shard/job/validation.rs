@@ -86,7 +86,8 @@ pub struct Validated {
 
 impl ValidationJob {
     pub(crate) fn run(mut self) -> Validated {
-        let (mut results, mut obstacle) = (Vec::new(), None);
+        let mut results = Vec::new();
+        let mut obstacle = None;
         for (records, topic_config) in &self.batches {
             match self.validate(records, topic_config) {
                 Ok(result) => results.push(result.map(LeaderBatch::into_owned)),

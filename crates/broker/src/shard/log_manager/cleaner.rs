@@ -363,7 +363,8 @@ impl LogManager {
                 self.continue_cleaning(cx, logs, id, CleaningStep::More(cleaning), now);
             }
             Err(SwapError::Busy) => {
-                let (until, step) = (now.mono + SWAP_BACKOFF, CleaningStep::Ready(cleaning));
+                let until = now.mono + SWAP_BACKOFF;
+                let step = CleaningStep::Ready(cleaning);
                 self.cleaner.rounds.insert(id, Round::Paused { until, step });
             }
             Err(error @ SwapError::Stale) => {

@@ -93,7 +93,9 @@ impl LogManager {
 
     fn start_commit(&mut self, cx: &mut ShardContext, logs: &mut Logs<impl ManagedLog>, dir_index: usize) {
         let Some(journal) = self.log_dirs.get(dir_index).journal.clone() else { return };
-        let (mut partitions, mut tickets, mut size) = (Vec::new(), Vec::new(), 0);
+        let mut partitions = Vec::new();
+        let mut tickets = Vec::new();
+        let mut size = 0;
         while size < COMMIT_SIZE_MAX
             && let Some(id) = self.flushes.queues[dir_index].waiting.pop_front()
         {
@@ -171,7 +173,8 @@ impl LogManager {
         };
         if journal.claim_trim() {
             self.flushes.trims_in_flight += 1;
-            let (journal, salt) = (Arc::clone(journal), u64::from_be_bytes(cx.secrets.bytes()));
+            let journal = Arc::clone(journal);
+            let salt = u64::from_be_bytes(cx.secrets.bytes());
             cx.rpc.push(ShardEffect::Run(Job::TrimJournal { dir_index, journal, salt }));
         }
     }

@@ -87,7 +87,8 @@ impl LogManager {
         let needed = if before.is_full { reserve + reserve / 8 } else { reserve };
         let is_full = space.usable < needed.saturating_add(size.max(1));
         if is_full != before.is_full {
-            let (path, usable) = (self.log_dirs.get(dir_index).path.display(), space.usable);
+            let path = self.log_dirs.get(dir_index).path.display();
+            let usable = space.usable;
             if is_full {
                 tracing::error!(%path, usable, reserve, "disk is full; rejecting produced records until space is freed");
             } else {

@@ -102,7 +102,8 @@ mod tests {
     fn cursor_passes_every_remaining_log_although_others_are_added_and_removed() {
         let id = |partition| PartitionId { topic_id: TopicId::ZERO, partition };
         for seed in 0..200 {
-            let (mut logs, mut random) = (Logs::default(), Random::new(seed));
+            let mut logs = Logs::default();
+            let mut random = Random::new(seed);
             let mut unseen: BTreeSet<_> = (0..30).map(id).collect();
             unseen.iter().for_each(|id| logs.insert(*id, ()));
             let mut cursor = logs.cursor();

@@ -83,7 +83,8 @@ impl LogManager {
         if self.due_retention.is_empty() || !self.is_clock_steady(now) {
             return self.due_retention.clear();
         }
-        let (mut deleted, count_max) = (0, cx.step_size.div_ceil(LOGS_PER_DELETED_SEGMENT));
+        let mut deleted = 0;
+        let count_max = cx.step_size.div_ceil(LOGS_PER_DELETED_SEGMENT);
         for _ in 0..cx.step_size {
             let Some((id, is_reclaimed)) = self.due_retention.pop_front_if(|_| deleted < count_max) else {
                 return;
@@ -151,7 +152,8 @@ impl LogManager {
         let Some(partition) = logs.get_mut(&id).filter(|_| !self.cleaner.is_cleaning(id)) else {
             return false;
         };
-        let (high_watermark, is_lowered) = (partition.high_watermark(), *partition.has_lowered_retention());
+        let high_watermark = partition.high_watermark();
+        let is_lowered = *partition.has_lowered_retention();
         let Some(log) = partition.log_if_open() else { return false };
         let before = (log.log_start_offset(), log.segment_count());
         let is_pending = is_lowered && !log.enforce_retention_bytes(high_watermark);
@@ -191,7 +193,8 @@ impl LogManager {
             return 0;
         }
         let Some(partition) = logs.get_mut(&id) else { return 0 };
-        let (high_watermark, copied_end) = (partition.high_watermark(), partition.confirmed_copied_end());
+        let high_watermark = partition.high_watermark();
+        let copied_end = partition.confirmed_copied_end();
         let copied_end = if has_bug(Bug::DeleteBeforeCopied) { high_watermark } else { copied_end };
         let is_full = self.is_reclaimed.get(partition.log_dir()) == Some(&true);
         let delay = if is_full { Duration::ZERO } else { partition.topic_config().log.file_delete_delay };

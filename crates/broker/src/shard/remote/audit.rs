@@ -90,7 +90,8 @@ impl RemoteLogManager {
         let later = ids().filter(|id| Some(*id) > self.audit.previous);
         let next = later.chain(ids()).find_map(newest).cloned();
         if let Some(segment) = next {
-            (self.audit.previous, self.audit.step) = (Some(segment.partition.id), Step::InFlight);
+            self.audit.previous = Some(segment.partition.id);
+            self.audit.step = Step::InFlight;
             start_job(cx, RemoteWork::Audit(storage, segment));
         }
     }

@@ -54,7 +54,9 @@ impl Backups {
 
     /// Makes all backups due, because they have a new directory.
     pub fn forget_written(&mut self, now: Now) {
-        (self.cluster, self.offsets, self.next_run) = (None, BTreeMap::new(), now.mono);
+        self.cluster = None;
+        self.offsets = BTreeMap::new();
+        self.next_run = now.mono;
     }
 
     pub fn deadline(&self) -> Monotonic {
@@ -67,8 +69,9 @@ impl RemoteLogManager {
         if self.backups.next_run > now.mono {
             return;
         }
-        let (owner, interval, backups) =
-            (self.owner(cx, now), cx.config.remote_storage.backup_interval, &mut self.backups);
+        let owner = self.owner(cx, now);
+        let interval = cx.config.remote_storage.backup_interval;
+        let backups = &mut self.backups;
         backups.next_run = now.mono + if owner.is_some() { interval } else { interval.min(SETUP_INTERVAL) };
         let Some(owner) = owner else { return };
         backups.are_offsets_due = true;
@@ -76,7 +79,8 @@ impl RemoteLogManager {
             backups.cluster = None;
         } else if backups.cluster_in_flight.is_none() {
             backups.cluster_in_flight = Some(owner.clone());
-            let (image, previous) = (Arc::clone(&cx.image), backups.cluster.clone());
+            let image = Arc::clone(&cx.image);
+            let previous = backups.cluster.clone();
             let defaults = Box::new(cx.config.topic_config.clone());
             start_write(cx, owner, Write::ClusterBackup { image, defaults, previous, now: now.wall });
         }

@@ -95,7 +95,8 @@ impl Claim {
         if !matches!(self.state, State::Missing { .. }) {
             self.state = State::Missing { since: now.mono };
         }
-        (self.failure, self.next_run) = (Some(failure.to_string().into()), now.mono + SETUP_INTERVAL);
+        self.failure = Some(failure.to_string().into());
+        self.next_run = now.mono + SETUP_INTERVAL;
     }
 }
 
@@ -159,7 +160,8 @@ impl RemoteLogManager {
                 awaits_restore: cx.config.remote_storage.is_restore_enabled,
             },
         };
-        (claim.is_in_flight, claim.next_run) = (true, Monotonic::NEVER);
+        claim.is_in_flight = true;
+        claim.next_run = Monotonic::NEVER;
         start_job(cx, RemoteWork::Claim(storage, owner, step));
     }
 
@@ -184,7 +186,8 @@ impl RemoteLogManager {
                 if !matches!(state, State::Held { .. }) {
                     claim.state =
                         State::Held { deletes_from: now.mono + interval * DELETION_DELAY_INTERVALS };
-                    (claim.failure, claim.conflict) = (None, None);
+                    claim.failure = None;
+                    claim.conflict = None;
                     self.timers.extend(self.tasks.keys().map(|id| (Monotonic(0), *id)));
                 }
                 return;

@@ -96,10 +96,12 @@ impl MetadataConsumer {
     /// Applies a new image. Returns `true` if the topic was created or deleted, so that all state is void.
     pub fn on_metadata(&mut self, cx: &mut ShardContext, replicas: &ReplicaManager) -> bool {
         let topic = cx.image.topics.by_name(REMOTE_LOG_METADATA);
-        let (topic_id, count) = (topic.map(|it| it.id), topic.map_or(0, |it| it.partitions.len()));
+        let topic_id = topic.map(|it| it.id);
+        let count = topic.map_or(0, |it| it.partitions.len());
         let is_replaced = topic_id != self.topic_id;
         if is_replaced {
-            (self.topic_id, self.is_incomplete) = (topic_id, false);
+            self.topic_id = topic_id;
+            self.is_incomplete = false;
             self.partitions.clear();
             let dir = replicas.log_dirs().iter().find(|dir| !dir.is_offline).filter(|_| topic_id.is_some());
             if let Some(dir) = dir.filter(|_| !self.is_loading_snapshot) {
@@ -131,10 +133,10 @@ impl MetadataConsumer {
             |it: &MetadataSnapshot| Some(it.topic_id) == self.topic_id && it.shard_count == cx.shard_count;
         let Some(snapshot) = snapshot.filter(fits) else { return Vec::new() };
         self.is_incomplete |= snapshot.is_incomplete || snapshot.positions.len() != self.partitions.len();
-        self.partitions
-            .iter_mut()
-            .zip(snapshot.positions)
-            .for_each(|(cursor, (offset, epoch))| (cursor.position, cursor.epoch) = (offset, Some(epoch)));
+        self.partitions.iter_mut().zip(snapshot.positions).for_each(|(cursor, (offset, epoch))| {
+            cursor.position = offset;
+            cursor.epoch = Some(epoch);
+        });
         snapshot.events
     }
 
@@ -143,7 +145,8 @@ impl MetadataConsumer {
         let is_due = self.records_since_snapshot >= SNAPSHOT_RECORDS_MIN.max(segments.count() / 10);
         let is_idle = !self.is_writing_snapshot && !cx.is_stopping;
         let Some(topic_id) = self.topic_id.filter(|_| is_due && is_idle) else { return };
-        (self.is_writing_snapshot, self.records_since_snapshot) = (true, 0);
+        self.is_writing_snapshot = true;
+        self.records_since_snapshot = 0;
         let snapshot = MetadataSnapshot {
             topic_id,
             shard_count: cx.shard_count,
@@ -200,7 +203,8 @@ impl MetadataConsumer {
         let image = Arc::clone(&cx.image);
         let topic = image.topics.by_name(REMOTE_LOG_METADATA);
         let Some(topic) = topic.filter(|_| !self.is_loading_snapshot) else { return };
-        let (mut fetches, mut listings) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut fetches = BTreeMap::<_, Vec<_>>::new();
+        let mut listings = BTreeMap::<_, Vec<_>>::new();
         let mut next_run = Monotonic::NEVER;
         let mut is_due = |time: Monotonic| {
             next_run = if time > now.mono { next_run.min(time) } else { next_run };
@@ -208,7 +212,8 @@ impl MetadataConsumer {
         };
         for (index, cursor) in (0..).zip(&self.partitions) {
             let Some(registration) = topic.partition(index).filter(|it| it.has_leader()) else { continue };
-            let (leader, current_leader_epoch) = (registration.leader, registration.leader_epoch.0);
+            let leader = registration.leader;
+            let current_leader_epoch = registration.leader_epoch.0;
             if leader != cx.identity.node_id && cx.broker_address(leader).is_none() {
                 continue;
             }
@@ -271,7 +276,8 @@ impl MetadataConsumer {
         let Some((_, mut positions)) = fetch else { return events };
         let topics = decode_response::<FetchRequest>(response).map(|it| it.responses).unwrap_or_default();
         for data in topics.into_iter().flat_map(|topic| topic.partitions) {
-            let (index, error) = (data.partition_index, ErrorCode::from(data.error_code));
+            let index = data.partition_index;
+            let error = ErrorCode::from(data.error_code);
             let Some(position) = positions.remove(&index) else { continue };
             // The partition's previous leader may have responded meanwhile.
             let cursor = &mut self.partitions[index as usize];
@@ -327,8 +333,8 @@ impl MetadataConsumer {
             }
             self.records_since_snapshot += batch.header().record_count.max(0) as usize;
             let cursor = &mut self.partitions[index as usize];
-            (cursor.position, cursor.epoch) =
-                (position.max(batch.header().next_offset()), Some(batch.header().leader_epoch));
+            cursor.position = position.max(batch.header().next_offset());
+            cursor.epoch = Some(batch.header().leader_epoch);
         }
         Ok(())
     }
@@ -342,7 +348,8 @@ impl MetadataConsumer {
         let topics = decode_response::<ListOffsetsRequest>(response).map(|it| it.topics).unwrap_or_default();
         let found = topics.into_iter().flat_map(|topic| topic.partitions);
         for found in found.filter(|it| it.error_code == 0 && it.offset >= 0) {
-            let (index, offset) = (found.partition_index, Offset(found.offset));
+            let index = found.partition_index;
+            let offset = Offset(found.offset);
             let Some(barrier) = barriers.remove(&index) else { continue };
             let cursor = &mut self.partitions[index as usize];
             match barrier {
@@ -352,7 +359,8 @@ impl MetadataConsumer {
                     tracing::error!(partition = index, %position, %offset, "__remote_log_metadata has lost records; reading it from its start");
                     self.is_incomplete |= offset > position;
                     rewound.push(index);
-                    let (wanted, next_fetch) = (self.last_barrier, now.mono + RETRY_BACKOFF);
+                    let wanted = self.last_barrier;
+                    let next_fetch = now.mono + RETRY_BACKOFF;
                     *cursor = Cursor { position: offset, wanted, next_fetch, ..Cursor::default() };
                 }
                 None => {}

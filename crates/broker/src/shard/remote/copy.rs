@@ -104,7 +104,8 @@ impl RemoteLogManager {
         task: &mut LeaderTask,
         now: Now,
     ) -> Result<Monotonic, StorageError> {
-        let (id, copy) = (task.partition.id, &mut task.copy);
+        let id = task.partition.id;
+        let copy = &mut task.copy;
         if let Some((segment, stage)) = &mut copy.current {
             let is_pending = self.writer.pending_state(segment.id).is_some();
             match (*stage, self.segments.state(id, segment.id)) {
@@ -167,9 +168,11 @@ impl RemoteLogManager {
         task: &mut LeaderTask,
         now: Now,
     ) -> Result<Monotonic, StorageError> {
-        let (copied_end, high_watermark) = (partition.copied_end(), partition.high_watermark());
+        let copied_end = partition.copied_end();
+        let high_watermark = partition.high_watermark();
         let Some(log) = partition.log_if_open() else { return Ok(Monotonic::NEVER) };
-        let (end_max, is_flushing) = (log.last_stable_offset(high_watermark), log.has_unsynced_segment());
+        let end_max = log.last_stable_offset(high_watermark);
+        let is_flushing = log.has_unsynced_segment();
         let segment = log.segment_to_copy((&task.partition, cx.random.uuid()), copied_end, end_max)?;
         let later_size =
             segment.as_ref().map_or(0, |it| log.size_between(it.end_offset, log.log_end_offset()).0);
@@ -267,7 +270,8 @@ impl RemoteLogManager {
 
 fn update_status(partition: &mut Partition) {
     let start = partition.log_if_open().map_or(Offset::ZERO, |log| log.log_start_offset());
-    let (copied_end, log) = (partition.copied_end(), partition.remote_log());
+    let copied_end = partition.copied_end();
+    let log = partition.remote_log();
     if let (Some(remote), Some(log)) = (partition.remote_mut(), log) {
         let live = log.ranges().iter().filter(|range| range.offsets.end > start);
         remote.copy_status.remote_size =
@@ -278,8 +282,8 @@ fn update_status(partition: &mut Partition) {
 
 /// Returns `true` if a segment is old enough to be copied, or followed by enough bytes (KIP-1241).
 fn has_reached_lag(partition: &Partition, segment: &RemoteSegment, later_size: u64, now: Now) -> bool {
-    let (topic, tiering) =
-        (&partition.topic_config().topic, partition.topic_config().log.tiering.unwrap_or_default());
+    let topic = &partition.topic_config().topic;
+    let tiering = partition.topic_config().log.tiering.unwrap_or_default();
     // -1 stands for the local retention, which may have no limit. 0 is reached at once.
     let ms = if topic.remote_copy_lag_ms == -1 {
         tiering.local_retention_ms
@@ -303,7 +307,8 @@ fn maybe_roll(
 ) -> Result<Monotonic, StorageError> {
     let delay = cx.config.remote_storage.upload_delay_max;
     let Some(log) = partition.log_if_open() else { return Ok(Monotonic::NEVER) };
-    let (base, checked_at) = (log.active_segment_base_offset(), copy.checked_at.replace(now.mono));
+    let base = log.active_segment_base_offset();
+    let checked_at = copy.checked_at.replace(now.mono);
     if log.log_end_offset() == base {
         return Ok(now.mono + delay.max(RETRY_BACKOFF));
     }

@@ -112,7 +112,8 @@ impl RemoteLogManager {
         }
         let mut busy_count = 0;
         for partition in own {
-            let (id, state) = (partition.id, &mut self.deleted_topics);
+            let id = partition.id;
+            let state = &mut self.deleted_topics;
             if state.purge_count >= PURGES_MAX || busy_count >= RUN_PARTITIONS_MAX {
                 break;
             }
@@ -171,7 +172,8 @@ impl RemoteLogManager {
         for partition in missing {
             let id = partition.id;
             let is_leader = self.consumer.partition_of(id).is_some_and(|it| led.contains(&it));
-            let (age, count) = (now.mono.since(state.missing[&id.topic_id]), self.segments.of(id).count());
+            let age = now.mono.since(state.missing[&id.topic_id]);
+            let count = self.segments.of(id).count();
             match state.confirmed.contains(&id.topic_id) {
                 true if is_leader || (count > 0 && age >= takeover_delay) => own.push(partition),
                 false if is_leader && count > 0 && age >= REPORT_DELAY => {

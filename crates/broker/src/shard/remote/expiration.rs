@@ -63,7 +63,8 @@ impl RemoteLogManager {
         let start = retained.max(available).max(marked_start(partition, task));
         let start = start.map(|start| start.min(partition.high_watermark()));
         let Some(log) = partition.log_if_open() else { return Monotonic::NEVER };
-        let (previous, is_raised) = (log.log_start_offset(), start > Some(log.log_start_offset()));
+        let previous = log.log_start_offset();
+        let is_raised = start > Some(log.log_start_offset());
         let start = start.map_or(previous, |start| start.max(previous));
         if is_raised {
             log.delete_records_before(start);
@@ -157,7 +158,8 @@ impl RemoteLogManager {
         task: &LeaderTask,
     ) -> Option<Arc<RemoteSegment>> {
         task.sweep.listing.filter(|_| !has_bug(Bug::DeleteReenabledSegments))?;
-        let (remote, marked) = (partition.remote_log()?, marked_start(partition, task));
+        let remote = partition.remote_log()?;
+        let marked = marked_start(partition, task);
         let log = partition.log_if_open()?;
         let readable_from = remote.contiguous_start(log.local_log_start_offset());
         if Some(readable_from) <= marked.max(Some(log.log_start_offset())) {
@@ -271,7 +273,8 @@ fn retained_start(partition: &mut Partition, now: Option<Now>) -> Option<Offset>
     let remote = partition.remote_log().filter(|_| partition.is_high_watermark_current())?;
     let copied_end = partition.copied_end();
     let log = partition.log_if_open().filter(|log| log.config().cleanup_policy.delete)?;
-    let (config, start) = (log.config(), log.log_start_offset());
+    let config = log.config();
+    let start = log.log_start_offset();
     let live = || remote.ranges().iter().filter(|it| it.offsets.end > start && it.offsets.start < copied_end);
     let size =
         live().map(|range| range.size()).sum::<u64>() + log.size_between(copied_end, log.log_end_offset()).0;
@@ -290,7 +293,8 @@ fn retained_start(partition: &mut Partition, now: Option<Now>) -> Option<Offset>
 /// previous leader expired segments before this replica had learned of it.
 fn available_start(partition: &mut Partition) -> Option<Offset> {
     let log = partition.log_if_open()?;
-    let (start, local_start) = (log.log_start_offset(), log.local_log_start_offset());
+    let start = log.log_start_offset();
+    let local_start = log.local_log_start_offset();
     let live = partition.remote()?.finished().iter().filter(|segment| segment.end_offset > start);
     live.map(|segment| segment.start_offset).chain([local_start]).min()
 }

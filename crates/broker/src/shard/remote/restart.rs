@@ -65,9 +65,11 @@ enum Step {
 impl RemoteLogManager {
     /// Begins the restart of a paused follower.
     pub fn on_follower_paused(&mut self, cx: &mut ShardContext, follower: PausedFollower, now: Now) {
-        let (id, leader_starts) = (follower.partition, (Offset::ZERO, Offset::ZERO));
+        let id = follower.partition;
+        let leader_starts = (Offset::ZERO, Offset::ZERO);
         let deadline = if follower.is_optional { now.mono + OPTIONAL_TIMEOUT } else { Monotonic::NEVER };
-        let (number, step) = (cx.random.next_u64(), Step::ListingLocalStart);
+        let number = cx.random.next_u64();
+        let step = Step::ListingLocalStart;
         self.restarts.insert(id, Restart { follower: Some(follower), number, deadline, leader_starts, step });
         self.timers.extend(follower.is_optional.then_some((deadline, id)));
         list_offset(cx, &follower, number, EARLIEST_LOCAL);
@@ -89,7 +91,8 @@ impl RemoteLogManager {
         let last = earlier.max_by_key(|it| (it.last_epoch(), it.end_offset));
         let Some(last) = last.filter(|last| last.end_offset > end) else { return false };
         if self.restarts.get(&partition.id()).is_none_or(|restart| restart.follower.is_some()) {
-            let (deadline, leader_starts) = (Monotonic::NEVER, (Offset::ZERO, Offset::ZERO));
+            let deadline = Monotonic::NEVER;
+            let leader_starts = (Offset::ZERO, Offset::ZERO);
             let restart = Restart {
                 follower: None,
                 number: 0,
@@ -160,12 +163,13 @@ impl RemoteLogManager {
         };
         let advanced = match &mut restart.step {
             Step::ListingLocalStart => offset().map(|offset| {
-                (restart.leader_starts.0, restart.step) = (offset, Step::ListingLogStart);
+                restart.leader_starts.0 = offset;
+                restart.step = Step::ListingLogStart;
                 list_offset(cx, &follower, number, EARLIEST);
             }),
             Step::ListingLogStart => offset().map(|offset| {
-                (restart.leader_starts.1, restart.step) =
-                    (offset, Step::AwaitingBarrier(self.consumer.barrier(id)));
+                restart.leader_starts.1 = offset;
+                restart.step = Step::AwaitingBarrier(self.consumer.barrier(id));
             }),
             Step::Verifying(candidates) => {
                 let candidates = std::mem::take(candidates);
@@ -216,7 +220,8 @@ impl RemoteLogManager {
             && segment.last_epoch() < partition.leader_epoch()
             && let Some(own) = partition.log_if_open()
         {
-            let (own_start, end) = (own.log_start_offset(), own.log_end_offset());
+            let own_start = own.log_start_offset();
+            let end = own.log_end_offset();
             let first = if own_start == end {
                 log.contiguous_start(start.offset).max(own_start)
             } else if epoch_before(own.leader_epochs(), end) == epoch_before(&start.epochs, end)

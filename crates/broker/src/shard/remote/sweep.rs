@@ -66,7 +66,8 @@ impl Sweep {
 
     /// Begins again, after a failed job.
     pub fn restart(&mut self) {
-        (self.step, self.due) = (Step::Idle, Monotonic(0));
+        self.step = Step::Idle;
+        self.due = Monotonic(0);
     }
 }
 
@@ -86,7 +87,8 @@ impl RemoteLogManager {
         task: &mut LeaderTask,
         now: Now,
     ) -> Option<Cleanup> {
-        let (id, sweep) = (task.partition.id, &mut task.sweep);
+        let id = task.partition.id;
+        let sweep = &mut task.sweep;
         match &mut sweep.step {
             Step::Idle | Step::Deleting(_) => (sweep.due <= now.mono).then_some(Cleanup::List),
             Step::Listed(_, due) if *due > now.mono => None,
@@ -114,11 +116,13 @@ impl RemoteLogManager {
         mut listed: ListedPartition,
         now: Now,
     ) -> Option<Cleanup> {
-        let (id, sweep) = (task.partition.id, &mut task.sweep);
+        let id = task.partition.id;
+        let sweep = &mut task.sweep;
         listed.segments.retain(|segment| self.segments.state(id, segment.id).is_none());
         let complete = listed.segments.iter().filter(|it| !it.is_leftover());
         let complete = complete.map(|segment| segment.id).collect_set();
-        let (remote, copied_end) = (partition.remote_log(), partition.copied_end());
+        let remote = partition.remote_log();
+        let copied_end = partition.copied_end();
         let log = partition.log_if_open()?;
         let gap =
             remote.as_ref().and_then(|it| it.first_gap(log.log_start_offset()..log.local_log_start_offset()));
@@ -157,7 +161,8 @@ impl RemoteLogManager {
 
     /// Handles the result of a [`Cleanup::List`].
     pub(super) fn on_listed(&self, cx: &ShardContext, task: &mut LeaderTask, found: Found, now: Now) {
-        let (Found { mut listed, start }, sweep) = (found, &mut task.sweep);
+        let Found { mut listed, start } = found;
+        let sweep = &mut task.sweep;
         listed.segments.retain(|segment| self.segments.state(task.partition.id, segment.id).is_none());
         let complete = listed.segments.iter().find(|segment| !segment.is_leftover());
         let first_unknown = complete.map_or(Offset(i64::MAX), |segment| segment.start_offset);

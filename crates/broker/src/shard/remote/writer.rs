@@ -144,7 +144,8 @@ impl MetadataWriter {
             let partition_data = vec![PartitionProduceData { index, records: Some(batch.build().into()) }];
             let data =
                 TopicProduceData { name: topic.name.to_string(), topic_id: topic.id.0, partition_data };
-            let (acks, timeout_ms) = (-1, PRODUCE_TIMEOUT_MS);
+            let acks = -1;
+            let timeout_ms = PRODUCE_TIMEOUT_MS;
             let request = ProduceRequest { transactional_id: None, acks, timeout_ms, topic_data: vec![data] };
             send(cx, leader, request, RemoteRequest::Produce(index));
         }

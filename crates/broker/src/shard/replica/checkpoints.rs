@@ -123,8 +123,8 @@ impl ReplicaManager {
         for partition in self.partitions.values() {
             if let Some(mut entry) = checkpoint(self.logs.dirs(), partition) {
                 if let LogState::Open(log) = partition.log_state() {
-                    (entry.recovery_point, entry.log_start_offset) =
-                        (log.log_end_offset(), log.log_start_offset());
+                    entry.recovery_point = log.log_end_offset();
+                    entry.log_start_offset = log.log_start_offset();
                 }
                 entries.push(entry);
             }

@@ -357,7 +357,8 @@ impl Fetcher {
         };
         self.requests += 1;
         self.sent_at = now;
-        (self.in_flight, self.is_interrupted) = (Some(self.requests), false);
+        self.in_flight = Some(self.requests);
+        self.is_interrupted = false;
         Some((self.requests, request))
     }
 
@@ -368,7 +369,8 @@ impl Fetcher {
             wait = wait.min(self.watermark_wait);
             self.watermark_wait = 2 * wait;
         }
-        (self.wait_ends_at, self.interrupt_at) = (now + wait, Monotonic::NEVER);
+        self.wait_ends_at = now + wait;
+        self.interrupt_at = Monotonic::NEVER;
         i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
     }
 
@@ -391,7 +393,8 @@ impl Fetcher {
             self.flushing.clear();
             return false;
         }
-        (self.flush_deadline, self.next_poll) = (Some(deadline), deadline);
+        self.flush_deadline = Some(deadline);
+        self.next_poll = deadline;
         true
     }
 

@@ -79,7 +79,8 @@ impl ReplicaManager {
             return;
         }
         let mut fetchers = std::mem::take(&mut self.fetchers);
-        let (config, node_id) = (Arc::clone(&cx.config), cx.identity.node_id);
+        let config = Arc::clone(&cx.config);
+        let node_id = cx.identity.node_id;
         let epoch = cx.image.cluster.broker(node_id).map_or(BrokerEpoch::UNKNOWN, |broker| broker.epoch);
         let identity = Identity { broker: node_id, epoch };
         for (&leader, fetcher) in &mut fetchers {
@@ -160,7 +161,9 @@ impl ReplicaManager {
     /// Returns the quota and its rate, if the local replica is not in sync, and is configured as throttled or
     /// is being added for the balancer. Source: Kafka `ReplicaFetcherThread.shouldFollowerThrottle`.
     fn throttle<'a>(&self, cx: &'a ShardContext, id: PartitionId) -> Option<(&'a ReplicationQuota, i64)> {
-        let (node_id, quotas, config) = (cx.identity.node_id, &cx.budgets.replication, &cx.config);
+        let node_id = cx.identity.node_id;
+        let quotas = &cx.budgets.replication;
+        let config = &cx.config;
         let partition = self.partitions.get(&id)?;
         let topic = &partition.topic_config().topic;
         let throttle = if topic.follower_replication_throttled_replicas.contains(id.partition, node_id) {
@@ -269,8 +272,10 @@ impl ReplicaManager {
         let Some(partition) = self.partitions.get_mut(&id).filter(|partition| !partition.is_leader()) else {
             return Next::Forget;
         };
-        let (leader_epoch, high_watermark) = (partition.leader_epoch(), partition.high_watermark());
-        let (topic, index) = (Arc::clone(partition.topic()), id.partition);
+        let leader_epoch = partition.leader_epoch();
+        let high_watermark = partition.high_watermark();
+        let topic = Arc::clone(partition.topic());
+        let index = id.partition;
         let name = || format!("{topic}-{index}");
         if partition.has_log_job() {
             return Next::Fetch;

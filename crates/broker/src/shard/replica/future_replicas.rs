@@ -252,7 +252,8 @@ impl ReplicaManager {
             let Some(found) = self.logs.dirs_mut().take_copy(partition.topic(), id.partition) else {
                 continue;
             };
-            let (dir_index, partition_dir) = (found.replica.log_dir, found.partition_dir);
+            let dir_index = found.replica.log_dir;
+            let partition_dir = found.partition_dir;
             let config = Arc::clone(&partition.topic_config().log);
             let open = Self::copy_context(cx, id, Some(&found.replica), now);
             let mut copy = match replica_copy::open(&cx.disk, &partition_dir, config, &open) {
@@ -385,7 +386,8 @@ impl ReplicaManager {
                 return Ok(Next::Run(Step { truncate_to: Some(common), ..Step::default() }));
             }
         }
-        (dir_move.generation, dir_move.unverified_from) = (Some(original.generation()), None);
+        dir_move.generation = Some(original.generation());
+        dir_move.unverified_from = None;
         if copy.log_end_offset() < original.local_log_start_offset()
             && let Some(start) = original.local_start()?
         {
@@ -454,7 +456,8 @@ impl ReplicaManager {
         let Some(log) = dir_move.copy.take() else { return };
         dir_move.is_running = true;
         dir_move.unflushed_bytes = if step.flushes { 0 } else { dir_move.unflushed_bytes };
-        let (number, disk) = (dir_move.number, Arc::clone(&cx.disk));
+        let number = dir_move.number;
+        let disk = Arc::clone(&cx.disk);
         let task = CopyTask { disk, log, start: start.unwrap_or(Offset::ZERO), step, now };
         cx.rpc.push(ShardEffect::Run(Job::Copy { partition: id, number, task: Box::new(task) }));
     }
@@ -525,8 +528,9 @@ impl ReplicaManager {
         else {
             return;
         };
-        let (dir_index, partition_dir, config) =
-            (dir_move.log_dir, dir_move.partition_dir.clone(), Arc::clone(&partition.topic_config().log));
+        let dir_index = dir_move.log_dir;
+        let partition_dir = dir_move.partition_dir.clone();
+        let config = Arc::clone(&partition.topic_config().log);
         dir_move.copy = Some(CopyLog::Closed { partition_dir, open, config });
         match error {
             CopyError::Storage(error) if !error.is_transient() => {
@@ -617,7 +621,8 @@ impl ReplicaManager {
     }
 
     fn retire_original(&mut self, cx: &mut ShardContext, id: PartitionId, until: Offset, now: Now) {
-        let (unique_id, name) = (cx.random.uuid(), self.name_of(id));
+        let unique_id = cx.random.uuid();
+        let name = self.name_of(id);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         let delay = partition.topic_config().log.file_delete_delay;
         // If the copy was truncated since, there is nothing to wait for after its end.
@@ -646,7 +651,8 @@ impl ReplicaManager {
         dir_move.is_running = true;
         let number = dir_move.number;
         self.logs.remove_later(unlink, now.mono + delay);
-        let (disk, path) = (Arc::clone(&cx.disk), path.unwrap_or_default());
+        let disk = Arc::clone(&cx.disk);
+        let path = path.unwrap_or_default();
         cx.rpc.push(ShardEffect::Run(Job::SyncDir { partition: id, number, disk, path }));
     }
 
@@ -675,7 +681,8 @@ impl ReplicaManager {
         else {
             return;
         };
-        let (dir_index, is_flushing) = (dir_move.log_dir, partition.is_flushing());
+        let dir_index = dir_move.log_dir;
+        let is_flushing = partition.is_flushing();
         let partition_dir = self.logs.dirs().partition_dir(dir_index, partition.topic(), id.partition);
         let Some(log) = partition.log_if_open() else { return };
         // Flushes and lookups open files by name.

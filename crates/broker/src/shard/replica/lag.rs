@@ -32,7 +32,8 @@ impl ReplicaManager {
     pub(crate) fn readable_range(&self, id: PartitionId, offset: Option<Offset>) -> Option<ReadableRange> {
         let partition = self.partition(id).filter(|it| it.is_leader() && it.is_high_watermark_current())?;
         let LogState::Open(log) = partition.log_state() else { return None };
-        let (config, high_watermark) = (log.config(), partition.high_watermark());
+        let config = log.config();
+        let high_watermark = partition.high_watermark();
         let deletes = config.cleanup_policy.delete;
         let remote_size =
             partition.remote().map(|it| (it.copy_status.remote_size.0, it.copy_status.copied_end));

@@ -178,7 +178,8 @@ impl ReplicaManager {
         let own_epoch = cx.image.cluster.broker(node_id).map_or(BrokerEpoch::UNKNOWN, |broker| broker.epoch);
         // The response to a resignation is not needed: the metadata log brings the new leader.
         let mut changes = self.take_resignations(cx, now.mono).into_iter().collect_map();
-        let (mut topics, mut sent) = (Vec::<TopicData>::new(), Vec::new());
+        let mut topics = Vec::<TopicData>::new();
+        let mut sent = Vec::new();
         for id in std::mem::take(&mut self.isr_changes.pending) {
             let replicas = self.partitions.get_mut(&id).and_then(|partition| partition.replicas_mut());
             let Some(change) = replicas.and_then(|replicas| replicas.poll_change()) else { continue };

@@ -141,7 +141,8 @@ impl ReplicaManager {
         let resigns = partition.is_leader() && !leads;
         let is_new_epoch = registration.leader_epoch > partition.leader_epoch();
         let replicas = Replicas::of(registration, &cx.image, partition.topic_config(), &cx.config);
-        let (had_followers, has_followers) = (partition.replicas().is_some(), replicas.is_some());
+        let had_followers = partition.replicas().is_some();
+        let has_followers = replicas.is_some();
         partition.set_replicas(replicas, now.mono);
         let was_quarantined = partition.is_quarantined();
         partition.update_log_check(registration, cx.identity.node_id);
@@ -258,7 +259,8 @@ impl ReplicaManager {
     /// replaced as a whole has no disk that could return, and holds only the partitions that have no other
     /// replica.
     fn awaits_lost_directory(&self, cx: &ShardContext, registration: &PartitionRegistration) -> bool {
-        let (dirs, node_id) = (self.logs.dirs(), cx.identity.node_id);
+        let dirs = self.logs.dirs();
+        let node_id = cx.identity.node_id;
         let assigned = registration.directory(node_id);
         dirs.has_lost(assigned)
             && (registration.replicas.len() == 1 || (dirs.was_used() && registration.depends_on(node_id)))

@@ -38,10 +38,12 @@ impl ReplicaManager {
             return Err(ErrorCode::POLICY_VIOLATION);
         }
         partition.get_or_open_log(cx, now)?;
-        let (high_watermark, is_stop) = (partition.high_watermark(), matches!(action, MirrorAction::Stop));
+        let high_watermark = partition.high_watermark();
+        let is_stop = matches!(action, MirrorAction::Stop);
         let log = partition.get_or_open_log(cx, now)?;
         let end = log.log_end_offset();
-        let (mut last_batch, segment_count) = (None, log.segment_count());
+        let mut last_batch = None;
+        let segment_count = log.segment_count();
         let is_short = cx.budgets.producer_entries.used() > cx.budgets.process_memory.for_producers();
         let transactions_max = if is_short { OPEN_TRANSACTIONS_MAX / 500 } else { OPEN_TRANSACTIONS_MAX };
         match action {
@@ -82,7 +84,8 @@ impl ReplicaManager {
         }
         let committed_end = self.partitions.get(&id).map_or(Offset::ZERO, |it| it.acknowledgeable());
         let log = self.mirrored_log(cx, id, now)?;
-        let (log_start, log_end) = (log.log_start_offset(), log.log_end_offset());
+        let log_start = log.log_start_offset();
+        let log_end = log.log_end_offset();
         Ok(MirrorPosition {
             log_start,
             log_end,
@@ -133,10 +136,12 @@ impl ReplicaManager {
         let context = FollowerContext { leader_epoch: partition.leader_epoch(), now };
         partition.forget_key_writes();
         let log = partition.get_or_open_log(cx, now)?;
-        let (start, segment) = (log.log_end_offset(), log.active_segment_base_offset());
+        let start = log.log_end_offset();
+        let segment = log.active_segment_base_offset();
         // Some batches may be appended even if this fails.
         let appended = log.append_as_follower(batches, &context);
-        let (end, complete) = (log.log_end_offset(), log.active_segment_base_offset());
+        let end = log.log_end_offset();
+        let complete = log.active_segment_base_offset();
         partition.advance_high_watermark(now.mono);
         partition.request_flush_if_required(end);
         if complete != segment {

@@ -527,7 +527,8 @@ impl Partition {
         if !self.is_leader || self.lacks_remote_storage() {
             return;
         }
-        let (epoch, offsets) = (self.leader_epoch, self.leader_log());
+        let epoch = self.leader_epoch;
+        let offsets = self.leader_log();
         if let (LogState::Open(log), Some(offsets)) = (&mut self.log, offsets) {
             log.assign_leader_epoch(epoch);
             self.high_watermark = match &mut self.replicas {
@@ -937,7 +938,8 @@ mod tests {
         let mut partition = partition();
         let mut purgatory = Purgatory::default();
         let mut park = || purgatory.park((), Monotonic::NEVER, None);
-        let (later, again) = (park(), park());
+        let later = park();
+        let again = park();
         partition.await_ack(Offset(5), later);
         // A duplicate of an earlier batch.
         partition.await_ack(Offset(3), again);

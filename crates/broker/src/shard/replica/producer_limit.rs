@@ -46,7 +46,8 @@ impl ProducerEntries {
     }
 
     pub(super) fn begin_count(&mut self) {
-        (self.batches_since_count, self.counted) = (0, (0, 0));
+        self.batches_since_count = 0;
+        self.counted = (0, 0);
     }
 
     /// Releases the producers of a deleted log.
@@ -101,7 +102,8 @@ impl ReplicaManager {
             self.partitions.values_mut().filter_map(|partition| partition.log_if_open()).collect();
         // Cap all logs at the highest level that frees a quarter, so that logs with few producers lose none.
         logs.sort_unstable_by_key(|log| log.producer_count());
-        let (mut kept_max, log_count) = (count - count / 4, logs.len());
+        let mut kept_max = count - count / 4;
+        let log_count = logs.len();
         for (index, log) in logs.iter_mut().enumerate() {
             let kept = log.producer_count().min(kept_max / (log_count - index));
             if kept < log.producer_count() {

@@ -74,9 +74,10 @@ impl ReplicaManager {
             return self.changed_partitions.push(id);
         };
         if let Some(range) = log.corrupt_ranges().first() {
-            let (path, count) = (range.bytes.path.display(), log.corrupt_ranges().len());
-            let (offsets, reason) =
-                (format!("{}..{}", range.offsets.start, range.offsets.end), &range.bytes.reason);
+            let path = range.bytes.path.display();
+            let count = log.corrupt_ranges().len();
+            let offsets = format!("{}..{}", range.offsets.start, range.offsets.end);
+            let reason = &range.bytes.reason;
             tracing::error!(partition = partition.name(), %path, offsets, reason, count, "log has corrupt ranges; the other records are served");
             partition.corrupt_for(now);
             entry.insert(Repair::default());
@@ -193,7 +194,8 @@ impl Repair {
                 (Some(_), None) if !is_skipped(cx, partition, patch.range()) => {}
                 (Some(_), None) if std::mem::take(&mut self.has_unreadable_copy) => {
                     patch.give_up_offset();
-                    (self.current, self.sources) = (Some(patch), sources(cx, partition.id()));
+                    self.current = Some(patch);
+                    self.sources = sources(cx, partition.id());
                 }
                 _ => self.patches.push(patch),
             }
@@ -208,8 +210,8 @@ impl Repair {
             return false;
         }
         for (range, is_skip) in results {
-            let (name, offsets) =
-                (partition.name(), format!("{}..{}", range.offsets.start, range.offsets.end));
+            let name = partition.name();
+            let offsets = format!("{}..{}", range.offsets.start, range.offsets.end);
             self.patched.push(range.offsets.start);
             if is_skip {
                 tracing::warn!(

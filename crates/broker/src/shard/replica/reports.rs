@@ -47,12 +47,13 @@ impl ReplicaManager {
         cx: &mut ShardContext,
         ids: impl IntoIterator<Item = PartitionId>,
     ) {
-        let (mut replicas, mut partitions) = (Vec::new(), Vec::new());
+        let mut replicas = Vec::new();
+        let mut partitions = Vec::new();
         for id in ids {
             self.unconfirmed.remove(&id);
             let Some(registration) = cx.image.topics.partition(id) else { continue };
-            let (directory, has_recovered) =
-                (self.changed_directory(cx, id, registration), self.has_recovered(cx, id, registration));
+            let directory = self.changed_directory(cx, id, registration);
+            let has_recovered = self.has_recovered(cx, id, registration);
             replicas.extend(directory.map(|directory| (id, directory)));
             partitions.extend(has_recovered.then_some(id));
             if directory.is_some() || has_recovered {

@@ -121,7 +121,8 @@ impl ReplicaManager {
         // A member that restarts leaves the ISR, which changes the partition epoch: no broker epoch is
         // needed.
         let isr: Vec<_> = others.map(|member| (*member, BrokerEpoch::UNKNOWN)).collect();
-        let (leader_epoch, partition_epoch) = (registration.leader_epoch, registration.partition_epoch);
+        let leader_epoch = registration.leader_epoch;
+        let partition_epoch = registration.partition_epoch;
         (!isr.is_empty()).then_some(IsrChange { leader_epoch, partition_epoch, isr })
     }
 }

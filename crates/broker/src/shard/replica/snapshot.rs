@@ -133,7 +133,8 @@ impl ReplicaManager {
         });
         let tiering = partition.remote().map(|remote| {
             let status = if partition.is_leader() { remote.copy_status.clone() } else { Default::default() };
-            let (active, is_loaded) = (log.active_segment_base_offset(), partition.is_remote_loaded());
+            let active = log.active_segment_base_offset();
+            let is_loaded = partition.is_remote_loaded();
             let lag = if is_loaded { log.size_between(status.copied_end, active) } else { (0, 0) };
             Box::new(TieringSnapshot {
                 local_log_start_offset: log.local_log_start_offset(),

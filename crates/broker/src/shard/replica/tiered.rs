@@ -70,7 +70,8 @@ impl ReplicaManager {
         {
             return false;
         }
-        let (offset, log_start_offset) = (start.offset, start.log_start_offset);
+        let offset = start.offset;
+        let log_start_offset = start.log_start_offset;
         partition.begin_truncation(cx, Truncation::Restart(Box::new(start)), now);
         if partition.has_log_job() {
             tracing::info!(partition = partition.name(), %offset, %log_start_offset, "restarting the log after a remote segment");

@@ -259,7 +259,8 @@ pub(super) fn archive_dead_letters(
     else {
         return;
     };
-    (*has_dead_letters, *dead_letter_failure) = (false, None);
+    *has_dead_letters = false;
+    *dead_letter_failure = None;
     if let Some(write) = active.archive_dead_letters(ranges) {
         persist(share, cx, key, write, None);
     }
@@ -292,7 +293,8 @@ pub(super) fn loaded(
         Ok(log) => log.log_start_offset(),
         Err(error) => return fail(share, cx, key, &share_error(error)),
     };
-    let (high_watermark, topic) = (partition.high_watermark(), partition.topic().to_string());
+    let high_watermark = partition.high_watermark();
+    let topic = partition.topic().to_string();
     let duration = match cx.share_offset_reset(&key.group) {
         OffsetReset::Latest => return start(share, cx, replicas, key, &state, high_watermark),
         OffsetReset::Earliest => return start(share, cx, replicas, key, &state, log_start),
@@ -353,7 +355,8 @@ fn start(
     let mut active = match SharePartition::new(state, start_offset, leader_epoch, limits) {
         Ok(active) => Box::new(active),
         Err(error) => {
-            let (partition, group) = (partition.name(), &*key.group);
+            let partition = partition.name();
+            let group = &*key.group;
             tracing::error!(partition, group, %error, "failed to load share partition");
             return fail(share, cx, key, &share_error(ErrorCode::UNKNOWN_SERVER_ERROR));
         }
@@ -407,7 +410,8 @@ pub(super) fn written(
     };
     let Some(entry) = share.share_partitions.entry(key) else { return };
     let waiter = entry.writes.remove(&token).flatten();
-    let (mut may_have_records, mut deadline) = (false, Monotonic::NEVER);
+    let mut may_have_records = false;
+    let mut deadline = Monotonic::NEVER;
     entry.state = match std::mem::replace(&mut entry.state, EntryState::Loading) {
         EntryState::Starting(active) => {
             may_have_records = true;

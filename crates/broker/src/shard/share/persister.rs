@@ -179,7 +179,8 @@ pub(super) fn send(share: &mut SharePartitionManager, cx: &mut ShardContext, mut
     if cx.image.topics.by_name(SHARE_GROUP_STATE).is_none() {
         cx.create_missing_topic(SHARE_GROUP_STATE);
     }
-    let (mut local, mut by_broker) = (Vec::new(), BTreeMap::<(BrokerId, &str), Vec<usize>>::new());
+    let mut local = Vec::new();
+    let mut by_broker = BTreeMap::<(BrokerId, &str), Vec<usize>>::new();
     for index in call.slice.clone().filter(|index| call.responses[*index].is_none()) {
         let request = &call.requests[index];
         match cx.share_coordinator(&request.key) {

@@ -123,7 +123,8 @@ fn read_targets(
             Err(_) if replicas.await_deferred_work(cx, id, now) => watch(share, replicas, &request, id),
             Err(error) => request.add_result(failed(id, error)),
         }
-        (request.next_target, request.remote) = (request.next_target + 1, None);
+        request.next_target = request.next_target + 1;
+        request.remote = None;
     }
     cx.rpc.reply(reply_to, SubResponse::ShareRead(request.results));
 }
@@ -245,14 +246,12 @@ fn read_one(
     // Opening the log initializes the high watermark.
     partition.get_or_open_log(cx, now).map_err(share_error)?;
     let high_watermark = partition.high_watermark();
-    let (start_offset, skips_markers) = (
-        active.start_offset(),
-        active.needs_summaries() || !partition.topic_config().topic.delay_source.is_empty(),
-    );
+    let start_offset = active.start_offset();
+    let skips_markers = active.needs_summaries() || !partition.topic_config().topic.delay_source.is_empty();
     let log = partition.get_or_open_log(cx, now).map_err(share_error)?;
     let bound = if is_committed { log.last_stable_offset(high_watermark) } else { high_watermark };
-    let (key, member_count) =
-        (SharePartitionId { id, group: entry_key.1, generation: entry.generation }, entry.members.len());
+    let key = SharePartitionId { id, group: entry_key.1, generation: entry.generation };
+    let member_count = entry.members.len();
     if active.needs_summaries() {
         active.log_start_moved(log.log_start_offset());
         if let Some(write) = active.admit_summarized(now.wall) {
@@ -316,7 +315,8 @@ fn acquire(
         let read = match remote.map(|records| records.region.clone()) {
             _ if !log.is_remote(fetch_offset) => log.read_cached(&log_read),
             _ if request.is_probe => {
-                let (partition, available) = (bounds.id, request.bytes_max);
+                let partition = bounds.id;
+                let available = request.bytes_max;
                 let acquired = AcquiredPartition {
                     partition,
                     error: None,
@@ -403,7 +403,8 @@ fn batches(
     skips_markers: bool,
 ) -> Result<Vec<(FetchedBatch, u32)>, StorageError> {
     let mut batches = Vec::new();
-    let (mut position, mut next) = (0_u32, region.base_offset);
+    let mut position = 0_u32;
+    let mut next = region.base_offset;
     let mut chunk = vec![0; CHUNK_BYTES.min(region.size as usize)];
     let mut held = 0..0;
     while position < region.size {
@@ -425,7 +426,8 @@ fn batches(
         if size > left {
             break;
         }
-        let (first, last) = (header.base_offset().unwrap_or(next), header.last_offset());
+        let first = header.base_offset().unwrap_or(next);
+        let last = header.last_offset();
         let is_skipped =
             skips_markers && matches!(&header, AnyHeader::Current(it) if it.attributes.is_control());
         batches.push((

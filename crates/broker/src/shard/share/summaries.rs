@@ -92,8 +92,8 @@ pub(super) fn request(
     let mut reservation = None;
     if summarizer.is_next_large {
         // The decoder's window, and the growing buffer. The next fetch tries again if they do not fit.
-        let (memory, size_max) =
-            (cx.budgets.process_memory, partition.topic_config().rules.decompressed_bytes_max);
+        let memory = cx.budgets.process_memory;
+        let size_max = partition.topic_config().rules.decompressed_bytes_max;
         let size_max = size_max.min(memory.for_one_request() / 3);
         let budget = cx.budgets.request_bytes.of(&tenant());
         let Some(reserved) = budget.try_reserve(3 * size_max, memory.for_requests()) else { return Ok(()) };
@@ -145,7 +145,8 @@ pub(super) fn on_done(share: &mut SharePartitionManager, cx: &mut ShardContext, 
     }
     if let Some(entry) = share.share_partitions.entry(&key) {
         let summarizer = &mut entry.summarizer;
-        (summarizer.is_running, summarizer.has_failed) = (false, error.is_some());
+        summarizer.is_running = false;
+        summarizer.has_failed = error.is_some();
         summarizer.is_next_large = is_next_large || (summarizer.is_next_large && range.is_empty());
         if let EntryState::Active(active) = &mut entry.state
             && is_committed == summarizer.is_committed

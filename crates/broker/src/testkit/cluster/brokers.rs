@@ -112,7 +112,8 @@ impl Cluster {
         assert_eq!(controller.register_with(&request), 0);
         let image = Arc::new(controller.image().clone());
         let broker = self.broker(id);
-        (broker.image, broker.options.budgets) = (image, BrokerBudgets::default());
+        broker.image = image;
+        broker.options.budgets = BrokerBudgets::default();
         broker.boot(false);
         let (error, is_fenced, _) = self.controller().heartbeat(id, BrokerHeartbeatRequest::default());
         assert_eq!((error, is_fenced), (0, false));

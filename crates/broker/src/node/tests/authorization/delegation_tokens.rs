@@ -56,7 +56,8 @@ fn hmac_is_sha_512_of_token_id() {
 #[test]
 fn token_is_renewed_up_to_its_lifetime_and_swept_after_expiry() {
     for via in EVERY_WAY {
-        let (harness, alice) = (&mut start(TOKENS), user("alice"));
+        let harness = &mut start(TOKENS);
+        let alice = user("alice");
         let token = call(harness, via, &alice, &creation("", "User:bob"));
         let now = start_time().wall.0;
         assert_eq!(
@@ -145,7 +146,8 @@ fn describe_shows_only_related_and_permitted_tokens() {
 
 #[test]
 fn token_survives_restart_but_not_change_of_secret_key() {
-    let (mut harness, alice) = (start(TOKENS), user("alice"));
+    let mut harness = start(TOKENS);
+    let alice = user("alice");
     let hmac = call(&mut harness, Via::Broker, &alice, &creation("", "User:bob")).hmac;
     for (configs, code) in [(TOKENS, 0), ("delegation.token.secret.key=other", 62), ("", 61)] {
         harness = Harness::start(&harness.stop(), &setup(configs), 2);

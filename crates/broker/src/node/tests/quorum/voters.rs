@@ -212,7 +212,8 @@ fn brokers_register_directories_after_metadata_version_upgrade() {
 fn static_quorum_becomes_dynamic_after_kraft_version_upgrade() {
     let mut cluster = three_node_cluster();
     let add = |voter_id| AddRaftVoterRequest { cluster_id: None, voter_id, ..Default::default() };
-    let (unsupported, invalid) = (ErrorCode::UNSUPPORTED_VERSION, ErrorCode::INVALID_REQUEST);
+    let unsupported = ErrorCode::UNSUPPORTED_VERSION;
+    let invalid = ErrorCode::INVALID_REQUEST;
     let remove = |cluster: &Cluster| RemoveRaftVoterRequest {
         voter_id: 3,
         voter_directory_id: cluster.key(3).directory_to_wire(),
@@ -263,7 +264,8 @@ fn broker_stops_soon_after_controllers_have_stopped() {
 #[test]
 fn unregistered_broker_fails_after_registration_timeout() {
     let quorum = format!("{STATIC_VOTERS}initial.broker.registration.timeout.ms=5000\n");
-    let (disk, mut now) = (SimulatedDisk::new(4), start_time());
+    let disk = SimulatedDisk::new(4);
+    let mut now = start_time();
     let mut node = Node::boot(disk.shared(), &node_setup(4, "broker", &quorum), now, 1).unwrap().node;
     let failure = loop {
         assert!(now.mono.since(start_time().mono) < Duration::from_secs(10));
@@ -293,7 +295,8 @@ fn broker_with_full_metadata_disk_waits_without_spinning() {
         cluster.disks[&4].inject(Fault { after, ..disk_full() });
         for round in 0..5 {
             let request = create_topics(&[(&format!("t{round}"), 1)]);
-            let (id, body) = (cluster.request_id(), request.to_vec(7));
+            let id = cluster.request_id();
+            let body = request.to_vec(7);
             let leader = cluster.leader().unwrap();
             cluster.handle(leader, node_request(id, (ApiKey::CreateTopics, 7), "CONTROLLER", body.into()));
             cluster.advance(Duration::from_millis(100));
@@ -301,7 +304,8 @@ fn broker_with_full_metadata_disk_waits_without_spinning() {
         // Force a new epoch.
         let killed = cluster.leader().unwrap();
         cluster.kill(killed, None);
-        let (until, steps) = (cluster.now.mono + Duration::from_secs(15), std::cell::Cell::new(0));
+        let until = cluster.now.mono + Duration::from_secs(15);
+        let steps = std::cell::Cell::new(0);
         cluster.run_until("time passes", |cluster| {
             steps.set(steps.get() + 1);
             assert!(steps.get() < 50_000, "the broker spins");

@@ -176,13 +176,15 @@ impl Call<'_, '_> {
         self,
         guard: fn(&ShardContext, Access<'_>, &mut R) -> Decision<R::Response>,
     ) -> Result<Guarded, DecodeError> {
-        let (cx, context) = (&*self.apis.cx, &self.origin.context);
+        let cx = &*self.apis.cx;
+        let context = &self.origin.context;
         let mut request: R = decode(self.body, context.api_version)?;
         Ok(match guard(cx, cx.access(context), &mut request) {
             Decision::Allow => Guarded::Unchanged,
             Decision::Reject(error) => Guarded::Rejected(response::respond(self.sink, context, error)),
             Decision::Restrict(amend) => {
-                let (body, context) = (request.to_vec(context.api_version), context.clone());
+                let body = request.to_vec(context.api_version);
+                let context = context.clone();
                 let amend: FrameAmendment = Box::new(move |cx, frame| amended(cx, &context, frame, amend));
                 self.apis.state.amendments.0.insert(self.origin.request, amend);
                 Guarded::Restricted(body)

@@ -23,7 +23,8 @@ pub(super) fn mark_denied(cx: &ShardContext, context: &RequestContext, targets: 
     if access.allows_all(Read, ResourceType::Topic) {
         return false;
     }
-    let (mut denials, mut has_marked) = (BTreeMap::new(), false);
+    let mut denials = BTreeMap::new();
+    let mut has_marked = false;
     for target in targets.iter_mut().filter(|target| target.denial.is_none()) {
         target.denial = *denials.entry(&target.topic).or_insert_with(|| match &target.topic {
             TopicKey::Id(id) => check_topic_id(cx, access, Read, id.0).err(),

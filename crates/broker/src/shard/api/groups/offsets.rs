@@ -157,7 +157,8 @@ pub(super) fn fetch(apis: &mut Apis<'_>, origin: RequestOrigin, request: OffsetF
 
 /// Removes duplicate partitions.
 fn remove_duplicates(topics: &mut [OffsetFetchRequestTopics]) {
-    let (mut positions, mut seen) = (BTreeMap::new(), BTreeSet::new());
+    let mut positions = BTreeMap::new();
+    let mut seen = BTreeSet::new();
     for topic in topics {
         let next = positions.len();
         let position = *positions.entry((topic.name.clone(), topic.topic_id)).or_insert(next);

@@ -42,7 +42,8 @@ fn start(authorizer: Option<&str>) -> Shard {
 }
 
 fn start_shard(id: ShardId, authorizer: Option<&str>) -> Shard {
-    let (disk, path) = (SimulatedDisk::new(1), PathBuf::from("/data"));
+    let disk = SimulatedDisk::new(1);
+    let path = PathBuf::from("/data");
     disk.create_dir_all(&path).unwrap();
     let dir = BootedLogDir {
         index: 0,
@@ -102,7 +103,8 @@ fn decode<R: Request>(sink: &ResponseSink, version: i16) -> R::Response {
 
 /// Sends a request in its newest version. Returns the immediate response, or the dispatch if there is none.
 fn call<R: Request>(shard: &mut Shard, listener: &str, request: &R) -> Result<R::Response, Dispatch> {
-    let (version, id) = (R::API_KEY.max_stable_version(), request_id());
+    let version = R::API_KEY.max_stable_version();
+    let id = request_id();
     let mut writer = Writer::new();
     let _ = frame::begin_request(&mut writer, R::API_KEY, version, 1, None);
     request.encode(&mut writer, version);
@@ -125,7 +127,8 @@ fn fetch_error(shard: &mut Shard, listener: &str, replica_id: i32) -> ErrorCode 
 
 #[test]
 fn follower_fetch_needs_inter_broker_listener_or_with_authorizer_cluster_action() {
-    let (allowed, denied) = (ErrorCode::UNKNOWN_TOPIC_ID, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    let allowed = ErrorCode::UNKNOWN_TOPIC_ID;
+    let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     assert_eq!(fetch_error(&mut start(OPEN), "CLIENT", 2), denied);
     assert_eq!(fetch_error(&mut start(OPEN), "INTERNAL", 2), allowed);
     assert_eq!(fetch_error(&mut start(CLOSED), "INTERNAL", 2), denied);

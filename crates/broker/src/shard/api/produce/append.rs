@@ -87,7 +87,8 @@ fn append_to(
     if !is_writable || apis.cx.may_be_replaced(now) || is_isolated(apis.cx, partition, now) {
         return Err(Rejection::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
-    let (topic_config, log_dir) = (partition.topic_config(), partition.log_dir());
+    let topic_config = partition.topic_config();
+    let log_dir = partition.log_dir();
     let is_stamped = topic_config.rules.timestamp_type == TimestampType::LogAppendTime;
     if acks == -1 && !partition.has_enough_replicas() {
         return Err(Rejection::Code(ErrorCode::NOT_ENOUGH_REPLICAS));
@@ -178,7 +179,8 @@ fn check_producer(
         check_verified(partition, header, verifies, verification_result)?;
     }
     let log = partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?;
-    let (known_epoch, is_empty) = (log.producer_epoch(header.producer_id), log.log_end_offset().0 == 0);
+    let known_epoch = log.producer_epoch(header.producer_id);
+    let is_empty = log.log_end_offset().0 == 0;
     // The log checks the sequence of a producer that it knows, so no later batch can overtake this one.
     if params.hinted_partition == Some(id) && known_epoch == Some(header.producer_epoch) {
         return Err(Rejection::RefreshHint);
@@ -243,7 +245,8 @@ fn check_verified(
     verifies: bool,
     verification_result: VerificationResult,
 ) -> Result<(), Rejection> {
-    let (producer_id, epoch) = (header.producer_id, header.producer_epoch);
+    let producer_id = header.producer_id;
+    let epoch = header.producer_epoch;
     if partition.has_open_transaction(producer_id, epoch)
         // The append rejects a stale epoch with its own error.
         || partition.producer_epoch(producer_id).is_some_and(|known| epoch < known)
@@ -375,8 +378,8 @@ fn reject_records(
     });
     response.record_errors = errors.collect();
     let shown = response.record_errors.iter().take(3).map(|error| {
-        let (index, message) =
-            (error.batch_index, error.batch_index_error_message.as_deref().unwrap_or_default());
+        let index = error.batch_index;
+        let message = error.batch_index_error_message.as_deref().unwrap_or_default();
         format!("RecordError(batchIndex={index}, message='{message}')")
     });
     response.error_message = Some(format!(
@@ -389,7 +392,8 @@ fn reject_records(
 
 /// Names the one record that has caused the rejection. Some clients show only the error message.
 fn reject_record(response: &mut PartitionProduceResponse, record: &RejectedRecord) {
-    let (batch_index, message) = (record.batch_index, Some(record.message.clone()));
+    let batch_index = record.batch_index;
+    let message = Some(record.message.clone());
     response.record_errors =
         vec![BatchIndexAndErrorMessage { batch_index, batch_index_error_message: message.clone() }];
     response.error_message = message;

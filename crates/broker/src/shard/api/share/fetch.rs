@@ -110,7 +110,8 @@ fn try_fetch(
     if !apis.cx.has_share_groups() {
         return Err(share_error(ErrorCode::UNSUPPORTED_VERSION));
     }
-    let (version, access) = (origin.context.api_version, apis.cx.access(&origin.context));
+    let version = origin.context.api_version;
+    let access = apis.cx.access(&origin.context);
     let member = request::member(access, request.group_id.as_deref(), request.member_id.as_deref())?;
     request::check_renewal(request, version)?;
     let batches_by_partition = request::of_fetch(request);
@@ -236,8 +237,10 @@ fn begin(
             }
         }
     }
-    let (member, is_final) = (delayed.member.clone(), delayed.is_final);
-    let (deadline, connection) = (delayed.deadline, Some(delayed.origin.request.connection));
+    let member = delayed.member.clone();
+    let is_final = delayed.is_final;
+    let deadline = delayed.deadline;
+    let connection = Some(delayed.origin.request.connection);
     let waiter = apis.state.purgatory.park(DelayedOperation::Share(Box::new(delayed)), deadline, connection);
     // One fan-out for each partition, so that a timeout fails only the partitions that have not completed.
     for (partition, acknowledgements) in acknowledged {
@@ -273,7 +276,8 @@ impl Fetch {
             let rotation = usize::try_from(request.share_session_epoch).unwrap_or(0) % targets.len();
             targets.rotate_left(rotation);
         }
-        let (mut parts, mut missing) = (Vec::<(ShardId, Vec<PartitionId>)>::new(), Vec::new());
+        let mut parts = Vec::<(ShardId, Vec<PartitionId>)>::new();
+        let mut missing = Vec::new();
         for id in targets {
             if let Err(error) = may_read(cx, context, id) {
                 let error = Some(share_error(error));

@@ -89,7 +89,8 @@ impl Partition {
             ..DescribeShareGroupOffsetsResponsePartition::default()
         };
         let Some(summary) = self.summary else { return response };
-        let (start_offset, leader_epoch) = (summary.start_offset.0, summary.leader_epoch.0);
+        let start_offset = summary.start_offset.0;
+        let leader_epoch = summary.leader_epoch.0;
         match self.end {
             Some(Err(error)) => DescribeShareGroupOffsetsResponsePartition {
                 start_offset: 0,
@@ -117,7 +118,8 @@ pub(super) fn describe(
     let is_served = apis.cx.has_share_groups();
     let mut groups = Vec::new();
     // The groups for which all partitions are requested.
-    let (mut slots, mut requests) = (Vec::new(), Vec::new());
+    let mut slots = Vec::new();
+    let mut requests = Vec::new();
     // A group that is named more than once is described once.
     let mut seen = BTreeSet::new();
     for wanted in request.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
@@ -242,7 +244,8 @@ pub(crate) fn on_summaries(
     for (leader, request) in requests {
         match leader {
             Some(leader) => {
-                let (channel, purpose) = (PeerChannel::ShareState, OutboundRequestKind::ShareEnds(waiter));
+                let channel = PeerChannel::ShareState;
+                let purpose = OutboundRequestKind::ShareEnds(waiter);
                 apis.cx.send_to_broker(leader, channel, PeerBody::new(request), purpose);
             }
             // This broker also handles partitions without a leader, and returns their error.

@@ -98,7 +98,8 @@ pub(super) fn of_acknowledge(request: &ShareAcknowledgeRequest) -> BTreeMap<Part
 /// one type nor one per offset, or have a type that is unknown or not allowed in this request.
 pub(super) fn read(batches: &Batches, version: i16, is_renewal: bool) -> Result<Acknowledgements, ErrorCode> {
     let invalid = ErrorCode::INVALID_REQUEST;
-    let (mut acknowledgements, mut last_before) = (Acknowledgements::new(), -1);
+    let mut acknowledgements = Acknowledgements::new();
+    let mut last_before = -1;
     for (first, last, types) in batches {
         let is_renewed = |id: &i8| *id == 4 && !(is_renewal && version >= RENEWALS_FROM);
         let count = last.checked_sub(*first).ok_or(invalid)?;

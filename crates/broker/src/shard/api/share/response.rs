@@ -72,7 +72,8 @@ pub(super) fn send_fetched(
         data.0.acquired_records = acquired.collect();
         data.1 = region;
     }
-    let (mut responses, mut regions) = (Vec::<ShareFetchableTopicResponse>::new(), Vec::new());
+    let mut responses = Vec::<ShareFetchableTopicResponse>::new();
+    let mut regions = Vec::new();
     let mut leaders = BTreeSet::new();
     for (id, (mut data, region)) in partitions {
         data.partition_index = id.partition;

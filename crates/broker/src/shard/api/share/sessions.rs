@@ -62,7 +62,8 @@ pub(crate) struct SessionRequest {
 impl ShareSessions {
     /// Creates an empty cache. The broker's sessions may take `bytes_max` bytes in total.
     pub fn new(bytes_max: usize, budgets: &BrokerBudgets) -> Self {
-        let (slots, bytes) = (budgets.share_sessions.clone(), budgets.session_bytes.clone());
+        let slots = budgets.share_sessions.clone();
+        let bytes = budgets.session_bytes.clone();
         Self { sessions: BTreeMap::new(), bytes_max, slots, bytes }
     }
 

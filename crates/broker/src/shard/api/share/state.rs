@@ -53,7 +53,9 @@ pub(crate) fn handle(
         apis.cx.create_missing_topic(SHARE_GROUP_STATE);
     }
     let group: Arc<str> = group.into();
-    let (mut layout, mut requests, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut layout = Vec::new();
+    let mut requests = Vec::new();
+    let mut seen = BTreeSet::new();
     for (topic_id, partitions) in topics {
         layout.push((topic_id, partitions.iter().map(|(partition, _)| *partition).collect()));
         for (partition, operation) in partitions {
@@ -150,7 +152,8 @@ pub(crate) fn respond(
                         $(, ..{ let $data = $module::PartitionResult::default(); $data })?
                     };
                     $(
-                        let (mut $data, $part) = (data, part);
+                        let mut $data = data;
+                        let $part = part;
                         $fill;
                         let data = $data;
                     )?

@@ -60,7 +60,8 @@ enum State {
 }
 
 pub(super) fn write(apis: &mut Apis<'_>, origin: RequestOrigin, request: &WriteTxnMarkersRequest, now: Now) {
-    let (mut slots, mut append_count) = (Vec::new(), 0);
+    let mut slots = Vec::new();
+    let mut append_count = 0;
     for marker in &request.markers {
         let contents = contents(marker);
         for topic in &marker.topics {
@@ -79,7 +80,9 @@ pub(super) fn write(apis: &mut Apis<'_>, origin: RequestOrigin, request: &WriteT
                 } else {
                     append(apis, id, contents, now)
                 };
-                let (producer_id, topic, index) = (marker.producer_id, Arc::clone(&name), *index);
+                let producer_id = marker.producer_id;
+                let topic = Arc::clone(&name);
+                let index = *index;
                 slots.push(Slot { producer_id, topic, index, id, state });
             }
         }
@@ -132,8 +135,8 @@ fn park(apis: &mut Apis<'_>, mut delayed: DelayedWriteTxnMarkers, now: Now) {
         }
     }
     let origin = delayed.origin.clone();
-    let (deadline, connection) =
-        (now.mono + apis.cx.config.inter_node.request_timeout, Some(origin.request.connection));
+    let deadline = now.mono + apis.cx.config.inter_node.request_timeout;
+    let connection = Some(origin.request.connection);
     let waiter =
         apis.state.purgatory.park(DelayedOperation::Markers(Box::new(delayed)), deadline, connection);
     for (id, end) in ends {
@@ -209,7 +212,8 @@ fn respond(cx: &mut ShardContext, origin: &RequestOrigin, slots: Vec<Slot>) {
             State::Durability(_) | State::Group(_) => ErrorCode::REQUEST_TIMED_OUT,
         };
         let partitions = producers.entry(slot.producer_id).or_default().entry(slot.topic).or_default();
-        let (partition_index, error_code) = (slot.index, error.into());
+        let partition_index = slot.index;
+        let error_code = error.into();
         partitions.push(WritableTxnMarkerPartitionResult { partition_index, error_code });
     }
     let markers = producers.into_iter().map(|(producer_id, topics)| {

@@ -75,7 +75,9 @@ impl MetadataSnapshot {
         if header.i16()? != VERSION {
             return Err("unknown version".into());
         }
-        let (topic_id, shard_count, is_incomplete) = (TopicId(header.uuid()?), header.u16()?, header.bool()?);
+        let topic_id = TopicId(header.uuid()?);
+        let shard_count = header.u16()?;
+        let is_incomplete = header.bool()?;
         let positions =
             std::iter::from_fn(|| Some((Offset(header.i64().ok()?), LeaderEpoch(header.i32().ok()?))))
                 .collect();

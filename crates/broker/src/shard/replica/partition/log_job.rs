@@ -110,7 +110,8 @@ impl Partition {
             now,
             seed: cx.random.next_u64(),
         };
-        let (partition_dir, config) = (log.dir().to_path_buf(), Arc::clone(log.config()));
+        let partition_dir = log.dir().to_path_buf();
+        let config = Arc::clone(log.config());
         self.cleaned_up_to = log.cleaner_checkpoint();
         let task = OpenTask {
             partition_dir: partition_dir.clone(),
@@ -234,7 +235,8 @@ impl Partition {
             tracing::info!(partition = self.name(), %report, "log recovered after an unclean shutdown");
         }
         if report.lacks_synced_records {
-            let (partition, recovery_point) = (self.name(), open.recovery_point);
+            let partition = self.name();
+            let recovery_point = open.recovery_point;
             let lost = || self.failed_read(Some(end_offset), &"the only replica has lost synced records");
             let event = self.replicas.is_none().then(|| LogEvent::LostRecords(lost()));
             let event = event.as_ref().map(LogEvent::as_field);

@@ -91,7 +91,8 @@ impl RemoteReplica {
             return;
         }
         self.finished_end = finished.iter().map(|it| it.end_offset).max().unwrap_or(Offset::ZERO);
-        (self.finished, self.log) = (finished, None);
+        self.finished = finished;
+        self.log = None;
     }
 }
 

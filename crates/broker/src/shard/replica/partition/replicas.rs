@@ -99,9 +99,11 @@ impl Replicas {
     /// Carries over the previous state. The leader state is kept unless the leader epoch has changed.
     pub fn succeed(&mut self, before: Option<Box<Self>>, now: Monotonic) {
         let Some(before) = before else { return };
-        (self.waiters, self.waiters_seen) = (before.waiters, before.waiters_seen);
+        self.waiters = before.waiters;
+        self.waiters_seen = before.waiters_seen;
         if before.assignment.leader_epoch == self.assignment.leader_epoch {
-            (self.leader, self.fetched_on) = (before.leader, before.fetched_on);
+            self.leader = before.leader;
+            self.fetched_on = before.fetched_on;
             if let Some(leader) = &mut self.leader {
                 leader.on_assignment(self.assignment.clone(), now);
             }
@@ -130,7 +132,8 @@ impl Replicas {
         config: &BrokerConfig,
         now: Monotonic,
     ) {
-        (self.isr_size_min, self.lag_max) = (isr_size_min(topic_config), lag_max(config));
+        self.isr_size_min = isr_size_min(topic_config);
+        self.lag_max = lag_max(config);
         if let Some(leader) = &mut self.leader {
             leader.set_config(self.isr_size_min, self.lag_max, now);
         }
