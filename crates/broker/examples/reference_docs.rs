@@ -112,7 +112,8 @@ fn compat() -> String {
             api.listeners().iter().filter(|it| is_served(*api, **it)).map(name_of).collect();
         let served = if serving == listeners { "yes".to_owned() } else { serving.join(", ") };
         let versions = format!("{}-{}", api.min_version(), api.max_version());
-        let (key, name) = (i16::from(*api), api.name());
+        let key = i16::from(*api);
+        let name = api.name();
         let _ = writeln!(page, "| {key} | {name} | {versions} | {} | {served} |", listeners.join(", "));
     }
     page

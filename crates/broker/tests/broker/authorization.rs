@@ -42,7 +42,8 @@ fn every_api_needs_exactly_its_rights_on_three_shards() {
 }
 
 fn check_route_table(shard_count: u16) {
-    let (mut cluster, mut failures) = (Secured::with_secrets(shard_count), Vec::new());
+    let mut cluster = Secured::with_secrets(shard_count);
+    let mut failures = Vec::new();
     for listener in [Listener::Broker, Listener::Controller] {
         for api in ApiKey::ALL.iter().copied().filter(|api| is_served(*api, listener)) {
             let mut versions = vec![api.min_version(), api.max_version()];
@@ -124,7 +125,9 @@ impl Check<'_> {
     }
 
     fn send(&mut self, user: &str) -> Exchange {
-        let (api, version, mut body) = (self.case.request.api_key(), self.version, Writer::new());
+        let api = self.case.request.api_key();
+        let version = self.version;
+        let mut body = Writer::new();
         self.case.request.encode(&mut body, version);
         let request = wire::request_frame("test", api, version, &body.into_vec());
         let topic_id = self.cluster.id(TOPIC).0;

@@ -88,7 +88,8 @@ const GROUP_CONFIG: i8 = 32;
 macro_rules! resource {
     ($request:ident, $type:expr, $name:expr) => {{
         let resource = add(&mut $request.resources);
-        (resource.resource_type, resource.resource_name) = ($type, $name.into());
+        resource.resource_type = $type;
+        resource.resource_name = $name.into();
         resource
     }};
 }
@@ -97,7 +98,8 @@ macro_rules! resource {
 #[rustfmt::skip]
 #[allow(clippy::too_many_lines, clippy::cognitive_complexity, reason = "a table")]
 pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec<Case> {
-    let (id, is_broker) = (on.id(TOPIC), listener == Listener::Broker);
+    let id = on.id(TOPIC);
+    let is_broker = listener == Listener::Broker;
     let create = || create_topics(&["new"]);
     macro_rules! share_state {
         ($r:ident) => {{
@@ -118,7 +120,8 @@ pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec
             if is_broker => [topic(Read)] { *r = on.fetch(&[TOPIC]) }
             if is_broker => [cluster(ClusterAction).or(ErrorCode::TOPIC_AUTHORIZATION_FAILED)] {
                 *r = on.fetch(&[TOPIC]);
-                (r.replica_id, r.replica_state.replica_id) = (2, 2);
+                r.replica_id = 2;
+                r.replica_state.replica_id = 2;
             }
             if !is_broker => [cluster(ClusterAction)] { *r = on.fetch(&[TOPIC]) };
         ListOffsets: [topic(Describe)] { add_topic!(r.topics, { name: TOPIC }, partitions.partition_index); };
@@ -126,7 +129,8 @@ pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec
             [topic(Describe)] { add(r.topics.get_or_insert_default()).name = Some(TOPIC.into()) }
             if version >= 12 => [topic(Describe)] {
                 let topic = add(r.topics.get_or_insert_default());
-                (topic.name, topic.topic_id) = (None, id);
+                topic.name = None;
+                topic.topic_id = id;
             }
             [topic(Describe).or_hidden()] { r.topics = (version == 0).then(Vec::new) }
             [Need::new(Right(Describe, Topic, "new")), Need::new(Right(Create, Topic, "new"))] {
@@ -143,30 +147,40 @@ pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec
                 add_topic!(*topics, { name: TOPIC, topic_id: id }, partition_indexes);
             }
             if version >= 2 => [group(Describe, GROUP), topic(Describe).or_hidden()] {
-                (r.group_id, r.topics) = (GROUP.into(), None);
+                r.group_id = GROUP.into();
+                r.topics = None;
                 let group = add(&mut r.groups);
-                (group.group_id, group.topics) = (GROUP.into(), None);
+                group.group_id = GROUP.into();
+                group.topics = None;
             };
         FindCoordinator:
-            [group(Describe, GROUP)] { (r.key, r.coordinator_keys) = (GROUP.into(), vec![GROUP.into()]) }
+            [group(Describe, GROUP)] { r.key = GROUP.into();
+            r.coordinator_keys = vec![GROUP.into()]; }
             if version >= 1 => [txn(Describe)] {
-                (r.key_type, r.key, r.coordinator_keys) = (1, TXN.into(), vec![TXN.into()]);
+                r.key_type = 1;
+                r.key = TXN.into();
+                r.coordinator_keys = vec![TXN.into()];
             }
             if version >= 6 => [cluster(ClusterAction)] {
-                (r.key_type, r.coordinator_keys) = (2, vec![format!("group:{id}:0")]);
+                r.key_type = 2;
+                r.coordinator_keys = vec![format!("group:{id}:0")];
             };
         JoinGroup: [group(Read, GROUP)] {
-            (r.group_id, r.protocol_type, r.session_timeout_ms) = (GROUP.into(), "test".into(), 30_000);
+            r.group_id = GROUP.into();
+            r.protocol_type = "test".into();
+            r.session_timeout_ms = 30_000;
             add(&mut r.protocols).name = "test".into();
         };
         Heartbeat: [group(Read, GROUP)] { r.group_id = GROUP.into() };
         LeaveGroup: [group(Read, CONSUMERS)] {
-            (r.group_id, r.member_id) = (CONSUMERS.into(), "member".into());
+            r.group_id = CONSUMERS.into();
+            r.member_id = "member".into();
             add(&mut r.members).member_id = "member".into();
         };
         SyncGroup: [group(Read, GROUP)] {
             r.group_id = GROUP.into();
-            (r.protocol_type, r.protocol_name) = (Some("test".into()), Some("test".into()));
+            r.protocol_type = Some("test".into());
+            r.protocol_name = Some("test".into());
         };
         DescribeGroups: [group(Describe, GROUP)] { r.groups = vec![GROUP.into()] };
         ListGroups:
@@ -179,10 +193,12 @@ pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec
             [cluster(Create).or(ErrorCode::TOPIC_AUTHORIZATION_FAILED)] { *r = create() };
         DeleteTopics:
             [topic(Delete)] {
-                (r.topic_names, r.timeout_ms) = (vec![TOPIC.into()], 1000);
+                r.topic_names = vec![TOPIC.into()];
+                r.timeout_ms = 1000;
                 add(&mut r.topics).name = Some(TOPIC.into());
             }
-            if version >= 6 => [topic(Delete)] { (add(&mut r.topics).topic_id, r.timeout_ms) = (id, 1000) };
+            if version >= 6 => [topic(Delete)] { add(&mut r.topics).topic_id = id;
+            r.timeout_ms = 1000; };
         DeleteRecords: [topic(Delete)] {
             let topic = add_topic!(r.topics, { name: TOPIC }, partitions.partition_index);
             topic.partitions[0].offset = 1;
@@ -211,7 +227,8 @@ pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec
                 add_topic!(transaction.topics, { name: TOPIC }, partitions);
             };
         AddOffsetsToTxn: [txn(Write), group(Read, GROUP)] {
-            (r.transactional_id, r.group_id) = (TXN.into(), GROUP.into());
+            r.transactional_id = TXN.into();
+            r.group_id = GROUP.into();
         };
         EndTxn: [txn(Write)] { r.transactional_id = TXN.into() };
         WriteTxnMarkers:
@@ -220,23 +237,38 @@ pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec
             }
             [cluster(Alter)] { add_topic!(add(&mut r.markers).topics, { name: TOPIC }, partition_indexes); };
         TxnOffsetCommit: [txn(Write), group(Read, GROUP), topic(Read)] {
-            (r.transactional_id, r.group_id) = (TXN.into(), GROUP.into());
+            r.transactional_id = TXN.into();
+            r.group_id = GROUP.into();
             add_topic!(r.topics, { name: TOPIC, topic_id: id }, partitions.partition_index);
         };
         DescribeAcls: [cluster(Describe)] {
-            (r.resource_type_filter, r.pattern_type_filter, r.operation, r.permission_type) = (1, 1, 1, 1);
-            (r.resource_name_filter, r.principal_filter, r.host_filter) = (None, None, None);
+            r.resource_type_filter = 1;
+            r.pattern_type_filter = 1;
+            r.operation = 1;
+            r.permission_type = 1;
+            r.resource_name_filter = None;
+            r.principal_filter = None;
+            r.host_filter = None;
         };
         CreateAcls: [cluster(Alter)] {
             let acl = add(&mut r.creations);
-            (acl.resource_type, acl.resource_pattern_type, acl.operation, acl.permission_type) = (2, 3, 2, 3);
-            (acl.resource_name, acl.principal, acl.host) = ("*".into(), "User:*".into(), "*".into());
+            acl.resource_type = 2;
+            acl.resource_pattern_type = 3;
+            acl.operation = 2;
+            acl.permission_type = 3;
+            acl.resource_name = "*".into();
+            acl.principal = "User:*".into();
+            acl.host = "*".into();
         };
         DeleteAcls: [cluster(Alter)] {
             let all = add(&mut r.filters);
-            (all.resource_type_filter, all.pattern_type_filter) = (1, 1);
-            (all.operation, all.permission_type) = (1, 1);
-            (all.resource_name_filter, all.principal_filter, all.host_filter) = (None, None, None);
+            all.resource_type_filter = 1;
+            all.pattern_type_filter = 1;
+            all.operation = 1;
+            all.permission_type = 1;
+            all.resource_name_filter = None;
+            all.principal_filter = None;
+            all.host_filter = None;
         };
         DescribeConfigs:
             [topic(DescribeConfigs)] { resource!(r, TOPIC_CONFIG, TOPIC); }
@@ -247,7 +279,8 @@ pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec
         AlterConfigs:
             [topic(AlterConfigs)] {
                 let config = add(&mut resource!(r, TOPIC_CONFIG, TOPIC).configs);
-                (config.name, config.value) = ("retention.ms".into(), Some("100000000".into()));
+                config.name = "retention.ms".into();
+                config.value = Some("100000000".into());
             }
             [group(AlterConfigs, GROUP)] { resource!(r, GROUP_CONFIG, GROUP); }
             [cluster(AlterConfigs)] { resource!(r, BROKER_CONFIG, "1"); }
@@ -261,7 +294,9 @@ pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec
         SaslAuthenticate: [] {};
         CreatePartitions: [topic(Alter)] {
             let topic = add(&mut r.topics);
-            (topic.name, topic.count, topic.assignments) = (TOPIC.into(), 4, None);
+            topic.name = TOPIC.into();
+            topic.count = 4;
+            topic.assignments = None;
             r.timeout_ms = 1000;
         };
         CreateDelegationToken:
@@ -282,7 +317,8 @@ pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec
         IncrementalAlterConfigs:
             [topic(AlterConfigs)] {
                 let config = add(&mut resource!(r, TOPIC_CONFIG, TOPIC).configs);
-                (config.name, config.value) = ("retention.ms".into(), Some("100000000".into()));
+                config.name = "retention.ms".into();
+                config.value = Some("100000000".into());
             }
             [group(AlterConfigs, GROUP)] { resource!(r, GROUP_CONFIG, GROUP); }
             [cluster(AlterConfigs)] { resource!(r, BROKER_CONFIG, "1"); }
@@ -300,15 +336,21 @@ pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec
         DescribeClientQuotas: [cluster(DescribeConfigs)] {};
         AlterClientQuotas: [cluster(AlterConfigs)] {
             let entry = add(&mut r.entries);
-            let (entity, op) = (add(&mut entry.entity), add(&mut entry.ops));
-            (entity.entity_type, entity.entity_name) = ("user".into(), Some("other".into()));
-            (op.key, op.value) = ("producer_byte_rate".into(), 1.0);
+            let entity = add(&mut entry.entity);
+            let op = add(&mut entry.ops);
+            entity.entity_type = "user".into();
+            entity.entity_name = Some("other".into());
+            op.key = "producer_byte_rate".into();
+            op.value = 1.0;
         };
         DescribeUserScramCredentials: [cluster(Describe)] {};
         AlterUserScramCredentials: [cluster(Alter)] {
             let user = add(&mut r.upsertions);
-            (user.name, user.mechanism, user.iterations) = ("other".into(), 1, 4096);
-            (user.salt, user.salted_password) = (vec![1; 16].into(), vec![1; 32].into());
+            user.name = "other".into();
+            user.mechanism = 1;
+            user.iterations = 4096;
+            user.salt = vec![1; 16].into();
+            user.salted_password = vec![1; 32].into();
         };
         Vote: [cluster(ClusterAction)] {};
         BeginQuorumEpoch: [cluster(ClusterAction)] {};
@@ -317,7 +359,9 @@ pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec
         AlterPartition: [cluster(ClusterAction)] {};
         UpdateFeatures: [cluster(Alter)] {
             let update = add(&mut r.feature_updates);
-            (update.feature, update.allow_downgrade, update.upgrade_type) = ("share.version".into(), true, 2);
+            update.feature = "share.version".into();
+            update.allow_downgrade = true;
+            update.upgrade_type = 2;
         };
         Envelope: [cluster(ClusterAction)] {};
         FetchSnapshot: [cluster(ClusterAction)] {};
@@ -355,7 +399,9 @@ pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec
         ShareFetch: [group(Read, SHARE), topic(Read)] { *r = on.share_fetch() };
         ShareAcknowledge: [group(Read, SHARE)] {
             // A topic is checked only in a session: `scenarios` has that case.
-            (r.group_id, r.member_id, r.share_session_epoch) = (Some(SHARE.into()), Some("member".into()), 1);
+            r.group_id = Some(SHARE.into());
+            r.member_id = Some("member".into());
+            r.share_session_epoch = 1;
         };
         AddRaftVoter: [cluster(Alter)] {};
         RemoveRaftVoter: [cluster(Alter)] {};
@@ -377,7 +423,8 @@ pub fn cases(on: &Secured, api: ApiKey, version: i16, listener: Listener) -> Vec
             }
             [group(Describe, SHARE), topic(Describe).or_hidden()] {
                 let group = add(&mut r.groups);
-                (group.group_id, group.topics) = (SHARE.into(), None);
+                group.group_id = SHARE.into();
+                group.topics = None;
             };
         AlterShareGroupOffsets: [group(Read, "new"), topic(Read)] {
             r.group_id = "new".into();

@@ -66,9 +66,11 @@ fn impersonation_applies_the_quotas_of_the_user() {
     let mut quotas = AlterClientQuotasRequest::default();
     let entry = add(&mut quotas.entries);
     let entity = add(&mut entry.entity);
-    (entity.entity_type, entity.entity_name) = ("user".into(), Some("alice".into()));
+    entity.entity_type = "user".into();
+    entity.entity_name = Some("alice".into());
     let change = add(&mut entry.ops);
-    (change.key, change.value) = ("producer_byte_rate".into(), 10.0);
+    change.key = "producer_byte_rate".into();
+    change.value = 10.0;
     assert_eq!(error_codes(&cluster.call_as(ADMIN, &quotas)), [0_i16; 0]);
     let mut produce = ProduceRequest { acks: 1, ..Default::default() };
     let topic = add(&mut produce.topic_data);

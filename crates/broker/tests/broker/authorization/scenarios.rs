@@ -105,8 +105,10 @@ fn denied_name_gets_same_response_whether_or_not_topic_exists() {
         let responses = [TOPIC, "absent-topic"].map(|name| {
             let mut metadata = MetadataRequest::default();
             add(metadata.topics.get_or_insert_default()).name = Some(name.into());
-            let (mut produce, mut fetch) = (cluster.produce(&[TOPIC]), cluster.fetch(&[TOPIC]));
-            (produce.topic_data[0].name, fetch.topics[0].topic) = (name.into(), name.into());
+            let mut produce = cluster.produce(&[TOPIC]);
+            let mut fetch = cluster.fetch(&[TOPIC]);
+            produce.topic_data[0].name = name.into();
+            fetch.topics[0].topic = name.into();
             let responses =
                 (cluster.call(&metadata), cluster.call_in(12, &produce), cluster.call_in(12, &fetch));
             assert_eq!(error_codes(&responses), [DENIED; 7]);
@@ -168,14 +170,16 @@ fn revocation_ends_long_polls_without_later_records() {
 #[test]
 fn revocation_applies_to_share_session_and_its_acknowledgements() {
     check(&[READ_TOPIC, Right(Read, Group, SHARE)], |cluster, user| {
-        let (connection, open) = (cluster.broker().current_connection(), cluster.share_fetch());
+        let connection = cluster.broker().current_connection();
+        let open = cluster.share_fetch();
         cluster.succeed(&open);
         cluster.revoke(user, READ_TOPIC);
         cluster.succeed(&cluster.produce(&[TOPIC]));
         cluster.broker().use_connection(connection);
         let next = ShareFetchRequest { share_session_epoch: 1, topics: Vec::new(), ..open.clone() };
         assert_eq!(error_codes(&cluster.call(&next)), [DENIED; 3]);
-        let (group_id, member_id) = (open.group_id, open.member_id);
+        let group_id = open.group_id;
+        let member_id = open.member_id;
         let mut request =
             ShareAcknowledgeRequest { group_id, member_id, share_session_epoch: 2, ..Default::default() };
         let topic = add_topic!(request.topics, { topic_id: cluster.id(TOPIC) }, partitions.partition_index);

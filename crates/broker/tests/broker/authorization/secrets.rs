@@ -96,8 +96,8 @@ impl Secured {
         let mut request = AddPartitionsToTxnRequest::default();
         let transaction = add(&mut request.transactions);
         transaction.transactional_id = TXN.into();
-        (transaction.producer_id, transaction.producer_epoch) =
-            (producer.producer_id, producer.producer_epoch);
+        transaction.producer_id = producer.producer_id;
+        transaction.producer_epoch = producer.producer_epoch;
         add_topic!(transaction.topics, { name: TOPIC }, partitions);
         cluster.succeed(&request);
         cluster
@@ -179,7 +179,9 @@ pub fn create_topics(names: &[&str]) -> CreateTopicsRequest {
     let mut request = CreateTopicsRequest::default();
     for name in names {
         let topic = add(&mut request.topics);
-        (topic.name, topic.num_partitions, topic.replication_factor) = ((*name).into(), 3, 1);
+        topic.name = (*name).into();
+        topic.num_partitions = 3;
+        topic.replication_factor = 1;
     }
     request
 }
@@ -216,7 +218,8 @@ pub fn streams_join(group: &str) -> StreamsGroupHeartbeatRequest {
         ..Default::default()
     };
     let subtopology = add(&mut request.topology.get_or_insert_default().subtopologies);
-    (subtopology.subtopology_id, subtopology.source_topics) = ("0".into(), vec![TOPIC.into()]);
+    subtopology.subtopology_id = "0".into();
+    subtopology.source_topics = vec![TOPIC.into()];
     request
 }
 

@@ -60,29 +60,34 @@ impl Command {
     }
 
     fn run(&self, cluster: &mut Secured) {
-        let ([_, _, name], id) = (self.names(), self.id());
+        let [_, _, name] = self.names();
+        let id = self.id();
         match self.0 {
             0 | 1 => self.join_classic(cluster, (self.0 == 1).then_some(name)),
             2 => {
                 let mut request = consumer_join(&id);
-                (request.member_id, request.rack_id) = (name.clone(), Some(name.clone()));
+                request.member_id = name.clone();
+                request.rack_id = Some(name.clone());
                 request.subscribed_topic_names.get_or_insert_default().push(name);
                 self.send(cluster, &request);
             }
             3 => {
                 let mut request = streams_join(&id);
-                (request.instance_id, request.process_id) = (Some(name.clone()), Some(name));
+                request.instance_id = Some(name.clone());
+                request.process_id = Some(name);
                 self.send(cluster, &request);
             }
             4 => {
                 let mut request = share_join();
-                (request.group_id, request.rack_id) = (id, Some(name));
+                request.group_id = id;
+                request.rack_id = Some(name);
                 request.member_epoch = self.send(cluster, &request).member_epoch;
                 self.send(cluster, &request);
             }
             5 => {
                 let mut request = cluster.commit(&[TOPIC]);
-                (request.group_id, request.topics[0].partitions[0].committed_metadata) = (id, Some(name));
+                request.group_id = id;
+                request.topics[0].partitions[0].committed_metadata = Some(name);
                 self.send(cluster, &request);
             }
             6 => {
@@ -96,7 +101,9 @@ impl Command {
 
     fn join_classic(&self, cluster: &mut Secured, group_instance_id: Option<String>) {
         let mut join = JoinGroupRequest { group_id: self.id(), group_instance_id, ..Default::default() };
-        (join.session_timeout_ms, join.rebalance_timeout_ms, join.protocol_type) = (600_000, 100, "t".into());
+        join.session_timeout_ms = 600_000;
+        join.rebalance_timeout_ms = 100;
+        join.protocol_type = "t".into();
         add(&mut join.protocols).name = "p".into();
         let mut joined = self.send(cluster, &join);
         if join.group_instance_id.is_none() {
@@ -121,38 +128,52 @@ impl Command {
             8 => {
                 let mut request = IncrementalAlterConfigsRequest::default();
                 let resource = add(&mut request.resources);
-                (resource.resource_type, resource.resource_name) = (16, id);
+                resource.resource_type = 16;
+                resource.resource_name = id;
                 let config = add(&mut resource.configs);
-                (config.name, config.config_operation, config.value) = ("metrics".into(), 2, Some(name));
+                config.name = "metrics".into();
+                config.config_operation = 2;
+                config.value = Some(name);
                 self.send(cluster, &request);
             }
             9 => {
                 let mut request = CreateAclsRequest::default();
                 let acl = add(&mut request.creations);
-                (acl.resource_type, acl.resource_name, acl.resource_pattern_type) = (2, id, 3);
-                (acl.principal, acl.host, acl.operation, acl.permission_type) =
-                    ("User:a".into(), "*".into(), 3, 3);
+                acl.resource_type = 2;
+                acl.resource_name = id;
+                acl.resource_pattern_type = 3;
+                acl.principal = "User:a".into();
+                acl.host = "*".into();
+                acl.operation = 3;
+                acl.permission_type = 3;
                 self.send(cluster, &request);
             }
             10 => {
                 let mut request = CreateDelegationTokenRequest::default();
-                (request.owner_principal_type, request.owner_principal_name) =
-                    (Some("User".into()), Some(id));
+                request.owner_principal_type = Some("User".into());
+                request.owner_principal_name = Some(id);
                 let renewer = add(&mut request.renewers);
-                (renewer.principal_type, renewer.principal_name) = ("User".into(), name);
+                renewer.principal_type = "User".into();
+                renewer.principal_name = name;
                 self.send(cluster, &request);
             }
             _ => {
                 let mut request = AlterClientQuotasRequest::default();
                 let entry = add(&mut request.entries);
-                let (entity, operation) = (add(&mut entry.entity), add(&mut entry.ops));
-                (entity.entity_type, entity.entity_name) = ("client-id".into(), Some(id));
-                (operation.key, operation.value) = ("producer_byte_rate".into(), 1e9);
+                let entity = add(&mut entry.entity);
+                let operation = add(&mut entry.ops);
+                entity.entity_type = "client-id".into();
+                entity.entity_name = Some(id);
+                operation.key = "producer_byte_rate".into();
+                operation.value = 1e9;
                 self.send(cluster, &request);
                 let mut request = AlterUserScramCredentialsRequest::default();
                 let user = add(&mut request.upsertions);
-                (user.name, user.mechanism, user.iterations) = (name, 1, 4096);
-                (user.salt, user.salted_password) = (vec![1; 16].into(), vec![1; 32].into());
+                user.name = name;
+                user.mechanism = 1;
+                user.iterations = 4096;
+                user.salt = vec![1; 16].into();
+                user.salted_password = vec![1; 32].into();
                 self.send(cluster, &request);
             }
         }
@@ -163,12 +184,15 @@ impl Command {
 fn describe(cluster: &mut Secured, ids: &[String]) -> Vec<String> {
     cluster.advance(Duration::from_secs(1));
     cluster.connect(BROKER, ADMIN);
-    let (mut offsets, mut share_offsets) =
-        (OffsetFetchRequest::default(), DescribeShareGroupOffsetsRequest::default());
+    let mut offsets = OffsetFetchRequest::default();
+    let mut share_offsets = DescribeShareGroupOffsetsRequest::default();
     for id in ids {
-        let (group, share_group) = (add(&mut offsets.groups), add(&mut share_offsets.groups));
-        (group.group_id, group.topics, share_group.group_id, share_group.topics) =
-            (id.clone(), None, id.clone(), None);
+        let group = add(&mut offsets.groups);
+        let share_group = add(&mut share_offsets.groups);
+        group.group_id = id.clone();
+        group.topics = None;
+        share_group.group_id = id.clone();
+        share_group.topics = None;
     }
     let ids = || ids.to_vec();
     let responses = [

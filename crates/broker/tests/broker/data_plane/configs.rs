@@ -150,8 +150,9 @@ fn retention_change_applies_at_next_check() {
         let files = host.disk.list(Path::new("/data/orders-0")).unwrap().into_iter();
         files.map(|file| file.name).filter(|name| name.contains(".log")).collect::<Vec<_>>()
     };
-    let (first, second, last) =
-        ("00000000000000000000.log", "00000000000000000002.log", "00000000000000000004.log");
+    let first = "00000000000000000000.log";
+    let second = "00000000000000000002.log";
+    let last = "00000000000000000004.log";
     assert_eq!(logs(&host), [format!("{first}.deleted"), format!("{second}.deleted"), last.to_owned()]);
     host.advance(Duration::from_secs(60));
     host.run_jobs();
@@ -172,7 +173,8 @@ fn metadata_request_auto_creates_topics_only_if_allowed() {
     let response = host.send(9, &request(&["new", "new", "bad name!", "newer"], true)).response();
     let errors: Vec<_> =
         response.topics.iter().map(|topic| (topic.name.as_deref().unwrap(), topic.error_code)).collect();
-    let (unknown, invalid) = (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0, ErrorCode::INVALID_TOPIC_EXCEPTION.0);
+    let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
+    let invalid = ErrorCode::INVALID_TOPIC_EXCEPTION.0;
     assert_eq!(errors, [("bad name!", invalid), ("new", unknown), ("newer", unknown)]);
     assert_eq!(host.take_node_requests().len(), 2);
     let many: Vec<String> = (0..1000).map(|index| format!("topic-{index}")).collect();

@@ -88,7 +88,8 @@ fn checkpoints_are_reported_although_topics_are_deleted_in_every_step() {
     let mut host = start_wide(Vec::new());
     host.advance(Duration::from_secs(5));
     for number in 0..40 {
-        let (name, id) = (&*format!("brief-{number}").leak(), TopicId(Uuid::from_u128(100 + number)));
+        let name = &*format!("brief-{number}").leak();
+        let id = TopicId(Uuid::from_u128(100 + number));
         let brief = metadata::Topic { name, id, ..PAYMENTS };
         host.publish(&metadata::create(brief));
         host.publish(&[metadata::delete(brief)]);

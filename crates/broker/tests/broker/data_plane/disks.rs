@@ -170,7 +170,8 @@ fn hanging_sync_delays_only_requests_that_wait_for_it() {
     let hanging = std::mem::take(&mut host.jobs);
     assert!(matches!(hanging[..], [(_, Job::Commit { .. })]));
     for offset in 0..6 {
-        let (waiting, served) = (send(&mut host, ORDERS), send(&mut host, PAYMENTS_ELSEWHERE));
+        let waiting = send(&mut host, ORDERS);
+        let served = send(&mut host, PAYMENTS_ELSEWHERE);
         host.run_jobs();
         let response = host.take_response::<ProduceRequest>(served, version).unwrap();
         assert_eq!(produced(&response), (0, offset), "the other directory serves");

@@ -206,7 +206,8 @@ fn commit_rejects_only_unknown_partitions() {
         .flat_map(|topic| topic.partitions.iter().map(|p| (topic.topic_id, p.partition_index, p.error_code)))
         .collect();
     errors.sort();
-    let (gone, missing) = (ErrorCode::UNKNOWN_TOPIC_ID.0, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
+    let gone = ErrorCode::UNKNOWN_TOPIC_ID.0;
+    let missing = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
     assert_eq!(errors, [(unknown.0, 0, gone), (ORDERS.id.0, 0, 0), (ORDERS.id.0, 5, missing)]);
     assert_eq!(response.topics.len(), 2, "a topic is listed once");
     // An empty commit succeeds without validating the member.

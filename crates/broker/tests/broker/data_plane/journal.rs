@@ -72,7 +72,8 @@ fn sync_count_does_not_grow_with_partitions() {
 fn acknowledged_records_survive_power_losses_between_trims() {
     let topic = Topic { partitions: 7, ..ORDERS };
     let modes = [CrashMode::LoseUnsynced, CrashMode::KeepSectors { size: 512 }, CrashMode::ProcessKill];
-    let (mut host, mut count) = (start(topic), 0);
+    let mut host = start(topic);
+    let mut count = 0;
     for round in 0..12 {
         for _ in 0..round * 3 + 2 {
             write(&mut host, topic);

@@ -105,7 +105,8 @@ fn delayed_fetch_counts_once_and_its_wait_is_remote_time() {
 #[test]
 fn rejected_batches_count_as_in_kafka() {
     let mut host = setup::with_configs(&[("max.message.bytes", "100"), ("cleanup.policy", "compact")]);
-    let (keyless, large) = (batch(host.now, &["a"]), batch(host.now, &[&"x".repeat(200)]));
+    let keyless = batch(host.now, &["a"]);
+    let large = batch(host.now, &[&"x".repeat(200)]);
     let mut corrupt = keyless.to_vec();
     corrupt[17] ^= 1;
     let bytes_rejected = large.len() as u64;

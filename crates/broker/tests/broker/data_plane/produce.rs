@@ -187,7 +187,8 @@ fn produce_appends_valid_partitions_despite_invalid_ones() {
         .iter()
         .map(|p| (p.index, p.error_code, p.base_offset))
         .collect();
-    let (corrupt, unknown) = (ErrorCode::INVALID_RECORD.0, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0);
+    let corrupt = ErrorCode::INVALID_RECORD.0;
+    let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
     assert_eq!(results, [(0, 0, 0), (1, corrupt, -1), (9, unknown, -1)]);
     request.acks = 0;
     assert_eq!(host.send(13, &request), Outcome::Closed, "with acks=0 the error closes the connection");

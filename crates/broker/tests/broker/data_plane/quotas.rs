@@ -197,7 +197,8 @@ fn produce_mutes_its_connection_on_arrival_and_reports_the_remaining_time() {
     for acks in [0, -1] {
         let mut host = setup::broker();
         host.publish(&[quota(&[CLIENT], PRODUCE, 1000.0)]);
-        let (connection, request) = (host.connect(), produce_of_size(&host, "app", acks, 12_000));
+        let connection = host.connect();
+        let request = produce_of_size(&host, "app", acks, 12_000);
         let (id, _, sink) = host.dispatch(connection, &wire::encode("app", 8, &request));
         assert_eq!(sink.muted_until, Some(host.now.mono + ms(2000)), "acks={acks}");
         if acks == -1 {

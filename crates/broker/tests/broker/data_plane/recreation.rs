@@ -42,7 +42,8 @@ fn fail_next_rename_for_lack_of_space(host: &BrokerHost) {
 #[test]
 fn directory_name_stays_on_one_shard_when_its_topic_is_recreated() {
     let mut host = setup::broker();
-    let (mut last, mut owners) = (ORDERS, BTreeSet::new());
+    let mut last = ORDERS;
+    let mut owners = BTreeSet::new();
     for id in 1..=8 {
         let topic = Topic { id: TopicId(Uuid::from_u128(id)), ..ORDERS };
         recreate(&mut host, last, topic);

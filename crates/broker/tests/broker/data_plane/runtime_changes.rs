@@ -21,7 +21,8 @@ fn send(host: &mut BrokerHost, request: &ProduceRequest) -> (i16, i64) {
 #[test]
 fn duplicate_batch_gets_original_offset_and_sequence_gap_is_rejected() {
     let mut host = setup::broker();
-    let (first, second) = (idempotent(host.now, 7, 0, 0, &["a", "b"]), idempotent(host.now, 7, 0, 2, &["c"]));
+    let first = idempotent(host.now, 7, 0, 0, &["a", "b"]);
+    let second = idempotent(host.now, 7, 0, 2, &["c"]);
     assert_eq!(send(&mut host, &produce(1, first.clone())), (0, 0));
     assert_eq!(send(&mut host, &produce(1, second)), (0, 2));
     assert_eq!(send(&mut host, &produce(1, first)), (0, 0), "a duplicate is no second append");

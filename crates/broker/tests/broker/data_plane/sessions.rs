@@ -142,7 +142,8 @@ fn full_responses_rotate_partitions() {
         host.call(&produce_to(ORDERS, partition, 1, batch(host.now, &["a"])));
     }
     let mut request = fetch_from(ORDERS, &[(0, 0), (1, 0)], 0, 1);
-    (request.session_epoch, request.max_bytes) = (0, 1);
+    request.session_epoch = 0;
+    request.max_bytes = 1;
     let id = host.send(12, &request).response().session_id;
     let mut order = Vec::new();
     for epoch in 1..5 {

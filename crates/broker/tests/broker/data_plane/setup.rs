@@ -49,7 +49,8 @@ pub fn with_groups() -> BrokerHost {
 
 /// Returns `options` for a broker with remote storage.
 pub fn with_remote_storage(mut options: Options) -> Options {
-    let (name, id) = ("__remote_log_metadata", TopicId(Uuid::from_u128(0x7e57)));
+    let name = "__remote_log_metadata";
+    let id = TopicId(Uuid::from_u128(0x7e57));
     options.topics.push(Topic { name, id, partitions: 2, log_dir: 0 });
     options.broker_configs.extend([
         ("ottla.remote.storage.url", "file:///bucket"),

@@ -277,7 +277,8 @@ fn backlog_of_one_partition_satisfies_min_bytes() {
 #[test]
 fn half_close_ends_wait_of_share_fetch() {
     let mut host = start();
-    let (connection, version) = (host.connect(), newest(ottla_protocol::api::ApiKey::ShareFetch));
+    let connection = host.connect();
+    let version = newest(ottla_protocol::api::ApiKey::ShareFetch);
     let id = host.send(version, &share_fetch("a", 0, &[])).pending();
     host.run_until_idle();
     host.handle_at(connection.shard(), ottla_broker::shard::ShardInput::ConnectionHalfClosed(connection));

@@ -27,7 +27,8 @@ fn start(broker_configs: Vec<(&'static str, &'static str)>, streams_version: i16
 
 /// Joins as Kafka Streams 4.4 does. Returns `true` if the response requests the description.
 fn join(host: &mut BrokerHost) -> bool {
-    let (task_offsets, task_end_offsets) = (Some(Vec::new()), Some(Vec::new()));
+    let task_offsets = Some(Vec::new());
+    let task_end_offsets = Some(Vec::new());
     let request = StreamsGroupHeartbeatRequest { task_offsets, task_end_offsets, ..streams_join(1, 1) };
     let response = call(host, 1, &request);
     assert_eq!((response.error_code, response.acceptable_recovery_lag), (0, 10_000));

@@ -101,7 +101,8 @@ fn replicas_sync_old_and_new_records_once_elr_is_disabled() {
 #[test]
 fn replicas_sync_old_records_when_min_insync_replicas_is_lowered() {
     on_two_replicas(&[TWO_IN_SYNC], |cluster| {
-        let (resource_name, name) = (TOPIC.into(), TWO_IN_SYNC.0.into());
+        let resource_name = TOPIC.into();
+        let name = TWO_IN_SYNC.0.into();
         let record = ConfigRecord { resource_type: 2, resource_name, name, value: Some("1".into()) };
         cluster.controller().append(&[record.into()]);
         cluster.publish();
@@ -191,7 +192,8 @@ fn assert_gives_way_without_segments(cluster: &mut Cluster) {
     cluster.kill(1, None);
     take_down(cluster, 2);
     cluster.fence(1);
-    let (disk, dir) = (cluster.disk(1), Path::new(DIRECTORY));
+    let disk = cluster.disk(1);
+    let dir = Path::new(DIRECTORY);
     for entry in disk.list(dir).unwrap().iter().filter(|entry| entry.name.ends_with(".log")) {
         disk.remove_file(&dir.join(&entry.name)).unwrap();
     }
@@ -312,7 +314,8 @@ fn only_eligible_replica_does_not_lead_without_its_synced_records() {
             cluster.advance(seconds(6));
             assert_eq!(state(cluster), "-1 / ");
             assert!(intact.starts_with(&cluster.log(2, 0)) && !cluster.log(2, 0).is_empty());
-            let (resource_name, name) = (TOPIC.into(), "unclean.leader.election.enable".into());
+            let resource_name = TOPIC.into();
+            let name = "unclean.leader.election.enable".into();
             let record = ConfigRecord { resource_type: 2, resource_name, name, value: Some("true".into()) };
             cluster.controller().append(&[record.into()]);
             take_down(cluster, 2);

@@ -172,7 +172,8 @@ fn delayed_produce_gets_new_leader_on_leader_change() {
         [2, 3].into_iter().for_each(|other| cluster.partition(1, other));
         cluster.advance(seconds(1));
         let waiting = produce(cluster, 1, -1, &["b"]);
-        let (id, leader) = (cluster.id(0), 2);
+        let id = cluster.id(0);
+        let leader = 2;
         let change =
             PartitionChangeRecord { partition_id: 0, topic_id: id.topic_id.0, leader, ..Default::default() };
         cluster.controller().append(&[change.into()]);

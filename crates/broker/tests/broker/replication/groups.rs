@@ -152,7 +152,9 @@ fn paused_follower_does_not_evict_classic_member() {
             ..Default::default()
         };
         let joined = call(cluster, 3, &join, seconds(4));
-        let (group_id, generation_id, member_id) = (join.group_id, joined.generation_id, joined.member_id);
+        let group_id = join.group_id;
+        let generation_id = joined.generation_id;
+        let member_id = joined.member_id;
         let heartbeat = HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() };
         let HeartbeatRequest { group_id, member_id, .. } = heartbeat.clone();
         let sync = SyncGroupRequest { group_id, generation_id, member_id, ..Default::default() };

@@ -59,7 +59,8 @@ fn only_idempotent_librdkafka_producers_get_a_hint_after_a_fence() {
             };
             result(&host.call(&request(topic, 0, -1, records))).0
         };
-        let (client_software_name, client_software_version) = (software.to_owned(), version.to_owned());
+        let client_software_name = software.to_owned();
+        let client_software_version = version.to_owned();
         let connection = cluster.broker(1).connect();
         cluster.broker(1).call(&ApiVersionsRequest {
             client_software_name,

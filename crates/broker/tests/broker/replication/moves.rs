@@ -102,7 +102,8 @@ fn suspended_move_drops_records_that_were_truncated_before_a_repair() {
 }
 
 fn copy_size(cluster: &Cluster) -> usize {
-    let (disk, log_dir) = (cluster.disk(1), Path::new("/more"));
+    let disk = cluster.disk(1);
+    let log_dir = Path::new("/more");
     let copy = disk.list(log_dir).unwrap().into_iter().find(|it| it.name.ends_with("-future")).unwrap();
     let segment = log_dir.join(copy.name).join("00000000000000000000.log");
     read_file(disk, &segment, 1 << 20).unwrap().unwrap().len()

@@ -114,7 +114,8 @@ pub fn fetch(
     let response = call(cluster, 1, &request)?;
     assert_eq!(response.error_code, 0, "{response:?}");
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-    let (mut acquired, mut error) = (Vec::new(), 0);
+    let mut acquired = Vec::new();
+    let mut error = 0;
     for partition in partitions {
         assert_eq!(partition.error_code, 0, "{response:?}");
         error = partition.acknowledge_error_code;

@@ -140,7 +140,9 @@ fn lost_leader_epoch_checkpoint_is_rebuilt_from_the_remote_segments() {
 fn restarted_broker_reads_the_metadata_topic_from_its_snapshot() {
     let cluster = &mut tiered_cluster(3, &[1], &[]);
     for (name, value) in [("segment.ms", "1000"), ("retention.ms", "60000")] {
-        let (resource_name, name, value) = (METADATA.into(), name.into(), Some(value.into()));
+        let resource_name = METADATA.into();
+        let name = name.into();
+        let value = Some(value.into());
         cluster.controller().append(&[ConfigRecord { resource_type: 2, resource_name, name, value }.into()]);
     }
     cluster.publish();
@@ -199,7 +201,8 @@ fn orphaned_objects_are_deleted_and_other_files_are_kept() {
         write_segments(cluster, 1, &["a"]);
         let key = key_of(cluster, 0, ".log");
         let dir = &key[..=key.rfind('/').unwrap()];
-        let (orphan, other) = (format!("{dir}{:020}-AAAAAAAAAAAAAAAAAAAABw.log", 0), format!("{dir}README"));
+        let orphan = format!("{dir}{:020}-AAAAAAAAAAAAAAAAAAAABw.log", 0);
+        let other = format!("{dir}README");
         [&orphan, &other].into_iter().for_each(|key| cluster.store.set(key, Some(Bytes::new())));
         change(cluster, 2, &[1, 2], &[1, 2]);
         cluster.advance(seconds(30));
@@ -213,7 +216,8 @@ fn orphaned_objects_are_deleted_and_other_files_are_kept() {
 /// Stores the objects of the segment at `offset` under a new id, and returns the key of its manifest.
 fn duplicate_segment(cluster: &Cluster, offset: i64) -> String {
     let stem = key_of(cluster, offset, ".log").replace(".log", "");
-    let (old_id, new_id) = (&stem[stem.len() - 22..], "AAAAAAAAAAAAAAAAAAAABw");
+    let old_id = &stem[stem.len() - 22..];
+    let new_id = "AAAAAAAAAAAAAAAAAAAABw";
     for (key, bytes) in cluster.store.objects().into_iter().filter(|(key, _)| key.starts_with(&stem)) {
         let manifest = || String::from_utf8_lossy(&bytes).replace(old_id, new_id).into();
         let bytes = if key.ends_with(".rsm-manifest") { manifest() } else { bytes };
@@ -226,7 +230,8 @@ fn duplicate_segment(cluster: &Cluster, offset: i64) -> String {
 fn unknown_segment_is_deleted_only_if_the_log_has_the_same_bytes() {
     with_tiers(|cluster| {
         write_segments(cluster, 1, &["a", "b"]);
-        let (same, other) = (duplicate_segment(cluster, 0), duplicate_segment(cluster, 1));
+        let same = duplicate_segment(cluster, 0);
+        let other = duplicate_segment(cluster, 1);
         // Another history has a valid batch with the same offset and leader epoch.
         let mut batch = cluster.store.objects()[&key_of(cluster, 0, ".log")].to_vec();
         batch[7] = 1;

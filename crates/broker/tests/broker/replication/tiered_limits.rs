@@ -48,7 +48,9 @@ fn write_to_each(cluster: &mut Cluster, count: i32) {
 
 /// Sets a config of all brokers without validation.
 fn set_default(cluster: &mut Cluster, name: &str, value: &str) {
-    let (resource_name, name, value) = (String::new(), name.into(), Some(value.into()));
+    let resource_name = String::new();
+    let name = name.into();
+    let value = Some(value.into());
     cluster.controller().append(&[ConfigRecord { resource_type: 4, resource_name, name, value }.into()]);
     cluster.publish();
 }
@@ -62,7 +64,8 @@ fn full_fetch_does_not_read_its_other_partitions_one_after_another() {
     let orders = ottla_broker::testkit::metadata::ORDERS;
     let mut request = ottla_broker::testkit::requests::fetch_from(orders, &offsets, 500, 1);
     // The first batch leaves some bytes, but too few for a second one.
-    (request.topics[0].topic_id, request.max_bytes) = (cluster.id(0).topic_id.0, 100);
+    request.topics[0].topic_id = cluster.id(0).topic_id.0;
+    request.max_bytes = 100;
     let before = cluster.store.read_count();
     let ticket = cluster.send(1, FETCH_VERSION, &request);
     let partitions = cluster.take::<FetchRequest>(ticket).unwrap().responses.remove(0).partitions;

@@ -69,7 +69,9 @@ fn check_queries(cluster: &mut Cluster, records: &[(i64, i64, i32)], base: i64) 
 fn queries_have_the_same_results_in_every_tier() {
     for remote_count in [0, 2, SEGMENTS.len()] {
         let cluster = &mut tiered_cluster(1, &[1, 2], &[]);
-        let (base, mut records, mut local_start) = (cluster.now.wall.0 - 100, Vec::new(), 0);
+        let base = cluster.now.wall.0 - 100;
+        let mut records = Vec::new();
+        let mut local_start = 0;
         for (index, batches) in SEGMENTS.into_iter().enumerate() {
             if index == remote_count {
                 set_config(cluster, "local.retention.ms", "-2");

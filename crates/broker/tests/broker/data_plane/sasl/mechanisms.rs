@@ -88,7 +88,8 @@ fn scram_rejects_invalid_first_messages() {
 
 #[test]
 fn scram_rejects_wrong_proofs_replays_and_other_nonces() {
-    let (mut client, first) = (scram_client(), "n,,n=a=2Cb=3Dc,r=abc");
+    let mut client = scram_client();
+    let first = "n,,n=a=2Cb=3Dc,r=abc";
     let (wrong_password, _) = begin_scram(&mut client, Sha256, first, "pen");
     assert_eq!(client.rejected(&wrong_password), general_failure("SCRAM-SHA-256"));
 
@@ -112,7 +113,8 @@ fn scram_rejects_wrong_proofs_replays_and_other_nonces() {
 
 #[test]
 fn changed_scram_password_applies_to_new_logins_only() {
-    let (mut client, first) = (scram_client(), "n,,n=a=2Cb=3Dc,r=abc");
+    let mut client = scram_client();
+    let first = "n,,n=a=2Cb=3Dc,r=abc";
     let (last, _) = begin_scram(&mut client, Sha256, first, "pencil");
     client.accepted(&last);
     client.host.publish(&[scram_user(Sha256, "a,b=c", "pen")]);
@@ -125,7 +127,8 @@ fn changed_scram_password_applies_to_new_logins_only() {
 fn delegation_token_logs_in_as_owner_until_it_expires() {
     let mut client = Client::new(None);
     let expiration_timestamp = client.host.now.wall.0 + 5000;
-    let (owner, token_id) = ("User:alice".to_owned(), "id".to_owned());
+    let owner = "User:alice".to_owned();
+    let token_id = "id".to_owned();
     client.host.publish(&[DelegationTokenRecord {
         owner,
         token_id,
@@ -155,7 +158,8 @@ fn delegation_token_logs_in_as_owner_until_it_expires() {
 
 #[test]
 fn invalid_bearer_token_gets_challenge_and_fails_at_next_message() {
-    let (mut client, status) = (Client::new(None), r#"{"status":"invalid_token"}"#);
+    let mut client = Client::new(None);
+    let status = r#"{"status":"invalid_token"}"#;
     for next in ["\x01".to_owned(), bearer("alice.9000000000000")] {
         client.begin("OAUTHBEARER");
         assert_eq!(client.challenge(&bearer("bad")), status);

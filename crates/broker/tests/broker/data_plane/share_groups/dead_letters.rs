@@ -187,7 +187,8 @@ fn batches_and_copies_respect_max_message_bytes() {
     let mut host = start_without_topic();
     create_queue(&mut host);
     host.publish(&[topic_config(QUEUE.name, "max.message.bytes", Some("1000"))]);
-    let (fitting, large) = ("x".repeat(600), "y".repeat(900));
+    let fitting = "x".repeat(600);
+    let large = "y".repeat(900);
     let records = batch(host.now, &["a", &fitting, &large, "b", "c", "d"]);
     host.call_deferred(&produce(-1, records));
     deliver(&mut host, &[(0, 5, REJECT)]);

@@ -189,7 +189,8 @@ impl Producer {
         if response.error_code == 0 {
             self.added.clear();
             if version >= 5 {
-                (self.producer_id, self.producer_epoch) = (response.producer_id, response.producer_epoch);
+                self.producer_id = response.producer_id;
+                self.producer_epoch = response.producer_epoch;
                 self.sequences = [0; 2];
             }
         }
@@ -270,7 +271,8 @@ pub fn committed_of(host: &mut BrokerHost, index: i32) -> Vec<String> {
         .map(|transaction| (transaction.first_offset, transaction.producer_id))
         .collect();
     aborted.sort_unstable();
-    let (mut skipped, mut values) = (Vec::new(), Vec::new());
+    let mut skipped = Vec::new();
+    let mut values = Vec::new();
     for batch in batches(partition.records.as_deref().unwrap_or_default()) {
         let batch = batch.unwrap();
         let header = *batch.header();

@@ -76,15 +76,18 @@ fn verification_without_coordinator_returns_retriable_error() {
 fn unknown_producer_or_epoch_is_rejected() {
     let mut host = broker(2);
     let mut producer = Producer::new(&mut host, 2);
-    let (id, epoch) = (producer.producer_id, producer.producer_epoch);
+    let id = producer.producer_id;
+    let epoch = producer.producer_epoch;
     for (producer_id, producer_epoch, error) in [
         (id + 1, epoch, ErrorCode::INVALID_PRODUCER_ID_MAPPING),
         (id, epoch + 1, ErrorCode::INVALID_PRODUCER_EPOCH),
     ] {
-        (producer.producer_id, producer.producer_epoch) = (producer_id, producer_epoch);
+        producer.producer_id = producer_id;
+        producer.producer_epoch = producer_epoch;
         assert_eq!(producer.send(&mut host, 0, &["a"]), (error.0, -1));
     }
-    (producer.producer_id, producer.producer_epoch) = (id, epoch);
+    producer.producer_id = id;
+    producer.producer_epoch = epoch;
     assert_eq!(producer.send(&mut host, 0, &["a"]), (0, 0));
 }
 
@@ -125,7 +128,8 @@ fn next_transaction_waits_for_markers_of_previous_one() {
     // The commit is synced and acknowledged, and its markers are in flight.
     host.run_jobs_once();
     let response = host.take_response::<super::end_txn::EndTxn>(end, version).unwrap();
-    (producer.producer_id, producer.producer_epoch) = (response.producer_id, response.producer_epoch);
+    producer.producer_id = response.producer_id;
+    producer.producer_epoch = response.producer_epoch;
     let next = ProduceRequest { acks: -1, ..producer.produce(&host, ORDERS, 1, &["b"]) };
     let waits = host.send(12, &next).pending();
     assert_eq!(host.take_response::<ProduceRequest>(waits, 12), None);
@@ -212,8 +216,8 @@ fn add_partitions_to_txn_handles_several_transactions() {
             transaction(&first, &[("orders", &[0])], false),
             transaction(&second, &[("orders", &[1, 9]), ("orders", &[0])], false),
         ];
-        let (unknown, not_tried) =
-            (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0, ErrorCode::OPERATION_NOT_ATTEMPTED.0);
+        let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
+        let not_tried = ErrorCode::OPERATION_NOT_ATTEMPTED.0;
         let expected = [vec![(0, 0)], vec![(1, not_tried), (9, unknown), (0, not_tried)]];
         assert_eq!(added(&mut host, version, both), expected, "version {version}: all of one or none");
         let both = vec![
