@@ -67,7 +67,8 @@ impl World {
     /// Chooses a committed batch that is followed by another one. Corruption at the very end of a log is
     /// treated as a torn write.
     fn choose_batch(&self, index: usize) -> Option<BitFlip> {
-        let (sim, machine) = (&self.sim, &self.machines[index]);
+        let sim = &self.sim;
+        let machine = &self.machines[index];
         let (topic, partitions) = TOPICS[sim.index(TOPICS.len())];
         let topic_id = self.checker.committed_image()?.topics.by_name(topic)?.id;
         let partition = PartitionId { topic_id, partition: sim.index(partitions as usize) as i32 };
@@ -105,7 +106,8 @@ impl World {
         else {
             return;
         };
-        let (sim, disk) = (&self.sim, &self.machines[index].disk);
+        let sim = &self.sim;
+        let disk = &self.machines[index].disk;
         if !bit_flip.is_on(disk, &bit_flip.intact) {
             return;
         }

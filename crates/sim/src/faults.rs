@@ -158,7 +158,8 @@ impl World {
             return;
         }
         sim.after(self.fault_random.range(500 * MS, 12 * SECOND), Event::Fault(number + 1));
-        let (part, random) = (Part::Fault(number), self.fault_random.split());
+        let part = Part::Fault(number);
+        let random = self.fault_random.split();
         if sim.is_enabled(part) {
             sim.with_random(random, || self.inject_fault(part));
         }
@@ -298,13 +299,15 @@ impl World {
 
     /// Removes the replica that is planned for this node, whose broker is down.
     pub(crate) fn maybe_remove_replica(&mut self, index: usize) {
-        let (sim, machine) = (&self.sim, &mut self.machines[index]);
+        let sim = &self.sim;
+        let machine = &mut self.machines[index];
         let Some(directory) = machine.replica_to_remove.take() else { return };
         // Faults that were meant for the broker must not hit the operator.
         machine.planned_crash = None;
         machine.disk.crash(CrashMode::ProcessKill);
         machine.has_lost_data = true;
-        let (disk, is_whole) = (&machine.disk, sim.chance(700));
+        let disk = &machine.disk;
+        let is_whole = sim.chance(700);
         let removed = if is_whole {
             let log_dir = directory.parent().expect("a replica is in a log directory");
             disk.remove_dir_all(&directory).and_then(|_| disk.sync_dir(log_dir))

@@ -188,7 +188,8 @@ impl InvariantChecker {
             return history.fail("leaders have all committed records", detail);
         }
         if high_watermark > *committed {
-            (*epoch, *committed) = (leader_epoch, high_watermark);
+            *epoch = leader_epoch;
+            *committed = high_watermark;
         }
     }
 }
@@ -225,8 +226,10 @@ fn log_partition_changes(sim: &Sim, before: Option<&MetadataImage>, image: &Meta
         for (index, partition) in &topic.partitions {
             let id = PartitionId { topic_id: topic.id, partition: *index };
             if before.and_then(|before| before.topics.partition(id)) != Some(partition) {
-                let (leader, epoch, isr, elr) =
-                    (partition.leader, partition.leader_epoch, &partition.isr, &partition.elr);
+                let leader = partition.leader;
+                let epoch = partition.leader_epoch;
+                let isr = &partition.isr;
+                let elr = &partition.elr;
                 let ids =
                     |ids: &[BrokerId]| ids.iter().map(BrokerId::to_string).collect::<Vec<_>>().join(",");
                 sim.log(|| {
@@ -278,7 +281,8 @@ impl World {
         for topic in image.topics.iter() {
             for (index, partition) in &topic.partitions {
                 if partition.isr.len() < partition.replicas.len() || !partition.has_leader() {
-                    let (isr, leader) = (&partition.isr, partition.leader);
+                    let isr = &partition.isr;
+                    let leader = partition.leader;
                     return Some(format!("{}-{index} has leader {leader} and in sync {isr:?}", topic.name));
                 }
             }

@@ -201,8 +201,8 @@ impl Machine {
     pub fn recover_quorum(&mut self, sim: &Sim) -> Result<(), String> {
         self.cluster_config.quorum = Quorum::Recovered;
         let config = Arc::new(StaticConfig::from_iter(self.configs(sim)));
-        let (now, endpoint) =
-            (Now { wall: self.wall(sim), mono: Monotonic(0) }, Some(voter_endpoint(self.index)));
+        let now = Now { wall: self.wall(sim), mono: Monotonic(0) };
+        let endpoint = Some(voter_endpoint(self.index));
         let recovery =
             QuorumRecovery::plan(&self.disk.shared(), Path::new(LOG_DIRS[0]), config, endpoint, now);
         recovery.map_err(|error| error.to_string())?.apply(now.wall).map_err(|error| error.to_string())
@@ -321,7 +321,8 @@ impl Machine {
     /// happens per simulated minute.
     fn configs(&self, sim: &Sim) -> Vec<(&'static str, String)> {
         let nodes = sim.nodes();
-        let (id, replicas) = (self.index + 1, nodes.min(3));
+        let id = self.index + 1;
+        let replicas = nodes.min(3);
         // With long think times, most events would otherwise be empty follower fetches.
         let fetch_wait_ms = if sim.has_long_think_times() { "4000" } else { "500" };
         let text = |value: &str| value.to_owned();
@@ -395,7 +396,8 @@ impl Machine {
 
     fn quorum_configs(&self, sim: &Sim) -> Vec<(&'static str, String)> {
         let ClusterConfig { election_timeout_ms, quorum, has_short_metadata_log, .. } = self.cluster_config;
-        let (ids, port) = (1..=sim.nodes().min(VOTERS_MAX), ListenerId::Controller.port());
+        let ids = 1..=sim.nodes().min(VOTERS_MAX);
+        let port = ListenerId::Controller.port();
         let (key, voters): (_, Vec<String>) = match quorum {
             Quorum::Static => {
                 let ids = self.edited_voters.clone().unwrap_or_else(|| ids.collect()).into_iter();

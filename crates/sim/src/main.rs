@@ -116,7 +116,8 @@ fn main() {
 fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
     use ottla_protocol::planted::{Bug, plant};
     std::panic::set_hook(Box::new(|_| {}));
-    let (mut planted, mut found_count) = (0, 0);
+    let mut planted = 0;
+    let mut found_count = 0;
     let (bugs, options) = match options {
         RunOptions { has_mirror: true, .. } => (&Bug::MIRRORED[..], options),
         RunOptions { has_operator: true, .. } => (&Bug::OPERATED[..], options),
@@ -233,9 +234,10 @@ fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
     let lines = file.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(move |line| {
         let mut numbers = line.split_whitespace().next()?.split('/').map_while(|number| number.parse().ok());
-        let (seed, think_time_factor) = (numbers.next()?, numbers.next()?);
-        let (authorizer_percent, tiering_percent) =
-            (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+        let seed = numbers.next()?;
+        let think_time_factor = numbers.next()?;
+        let authorizer_percent = numbers.next().unwrap_or(0);
+        let tiering_percent = numbers.next().unwrap_or(0);
         let extra = numbers.next();
         let options = RunOptions { has_operator: extra == Some(1), has_mirror: extra == Some(2), ..options };
         Some((seed, RunOptions { think_time_factor, authorizer_percent, tiering_percent, ..options }))

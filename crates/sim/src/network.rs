@@ -331,7 +331,8 @@ impl Kernel {
                 if let Some(frame) = copy.filter(|_| self.chance(10)) {
                     // A proxy between the two has kept a copy, and delivers it later.
                     let user = Arc::clone(&self.network.borrow().links[&id].user);
-                    let (duplicate, delay) = (self.connect(machine, user), self.range(MS, 30 * SECOND));
+                    let duplicate = self.connect(machine, user);
+                    let delay = self.range(MS, 30 * SECOND);
                     let mut network = self.network.borrow_mut();
                     network.repeated += 1;
                     if let Some(link) = network.link(duplicate) {
@@ -351,11 +352,13 @@ impl Kernel {
     /// Schedules the arrival of a request. Returns the destination node, or `None` if the connection is
     /// closed.
     pub fn post(&self, id: LinkId, frame: Frame) -> Option<usize> {
-        let (delay, now) = (self.delay(), self.now());
+        let delay = self.delay();
+        let now = self.now();
         let mut network = self.network.borrow_mut();
         let link = network.links.get_mut(&id).filter(|link| link.is_open)?;
         link.request_at = link.request_at.max(now + delay);
-        let (delay, machine) = (link.request_at - now, link.machine);
+        let delay = link.request_at - now;
+        let machine = link.machine;
         if link.caller == Caller::Client {
             network.all_arrived_at = network.all_arrived_at.max(now + delay);
         }
@@ -374,14 +377,16 @@ impl Kernel {
         if link.drops_requests {
             return None;
         }
-        let (machine, is_late) = (link.machine, !link.is_open);
+        let machine = link.machine;
+        let is_late = !link.is_open;
         network.late += u64::from(is_late);
         Some(machine)
     }
 
     /// Sends a response.
     pub fn respond(&self, id: LinkId, bytes: Vec<u8>) {
-        let (delay, now) = (self.delay(), self.now());
+        let delay = self.delay();
+        let now = self.now();
         let mut network = self.network.borrow_mut();
         let Some(link) = network.links.get_mut(&id).filter(|link| link.is_open) else { return };
         link.response_at = link.response_at.max(now + delay);

@@ -113,7 +113,8 @@ impl Peers {
         };
         let Some(versions) = &channel.versions else { return };
         while let Some((request, deadline)) = channel.queue.pop_front() {
-            let (api_key, supported) = (request.body.api_key(), request.body.versions());
+            let api_key = request.body.api_key();
+            let supported = request.body.versions();
             let common = versions
                 .get(&(api_key as i16))
                 .map(|(min, max)| (*supported.start().max(min), *supported.end().min(max)));

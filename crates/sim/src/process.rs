@@ -263,7 +263,8 @@ impl Process {
         let scheduled_at = &mut self.threads[thread].scheduled_at;
         if scheduled_at.is_none_or(|scheduled_at| at < scheduled_at) {
             *scheduled_at = Some(at);
-            let (machine, incarnation) = (self.machine, self.incarnation);
+            let machine = self.machine;
+            let incarnation = self.incarnation;
             sim.after(at.saturating_sub(sim.now()), Event::Thread { machine, incarnation, thread });
         }
     }
@@ -320,7 +321,8 @@ impl Process {
     }
 
     fn count_tick(&mut self, sim: &Sim, thread: usize) {
-        let (now, thread_state) = (sim.now(), &mut self.threads[thread]);
+        let now = sim.now();
+        let thread_state = &mut self.threads[thread];
         if now > thread_state.ticked_at + crate::kernel::SECOND {
             thread_state.ticked_at = now;
             thread_state.ticks = 0;
@@ -426,7 +428,8 @@ impl Process {
                     let has_started = self.shards[0].is_some();
                     let first = if has_started { 1 } else { self.threads.len() - 1 };
                     for thread in first..self.threads.len() {
-                        let (image, changes) = (image.clone(), changes.clone());
+                        let image = image.clone();
+                        let changes = changes.clone();
                         self.send_message(
                             sim,
                             thread,
@@ -556,7 +559,8 @@ impl Process {
 
     fn run_job(&self, sim: &Sim, work: Work) {
         let delay = sim.range(5 * MICRO, 500 * MICRO);
-        let (machine, incarnation) = (self.machine, self.incarnation);
+        let machine = self.machine;
+        let incarnation = self.incarnation;
         match work.is_remote() {
             true => sim.after(delay, Event::RemoteJob { machine, incarnation, work }),
             false => sim.after(delay, Event::Job { machine, incarnation, work }),

@@ -58,7 +58,8 @@ enum Voters {
 impl World {
     /// Starts a machine with an empty disk to replace node `old`.
     pub(crate) fn begin_replacement(&mut self, old: usize) {
-        let (new, cluster_config) = (self.machines.len(), self.machines[old].cluster_config);
+        let new = self.machines.len();
+        let cluster_config = self.machines[old].cluster_config;
         self.machines.push(Machine::new(new, &self.sim, cluster_config));
         let voters = if cluster_config.quorum == Quorum::Static { Voters::Static } else { Voters::Adding };
         self.replacement =
@@ -179,8 +180,9 @@ impl World {
     /// Requests the pending voter change. A leader reports that there is nothing to change only when its
     /// voter set is committed.
     fn change_voters(&self, replacement: &Replacement) {
-        let (context, voters, pending) =
-            (self.context.clone(), Rc::clone(&replacement.voters), replacement.voters.get());
+        let context = self.context.clone();
+        let voters = Rc::clone(&replacement.voters);
+        let pending = replacement.voters.get();
         let advance = move |next, what| {
             if voters.get() == pending {
                 voters.set(next);

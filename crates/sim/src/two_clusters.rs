@@ -22,7 +22,8 @@ pub fn run(options: RunOptions, seed: u64, is_verbose: bool) -> Outcome {
     let mut worlds = [source, target];
     let result = std::panic::catch_unwind(AssertUnwindSafe(|| run_both(&mut worlds)));
     let [source, target] = worlds;
-    let (source, mut outcome) = (source.finish(seed, Ok(())), target.finish(seed, result));
+    let source = source.finish(seed, Ok(()));
+    let mut outcome = target.finish(seed, result);
     for (sums, counts) in [(&mut outcome.faults, source.faults), (&mut outcome.operations, source.operations)]
     {
         counts.into_iter().for_each(|(name, count)| *sums.entry(name).or_default() += count);

@@ -158,7 +158,8 @@ pub fn run(options: RunOptions, seed: u64, is_verbose: bool) -> Outcome {
 impl World {
     /// Ends a run. `result` has its panic, if there was one.
     pub(crate) fn finish(mut self, seed: u64, result: std::thread::Result<()>) -> Outcome {
-        let (sim, context) = (Rc::clone(&self.sim), self.context.clone());
+        let sim = Rc::clone(&self.sim);
+        let context = self.context.clone();
         if let Err(panic) = result {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));

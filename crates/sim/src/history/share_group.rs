@@ -134,7 +134,8 @@ impl History {
             earlier.any(|(it, sent_at)| it.count == count_max && confirmed.received_at >= sent_at + LOCK_MIN)
         };
         if let Some(confirmed) = confirmed.filter(|it| shared.must_know(fetch, *it) && !may_be_archived(it)) {
-            let (node, by) = (fetch.node + 1, confirmed.node + 1);
+            let node = fetch.node + 1;
+            let by = confirmed.node + 1;
             let detail =
                 format!("node {node} delivers {topic_partition:?} {offset}, which node {by} has confirmed");
             self.fail("accepted records are not redelivered", detail);

@@ -91,7 +91,8 @@ fn is_covered(name: &str) -> bool {
 impl World {
     /// Returns the acknowledged records that have no copy, apart from those that the operator has removed.
     pub(super) fn records_without_copy(&mut self, replicas: Replicas) -> Records {
-        let (copies, mut found) = (&mut self.operator.copies, Records::new());
+        let copies = &mut self.operator.copies;
+        let mut found = Records::new();
         self.machines.iter().for_each(|machine| copies.read_disk(machine, replicas, &mut found));
         let objects = self.sim.tiering.as_ref().map(|tiering| tiering.store.objects()).unwrap_or_default();
         for (key, bytes) in objects.iter().filter(|(key, _)| is_covered(key)) {

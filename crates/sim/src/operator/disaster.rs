@@ -81,7 +81,8 @@ impl World {
         sim.enter(Phase::Disaster);
         self.stop_all();
         self.machines.iter_mut().for_each(|machine| machine.replica_to_remove = None);
-        let (kind, intact) = (sim.index(5), sim.index(VOTERS_MAX));
+        let kind = sim.index(5);
+        let intact = sim.index(VOTERS_MAX);
         let (name, restores_all) =
             [("all nodes restored", true), ("majorities restored", false), ("majorities lost", false)]
                 [kind.saturating_sub(2)];
@@ -120,7 +121,8 @@ impl World {
         let sim = Rc::clone(&self.sim);
         let Some(disaster) = &self.operator.disaster else { return };
         let Disaster { stage, survivor, has_lost_others, .. } = *disaster;
-        let (elapsed, served) = (sim.now() - disaster.since, Rc::clone(&disaster.served));
+        let elapsed = sim.now() - disaster.since;
+        let served = Rc::clone(&disaster.served);
         if disaster.objects.is_some()
             && !matches!(stage, Stage::Claiming | Stage::Serving | Stage::Over)
             && disaster.objects != self.segment_objects()
@@ -205,7 +207,10 @@ impl World {
             }
         };
         sim.log(|| format!("recovery: {next:?}"));
-        self.operator.disaster.iter_mut().for_each(|it| (it.stage, it.since) = (next, sim.now()));
+        self.operator.disaster.iter_mut().for_each(|it| {
+            it.stage = next;
+            it.since = sim.now();
+        });
     }
 
     /// Returns `true` if all nodes serve, and every partition has a leader.
@@ -259,7 +264,9 @@ impl World {
         let (Some(tiering), Some(image)) = (&self.sim.tiering, self.newest_image()) else {
             return Vec::new();
         };
-        let (storage, objects, mut events) = (tiering.storage(), tiering.store.objects(), Vec::new());
+        let storage = tiering.storage();
+        let objects = tiering.store.objects();
+        let mut events = Vec::new();
         let checksums = |bytes: &[u8]| -> Vec<(Offset, u32)> {
             batches(bytes)
                 .map_while(Result::ok)
@@ -277,7 +284,8 @@ impl World {
             let is_same =
                 |(offset, checksum): (Offset, u32)| local.get(&offset).is_none_or(|it| *it == checksum);
             let complete = listed.segments.iter().filter(|it| it.is_complete());
-            let (local_start, mut has_diverged) = (local.keys().next().copied(), false);
+            let local_start = local.keys().next().copied();
+            let mut has_diverged = false;
             let same = complete.filter(|it| {
                 let differs = !checksums(&objects[&format!("{}.log", it.key_stem)]).into_iter().all(is_same);
                 has_diverged |= differs;

@@ -113,8 +113,9 @@ impl World {
             new.disk = self.copy_of(&self.machines[node].disk);
         }
         new.lost_dir_ids.clone_from(&self.machines[node].lost_dir_ids);
-        (new.incarnations, new.has_lost_data, new.desired_state) =
-            (self.machines[node].incarnations, true, DesiredState::Held);
+        new.incarnations = self.machines[node].incarnations;
+        new.has_lost_data = true;
+        new.desired_state = DesiredState::Held;
         let mut old = std::mem::replace(&mut self.machines[node], new);
         old.paused_until = self.sim.now() + SECOND;
         old
@@ -133,7 +134,8 @@ impl World {
                 return self.context.history().fail("a recovered node starts", reason);
             }
             self.context.history().count("clones started", 1);
-            (self.operator.twin, self.operator.has_cloned) = (Some(Twin { machine, is_clone: true }), true);
+            self.operator.twin = Some(Twin { machine, is_clone: true });
+            self.operator.has_cloned = true;
         }
     }
 
@@ -184,7 +186,9 @@ impl World {
             (_, Stage::Undoing(_)) if self.stop_safely(node) => {
                 self.undo(&mut mistake);
                 self.give_up_missing_dirs(node);
-                (mistake.kind, mistake.stage, mistake.is_rejected) = (Kind::Restore, Stage::Made(0), false);
+                mistake.kind = Kind::Restore;
+                mistake.stage = Stage::Made(0);
+                mistake.is_rejected = false;
                 self.machines[node].release(&sim);
             }
             _ => {}
@@ -209,7 +213,8 @@ impl World {
     }
 
     fn make(&mut self, mistake: &mut Mistake) {
-        let (sim, node) = (Rc::clone(&self.sim), mistake.node);
+        let sim = Rc::clone(&self.sim);
+        let node = mistake.node;
         self.end_disk_faults(node);
         let count = match mistake.kind {
             Kind::Restore => "disks restored",
@@ -228,7 +233,8 @@ impl World {
                 self.give_up_missing_dirs(node);
             }
             Kind::HideDisk if log_dirs(&sim).len() > 1 => {
-                let (disk, mount_point) = (&self.machines[node].disk, Path::new(LOG_DIRS[1]));
+                let disk = &self.machines[node].disk;
+                let mount_point = Path::new(LOG_DIRS[1]);
                 let hidden = disk
                     .rename(mount_point, Path::new(HIDDEN_DIR))
                     .and_then(|()| disk.create_dir_all(mount_point));
@@ -240,7 +246,8 @@ impl World {
             }
             Kind::RemoveFiles => self.remove_files(node),
             _ => {
-                let (own, other) = (node + 1, (node + 1) % 3 + 1);
+                let own = node + 1;
+                let other = (node + 1) % 3 + 1;
                 self.machines[node].edited_voters =
                     Some([vec![own], vec![own, other], vec![own, 4, 5]][sim.index(3)].clone());
             }
@@ -248,14 +255,16 @@ impl World {
     }
 
     fn undo(&mut self, mistake: &mut Mistake) {
-        let (sim, node) = (Rc::clone(&self.sim), mistake.node);
+        let sim = Rc::clone(&self.sim);
+        let node = mistake.node;
         sim.log(|| format!("the operator undoes {:?} on node {}", mistake.kind, node + 1));
         self.end_disk_faults(node);
         let machine = &mut self.machines[node];
         match (mistake.kind, mistake.hidden.take()) {
             (_, Some(Hidden(disk))) => machine.disk = disk.copy(None),
             (Kind::HideDisk, None) => {
-                let (disk, mount_point) = (&machine.disk, Path::new(LOG_DIRS[1]));
+                let disk = &machine.disk;
+                let mount_point = Path::new(LOG_DIRS[1]);
                 let mounted = disk
                     .remove_dir_all(mount_point)
                     .and_then(|_| disk.rename(Path::new(HIDDEN_DIR), mount_point));
@@ -270,7 +279,8 @@ impl World {
     /// Gives up the directories that the metadata names for a node, and that the operator has discarded.
     fn give_up_missing_dirs(&mut self, node: usize) {
         let Some(image) = self.newest_image().cloned() else { return };
-        let (machine, id) = (&mut self.machines[node], BrokerId(node as i32 + 1));
+        let machine = &mut self.machines[node];
+        let id = BrokerId(node as i32 + 1);
         let present = LOG_DIRS.map(|dir| machine.disk.contents(&Path::new(dir).join("meta.properties")));
         let present = String::from_utf8_lossy(&present.map(Option::unwrap_or_default).concat()).into_owned();
         let partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
@@ -281,17 +291,20 @@ impl World {
     /// Faults that were meant for the broker must not hit the operator.
     pub(super) fn end_disk_faults(&mut self, node: usize) {
         let machine = &mut self.machines[node];
-        (machine.planned_crash, machine.has_disk_fault, machine.has_lost_data) = (None, false, true);
+        machine.planned_crash = None;
+        machine.has_disk_fault = false;
+        machine.has_lost_data = true;
         machine.disk.crash(CrashMode::ProcessKill);
         machine.disk.set_capacity(u64::MAX);
     }
 
     fn remove_files(&self, node: usize) {
-        let (sim, machine) = (&self.sim, &self.machines[node]);
+        let sim = &self.sim;
+        let machine = &self.machines[node];
         let (topic, count) = TOPICS[sim.index(TOPICS.len())];
         let replica = machine.replica_dir(topic, sim.index(count as usize) as i32);
-        let (log_dir, metadata) =
-            (PathBuf::from(LOG_DIRS[0]), Path::new(LOG_DIRS[0]).join(CLUSTER_METADATA_DIR));
+        let log_dir = PathBuf::from(LOG_DIRS[0]);
+        let metadata = Path::new(LOG_DIRS[0]).join(CLUSTER_METADATA_DIR);
         let choices = [
             (&metadata, ".log"),
             (&metadata, ".log"),

@@ -78,7 +78,8 @@ impl TieringChecker {
     /// remote batch whose leader epoch the replica does not have.
     fn unfinished_replica(&self, view: &View<'_>, replica: &Replica, segments: &Segments) -> Option<String> {
         let copied_end = copied_end(replica, segments);
-        let (local_start, active) = (replica.local_start()?, *replica.segments.keys().next_back()?);
+        let local_start = replica.local_start()?;
+        let active = *replica.segments.keys().next_back()?;
         // A request that has timed out may disable tiered storage after the last one has enabled it.
         let process = view.machines[replica.machine].process.as_ref()?;
         let must_copy = replica.status.is_leader && !process.is_tiering_disabled(&replica.partition.topic);

@@ -75,7 +75,8 @@ impl View<'_> {
                     };
                     names.iter().filter_map(file).collect_map()
                 };
-                let (segments, snapshots) = (files(".log"), files(".snapshot"));
+                let segments = files(".log");
+                let snapshots = files(".snapshot");
                 replicas.push(Replica { machine: index, partition, status, dir, segments, snapshots });
             }
         }

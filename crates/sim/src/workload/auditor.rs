@@ -45,7 +45,8 @@ async fn read_all(
     topic_partition: &TopicPartition,
     isolation: Isolation,
 ) -> Vec<Audited> {
-    let (mut records, mut next) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut next = 0;
     let since = client.sim.now();
     loop {
         match fetch(client, topic_partition, next, isolation).await {

@@ -102,7 +102,8 @@ async fn fill(context: &ClientContext, client: &mut Client, producer: u32, parti
 
 async fn verify_records(context: &ClientContext, client: &mut Client, producer: u32, topic_id: Uuid) {
     let topic_partition = (NAME.to_owned(), 0);
-    let (mut next, mut found) = (0, 0);
+    let mut next = 0;
+    let mut found = 0;
     // Start of the current period in which there are no faults and the leader responds.
     let mut responsive_since = None;
     loop {

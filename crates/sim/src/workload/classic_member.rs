@@ -124,7 +124,8 @@ async fn join(
         .await;
     let Ok((synced, ErrorCode::NONE)) = synced else { return None };
     let assigned = decode(&synced.assignment);
-    let (name, generation) = (&client.name, joined.generation_id);
+    let name = &client.name;
+    let generation = joined.generation_id;
     client.sim.log(|| format!("{name} has {assigned:?} in generation {generation}"));
     context.history().count("generations joined", 1);
     let membership = Membership { group: GROUP, member_id: member_id.clone(), generation };

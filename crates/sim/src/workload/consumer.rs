@@ -85,7 +85,8 @@ impl Consumer {
                     history.read(&topic_partition, read.offset, read.value);
                     history.process(group, &topic_partition, read.offset);
                     if let Some(position) = self.positions.get_mut(&topic_partition) {
-                        (position.next, position.leader_epoch) = (read.offset + 1, read.leader_epoch);
+                        position.next = read.offset + 1;
+                        position.leader_epoch = read.leader_epoch;
                     }
                 }
             }

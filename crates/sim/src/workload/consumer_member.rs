@@ -78,7 +78,8 @@ async fn run_membership<H: Heartbeat>(context: &ClientContext, client: &mut Clie
     let topic_id = client.topic(EVENTS).await.id;
     let mut consumer = Consumer::new(context);
     let mut membership = Membership { group: H::GROUP, member_id: member_id.to_owned(), generation: 0 };
-    let (mut is_full, mut next_heartbeat) = (true, sim.now());
+    let mut is_full = true;
+    let mut next_heartbeat = sim.now();
     // Send time of the first heartbeat whose response may have revoked partitions.
     let mut revoked_at = None;
     loop {

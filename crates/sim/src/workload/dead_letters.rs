@@ -47,7 +47,8 @@ impl DeadLetterReader {
         }
         let partition_count = self.client.fetch_metadata(TOPIC).await.map_or(0, |topic| topic.leaders.len());
         for index in 0..partition_count as i32 {
-            let (partition, next) = ((TOPIC.to_owned(), index), self.positions.entry(index).or_default());
+            let partition = (TOPIC.to_owned(), index);
+            let next = self.positions.entry(index).or_default();
             while let Ok(Some(fetched)) =
                 fetch(&mut self.client, &partition, *next, Isolation::Uncommitted).await
             {

@@ -162,7 +162,8 @@ fn read(partition: &PartitionData, from: i64, isolation: Isolation) -> Fetched {
     let mut aborted: Vec<(i64, i64)> =
         aborted.map(|transaction| (transaction.first_offset, transaction.producer_id)).collect();
     aborted.sort_unstable();
-    let (mut skipped, mut found) = (Vec::new(), Fetched { next_offset: from, ..Fetched::default() });
+    let mut skipped = Vec::new();
+    let mut found = Fetched { next_offset: from, ..Fetched::default() };
     for batch in batches(partition.records.as_deref().unwrap_or_default()) {
         // The last batch may be truncated.
         let Ok(batch) = batch else { break };
@@ -196,7 +197,8 @@ fn read(partition: &PartitionData, from: i64, isolation: Isolation) -> Fetched {
             }
             let value = value.unwrap_or_else(|| panic!("the record at {offset} was never sent"));
             let key = record.key.and_then(Value::parse);
-            let (leader_epoch, timestamp) = (header.leader_epoch.0, header.max_timestamp.0);
+            let leader_epoch = header.leader_epoch.0;
+            let timestamp = header.max_timestamp.0;
             found.records.push(Read { offset, leader_epoch, timestamp, value, key });
         }
         found.next_offset = found.next_offset.max(header.next_offset().0);

@@ -70,7 +70,8 @@ pub fn uncompacted_copies(source: &Kernel) -> Vec<(&'static str, i32)> {
 
 /// Starts the operator. The source's faults last for `source_duration`.
 pub fn begin(source: &ClientContext, target: &ClientContext, source_duration: u64) {
-    let (source, target) = (source.clone(), target.clone());
+    let source = source.clone();
+    let target = target.clone();
     source.sim.spawn("ledger writer", write_ledger(source.clone()));
     let mirror =
         Rc::new(Mirror { source, target, statuses: RefCell::default(), is_promoted: Cell::new(false) });
@@ -87,7 +88,8 @@ pub fn begin(source: &ClientContext, target: &ClientContext, source_duration: u6
 }
 
 async fn write_ledger(source: ClientContext) {
-    let (sim, partition) = (source.sim.clone(), (LEDGER.to_owned(), 0));
+    let sim = source.sim.clone();
+    let partition = (LEDGER.to_owned(), 0);
     let mut writer = Writer::start(&source, "ledger-writer".to_owned()).await;
     let configs = [("cleanup.policy", "compact"), ("segment.ms", "3000")];
     create_topic(&mut writer.client, LEDGER, 1, &configs).await;
@@ -156,7 +158,8 @@ struct Operator {
 
 impl Operator {
     async fn run(&mut self, source_duration: u64) {
-        let (mirror, sim) = (Rc::clone(&self.mirror), self.client.sim.clone());
+        let mirror = Rc::clone(&self.mirror);
+        let sim = self.client.sim.clone();
         // By then the source has often deleted or compacted its first records.
         sim.sleep(sim.range(0, 25 * SECOND)).await;
         self.start().await;
@@ -193,7 +196,8 @@ impl Operator {
     }
 
     async fn start(&mut self) {
-        let (mirror, sim) = (Rc::clone(&self.mirror), self.client.sim.clone());
+        let mirror = Rc::clone(&self.mirror);
+        let sim = self.client.sim.clone();
         self.alter(&ConfigResource::group(&mirrors::group_id(NAME)), &[(mirrors::TOPICS, ".*")]).await;
         for (name, count) in topics(&mirror.source.sim) {
             let topic_id = on_source(&mirror, async move |client| await_topic(client, name).await).await;
@@ -213,7 +217,8 @@ impl Operator {
 
     /// Waits, and then may pause a topic for a while, move a partition, or skip a gap.
     async fn intervene(&mut self) {
-        let (mirror, sim) = (Rc::clone(&self.mirror), self.client.sim.clone());
+        let mirror = Rc::clone(&self.mirror);
+        let sim = self.client.sim.clone();
         sim.sleep(sim.range(100 * MS, 4 * SECOND)).await;
         let partitions = mirror.partitions();
         let (name, index) = &partitions[sim.index(partitions.len())];
@@ -241,7 +246,8 @@ impl Operator {
 
     /// Waits until no partition has an obstacle, unless it has diverged.
     async fn await_readiness(&mut self) {
-        let (mirror, mut earlier) = (Rc::clone(&self.mirror), None::<Vec<SourceEnd>>);
+        let mirror = Rc::clone(&self.mirror);
+        let mut earlier = None::<Vec<SourceEnd>>;
         loop {
             let partitions = mirror.partitions();
             let read = async move |client: &mut Client| {

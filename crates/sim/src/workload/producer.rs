@@ -128,7 +128,9 @@ pub async fn run(context: ClientContext, guarantee: Guarantee, topic: &'static s
     let busy = if sim.nodes() > 1 { 150 * MS } else { 20 * MS };
     let pace = [busy, 400 * MS, 400 * MS, 2000 * MS][sim.index(4)];
     let mut window: VecDeque<Batch> = VecDeque::new();
-    let (mut number, mut sequence, mut has_begun) = (0, 0, false);
+    let mut number = 0;
+    let mut sequence = 0;
+    let mut has_begun = false;
     loop {
         // A partition without state for a producer accepts any sequence number, so the first batch is sent
         // alone.

@@ -100,7 +100,8 @@ impl Writer {
         timestamp: i64,
         records: &[Outgoing],
     ) -> Result<i64, ErrorCode> {
-        let (client, sender) = (&mut self.client, &mut self.sender);
+        let client = &mut self.client;
+        let sender = &mut self.sender;
         let bytes = batch(&client.sim, *sender, timestamp, records);
         self.attempt_count = 0;
         loop {
@@ -118,7 +119,8 @@ impl Writer {
                 }
                 Ok((error, _)) if !error.is_retriable() => {
                     // As in Kafka's clients, a new epoch fences the late requests of the rejected batch.
-                    (sender.producer_epoch, sender.base_sequence) = (sender.producer_epoch + 1, 0);
+                    sender.producer_epoch = sender.producer_epoch + 1;
+                    sender.base_sequence = 0;
                     return Err(error);
                 }
                 _ => client.refresh(),

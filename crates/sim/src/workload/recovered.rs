@@ -33,7 +33,8 @@ pub async fn adopt(context: ClientContext, events: Vec<SegmentEvent>) {
         for events in own.chunks(40) {
             let mut builder = BatchBuilder::new(BatchOptions::default());
             for event in events {
-                let (now, value) = (Timestamp(EPOCH), event.encode(BrokerId::NONE, Timestamp(EPOCH)));
+                let now = Timestamp(EPOCH);
+                let value = event.encode(BrokerId::NONE, Timestamp(EPOCH));
                 builder.append(now, None, Some(&value), &[]).expect("a small record fits");
             }
             append(&mut client, &(REMOTE_LOG_METADATA.to_owned(), index), builder.build().into()).await;

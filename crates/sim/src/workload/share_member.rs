@@ -131,7 +131,8 @@ pub async fn drain(context: &ClientContext) {
             return member.client.disconnect_all();
         };
         if undelivered != awaited {
-            (awaited, since) = (undelivered, context.sim.now());
+            awaited = undelivered;
+            since = context.sim.now();
             context.history().drained_at = since;
         } else if context.sim.now() > since + DELIVERY_TIMEOUT {
             return context.history().fail("every record is delivered until it is accepted", undelivered);

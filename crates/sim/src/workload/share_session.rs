@@ -94,7 +94,8 @@ impl Session {
             .map(|(id, topic_partition)| (*id, durable_end(topic_partition)))
             .collect_map();
         let acks = self.take_acknowledgements();
-        let (request, sent_at) = (self.fetch_request(wanted, &acks), sim.now());
+        let request = self.fetch_request(wanted, &acks);
+        let sent_at = sim.now();
         let response = client.call(self.node, &request).await.ok();
         if response.is_none() {
             wanted
@@ -195,7 +196,9 @@ impl Session {
         durable_end: i64,
         fetch: Exchange,
     ) {
-        let (sim, name, topic_partition) = (&client.sim, &client.name, &self.partitions[&id]);
+        let sim = &client.sim;
+        let name = &client.name;
+        let topic_partition = &self.partitions[&id];
         if partition.error_code != 0 {
             sim.log(|| {
                 format!(
@@ -206,7 +209,8 @@ impl Session {
         }
         let values = values(partition.records.clone());
         for acquired in &partition.acquired_records {
-            let (offsets, count) = (acquired.first_offset..=acquired.last_offset, acquired.delivery_count);
+            let offsets = acquired.first_offset..=acquired.last_offset;
+            let count = acquired.delivery_count;
             sim.log(|| {
                 format!(
                     "{name} acquires {topic_partition:?} {offsets:?} from node {}, delivery {count}",
@@ -245,7 +249,8 @@ impl Session {
     }
 
     fn confirm(&self, client: &Client, acks: &Acknowledgements, (id, code): (Id, i16), exchange: Exchange) {
-        let (name, topic_partition) = (&client.name, &self.partitions[&id]);
+        let name = &client.name;
+        let topic_partition = &self.partitions[&id];
         if acks.contains_key(&id) {
             client.sim.log(|| {
                 format!(

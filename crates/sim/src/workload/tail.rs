@@ -23,7 +23,8 @@ pub async fn run(context: ClientContext) {
     let producer = context.history().new_producer(Guarantee::AtLeastOnce);
     let mut number = 0;
     while sim.now() < until {
-        let (value, deadline) = (Value { producer, number }, sim.now() + LATENCY_MAX);
+        let value = Value { producer, number };
+        let deadline = sim.now() + LATENCY_MAX;
         while !write_and_read(&mut client, value).await && sim.now() <= deadline {
             client.refresh();
             client.backoff().await;

@@ -47,7 +47,8 @@ impl Transactional {
                 .call_coordinator(CoordinatorType::Transaction, id, &request, |response| response.error_code)
                 .await;
             if let Ok((response, ErrorCode::NONE)) = response {
-                let (producer_id, producer_epoch) = (response.producer_id, response.producer_epoch);
+                let producer_id = response.producer_id;
+                let producer_epoch = response.producer_epoch;
                 context.history().identify(producer_id, producer_epoch);
                 client.sim.log(|| format!("{}: {id} is {producer_id}/{producer_epoch}", client.name));
                 return Self {
@@ -82,7 +83,8 @@ impl Transactional {
         build: impl FnOnce(Sender) -> Bytes,
     ) -> Result<i64, ErrorCode> {
         let base_sequence = self.sequences.get(topic_partition).copied().unwrap_or(0);
-        let (producer_id, producer_epoch) = (self.producer_id, self.producer_epoch);
+        let producer_id = self.producer_id;
+        let producer_epoch = self.producer_epoch;
         let sender = Sender { producer_id, producer_epoch, base_sequence, is_transactional: true };
         let records = build(sender);
         loop {
@@ -94,7 +96,9 @@ impl Transactional {
             let response = client.call(node, &request).await;
             let response = response.as_ref().map(produced);
             client.sim.log(|| {
-                let (name, id, (topic, partition)) = (&client.name, &self.id, topic_partition);
+                let name = &client.name;
+                let id = &self.id;
+                let (topic, partition) = topic_partition;
                 format!("{name}: sequence {base_sequence} of {id} {producer_id}/{producer_epoch} to {topic}-{partition}: {response:?}")
             });
             match response {
@@ -181,13 +185,16 @@ impl Transactional {
                 .call_coordinator(CoordinatorType::Transaction, &id, &request, |response| response.error_code)
                 .await;
             client.sim.log(|| {
-                let (name, producer_id, epoch) = (&client.name, request.producer_id, request.producer_epoch);
+                let name = &client.name;
+                let producer_id = request.producer_id;
+                let epoch = request.producer_epoch;
                 let error = response.as_ref().map(|(_, error)| error.name());
                 format!("{name}: end of {id} {producer_id}/{epoch}, committed {committed}: {error:?}")
             });
             match response {
                 Ok((response, ErrorCode::NONE)) => {
-                    (self.producer_id, self.producer_epoch) = (response.producer_id, response.producer_epoch);
+                    self.producer_id = response.producer_id;
+                    self.producer_epoch = response.producer_epoch;
                     self.sequences.clear();
                     self.may_be_committed = false;
                     return Ok(());

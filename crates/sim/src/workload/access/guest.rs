@@ -32,11 +32,13 @@ pub fn user(round: u32) -> String {
 pub async fn run(context: ClientContext, round: Rc<Cell<u32>>) {
     let sim = context.sim.clone();
     let mut admin = Client::with_user(&context, "guest-admin", ADMIN_USER);
-    let (mut guest_round, mut guest) = (0, Client::with_user(&context, "guest", &user(0)));
+    let mut guest_round = 0;
+    let mut guest = Client::with_user(&context, "guest", &user(0));
     while sim.is_working() {
         if guest_round != round.get() {
             guest.disconnect_all();
-            (guest_round, guest) = (round.get(), Client::with_user(&context, "guest", &user(round.get())));
+            guest_round = round.get();
+            guest = Client::with_user(&context, "guest", &user(round.get()));
         }
         admin.refresh();
         // A lost response ends a visit: the next request would use a new connection.

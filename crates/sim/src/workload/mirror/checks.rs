@@ -34,14 +34,15 @@ pub enum Promise {
 
 /// Checks one partition, by its name at the source.
 pub async fn run(mirror: Rc<Mirror>, partition: TopicPartition, promise: Promise) {
-    let (copy, mut client) =
-        ((format!("{PREFIX}{}", partition.0), partition.1), mirror.client(&mirror.target));
+    let copy = (format!("{PREFIX}{}", partition.0), partition.1);
+    let mut client = mirror.client(&mirror.target);
     let fail = |rule, detail: String| mirror.target.history().fail(rule, format!("{copy:?}: {detail}"));
     let (own_start, own) = read_all(&mut client, &copy).await;
     let name = partition.clone();
     let (their_start, theirs) = on_source(&mirror, async move |client| read_all(client, &name).await).await;
     // The promotion has added abort markers and the reset batch.
-    let (start, end) = (own_start.max(their_start), data_end(&own));
+    let start = own_start.max(their_start);
+    let end = data_end(&own);
     let compared = compare(&theirs, &own, (start, end), partition.0 == LEDGER);
     mirror.target.history().count("mirrored batches compared", compared.equal_count);
     mirror.target.history().count("mirrored batches compacted", compared.compacted_count);
@@ -64,9 +65,11 @@ pub async fn run(mirror: Rc<Mirror>, partition: TopicPartition, promise: Promise
     for (producer_id, producer_epoch) in ids.into_iter().take(2) {
         let mut writer = Writer::start(&mirror.target, "promoted-writer".to_owned()).await;
         // Both clusters count their producer ids from 0.
-        (writer.sender.producer_id, writer.sender.producer_epoch) = (producer_id, producer_epoch);
+        writer.sender.producer_id = producer_id;
+        writer.sender.producer_epoch = producer_epoch;
         for _ in 0..3 {
-            let (sim, value) = (client.sim.clone(), writer.new_value());
+            let sim = client.sim.clone();
+            let value = writer.new_value();
             let record = Outgoing::new(1_000 * value.producer + value.number, value, None);
             match writer.send(&copy, wall_ms(&sim), std::slice::from_ref(&record)).await {
                 Ok(offset) => acknowledged.push((offset, value)),
@@ -145,7 +148,8 @@ async fn read_all(client: &mut Client, partition: &TopicPartition) -> (Offset, B
             client.sim.sleep(200 * MS).await;
             continue;
         };
-        let (mut next, mut all) = (start.0, Vec::new());
+        let mut next = start.0;
+        let mut all = Vec::new();
         loop {
             for batch in batches(&data.records.unwrap_or_default()).map_while(Result::ok) {
                 next = batch.header().next_offset().0;

@@ -59,7 +59,8 @@ impl<T> Inbox<T> {
 
 /// Runs `work` as a task of the source's kernel, with a new client.
 pub async fn on_source<T: 'static>(mirror: &Mirror, work: impl AsyncFnOnce(&mut Client) -> T + 'static) -> T {
-    let (inbox, mut client) = (Inbox::new(&mirror.target.sim), mirror.client(&mirror.source));
+    let inbox = Inbox::new(&mirror.target.sim);
+    let mut client = mirror.client(&mirror.source);
     let results = Rc::clone(&inbox);
     mirror.source.sim.spawn(REMOTE_TASK, async move {
         results.push(work(&mut client).await);
@@ -77,13 +78,17 @@ type Streams = Rc<RefCell<BTreeMap<StreamId, Client>>>;
 
 /// Runs the fetcher of a node until the promotion is complete.
 pub async fn run(mirror: Rc<Mirror>, node: usize) {
-    let (sim, defaults) = (mirror.target.sim.clone(), TopicConfig::default());
+    let sim = mirror.target.sim.clone();
+    let defaults = TopicConfig::default();
     let now = || Now { wall: Timestamp(wall_ms(&sim)), mono: Monotonic(sim.now()) };
     while !mirror.is_promoted.get() {
-        let (mut fetcher, inbox, streams) = (Fetcher::new(NAME), Inbox::new(&sim), Streams::default());
+        let mut fetcher = Fetcher::new(NAME);
+        let inbox = Inbox::new(&sim);
+        let streams = Streams::default();
         let bytes_per_second = sim.chance(200).then_some(100_000);
         fetcher.configure(Settings { bytes_per_second, follows_log_start: sim.chance(300) });
-        let (restart_at, mut update_at) = (sim.now() + sim.range(SECOND, 100 * SECOND), 0);
+        let restart_at = sim.now() + sim.range(SECOND, 100 * SECOND);
+        let mut update_at = 0;
         while sim.now() < restart_at && !mirror.is_promoted.get() {
             if update_at <= sim.now() {
                 update_at = sim.now() + if sim.chance(30) { 10 * SECOND } else { 500 * MS };
@@ -95,7 +100,9 @@ pub async fn run(mirror: Rc<Mirror>, node: usize) {
                 fetcher.statuses(now()).for_each(|status| mirror.observe(status));
             }
             while let Some((ticket, call)) = fetcher.poll_call(now()) {
-                let (mirror, inbox, streams) = (Rc::clone(&mirror), Rc::clone(&inbox), Rc::clone(&streams));
+                let mirror = Rc::clone(&mirror);
+                let inbox = Rc::clone(&inbox);
+                let streams = Rc::clone(&streams);
                 // The task of a call of the source runs in the source's kernel.
                 let is_local = matches!(call, Call::Load(_) | Call::Save(_) | Call::Shard(_));
                 let kernel = if is_local { &mirror.target.sim } else { &mirror.source.sim }.clone();
@@ -122,8 +129,10 @@ fn describe(result: &Result<Reply, CallError>) -> String {
 }
 
 async fn perform(mirror: &Mirror, node: usize, streams: &Streams, call: Call) -> Result<Reply, CallError> {
-    let (mut local, mut source) = (mirror.client(&mirror.target), mirror.client(&mirror.source));
-    let (group, machine) = (mirrors::group_id(NAME), |id: i32| id as usize - 1);
+    let mut local = mirror.client(&mirror.target);
+    let mut source = mirror.client(&mirror.source);
+    let group = mirrors::group_id(NAME);
+    let machine = |id: i32| id as usize - 1;
     let result = match call {
         Call::Load(request) => {
             let code = |response: &_| state::loaded(response).err().map_or(0, |code| code.0);
@@ -175,7 +184,8 @@ async fn call_shards(
 ) -> Vec<Result<MirrorPosition, ShardError>> {
     let sim = &mirror.target.sim;
     let send = |operation: Operation| {
-        let (request, inbox) = (operation.prepare()?, Inbox::new(sim));
+        let request = operation.prepare()?;
+        let inbox = Inbox::new(sim);
         // Only the source's archive loses records.
         if let MirrorAction::DeleteBefore(start) = request.action {
             mirror
@@ -190,8 +200,8 @@ async fn call_shards(
         );
         Ok(inbox)
     };
-    let (sent, deadline): (Vec<_>, _) =
-        (operations.into_iter().map(send).collect(), sim.now() + SHARD_TIMEOUT);
+    let sent: Vec<_> = operations.into_iter().map(send).collect();
+    let deadline = sim.now() + SHARD_TIMEOUT;
     let mut results = Vec::new();
     for inbox in sent {
         results.push(match inbox {

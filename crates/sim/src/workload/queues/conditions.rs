@@ -32,22 +32,26 @@ type Attempts = Rc<RefCell<BTreeMap<Value, Attempt>>>;
 
 /// Runs the writers until the workload ends, and checks the log.
 pub async fn run(context: ClientContext) {
-    let (sim, mut client) = (context.sim.clone(), Client::new(&context, "accounts-auditor"));
+    let sim = context.sim.clone();
+    let mut client = Client::new(&context, "accounts-auditor");
     create_topic(&mut client, TOPIC, 1, &[(CONDITIONAL_APPEND, "true")]).await;
-    let (attempts, partition) = (Attempts::default(), (TOPIC.to_owned(), 0));
+    let attempts = Attempts::default();
+    let partition = (TOPIC.to_owned(), 0);
     for index in 0..WRITERS {
         sim.spawn(format!("account writer {index}"), write(context.clone(), index, Rc::clone(&attempts)));
     }
     while Rc::strong_count(&attempts) > 1 {
         sim.sleep(SECOND).await;
     }
-    let (mut next, mut records) = (0, Vec::new());
+    let mut next = 0;
+    let mut records = Vec::new();
     let end = attempts.borrow().values().filter_map(|it| it.result.ok()).max().map_or(0, |last| last + 1);
     while next < end {
         read_rest(&mut client, &partition, &mut next, &mut records).await;
     }
     client.disconnect_all();
-    let (mut attempts, mut last_writes) = (attempts.take(), BTreeMap::new());
+    let mut attempts = attempts.take();
+    let mut last_writes = BTreeMap::new();
     for record in records {
         let previous = last_writes.insert(record.key, record.offset);
         let attempt = attempts.remove(&record.value);
@@ -71,7 +75,8 @@ pub async fn run(context: ClientContext) {
 }
 
 async fn write(context: ClientContext, index: usize, attempts: Attempts) {
-    let (sim, partition): (_, TopicPartition) = (context.sim.clone(), (TOPIC.to_owned(), 0));
+    let sim = context.sim.clone();
+    let partition: TopicPartition = (TOPIC.to_owned(), 0);
     let mut writer = Writer::start(&context, format!("accounts-{index}")).await;
     while sim.is_working() {
         let Some(position) = list_offset(&mut writer.client, &partition, LATEST).await else {
@@ -82,7 +87,8 @@ async fn write(context: ClientContext, index: usize, attempts: Attempts) {
         sim.sleep(sim.range(0, [100 * MS, SECOND, 8 * SECOND][sim.index(3)])).await;
         let header =
             [Some(EXPECTED_OFFSET), Some(KEY_UNCHANGED_SINCE), Some(KEY_UNCHANGED_SINCE), None][sim.index(4)];
-        let (condition, value) = (header.map(|name| (name, position)), writer.new_value());
+        let condition = header.map(|name| (name, position));
+        let value = writer.new_value();
         let result = writer
             .send(&partition, wall_ms(&sim), &[Outgoing::new(sim.index(3) as u32, value, condition)])
             .await;

@@ -21,12 +21,14 @@ type Sent = Rc<RefCell<BTreeMap<Value, (i64, TransactionOutcome)>>>;
 
 /// Runs the producers until the workload ends, and the schedulers until all records are released.
 pub async fn run(context: ClientContext) {
-    let (sim, mut client) = (context.sim.clone(), Client::new(&context, "reminders-auditor"));
+    let sim = context.sim.clone();
+    let mut client = Client::new(&context, "reminders-auditor");
     // The brokers' clocks may be wrong.
     let configs = [(DELAY_TARGET, TARGET), (DELAY_MAX_MS, "1000000000000"), ("segment.ms", "10000")];
     create_topic(&mut client, SOURCE, 1, &configs).await;
     create_topic(&mut client, TARGET, TARGET_PARTITIONS, &[(DELAY_SOURCE, SOURCE)]).await;
-    let (sent, is_drained) = (Sent::default(), Rc::new(Cell::new(false)));
+    let sent = Sent::default();
+    let is_drained = Rc::new(Cell::new(false));
     let is_sending = Rc::new(Cell::new(false));
     sim.spawn("reminder producer", produce(context.clone(), Rc::clone(&sent), Rc::clone(&is_sending)));
     for instance in 0..2 {
@@ -42,7 +44,9 @@ pub async fn run(context: ClientContext) {
     while Rc::strong_count(&is_drained) > 1 {
         sim.sleep(SECOND).await;
     }
-    let (sent, mut records, mut released) = (sent.take(), Vec::new(), BTreeSet::new());
+    let sent = sent.take();
+    let mut records = Vec::new();
+    let mut released = BTreeSet::new();
     let mut positions = [0; TARGET_PARTITIONS as usize];
     // The markers of the last release may still be in flight.
     for _ in 0..60 {
@@ -74,11 +78,13 @@ pub async fn run(context: ClientContext) {
 
 /// Sends idempotent batches, and transactions of which some are aborted.
 async fn produce(context: ClientContext, sent: Sent, is_sending: Rc<Cell<bool>>) {
-    let (sim, partition) = (context.sim.clone(), (SOURCE.to_owned(), 0));
-    let (mut writer, mut transactional) = (Writer::start(&context, "reminders".to_owned()).await, None);
+    let sim = context.sim.clone();
+    let partition = (SOURCE.to_owned(), 0);
+    let mut writer = Writer::start(&context, "reminders".to_owned()).await;
+    let mut transactional = None;
     while sim.is_working() {
-        let (now, values): (_, Vec<_>) =
-            (wall_ms(&sim), (0..=sim.index(6)).map(|_| writer.new_value()).collect());
+        let now = wall_ms(&sim);
+        let values: Vec<_> = (0..=sim.index(6)).map(|_| writer.new_value()).collect();
         let (dues, records): (Vec<_>, Vec<_>) = values.iter().map(|value| delayed(&sim, *value, now)).unzip();
         let outcome = if sim.chance(700) {
             is_sending.set(true);
@@ -95,7 +101,8 @@ async fn produce(context: ClientContext, sent: Sent, is_sending: Rc<Cell<bool>>)
                 Some(producer) => producer,
                 None => Transactional::init(&context, &mut writer.client, "reminders").await,
             };
-            let (client, commits) = (&mut writer.client, sim.chance(600));
+            let client = &mut writer.client;
+            let commits = sim.chance(600);
             let sent = producer
                 .send_batch(client, &partition, records.len(), |it| batch(&sim, it, now, &records))
                 .await;

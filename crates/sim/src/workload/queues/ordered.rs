@@ -53,10 +53,12 @@ impl Task {
 
 /// Produces until the workload ends. The workers continue until every record is accepted.
 pub async fn run(context: ClientContext) {
-    let (sim, mut writer) = (context.sim.clone(), Writer::start(&context, "tasks".to_owned()).await);
+    let sim = context.sim.clone();
+    let mut writer = Writer::start(&context, "tasks".to_owned()).await;
     configure(&mut writer.client).await;
     create_topic(&mut writer.client, TOPIC, 1, &[]).await;
-    let (tasks, is_producing) = (Tasks::default(), Rc::new(()));
+    let tasks = Tasks::default();
+    let is_producing = Rc::new(());
     for index in 0..3 {
         let client = Client::new(&context, format!("worker-{index}"));
         let worker = Worker {
@@ -73,7 +75,9 @@ pub async fn run(context: ClientContext) {
     }
     while sim.is_working() {
         let record = |_| {
-            let (value, key, is_expired) = (writer.new_value(), sim.index(6) as u32, sim.chance(100));
+            let value = writer.new_value();
+            let key = sim.index(6) as u32;
+            let is_expired = sim.chance(100);
             tasks.borrow_mut().insert(value.number, Task { key, is_expired, ..Task::default() });
             let expiry = [None, Some(i64::MAX / 100)][sim.index(2)];
             Outgoing::new(key, value, if is_expired { Some(1) } else { expiry }.map(|at| (EXPIRES_AT, at)))
@@ -135,7 +139,8 @@ struct Worker {
 
 impl Worker {
     async fn run(mut self, is_producing: std::rc::Weak<()>) {
-        let (sim, mut heartbeat_at) = (self.context.sim.clone(), 0);
+        let sim = self.context.sim.clone();
+        let mut heartbeat_at = 0;
         while is_producing.strong_count() > 0
             || !self.held.is_empty()
             || !self.tasks.borrow().values().all(Task::may_be_complete)
@@ -177,7 +182,8 @@ impl Worker {
 
     /// Acknowledges the held records, and fetches more. Returns `None` if the session is lost.
     async fn fetch(&mut self) -> Option<()> {
-        let (sim, (topic_id, leader)) = (self.context.sim.clone(), self.client.leader(TOPIC, 0).await);
+        let sim = self.context.sim.clone();
+        let (topic_id, leader) = self.client.leader(TOPIC, 0).await;
         let (node, leader_epoch, epoch) = *self.session.get_or_insert((leader, self.leader_epoch(), 0));
         let held = std::mem::take(&mut self.held);
         for (value, _) in held.values().filter(|(_, acknowledgement)| *acknowledgement == ACCEPT) {
@@ -251,12 +257,14 @@ impl Worker {
 
     /// Checks the records of the response to a request that was sent at `sent_at`.
     fn receive(&mut self, data: &PartitionData, session_leader_epoch: i32, sent_at: u64) {
-        let (sim, values) = (self.context.sim.clone(), values(data.records.clone()));
+        let sim = self.context.sim.clone();
+        let values = values(data.records.clone());
         // A new leader does not know the backoffs.
         let has_same_leader = session_leader_epoch == self.leader_epoch();
         for acquired in &data.acquired_records {
             for offset in acquired.first_offset..=acquired.last_offset {
-                let (value, mut tasks) = (values[&offset], self.tasks.borrow_mut());
+                let value = values[&offset];
+                let mut tasks = self.tasks.borrow_mut();
                 let task = tasks[&value.number];
                 let mut earlier = tasks.range(..value.number).filter(|(_, it)| it.key == task.key);
                 let mut later = tasks.range(value.number + 1..).filter(|(_, it)| it.key == task.key);
@@ -278,8 +286,8 @@ impl Worker {
                         .history()
                         .fail("a released record backs off", format!("{value}, released at {released_at:?}"));
                 }
-                let (delivered_at, delivery_count) =
-                    (task.delivered_at.or(Some(sim.now())), task.delivery_count.max(acquired.delivery_count));
+                let delivered_at = task.delivered_at.or(Some(sim.now()));
+                let delivery_count = task.delivery_count.max(acquired.delivery_count);
                 tasks.insert(value.number, Task { delivered_at, delivery_count, ..task });
                 self.held.insert(
                     offset,

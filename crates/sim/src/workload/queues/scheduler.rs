@@ -52,9 +52,10 @@ pub async fn run(
     is_drained: Rc<Cell<bool>>,
     is_sending: Rc<Cell<bool>>,
 ) {
-    let (sim, client) =
-        (context.sim.clone(), Client::with_user(&context, format!("scheduler-{instance}"), ADMIN_USER));
-    let (partition, id) = ((SOURCE.to_owned(), 0), format!("{DELAY_ID_PREFIX}{SOURCE}"));
+    let sim = context.sim.clone();
+    let client = Client::with_user(&context, format!("scheduler-{instance}"), ADMIN_USER);
+    let partition = (SOURCE.to_owned(), 0);
+    let id = format!("{DELAY_ID_PREFIX}{SOURCE}");
     let mut host = Host { context, client, partition, id, clock_lag_ms: 0, is_sending };
     sim.sleep(sim.range(0, 1 + instance as u64 * 20 * SECOND)).await;
     while sim.is_working() || instance == 0 {
@@ -79,7 +80,8 @@ impl Host {
         let log_start = Offset(list_offset(&mut self.client, &self.partition, EARLIEST).await?);
         let mut producer = Transactional::init(&self.context, &mut self.client, &self.id).await;
         let commit = stable_commit(&mut self.client, &self.id, &self.partition).await;
-        let (offset, epoch) = (Offset(commit.committed_offset), LeaderEpoch(commit.committed_leader_epoch));
+        let offset = Offset(commit.committed_offset);
+        let epoch = LeaderEpoch(commit.committed_leader_epoch);
         let checkpoint =
             Checkpoint::parse(TopicId::ZERO, offset, epoch, &commit.metadata.unwrap_or_default())
                 .unwrap_or_default();
@@ -104,7 +106,8 @@ impl Host {
         let mut scheduler = Scheduler::new(checkpoint, log_start, epoch_end, settings);
         let mut stable_end = scheduler.first_needed();
         while sim.is_working() || instance == 0 {
-            let (was_drained, wanted) = (is_drained.get(), scheduler.next_read(self.now()));
+            let was_drained = is_drained.get();
+            let wanted = scheduler.next_read(self.now());
             // Without a read to make, a long poll at the end waits for new records.
             let Some(data) = self.fetch(wanted.unwrap_or(stable_end)).await? else {
                 sim.sleep(300 * MS).await;
@@ -153,8 +156,9 @@ impl Host {
     }
 
     async fn commit(&mut self, producer: &mut Transactional, release: Release) -> Option<()> {
-        let (sim, now, Release { due, forwarded, checkpoint, .. }) =
-            (self.context.sim.clone(), self.now().0, release);
+        let sim = self.context.sim.clone();
+        let now = self.now().0;
+        let Release { due, forwarded, checkpoint, .. } = release;
         sim.log(|| {
             format!(
                 "{} releases {} and forwards {} up to {checkpoint:?}",
