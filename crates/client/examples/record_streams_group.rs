@@ -41,7 +41,8 @@ impl Recorder {
         let end = admin.list_offset(&offsets, OffsetSpec::Latest, IsolationLevel::ReadUncommitted).await?;
         let end = end.offset.map_or(0, |end| end.0);
         let hex = |bytes: Vec<u8>| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        let (request_hex, response_hex) = (hex(request.to_vec(version)), hex(response.to_vec(version)));
+        let request_hex = hex(request.to_vec(version));
+        let response_hex = hex(response.to_vec(version));
         println!("{} {version} {end} {request_hex} {response_hex}", R::API_KEY as i16);
         Ok(response)
     }

@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn delay_doubles_up_to_maximum_with_bounded_jitter() {
-        let (min, max) = (Duration::from_millis(100), Duration::from_millis(1_000));
+        let min = Duration::from_millis(100);
+        let max = Duration::from_millis(1_000);
         let mut backoff = Backoff::new(min, max);
         for middle in [100, 200, 400, 800, 1_000, 1_000] {
             let wait = backoff.next_wait();

@@ -291,7 +291,8 @@ impl Connection {
         version: i16,
         timeout: Duration,
     ) -> Result<OneWay, RequestError> {
-        let (api, deadline) = (R::API_KEY, Instant::now() + timeout);
+        let api = R::API_KEY;
+        let deadline = Instant::now() + timeout;
         let write = |writer: &mut Writer| request.encode(writer, version);
         let frame = self.encode(api, version, self.next_correlation_id(), write)?;
         let (done, written) = oneshot::channel();
@@ -356,7 +357,8 @@ async fn establish<T, F: Future<Output = Result<T, ConnectFailure>>>(
     options: &ConnectionOptions,
     negotiate: impl Fn(BoxReader, BoxWriter) -> F,
 ) -> Result<T, ConnectError> {
-    let (negotiate, is_accepted) = (&negotiate, &AtomicBool::new(false));
+    let negotiate = &negotiate;
+    let is_accepted = &AtomicBool::new(false);
     let start = |reader: BoxReader, writer: BoxWriter| async move {
         is_accepted.store(true, Ordering::Relaxed);
         let (reader, writer) = match &options.tls {

@@ -74,7 +74,8 @@ pub(crate) async fn first_success<C, T, E, F: Future<Output = Result<T, E>>>(
     attempt: impl Fn(C) -> F,
 ) -> Result<T, Vec<E>> {
     let mut candidates = candidates.into_iter();
-    let (mut running, mut failures) = (Vec::new(), Vec::new());
+    let mut running = Vec::new();
+    let mut failures = Vec::new();
     let mut delay = pin!(sleep(ATTEMPT_DELAY));
     loop {
         running.extend(candidates.next().map(|candidate| Box::pin(attempt(candidate))));
@@ -166,7 +167,8 @@ mod tests {
 
     #[tokio::test]
     async fn moved_host_is_reached_while_its_cached_address_is_silent() {
-        let ((_listeners, address), (resolver, results)) = (listeners(), manual());
+        let (_listeners, address) = listeners();
+        let (resolver, results) = manual();
         results.send("127.0.0.2").unwrap();
         resolver.resolve(&address).await.unwrap();
         expire(&resolver);

@@ -162,7 +162,8 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn lookup_that_outlives_its_callers_serves_next_caller() {
-        let ((resolver, results), address) = (manual(), Address::new("node", 7));
+        let (resolver, results) = manual();
+        let address = Address::new("node", 7);
         for _ in 0..3 {
             assert!(
                 tokio::time::timeout(Duration::from_millis(1), resolver.resolve(&address)).await.is_err()
@@ -175,7 +176,8 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn previous_result_is_used_until_slow_lookup_completes() {
-        let ((resolver, results), address) = (manual(), Address::new("node", 7));
+        let (resolver, results) = manual();
+        let address = Address::new("node", 7);
         results.send("10.0.0.1").unwrap();
         resolver.resolve(&address).await.unwrap();
         expire(&resolver);
@@ -195,7 +197,8 @@ pub(crate) mod tests {
         let (release, released) = mpsc::channel::<()>();
         runtime.block_on(async {
             let busy = tokio::task::spawn_blocking(move || released.recv());
-            let (resolver, address) = (Resolver::default(), Address::new("localhost", 7));
+            let resolver = Resolver::default();
+            let address = Address::new("localhost", 7);
             let resolved = tokio::time::timeout(Duration::from_secs(30), resolver.resolve(&address)).await;
             drop(release);
             let _ = busy.await;

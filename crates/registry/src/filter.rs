@@ -178,7 +178,8 @@ mod tests {
 
     fn matches(filter: &str, value: &str) -> bool {
         let header = |name: &str| (name == "trace.id").then_some(&b"7"[..]);
-        let (key, value) = (Some(&b"k-1"[..]), Some(value.as_bytes()));
+        let key = Some(&b"k-1"[..]);
+        let value = Some(value.as_bytes());
         let record = Fields { partition: 2, offset: 17, timestamp: 1_000, key, value, header: &header };
         filter.parse::<FieldFilter>().unwrap().matches(&record)
     }

@@ -197,8 +197,8 @@ impl Version {
             deleted: Option<bool>,
         }
         let it: Fields = serde_json::from_slice(value)?;
-        let (schema_type, references) =
-            (it.schema_type.unwrap_or_default(), it.references.unwrap_or_default());
+        let schema_type = it.schema_type.unwrap_or_default();
+        let references = it.references.unwrap_or_default();
         let mut schema = Schema::new(schema_type, it.schema, references, [it.metadata, it.rule_set]);
         if let Some(guid) = it.md5.and_then(|text| STANDARD.decode(text).ok()?.try_into().ok()) {
             schema.guid = Guid(guid);

@@ -136,7 +136,8 @@ impl State {
     /// Returns `true` if `user` may store `size` more bytes. Above `limit` the largest user is refused, and a
     /// quarter above it everyone is.
     pub(crate) fn admits(&self, user: &str, size: usize, limit: usize) -> bool {
-        let (total, own) = (self.memory() + size, self.memory.get(user).unwrap_or(&0) + size);
+        let total = self.memory() + size;
+        let own = self.memory.get(user).unwrap_or(&0) + size;
         total <= limit
             || (total <= limit.saturating_add(limit / 4) && self.memory.values().any(|other| *other > own))
     }

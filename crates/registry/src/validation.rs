@@ -23,7 +23,8 @@ pub fn check(
 ) -> Verdict {
     let checker =
         |part, rule| Checker { state, topic: &rules.topic, part, rule, last: None, parsed: BTreeMap::new() };
-    let (mut key, mut value) = (checker(Part::Key, rules.key), checker(Part::Value, rules.value));
+    let mut key = checker(Part::Key, rules.key);
+    let mut value = checker(Part::Value, rules.value);
     let mut fuel = [Fuel::for_request(), Fuel::for_payloads(size)];
     for (record, batch_index) in records.zip(0..) {
         for (checker, field) in [(&mut key, record.key), (&mut value, record.value)] {

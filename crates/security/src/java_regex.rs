@@ -36,7 +36,8 @@ impl Substitution {
             let result = builder.unicode(!ignores_case(pattern)).size_limit(COMPILED_SIZE_MAX).build();
             result.map_err(|error| invalid(error.to_string().lines().last().unwrap_or_default()))
         };
-        let (pattern, whole) = (compile(&translated)?, compile(&format!(r"\A(?:{translated})\z"))?);
+        let pattern = compile(&translated)?;
+        let whole = compile(&format!(r"\A(?:{translated})\z"))?;
         let replacement = parse_replacement(replacement, &pattern).ok_or_else(|| {
             format!(
                 "replacement `{replacement}` has a `$` that names no group; write `\\$` for a dollar sign"
@@ -57,7 +58,9 @@ impl Substitution {
     /// Like [`Self::replace_all`], for only the first `count` matches.
     pub fn replace(&self, text: &str, mut count: usize) -> Option<String> {
         let bytes = text.as_bytes();
-        let (mut result, mut copied, mut start) = (Vec::new(), 0, 0);
+        let mut result = Vec::new();
+        let mut copied = 0;
+        let mut start = 0;
         // Unlike the crate's iterator, Java reports an empty match directly after another match.
         while count > 0
             && start <= bytes.len()
@@ -90,7 +93,9 @@ fn ignores_case(pattern: &str) -> bool {
 
 /// Rewrites the syntax that the crate reads differently from Java.
 fn translate(pattern: &str) -> Result<String, &'static str> {
-    let (mut output, mut class_depth, mut follows_quantifier) = (String::new(), 0_usize, false);
+    let mut output = String::new();
+    let mut class_depth = 0_usize;
+    let mut follows_quantifier = false;
     let mut characters = pattern.chars();
     while let Some(character) = characters.next() {
         let is_quantifier = class_depth == 0 && "*+?}".contains(character);
@@ -148,7 +153,8 @@ fn translate_escape<'a>(text: &'a str, output: &mut String) -> Result<&'a str, &
 
 /// Parses `$1`, `${name}` and backslash escapes. As in Kafka, the number of a missing group stays literal.
 fn parse_replacement(text: &str, pattern: &Regex) -> Option<Vec<Piece>> {
-    let (mut pieces, mut characters) = (Vec::new(), text.chars());
+    let mut pieces = Vec::new();
+    let mut characters = text.chars();
     while let Some(character) = characters.next() {
         let rest = characters.as_str();
         pieces.push(match character {

@@ -33,7 +33,8 @@ pub const TRUST_STORE: &str = "javax.net.ssl.trustStore";
 /// quotes: Kafka's scripts split theirs at white space.
 #[must_use]
 pub fn options(variable: &str, text: &str) -> Vec<String> {
-    let (mut options, mut quote) = (vec![String::new()], None);
+    let mut options = vec![String::new()];
+    let mut quote = None;
     for character in text.chars() {
         match (quote, character) {
             (None, '"' | '\'') if variable.contains("JAVA_") => quote = Some(character),
@@ -172,8 +173,8 @@ fn java_home() -> Option<String> {
 
 /// Returns a field of this user's line in `/etc/passwd`, which Java prefers to the variables.
 fn account_field(index: usize) -> Option<String> {
-    let (accounts, id) =
-        (fs::read_to_string("/etc/passwd").ok()?, rustix::process::getuid().as_raw().to_string());
+    let accounts = fs::read_to_string("/etc/passwd").ok()?;
+    let id = rustix::process::getuid().as_raw().to_string();
     let own = accounts.lines().find(|line| line.split(':').nth(2) == Some(&id))?;
     own.split(':').nth(index).map(str::to_owned)
 }

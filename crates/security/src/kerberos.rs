@@ -75,15 +75,19 @@ impl FormatRule {
         let (count, format) = head.split_once(':').ok_or_else(malformed)?;
         let component_count: usize = count.parse().map_err(|_| malformed())?;
         expand(format, &[""; 3][..=component_count.min(2)]).ok_or_else(malformed)?;
-        let (mut filter, mut substitution, mut is_global) = (None, None, false);
+        let mut filter = None;
+        let mut substitution = None;
+        let mut is_global = false;
         if let Some((pattern, after)) = rest.strip_prefix('(').and_then(|it| it.split_once(')')) {
-            (filter, rest) = (Some(Substitution::new(pattern, "")?), after);
+            filter = Some(Substitution::new(pattern, "")?);
+            rest = after;
         }
         if let Some(body) = rest.strip_prefix("s/") {
             let [from, to, after] = body.splitn(3, '/').collect::<Vec<_>>()[..] else {
                 return Err(malformed());
             };
-            (substitution, is_global) = (Some(Substitution::new(from, to)?), after.starts_with('g'));
+            substitution = Some(Substitution::new(from, to)?);
+            is_global = after.starts_with('g');
             rest = &after[usize::from(is_global)..];
         }
         let change_case = match rest.strip_prefix('/').unwrap_or(rest) {

@@ -148,8 +148,8 @@ impl Admin {
     /// controller.
     pub fn unregister_controller(&self, id: BrokerId) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(async move {
-            let (what, request) =
-                (format!("unregister controller {id}"), UnregisterControllerRequest { controller_id: id.0 });
+            let what = format!("unregister controller {id}");
+            let request = UnregisterControllerRequest { controller_id: id.0 };
             self.client
                 .retry(&what, || async {
                     let response = self.client.send_to_any(&request).await?;

@@ -58,7 +58,8 @@ impl Admin {
             let mut salt = vec![0; 32];
             getrandom::fill(&mut salt).expect("the operating system provides random numbers");
             // The broker rejects a count above the maximum, so the work for it is skipped.
-            let (password, count) = (password.to_owned(), iterations.min(ScramMechanism::ITERATIONS_MAX));
+            let password = password.to_owned();
+            let count = iterations.min(ScramMechanism::ITERATIONS_MAX);
             // Hashing takes milliseconds, which would delay the other tasks of this thread.
             let hashing = tokio::task::spawn_blocking(move || {
                 (mechanism.salted_password(&password, &salt, count), salt)

@@ -64,7 +64,8 @@ impl FrameDecoder {
         cx: &mut Context<'_>,
     ) -> Poll<Result<Bytes, CloseReason>> {
         loop {
-            let (arrived, read_size) = (self.buffer.len(), self.wanted_size.min(READ_SIZE_MAX));
+            let arrived = self.buffer.len();
+            let read_size = self.wanted_size.min(READ_SIZE_MAX);
             // Grow the buffer in proportion to the bytes received, because the length prefix is untrusted.
             let reserve_size = match self.frame_end()? {
                 Some(end) if end <= arrived => return Poll::Ready(Ok(self.take(end))),
@@ -121,7 +122,8 @@ pub(super) fn match_request<T>(
 ) -> Result<T, CloseReason> {
     let oldest =
         oldest.ok_or_else(|| CloseReason::BadResponse("a response without a pending request".to_owned()))?;
-    let (id, expected) = (frame.first_chunk().copied().map(i32::from_be_bytes), id_of(&oldest));
+    let id = frame.first_chunk().copied().map(i32::from_be_bytes);
+    let expected = id_of(&oldest);
     if id != Some(expected) {
         return Err(CloseReason::BadResponse(format!(
             "a response with correlation id {id:?} instead of {expected}"
@@ -163,7 +165,8 @@ mod tests {
 
     /// Decodes frames of `sizes` bytes, one at a time. Returns the capacity that then waits for the next one.
     fn capacity_after(sizes: impl IntoIterator<Item = u32>) -> usize {
-        let (mut decoder, cx) = (FrameDecoder::new(usize::MAX), &mut Context::from_waker(Waker::noop()));
+        let mut decoder = FrameDecoder::new(usize::MAX);
+        let cx = &mut Context::from_waker(Waker::noop());
         for size in sizes {
             let body = vec![7; size as usize];
             let frame = [&size.to_be_bytes()[..], &body].concat();

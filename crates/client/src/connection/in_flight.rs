@@ -29,7 +29,8 @@ impl<R: Request> InFlight<R> {
 
     /// Waits for the response.
     pub async fn response(self) -> Result<R::Response, RequestError> {
-        let (version, is_trusted) = (self.frame.version, self.is_trusted);
+        let version = self.frame.version;
+        let is_trusted = self.is_trusted;
         let frame = self.frame().await?;
         let decode = |error| RequestError::Decode { api: R::API_KEY.name(), version, error };
         frame::decode_response::<R>(&frame, version, is_trusted).map_err(decode)
@@ -87,7 +88,8 @@ impl InFlightFrame {
 
     /// Waits for the response and returns its body, which shares the frame's memory.
     pub async fn body(self) -> Result<Bytes, RequestError> {
-        let (api, version) = (self.api, self.version);
+        let api = self.api;
+        let version = self.version;
         frame::response_body(self.frame().await?, api, version)
     }
 

@@ -31,7 +31,8 @@ fn broker(mut login_count: u32) -> (ConnectionOptions, Arc<Mutex<Vec<ApiKey>>>) 
         }
         Some(Reply::with(&response, request))
     });
-    let (transport, sasl) = (Some(Arc::new(broker) as _), Some(Sasl::plain("alice", "secret")));
+    let transport = Some(Arc::new(broker) as _);
+    let sasl = Some(Sasl::plain("alice", "secret"));
     (ConnectionOptions { transport, sasl, ..ConnectionOptions::default() }, received)
 }
 

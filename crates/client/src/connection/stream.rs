@@ -146,7 +146,8 @@ impl Stream {
         let Ok(version) = versions.pick::<OttlaImpersonateRequest>() else {
             return Err(AuthenticationError::Impersonation("the broker runs Apache Kafka".to_owned()));
         };
-        let (user, address) = (user.to_string(), address.to_string());
+        let user = user.to_string();
+        let address = address.to_string();
         let request = OttlaImpersonateRequest { user, address };
         let reason = match ErrorCode(self.send(&request, version).await?.error_code) {
             ErrorCode::NONE => return Ok(()),

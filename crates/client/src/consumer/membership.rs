@@ -480,7 +480,8 @@ impl Membership {
         if positions.is_empty() {
             return Ok(());
         }
-        let (mut backoff, deadline) = (self.client.backoff(), Instant::now() + timeout);
+        let mut backoff = self.client.backoff();
+        let deadline = Instant::now() + timeout;
         loop {
             match self.commit_once(positions).await {
                 Err(error) if error.is_transient() && Instant::now() < deadline => {

@@ -71,7 +71,8 @@ pub(crate) fn split(batch: &[u8], codec: Codec) -> Option<(Vec<u8>, Vec<u8>, i32
         return None;
     }
     let bytes = view.uncompressed_records(UNCOMPRESSED_MAX).ok()?;
-    let (mut first, mut second) = (codec.builder(bytes.len() / 2), codec.builder(bytes.len() / 2));
+    let mut first = codec.builder(bytes.len() / 2);
+    let mut second = codec.builder(bytes.len() / 2);
     for (record, index) in records(&bytes, header.record_count).zip(0i32..) {
         let half = if index < first_count { &mut first } else { &mut second };
         copy_record(&record.ok()?, header, half)?;

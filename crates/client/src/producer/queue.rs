@@ -442,7 +442,8 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         now: Instant,
         finished: &mut Vec<Finished<T, E>>,
     ) {
-        let (sequence, maybe_written) = (self.slots[index].base_sequence, self.slots[index].maybe_written);
+        let sequence = self.slots[index].base_sequence;
+        let maybe_written = self.slots[index].maybe_written;
         self.finish(index, Some(failure), finished);
         let Some(sequence) = sequence else { return };
         if maybe_written {

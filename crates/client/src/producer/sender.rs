@@ -372,7 +372,8 @@ impl Sender {
     /// Fails the queued records, and every record that is sent later.
     fn fail_permanently(&self, error: Error) {
         let mut state = self.shared.accumulator.lock();
-        let (fatal, mut finished) = (ProduceError::Cluster(Box::new(error)), Vec::new());
+        let fatal = ProduceError::Cluster(Box::new(error));
+        let mut finished = Vec::new();
         for queue in state.queues.values_mut() {
             queue.fail_all(&fatal, Instant::now(), &mut finished);
         }

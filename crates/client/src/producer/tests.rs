@@ -32,8 +32,10 @@ impl Log {
         let view = BatchView::first_of(batch).unwrap();
         view.verify_crc().unwrap();
         let header = view.header();
-        let (id, epoch, first, last) =
-            (header.producer_id.0, header.producer_epoch.0, header.base_sequence, header.last_sequence());
+        let id = header.producer_id.0;
+        let epoch = header.producer_epoch.0;
+        let first = header.base_sequence;
+        let last = header.last_sequence();
         if id >= 0 {
             let known = self
                 .recent
@@ -118,7 +120,8 @@ fn values(logs: &Logs, partition: i32) -> Vec<String> {
 #[tokio::test(start_paused = true)]
 async fn records_are_batched_and_delivered_with_their_offsets() {
     let logs = Logs::default();
-    let (log, requests) = (Arc::clone(&logs), Arc::new(Mutex::new(0)));
+    let log = Arc::clone(&logs);
+    let requests = Arc::new(Mutex::new(0));
     let counted = Arc::clone(&requests);
     let client = client_of(move |received| {
         *counted.lock().unwrap() += 1;
@@ -328,7 +331,8 @@ async fn dropped_producer_fails_undelivered_records() {
 async fn briefly_missing_topic_is_requested_again() {
     let logs = Logs::default();
     let log = Arc::clone(&logs);
-    let (mut is_rejected, mut is_missing) = (false, false);
+    let mut is_rejected = false;
+    let mut is_missing = false;
     let broker = TestBroker::new(move |received| match received.key {
         ApiKey::Produce => Some(produce(received, &log, |_| {
             let first = !std::mem::replace(&mut is_rejected, true);

@@ -203,7 +203,8 @@ impl TransactionalProducer {
             let is_version_2 = self.supports_version_2.load(Ordering::Relaxed);
             self.state().is_version_2.store(is_version_2, Ordering::Relaxed);
             *self.state().failure() = None;
-            (self.is_open, self.needs_end_txn) = (true, false);
+            self.is_open = true;
+            self.needs_end_txn = false;
             Ok(Transaction { producer: self, added: BTreeSet::new(), sticky_partitions: BTreeMap::new() })
         })
     }
@@ -249,7 +250,8 @@ impl TransactionalProducer {
     }
 
     fn restart(&mut self, producer_id: i64, producer_epoch: i16) {
-        let (id, epoch) = (ProducerId(producer_id), ProducerEpoch(producer_epoch));
+        let id = ProducerId(producer_id);
+        let epoch = ProducerEpoch(producer_epoch);
         let identity = ProducerIdentity { id, epoch, is_transactional: true };
         self.identity = Some(identity);
         self.producer.shared.accumulator.restart(identity);

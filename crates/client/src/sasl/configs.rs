@@ -133,8 +133,8 @@ impl Sasl {
         if class == jaas::KERBEROS_MODULE {
             return kerberos(module, origin, configs);
         }
-        let (username, password) =
-            (required(module, origin, "username")?, required(module, origin, "password")?);
+        let username = required(module, origin, "username")?;
+        let password = required(module, origin, "password")?;
         let is_token = module.option("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
         Ok(match ScramMechanism::from_name(mechanism) {
             Some(scram) if is_token => Self::delegation_token(scram, username, password),

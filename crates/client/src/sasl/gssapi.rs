@@ -47,7 +47,8 @@ impl Kerberos {
         host: &str,
     ) -> Result<(KerberosLogin, Vec<u8>), AuthenticationError> {
         self.check_environment().map_err(|error| AuthenticationError::Credentials(error.to_string()))?;
-        let (client, service) = (Arc::clone(self), format!("{}@{host}", self.service_name));
+        let client = Arc::clone(self);
+        let service = format!("{}@{host}", self.service_name);
         let guard = TICKET_CACHE.lock().await;
         let started = tokio::task::spawn_blocking(move || {
             let _guard = guard;

@@ -59,7 +59,8 @@ impl Scram {
             return Ok(cached.value.clone());
         }
         // The caller may be a shard of a broker, which must not stall.
-        let (mechanism, password) = (self.mechanism, Arc::clone(&self.password));
+        let mechanism = self.mechanism;
+        let password = Arc::clone(&self.password);
         let derived = tokio::task::spawn_blocking(move || {
             let value = mechanism.salted_password(&password, &salt, iterations);
             SaltedPassword { salt, iterations, value }
@@ -99,7 +100,8 @@ impl ScramLogin<'_> {
             return Err(invalid("its SCRAM nonce does not extend the client's"));
         }
         // Too few iterations make the proof cheap to crack, and too many exhaust the client's CPU.
-        let (min, max) = (ScramMechanism::ITERATIONS_MIN, ScramMechanism::ITERATIONS_MAX);
+        let min = ScramMechanism::ITERATIONS_MIN;
+        let max = ScramMechanism::ITERATIONS_MAX;
         if !(min..=max).contains(&iterations) {
             return Err(invalid(&format!("it requires {iterations} SCRAM iterations, not {min} to {max}")));
         }

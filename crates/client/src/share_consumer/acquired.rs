@@ -45,12 +45,14 @@ impl Fetched {
         };
         let mut records = decoded.records.into_iter().peekable();
         for range in &data.acquired_records {
-            let (mut next, last) = (Offset(range.first_offset), Offset(range.last_offset));
+            let mut next = Offset(range.first_offset);
+            let last = Offset(range.last_offset);
             while let Some(record) = records.next_if(|record| record.offset <= last) {
                 if record.offset >= next {
                     acknowledge(next, record.offset.plus(-1), None);
                     next = record.offset.next();
-                    let (delivery_count, topic_id) = (range.delivery_count, origin.topic_id);
+                    let delivery_count = range.delivery_count;
+                    let topic_id = origin.topic_id;
                     self.records.push(ShareRecord { record, delivery_count, topic_id, session });
                 }
             }

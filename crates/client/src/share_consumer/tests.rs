@@ -47,7 +47,8 @@ impl Script {
             ApiKey::Metadata if self.has_leader_moved => {
                 let mut response = metadata();
                 let mut broker = response.brokers[0].clone();
-                (broker.node_id, broker.port) = (2, 2);
+                broker.node_id = 2;
+                broker.port = 2;
                 response.brokers.push(broker);
                 response.topics[0].partitions[0].leader_id = 2;
                 response.topics[0].partitions[0].leader_epoch += 1;
@@ -60,7 +61,8 @@ impl Script {
             ApiKey::ShareGroupHeartbeat => Reply::with(&self.heartbeat(&received.decode()), received),
             ApiKey::ShareFetch => {
                 let request: ShareFetchRequest = received.decode();
-                let (epoch, added) = (request.share_session_epoch, request.topics.len());
+                let epoch = request.share_session_epoch;
+                let added = request.topics.len();
                 self.received.push(format!("fetch {epoch} adds {added}"));
                 let Some(response) = self.fetches.pop_front() else {
                     let wait = Duration::from_millis(request.max_wait_ms.try_into().unwrap());

@@ -40,8 +40,8 @@ impl Call<'_> {
     }
 
     pub(super) fn delete_version(&mut self, name: &str, text: &str) -> Result<Value, ApiError> {
-        let (subject, is_permanent) =
-            (self.subject(name, AclOperation::Delete)?, self.target.is_set("permanent"));
+        let subject = self.subject(name, AclOperation::Delete)?;
+        let is_permanent = self.target.is_set("permanent");
         let is_numbered = text.parse().is_ok_and(|number: i32| number > 0);
         let version = self.version(&subject, text, is_permanent || is_numbered)?;
         Mode::of(self.state, &subject).check_writable(&subject)?;

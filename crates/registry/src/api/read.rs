@@ -148,7 +148,8 @@ impl<'a> Call<'a> {
         let id = text.parse().map_err(|_| no_schema(text))?;
         let subject =
             subject::qualify(&self.target.context, self.target.parameter("subject").unwrap_or_default());
-        let (state, caller) = (self.state, self.caller);
+        let state = self.state;
+        let caller = self.caller;
         let elsewhere = || state.with_id_anywhere(id).find(|it| subject::split(&it.subject).1 == subject);
         let first = state
             .with_id(subject::split(&subject).0, id)

@@ -38,7 +38,8 @@ struct Candidate {
 impl<'a> Call<'a> {
     pub(super) fn look_up(&mut self, name: &str) -> Result<Value, ApiError> {
         let subject = self.subject(name, AclOperation::Describe)?;
-        let (body, config) = (self.parse_body()?, Config::of(self.state, &subject));
+        let body = self.parse_body()?;
+        let config = Config::of(self.state, &subject);
         let versions = self.versions(&subject, self.target.is_set("deleted"))?;
         let candidate = self.candidate(&subject, body, &config)?;
         let found = self.find(&candidate, &versions)?;
@@ -51,7 +52,8 @@ impl<'a> Call<'a> {
         version: Option<&str>,
     ) -> Result<Value, ApiError> {
         let subject = self.subject(name, AclOperation::Describe)?;
-        let (body, config) = (self.parse_body()?, Config::of(self.state, &subject));
+        let body = self.parse_body()?;
+        let config = Config::of(self.state, &subject);
         let live = self.versions(&subject, false).unwrap_or_default();
         let versions = match version {
             Some(text) if !live.is_empty() => vec![self.version(&subject, text, false)?],
@@ -89,8 +91,10 @@ impl<'a> Call<'a> {
                 Code::InvalidSubject.error("A subject has 1 to 1,024 bytes, and no control character")
             );
         }
-        let (body, config): (Body, _) = (self.parse_body()?, Config::of(self.state, &subject));
-        let (id, number) = (body.id.filter(|it| *it > 0), body.version.filter(|it| *it > 0));
+        let body: Body = self.parse_body()?;
+        let config = Config::of(self.state, &subject);
+        let id = body.id.filter(|it| *it > 0);
+        let number = body.version.filter(|it| *it > 0);
         let mode = Mode::of(self.state, &subject);
         if mode == Mode::Import {
             return self.import(&subject, body, &config, (id, number));

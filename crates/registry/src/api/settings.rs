@@ -70,8 +70,8 @@ impl Config {
     pub fn complete(&self, schema: Schema, latest: Option<&Version>) -> Schema {
         let inherited =
             latest.map(|it| [it.schema.metadata.clone(), it.schema.rule_set.clone()]).unwrap_or_default();
-        let ([metadata, rule_set], [old_metadata, old_rule_set]) =
-            ([schema.metadata, schema.rule_set], inherited);
+        let [metadata, rule_set] = [schema.metadata, schema.rule_set];
+        let [old_metadata, old_rule_set] = inherited;
         let attributes = [("Metadata", metadata.or(old_metadata)), ("RuleSet", rule_set.or(old_rule_set))]
             .map(|(name, own)| {
                 let [default, last] =

@@ -88,7 +88,8 @@ fn debug_to_json(mut text: &str) -> Option<String> {
         let is_word = |it: char| it.is_ascii_alphanumeric() || it == '_' || it == '-';
         if let Some(rest) = text.strip_prefix('"').or_else(|| text.strip_prefix("b\"")) {
             let (string, rest) = read_string(rest)?;
-            (json, text) = (json + &json!(string).to_string(), rest);
+            json = json + &json!(string).to_string();
+            text = rest;
         } else if is_word(first) {
             let (word, rest) = text.split_at(text.find(|it| !is_word(it))?);
             text = rest;
@@ -111,7 +112,8 @@ fn debug_to_json(mut text: &str) -> Option<String> {
 
 /// Reads a Rust literal after its opening quote. A byte becomes the character with its number.
 fn read_string(text: &str) -> Option<(String, &str)> {
-    let (mut string, mut rest) = (String::new(), text.chars());
+    let mut string = String::new();
+    let mut rest = text.chars();
     loop {
         let hex = |digits: &str| char::from_u32(u32::from_str_radix(digits, 16).ok()?);
         string.push(match rest.next()? {

@@ -72,7 +72,8 @@ struct Field {
 
 impl Avro {
     pub fn parse(source: &Source) -> Result<Self, Fault> {
-        let (mut walk, mut fields) = (Walk::default(), Vec::new());
+        let mut walk = Walk::default();
+        let mut fields = Vec::new();
         // As the fields of one record, each schema sees all names of those before it.
         for text in source.imports.iter().map(|(_, text)| text).chain([&source.text]) {
             walk.text.clear();
@@ -81,7 +82,8 @@ impl Avro {
         }
         let all = Schema::parse(json!({ "type": "record", "name": "_Ottla_", "fields": fields }));
         let Schema::Record(all) = all.map_err(Fault::new)? else { return Err(Fault::new("not a schema")) };
-        let (mut graph, mut root) = (Graph { extras: walk.extras, ..Graph::default() }, 0);
+        let mut graph = Graph { extras: walk.extras, ..Graph::default() };
+        let mut root = 0;
         for field in &all.fields {
             root = graph.add(&field.schema)?;
         }

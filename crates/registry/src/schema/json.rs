@@ -41,7 +41,8 @@ impl JsonSchema {
         let title = root.get("title").and_then(Value::as_str).map(str::to_owned);
         let mut bundle = Bundle::new(&root, &source.imports, draft)?;
         let (definitions, memory) = bundle.for_validator()?;
-        let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
+        let mut compiler = Compiler::new();
+        let mut schemas = Schemas::new();
         compiler.set_default_draft(draft);
         // The default loader reads files.
         compiler.use_loader(Box::new(SchemeUrlLoader::new()));
@@ -133,7 +134,9 @@ pub fn compact_json(text: &str) -> String {
 pub(crate) fn indent_json(text: &str) -> String {
     const LINE_SIZE_MAX: usize = 80;
     let text = compact_json(text);
-    let (mut out, mut depth, mut inline_end) = (String::new(), 0_usize, 0);
+    let mut out = String::new();
+    let mut depth = 0_usize;
+    let mut inline_end = 0;
     for (at, character, is_syntax) in scan(&text) {
         let new_line = |depth: usize| format!("\n{}", "  ".repeat(depth.min(super::NESTING_MAX)));
         match character {
@@ -170,7 +173,8 @@ pub(crate) fn indent_json(text: &str) -> String {
 
 /// Returns each character with its position, and `true` unless it is in a string.
 fn scan(text: &str) -> impl Iterator<Item = (usize, char, bool)> {
-    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut is_in_string = false;
+    let mut is_escaped = false;
     text.char_indices().map(move |(at, character)| {
         is_in_string ^= character == '"' && !is_escaped;
         is_escaped = character == '\\' && !is_escaped;

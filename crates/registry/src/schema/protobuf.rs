@@ -38,7 +38,8 @@ pub(super) struct Protobuf {
 
 impl Protobuf {
     pub fn parse(source: &Source) -> Result<Self, Fault> {
-        let (mut pool, mut has_own) = (DescriptorPool::new(), false);
+        let mut pool = DescriptorPool::new();
+        let mut has_own = false;
         for (name, text) in &source.imports {
             if pool.get_file_by_name(name).is_none() && !built_in::add(&mut pool, name)? {
                 let in_import = |fault| Fault::new(format!("in the reference `{name}`: {fault}"));
@@ -193,7 +194,8 @@ fn is_well_known(file: &FileDescriptor) -> bool {
 
 /// Returns the messages of a file, each before its nested ones.
 fn all_messages(file: &FileDescriptor) -> Vec<MessageDescriptor> {
-    let (mut all, mut next) = (Vec::from_iter(file.messages()), 0);
+    let mut all = Vec::from_iter(file.messages());
+    let mut next = 0;
     while let Some(message) = all.get(next).cloned() {
         all.extend(message.child_messages());
         next += 1;

@@ -169,9 +169,10 @@ fn metadata_and_rules_are_stored_inherited_and_merged() {
         "PUT /config/a",
         &json!({ "overrideMetadata": { "properties": { "team": "x" } }, "compatibilityGroup": "major" }),
     );
-    let (mut first, rules) =
-        (record("x"), json!({ "domainRules": [{ "name": "r", "type": "CEL", "expr": "true" }] }));
-    (first["metadata"], first["ruleSet"]) = (json!({ "properties": { "major": "1" } }), rules.clone());
+    let mut first = record("x");
+    let rules = json!({ "domainRules": [{ "name": "r", "type": "CEL", "expr": "true" }] });
+    first["metadata"] = json!({ "properties": { "major": "1" } });
+    first["ruleSet"] = rules.clone();
     assert_eq!(
         [
             registry.register("a", &first),

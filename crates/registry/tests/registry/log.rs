@@ -78,17 +78,20 @@ fn keys_in_another_order_get_their_own_tombstones() {
 #[test]
 fn no_id_gets_two_schemas_among_lagging_nodes_deletions_and_compactions() {
     for seed in 0..30 {
-        let (mut random, mut leader) = (Random::new(seed), Registry::new());
+        let mut random = Random::new(seed);
+        let mut leader = Registry::new();
         leader.send("PUT /config", &json!({ "compatibility": "NONE" }));
-        let (mut nodes, mut end) = (vec![(leader.clone(), 0); 3], 0);
+        let mut nodes = vec![(leader.clone(), 0); 3];
+        let mut end = 0;
         let mut schemas = BTreeMap::<String, Value>::new();
         for _ in 0..150 {
             let (node, position) = &mut nodes[random.below(3)];
             if random.below(3) > 0 {
-                (*node, *position) =
-                    (if random.below(2) == 0 { leader.after_compaction() } else { leader.clone() }, end);
+                *node = if random.below(2) == 0 { leader.after_compaction() } else { leader.clone() };
+                *position = end;
             }
-            let (subject, version) = (random.below(3), 1 + random.below(4));
+            let subject = random.below(3);
+            let version = 1 + random.below(4);
             let body = record(&format!("f{}", random.below(12)));
             let line = match random.below(6) {
                 0 => format!("DELETE /subjects/s{subject}?permanent={}", random.below(2) == 0),

@@ -79,7 +79,8 @@ impl<Tcp: Transport> Connector<Tcp> for Proxy {
 
 fn open_tunnel(socket: &mut (impl Read + Write), target: &str) -> io::Result<()> {
     socket.write_all(format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n\r\n").as_bytes())?;
-    let (mut head, mut byte) = (Vec::new(), [0]);
+    let mut head = Vec::new();
+    let mut byte = [0];
     while !head.ends_with(b"\r\n\r\n") && head.len() < HEAD_SIZE_MAX {
         socket.read_exact(&mut byte)?;
         head.extend(byte);

@@ -34,7 +34,8 @@ impl<'a> Element<'a> {
 
     /// Returns the elements of a constructed element, or `None` if one is malformed.
     pub fn children(&self) -> Option<Vec<Self>> {
-        let (mut rest, mut children) = (self.content, Vec::new());
+        let mut rest = self.content;
+        let mut children = Vec::new();
         while !rest.is_empty() {
             let child = Self::parse(rest)?;
             rest = &rest[child.encoded.len()..];

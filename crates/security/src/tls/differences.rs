@@ -34,7 +34,8 @@ pub fn differences(configs: &dyn Configs, stores: &Stores, verifies_peers: bool)
     let own: Vec<_> =
         stores.keys.iter().flat_map(|it| &it.cert).flat_map(|it| Certificate::parse(it)).collect();
     let leaves: Vec<_> = stores.keys.iter().flat_map(|it| Certificate::parse(&it.cert[0])).collect();
-    let (own_key, trusted_key) = (&stores.key_store_key, &stores.trust_store_key);
+    let own_key = &stores.key_store_key;
+    let trusted_key = &stores.trust_store_key;
     report(
         own_key,
         &leaves,

@@ -31,7 +31,8 @@ fn dns_name<'a>(name: &GeneralName<'a>) -> Option<&'a str> {
 
 /// Compares without case. A `*` in the first of several labels stands for any text within that label.
 pub(super) fn matches_pattern(pattern: &str, host: &str) -> bool {
-    let (pattern, host) = (pattern.to_ascii_lowercase(), host.trim_end_matches('.').to_ascii_lowercase());
+    let pattern = pattern.to_ascii_lowercase();
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
     let (Some((first, domain)), Some((label, host_domain))) = (pattern.split_once('.'), host.split_once('.'))
     else {
         return pattern == host;

@@ -57,7 +57,9 @@ impl<'a> Reader<'a> {
     }
 
     fn entry(&mut self) -> Option<Entry<'a>> {
-        let (kind, _alias, _creation_time) = (self.u32()?, self.string()?, self.take(8)?);
+        let kind = self.u32()?;
+        let _alias = self.string()?;
+        let _creation_time = self.take(8)?;
         let (protected_key, certificate_count) = match kind {
             PRIVATE_KEY_ENTRY => (Some(self.bytes()?), self.u32()?),
             TRUSTED_CERTIFICATE_ENTRY => (None, 1),

@@ -34,7 +34,8 @@ impl PrincipalMappingRules {
     ///
     /// Errors: a rule is malformed, or its pattern needs backtracking (look-around, back references).
     pub fn parse(text: &str) -> Result<Self, String> {
-        let (mut rules, mut rest) = (Vec::new(), text);
+        let mut rules = Vec::new();
+        let mut rest = text;
         loop {
             rest = rest.trim_start_matches(|character: char| character == ',' || character.is_whitespace());
             if rest.is_empty() {

@@ -36,7 +36,8 @@ impl CanonicalName {
     /// Returns `None` if the DER-encoded `name` is malformed.
     pub fn parse(name: &[u8]) -> Option<Self> {
         let attribute = |attribute: &Element<'_>| {
-            let (oid, value) = (attribute.child(0)?, attribute.child(1)?);
+            let oid = attribute.child(0)?;
+            let value = attribute.child(1)?;
             let text = decode_string(&value).map(|text| {
                 let text = text.nfkd().collect::<String>().to_uppercase().to_lowercase();
                 let words = text.split(|it| it <= ' ').filter(|word| !word.is_empty());
@@ -71,7 +72,8 @@ pub(super) fn rfc2253(name: &[u8]) -> Option<String> {
 }
 
 fn format_attribute(attribute: &Element<'_>) -> Option<String> {
-    let (oid, value) = (attribute.child(0)?.oid(), attribute.child(1)?);
+    let oid = attribute.child(0)?.oid();
+    let value = attribute.child(1)?;
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
     Some(match keyword.zip(decode_string(&value)) {
         Some((keyword, text)) => format!("{keyword}={}", escape(&text)),

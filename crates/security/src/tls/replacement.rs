@@ -145,7 +145,8 @@ fn invalidities(key: &CertifiedKey) -> [Option<String>; 2] {
     [vec![&chain[0]], issuers.collect()].map(|versions| {
         let has_valid = versions.iter().any(|it| check_validity(it, UnixTime::now()).is_ok());
         let invalid = versions.first().filter(|_| !has_valid)?;
-        let (subject, validity) = (name::rfc2253(invalid.subject().as_raw())?, invalid.validity());
+        let subject = name::rfc2253(invalid.subject().as_raw())?;
+        let validity = invalid.validity();
         Some(format!(
             "the certificate {subject} is valid only from {} to {}",
             validity.not_before, validity.not_after

@@ -86,7 +86,8 @@ impl<'a> PublicKey<'a> {
 
     /// Checks that this key has signed `certificate`.
     pub fn verify_certificate(&self, certificate: &X509Certificate<'_>) -> Result<(), CertificateError> {
-        let (signed, signature) = (certificate.tbs_certificate.as_ref(), &*certificate.signature_value.data);
+        let signed = certificate.tbs_certificate.as_ref();
+        let signature = &*certificate.signature_value.data;
         if !has_supported_signature(certificate) {
             return Err(violation("a signature algorithm, such as SHA-1 or DSA, is not supported"));
         }
@@ -254,7 +255,8 @@ fn pss_parameters(parameters: &Element<'_>) -> Option<(&'static digest::Algorith
     const SALT_SIZE_DEFAULT: u16 = 20;
     let fields = parameters.children()?;
     let field = |number: u8| fields.iter().find(|it| it.tag == CONTEXT_0 + number)?.child(0);
-    let (digest, mask) = (oid(&field(0)?), field(1)?);
+    let digest = oid(&field(0)?);
+    let mask = field(1)?;
     let salt_size = match field(2).map(|it| it.content) {
         None => SALT_SIZE_DEFAULT,
         Some(&[size]) => size.into(),

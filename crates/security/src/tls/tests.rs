@@ -212,7 +212,8 @@ fn trusted_leaf_is_accepted_but_cannot_issue() {
         let chain = |name| stores(&format!("keystore.location=@{name}.pem")).keys[0].cert.clone();
         let store = TrustStore::new(chain(trusted)[..1].to_vec()).unwrap();
         let verify = |name| {
-            let (chain, now) = (chain(name), rustls::pki_types::UnixTime::now());
+            let chain = chain(name);
+            let now = rustls::pki_types::UnixTime::now();
             store.verify(&chain[0], &chain[1..], trust::Role::Client, now).is_ok()
         };
         assert_eq!((verify(trusted), verify(issued)), (true, false), "{issued}");
@@ -318,8 +319,8 @@ fn replacement_must_keep_subject_names_and_stores() {
 
 #[test]
 fn handshake_check_needs_trust_in_client_only_with_client_auth() {
-    let (trusted, forged) =
-        (stores(BROKER), stores(&format!("{BROKER} keystore.location=@broker-forged.pem")));
+    let trusted = stores(BROKER);
+    let forged = stores(&format!("{BROKER} keystore.location=@broker-forged.pem"));
     assert!(check_handshake(&configs(""), &trusted, &forged).is_err());
     assert_eq!(check_handshake(&configs(""), &forged, &trusted), Ok(()));
     assert!(check_handshake(&configs("client.auth=required"), &forged, &trusted).is_err());
@@ -333,12 +334,15 @@ fn certificate_without_dns_name_cannot_escape_name_constraints() {
     ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let permitted_subtrees = vec![GeneralSubtree::DnsName("team.example".into())];
     ca.name_constraints = Some(rcgen::NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
-    let (ca_key, dir) = (KeyPair::generate().unwrap(), tempfile::tempdir().unwrap());
-    let (ca_path, path) = (dir.path().join("ca.pem"), dir.path().join("leaf.pem"));
+    let ca_key = KeyPair::generate().unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let ca_path = dir.path().join("ca.pem");
+    let path = dir.path().join("leaf.pem");
     fs::write(&ca_path, ca.self_signed(&ca_key).unwrap().pem()).unwrap();
     let issuer = Issuer::new(ca, ca_key);
     let is_accepted = |names: Vec<String>| {
-        let (mut leaf, key) = (CertificateParams::new(names).unwrap(), KeyPair::generate().unwrap());
+        let mut leaf = CertificateParams::new(names).unwrap();
+        let key = KeyPair::generate().unwrap();
         leaf.distinguished_name.push(DnType::CommonName, "localhost");
         fs::write(&path, key.serialize_pem() + &leaf.signed_by(&key, &issuer).unwrap().pem()).unwrap();
         let client = configs(&format!("{TRUSTS_CA} keystore.location={}", path.display()));
@@ -353,10 +357,12 @@ fn certificates_that_issue_each_other_cost_few_signature_checks() {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 
     // Each one is a valid issuer of all others, so there are 9! paths.
-    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::default();
+    let key = KeyPair::generate().unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let chain = vec![params.self_signed(&key).unwrap().der().clone(); 10];
-    let (store, start) = (stores(TRUSTS_CA).trust(), std::time::Instant::now());
+    let store = stores(TRUSTS_CA).trust();
+    let start = std::time::Instant::now();
     let result =
         store.verify(&chain[0], &chain[1..], trust::Role::Client, rustls::pki_types::UnixTime::now());
     assert_eq!(result, Err(rustls::CertificateError::UnknownIssuer));
@@ -365,8 +371,8 @@ fn certificates_that_issue_each_other_cost_few_signature_checks() {
 
 #[test]
 fn host_name_that_ends_in_a_number_is_verified() {
-    let (certified, dir) =
-        (rcgen::generate_simple_self_signed(["kafka.1".into()]).unwrap(), tempfile::tempdir().unwrap());
+    let certified = rcgen::generate_simple_self_signed(["kafka.1".into()]).unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("node.pem");
     fs::write(&path, certified.signing_key.serialize_pem() + &certified.cert.pem()).unwrap();
     let client =
@@ -416,7 +422,8 @@ fn owner_of_trusted_leaf_cannot_change_its_contents() {
     let [trusted, forged] = ["alice.example", "broker.example"].map(|name| {
         rcgen::CertificateParams::new([name.to_owned()]).unwrap().self_signed(&key).unwrap().der().clone()
     });
-    let (store, now) = (TrustStore::new(vec![trusted.clone()]).unwrap(), rustls::pki_types::UnixTime::now());
+    let store = TrustStore::new(vec![trusted.clone()]).unwrap();
+    let now = rustls::pki_types::UnixTime::now();
     assert_eq!(
         [trusted, forged].map(|it| store.verify(&it, &[], trust::Role::Server, now).is_ok()),
         [true, false]

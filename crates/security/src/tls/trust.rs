@@ -64,7 +64,8 @@ impl TrustStore {
         role: Role,
         now: UnixTime,
     ) -> Result<(), CertificateError> {
-        let (der, leaf) = (leaf, Certificate::parse(leaf)?);
+        let der = leaf;
+        let leaf = Certificate::parse(leaf)?;
         check_validity(&leaf.x509, now)?;
         if self.by_subject.get(&leaf.subject).is_some_and(|trusted| trusted.contains(der)) {
             return Ok(());

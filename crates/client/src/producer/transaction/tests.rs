@@ -74,7 +74,8 @@ impl Script {
                 self.received
                     .push(format!("init {}/{} {error_code}", request.producer_id, request.producer_epoch));
                 self.epoch += i16::from(error_code == 0);
-                let (producer_id, producer_epoch) = (7, self.epoch);
+                let producer_id = 7;
+                let producer_epoch = self.epoch;
                 let response =
                     InitProducerIdResponse { error_code, producer_id, producer_epoch, ..Default::default() };
                 Reply::with(&response, received)
@@ -111,7 +112,8 @@ impl Script {
                 if received.version >= 5 && error_code == 0 {
                     self.epoch += 1;
                 }
-                let (producer_id, producer_epoch) = (7, self.epoch);
+                let producer_id = 7;
+                let producer_epoch = self.epoch;
                 let response =
                     EndTxnResponse { error_code, producer_id, producer_epoch, ..Default::default() };
                 Reply::with(&response, received)

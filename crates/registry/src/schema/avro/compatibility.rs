@@ -25,7 +25,8 @@ struct Comparison<'a> {
 impl Comparison<'_> {
     fn compare(&mut self, reader: NodeId, writer: NodeId, depth: usize) -> Result<Vec<Fault>, Fault> {
         self.fuel.enter(depth)?;
-        let (own, other) = (&self.reader.nodes[reader], &self.writer.nodes[writer]);
+        let own = &self.reader.nodes[reader];
+        let other = &self.writer.nodes[writer];
         let is_named = match (own.name(), other.name()) {
             (Some(own), Some(other)) => {
                 self.fuel.spend(own.aliases.len())?;
@@ -56,7 +57,8 @@ impl Comparison<'_> {
     }
 
     fn compare_nodes(&mut self, reader: NodeId, writer: NodeId, depth: usize) -> Result<Vec<Fault>, Fault> {
-        let (own, other) = (&self.reader.nodes[reader], &self.writer.nodes[writer]);
+        let own = &self.reader.nodes[reader];
+        let other = &self.writer.nodes[writer];
         let reason = match (own, other) {
             (_, Node::Union(branches)) => {
                 let mut problems = Vec::new();

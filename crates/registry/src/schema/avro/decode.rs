@@ -164,7 +164,8 @@ impl<'a> Decoder<'a> {
                 let unscaled = bytes.iter().fold(sign, |number, byte| number << 8 | i128::from(*byte));
                 let digits = format!("{:01$}", unscaled.unsigned_abs(), scale + 1);
                 let (whole, fraction) = digits.split_at(digits.len() - scale);
-                let (sign, point) = (if unscaled < 0 { "-" } else { "" }, if scale > 0 { "." } else { "" });
+                let sign = if unscaled < 0 { "-" } else { "" };
+                let point = if scale > 0 { "." } else { "" };
                 self.print(format!("{sign}{whole}{point}{fraction}"));
             }
             _ => self.print(bytes.iter().copied().map(char::from).collect::<String>()),

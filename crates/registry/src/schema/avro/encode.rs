@@ -145,7 +145,8 @@ impl Encoder<'_> {
         if let Some(named) = named {
             attempts.insert(if is_named_first { 0 } else { attempts.len() }, named);
         }
-        let (start, mut closest) = (self.out.len(), None);
+        let start = self.out.len();
+        let mut closest = None;
         for (index, value) in attempts {
             write_zigzag(index as i64, self.out);
             let Err(fault) = self.value(branches[index], value, input, depth) else { return Ok(()) };

@@ -121,8 +121,8 @@ impl Walk {
         self.print(object, "doc");
         let mut structure = json!({ "type": if kind == "error" { "record" } else { kind } });
         structure["name"] = absolute(&full);
-        let (mut extras, mut printed) =
-            (Extras::default(), vec!["type", "name", "namespace", "doc", "aliases"]);
+        let mut extras = Extras::default();
+        let mut printed = vec!["type", "name", "namespace", "doc", "aliases"];
         match kind {
             "enum" => {
                 let symbols =

@@ -131,7 +131,9 @@ impl Bundle {
     /// Returns the definitions without the keywords that the validator would get wrong, and its estimated
     /// memory. They accept at least what the schema does. Errors: the patterns are too large.
     pub fn for_validator(&mut self) -> Result<(Map<String, Value>, usize), Fault> {
-        let (mut definitions, mut memory, mut is_relaxed) = (self.definitions.clone(), 0, false);
+        let mut definitions = self.definitions.clone();
+        let mut memory = 0;
+        let mut is_relaxed = false;
         for schema in &mut definitions {
             visit_mut(schema, &mut |keywords| {
                 is_relaxed |= remove_unsupported(keywords, &mut self.patterns, &mut memory)?;

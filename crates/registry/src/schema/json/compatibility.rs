@@ -68,7 +68,8 @@ enum Part<'a> {
 
 impl<'a> Comparison<'a> {
     fn compare(&mut self, reader: &'a Value, writer: &'a Value) -> Problems {
-        let (reader, writer) = (self.resolve(0, reader)?, self.resolve(1, writer)?);
+        let reader = self.resolve(0, reader)?;
+        let writer = self.resolve(1, writer)?;
         let pair = (std::ptr::from_ref(reader), std::ptr::from_ref(writer));
         if reader == true || writer == false || self.assumed.1.contains(&pair) {
             return Ok(Vec::new());
@@ -156,7 +157,8 @@ impl<'a> Comparison<'a> {
         writer: &'a Value,
         only: Option<&'static str>,
     ) -> Problems {
-        let (types, mut closest) = (keywords::types(writer, only), None);
+        let types = keywords::types(writer, only);
+        let mut closest = None;
         for branch in branches {
             let problems = self.compare_restricted(branch, writer, only)?;
             if problems.is_empty() {

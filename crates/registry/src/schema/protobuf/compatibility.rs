@@ -11,7 +11,8 @@ use crate::schema::{Fault, Fuel, MESSAGE_COUNT_MAX};
 
 impl Protobuf {
     pub fn read_problems(&self, writer: &Self, fuel: &mut Fuel) -> Result<Vec<String>, Fault> {
-        let (package, written) = (self.file.package_name(), writer.file.package_name());
+        let package = self.file.package_name();
+        let written = writer.file.package_name();
         if package != written {
             return Ok(vec![format!("the reader's package is `{package}`, but the writer's is `{written}`")]);
         }
@@ -48,7 +49,8 @@ struct Comparison {
 impl Comparison {
     fn compare(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
         let oneofs = |it: &MessageDescriptor| it.fields().filter_map(|it| oneof_of(&it)).collect_set();
-        let (own_oneofs, written_oneofs) = (oneofs(reader), oneofs(writer));
+        let own_oneofs = oneofs(reader);
+        let written_oneofs = oneofs(writer);
         for written in writer.fields() {
             let field = reader.get_field(written.number());
             if is_required(&written) && !field.as_ref().is_some_and(is_required) {
@@ -83,7 +85,8 @@ impl Comparison {
     }
 
     fn compare_types(&mut self, field: &FieldDescriptor, written: &FieldDescriptor, name: &str) {
-        let (kind, written_kind) = (field.kind(), written.kind());
+        let kind = field.kind();
+        let written_kind = written.kind();
         let is_readable = match (&kind, &written_kind) {
             (Kind::Message(own), Kind::Message(other)) if own.is_map_entry() && other.is_map_entry() => {
                 own.fields()

@@ -99,7 +99,8 @@ impl Options {
 
 /// Returns a serialized file without its options. Errors: it is malformed, or exceeds a limit.
 pub(super) fn checked_structure(file: &[u8]) -> Result<FileDescriptorProto, Fault> {
-    let (mut file, mut count) = (decode(&DescriptorPool::global(), file)?, 0);
+    let mut file = decode(&DescriptorPool::global(), file)?;
+    let mut count = 0;
     file.clear_field_by_name("source_code_info");
     visit(&mut file, "", 0, &mut |_, element| {
         count += 1;
@@ -158,7 +159,8 @@ pub(super) fn check_resolved(file: &FileDescriptor) -> Result<(), Fault> {
     }
     let mut numbers = BTreeSet::new();
     for extension in file.parent_pool().all_extensions() {
-        let (message, number) = (extension.containing_message(), extension.number());
+        let message = extension.containing_message();
+        let number = extension.number();
         if message.get_field(number).is_some() || !numbers.insert((message.full_name().to_owned(), number)) {
             return Err(Fault::new(format!("`{}` has two fields with the number {number}", message.name())));
         }

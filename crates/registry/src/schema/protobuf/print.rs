@@ -54,7 +54,8 @@ struct Field<'a> {
 
 impl Printer<'_> {
     fn file(&mut self) {
-        let (file, proto) = (self.file, self.file.file_descriptor_proto());
+        let file = self.file;
+        let proto = self.file.file_descriptor_proto();
         self.line(if file.syntax() == Syntax::Proto3 {
             r#"syntax = "proto3";"#
         } else {
@@ -161,7 +162,8 @@ impl Printer<'_> {
     }
 
     fn field(&mut self, Field { full_name, proto, kind }: &Field<'_>) {
-        let (name, number) = (proto.name(), proto.number());
+        let name = proto.name();
+        let number = proto.number();
         let mut options = self.options_of(full_name);
         if let Some(default) = &proto.default_value {
             options.insert(

@@ -85,7 +85,8 @@ fn subtrees(lists: &[Element<'_>], tag: u8) -> Option<Vec<Name>> {
 fn names(certificate: &Certificate<'_>, role: Option<Role>) -> Result<Vec<Name>, CertificateError> {
     let alternatives = extension(certificate, &OID_X509_EXT_SUBJECT_ALT_NAME)?;
     let names: Option<Vec<_>> = alternatives.iter().flatten().map(Name::parse).collect();
-    let (mut names, subject) = (names.ok_or(CertificateError::BadEncoding)?, certificate.x509.subject());
+    let mut names = names.ok_or(CertificateError::BadEncoding)?;
+    let subject = certificate.x509.subject();
     if !certificate.subject.is_empty() {
         names.push(Name::Directory(certificate.subject.clone()));
     }
@@ -170,6 +171,7 @@ impl Name {
 
 /// Returns `true` if `host` is `base`, or is below a `base` that is empty or starts with a dot.
 fn is_in_domain(host: &str, base: &str) -> bool {
-    let (host, base) = (host.trim_end_matches('.'), base.trim_end_matches('.'));
+    let host = host.trim_end_matches('.');
+    let base = base.trim_end_matches('.');
     host == base || ((base.is_empty() || base.starts_with('.')) && host.ends_with(base))
 }

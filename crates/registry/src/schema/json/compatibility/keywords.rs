@@ -48,7 +48,8 @@ impl<'a> Comparison<'a> {
             .into_iter()
             .flat_map(|it| [values(it).unwrap_or_default(), list(it, "required")]);
         self.fuel.spend(20 + 4 * lists.flatten().map(weight).sum::<usize>())?;
-        let (own, written) = (types(reader, None), types(writer, only));
+        let own = types(reader, None);
+        let written = types(writer, only);
         let has = |name: &str| name.is_empty() || written.contains(&name);
         let is_read = |name: &str| own.contains(&name) || (name == "integer" && own.contains(&"number"));
         if !written.iter().all(|name| is_read(name)) {
@@ -130,9 +131,10 @@ impl<'a> Comparison<'a> {
                         Some(schema) => Ok(schema),
                         None => self.unlisted(object, Some(name).filter(|_| keyword == "properties")),
                     });
-                let (own, other) = (own?, other?);
-                let (is_added, is_removed) =
-                    (listed[1].is_none() && other == true, listed[0].is_none() && own == false);
+                let own = own?;
+                let other = other?;
+                let is_added = listed[1].is_none() && other == true;
+                let is_removed = listed[0].is_none() && own == false;
                 if self.policy == Policy::Lenient && (is_added || is_removed) {
                     continue;
                 }
