@@ -162,7 +162,8 @@ impl Balancer {
     }
 
     fn track_brokers(&mut self, step: &Step<'_>, requests: &mut Requests) {
-        let (cluster, now) = (&step.image.cluster, step.now);
+        let cluster = &step.image.cluster;
+        let now = step.now;
         self.down_since.retain(|id, _| {
             !cluster.is_active(*id) && (cluster.broker(*id).is_some() || step.survey.down.contains_key(id))
         });
@@ -175,7 +176,9 @@ impl Balancer {
         let accepting = open.map(|broker| broker.id).collect_set();
         if accepting != self.accepting {
             // The plan and the history were for another cluster.
-            (self.accepting, self.plan, self.next_plan) = (accepting, None, now + step.interval);
+            self.accepting = accepting;
+            self.plan = None;
+            self.next_plan = now + step.interval;
             self.history.clear();
             self.planned_for = None;
         }
@@ -250,7 +253,8 @@ impl Balancer {
 
     /// Returns the most urgent reason to move replicas that the cluster's state allows.
     fn goal(&self, step: &Step<'_>) -> Result<Reason, Obstacle> {
-        let (cluster, survey) = (&step.image.cluster, &step.survey);
+        let cluster = &step.image.cluster;
+        let survey = &step.survey;
         if let Some(broker) = cluster.unfenced_brokers().find(|broker| !broker.is_ottla()) {
             return Err(Obstacle::Kafka(broker.id));
         }
@@ -317,14 +321,16 @@ impl Balancer {
     /// Plans for `reason` if that is due, and starts the next moves.
     fn pursue(&mut self, reason: &Reason, step: &Step<'_>, requests: &mut Requests) -> Option<Obstacle> {
         self.plan.take_if(|plan| plan.reason != *reason);
-        let (survey, is_rebuild) = (&step.survey, matches!(reason, Reason::Dead(_)));
+        let survey = &step.survey;
+        let is_rebuild = matches!(reason, Reason::Dead(_));
         if self.plan.is_none() && !is_rebuild && !survey.reassigning.is_empty() {
             self.next_plan = step.now + step.interval;
             return Some(Obstacle::Reassignments(survey.reassigning.len()));
         }
         if self.plan.is_none() && self.next_plan <= step.now {
             self.next_plan = step.now + step.interval;
-            (self.plan, self.planned_for) = (self.make_plan(reason.clone(), step), Some(reason.clone()));
+            self.plan = self.make_plan(reason.clone(), step);
+            self.planned_for = Some(reason.clone());
             if self.plan.is_none()
                 && survey.reassigning.is_empty()
                 && let Reason::Dead(dead) = reason
@@ -436,7 +442,8 @@ impl Balancer {
                 if count >= step.config.moves_max.unsigned_abs() as usize || (count > 0 && !has_bandwidth) {
                     continue;
                 }
-                (count, traffic) = (count + 1, traffic + planned.traffic);
+                count = count + 1;
+                traffic = traffic + planned.traffic;
             }
             let Some(state) = find(step.image, &planned.partition) else { continue };
             assert_eq!(planned.from.len(), planned.to.len(), "the balancer keeps the replication factor");
@@ -453,11 +460,13 @@ impl Balancer {
     }
 
     fn update_status(&mut self, step: &Step<'_>) {
-        let (mut least_remaining, mut remaining) = (BTreeMap::new(), BTreeMap::<BrokerId, u64>::new());
+        let mut least_remaining = BTreeMap::new();
+        let mut remaining = BTreeMap::<BrokerId, u64>::new();
         let status = &mut self.status;
         status.moves.clear();
         for (partition, state) in &step.survey.reassigning {
-            let (size, adding) = (self.usage.size(&state.replicas, partition), state.adding_replicas.clone());
+            let size = self.usage.size(&state.replicas, partition);
+            let adding = state.adding_replicas.clone();
             let mut rest = 0;
             for id in &adding {
                 let missing = size - self.usage.size_on(*id, partition);
@@ -483,12 +492,14 @@ impl Balancer {
             planned.added().for_each(|id| *remaining.entry(id).or_default() += planned.size);
         }
         status.reason = self.plan.as_ref().map(|plan| plan.reason.clone());
-        (status.queued_count, status.remaining_size) = (queue.len(), remaining.values().sum());
+        status.queued_count = queue.len();
+        status.remaining_size = remaining.values().sum();
         let throttled =
             remaining.values().max().copied().unwrap_or(0) as f64 / step.config.bytes_per_second_max as f64;
         // The disks or the network may be slower than the throttle.
         let measured = self.plan.as_ref().map_or(0.0, |Plan { began: (at, size), .. }| {
-            let (elapsed, copied) = (step.now.since(*at), size.saturating_sub(status.remaining_size));
+            let elapsed = step.now.since(*at);
+            let copied = size.saturating_sub(status.remaining_size);
             let is_known = elapsed >= 3 * step.interval && copied > 0;
             if is_known { elapsed.as_secs_f64() * status.remaining_size as f64 / copied as f64 } else { 0.0 }
         });

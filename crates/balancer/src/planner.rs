@@ -119,7 +119,9 @@ impl Move {
         isr: &[BrokerId],
         replicas: &[BrokerId],
     ) -> Self {
-        let (isr, from, to) = (isr.to_vec(), replicas.to_vec(), replicas.to_vec());
+        let isr = isr.to_vec();
+        let from = replicas.to_vec();
+        let to = replicas.to_vec();
         Self { partition, leader, isr, from, to, size: 0, traffic: 0, is_pinned: false, left: Vec::new() }
     }
 
@@ -149,7 +151,8 @@ pub struct TooFewBrokers {
 impl fmt::Display for TooFewBrokers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let plural = |count, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
-        let (needed, possible) = (plural(self.needed, "replica"), plural(self.possible, "broker"));
+        let needed = plural(self.needed, "replica");
+        let possible = plural(self.possible, "broker");
         write!(f, "{} needs {needed}, and only {possible} can hold one", self.partition)
     }
 }
@@ -243,7 +246,8 @@ pub fn drain(
     let mut errors = Vec::new();
     for index in planner.largest_first() {
         let Move { partition, to, .. } = &planner.partitions[index];
-        let (needed, possible) = (to.len(), to.len().saturating_sub(1));
+        let needed = to.len();
+        let possible = to.len().saturating_sub(1);
         if !to.contains(&node) {
             continue;
         }
@@ -453,7 +457,8 @@ impl Planner {
         while self.partitions[index].to.len() > factor {
             let Move { leader, isr, to, .. } = &self.partitions[index];
             let worth = |id: &BrokerId| {
-                let (racks, load) = (self.rack_count(index, Some(*id), None), self.load.get(id));
+                let racks = self.rack_count(index, Some(*id), None);
+                let load = self.load.get(id);
                 (isr.contains(id), Reverse(racks), load.is_some(), *leader == Some(*id), Reverse(load))
             };
             let Some(least) = to.iter().copied().min_by_key(worth) else { return };
@@ -463,7 +468,8 @@ impl Planner {
 
     /// Moves one replica of a partition to a rack that has none, and returns `true` if there was such a move.
     fn add_rack(&mut self, index: usize) -> bool {
-        let (replicas, racks) = (&self.partitions[index].to, self.rack_count(index, None, None));
+        let replicas = &self.partitions[index].to;
+        let racks = self.rack_count(index, None, None);
         let movable = replicas.iter().filter(|id| racks < replicas.len() && self.load.contains_key(id));
         let best = movable
             .filter_map(|&from| Some(Transfer { index, from, to: self.best_target(index, Some(from))? }))

@@ -71,7 +71,9 @@ pub(crate) fn take_chunk(bytes: &mut Bytes, expected: Offset) -> Result<Option<C
             first.base_offset
         ));
     }
-    let (mut last, mut size, mut count) = (first, first.size_bytes, 1);
+    let mut last = first;
+    let mut size = first.size_bytes;
+    let mut count = 1;
     let mut is_compacted = first.base_offset > expected || !is_intact(&first);
     while size < CHUNK_SIZE
         && count < CHUNK_BATCHES_MAX
@@ -80,7 +82,9 @@ pub(crate) fn take_chunk(bytes: &mut Bytes, expected: Offset) -> Result<Option<C
         && next.base_offset >= last.next_offset()
     {
         is_compacted |= next.base_offset > last.next_offset() || !is_intact(&next);
-        (last, size, count) = (next, size + next.size_bytes, count + 1);
+        last = next;
+        size = size + next.size_bytes;
+        count = count + 1;
     }
     Ok(Some(Chunk {
         bytes: bytes.split_to(size),

@@ -43,10 +43,12 @@ pub fn compare(
             .take_while(is_valid)
             .filter(move |it| it.header().last_offset() >= offset)
     };
-    let (mut source, mut copy) = (parse(source).peekable(), parse(copy).peekable());
+    let mut source = parse(source).peekable();
+    let mut copy = parse(copy).peekable();
     let mut result = Comparison { end: offset, ..Comparison::default() };
     while let (Some(&theirs), Some(&own)) = (source.peek(), copy.peek()) {
-        let (their_header, own_header) = (theirs.header(), own.header());
+        let their_header = theirs.header();
+        let own_header = own.header();
         let start = their_header.base_offset.min(own_header.base_offset);
         if start >= end {
             result.end = end;
@@ -70,7 +72,8 @@ pub fn compare(
             if their_header.base_offset == own_header.base_offset
                 && theirs.bytes()[MAGIC_OFFSET..] == own.bytes()[MAGIC_OFFSET..]
             {
-                (result.end, result.equal_count) = (own_header.next_offset(), result.equal_count + 1);
+                result.end = own_header.next_offset();
+                result.equal_count = result.equal_count + 1;
                 result.equal_size += own.bytes().len() as u64;
                 continue;
             }
@@ -79,10 +82,12 @@ pub fn compare(
             (Some("the batches differ").filter(|_| !agrees), own_header.next_offset())
         };
         if let Some(difference) = difference {
-            (result.end, result.difference) = (start, Some(format!("{difference} at offset {start}")));
+            result.end = start;
+            result.difference = Some(format!("{difference} at offset {start}"));
             break;
         }
-        (result.end, result.compacted_count) = (next, result.compacted_count + 1);
+        result.end = next;
+        result.compacted_count = result.compacted_count + 1;
     }
     result
 }
@@ -97,7 +102,8 @@ fn have_same_records(one: BatchView<'_>, other: BatchView<'_>) -> bool {
         }
         let plain = batch.uncompressed_records(DECOMPRESSED_SIZE_MAX).ok()?;
         let hashes = records(&plain, header.record_count).map(|record| {
-            let (record, mut hasher) = (record.ok()?, DefaultHasher::new());
+            let record = record.ok()?;
+            let mut hasher = DefaultHasher::new();
             (record.key, record.value, record.timestamp(header).0).hash(&mut hasher);
             record.headers.into_iter().for_each(|it| (it.key, it.value).hash(&mut hasher));
             Some((record.offset_delta, hasher.finish()))

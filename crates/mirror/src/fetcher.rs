@@ -218,11 +218,13 @@ impl Fetcher {
                 Some(StoreNeed::Save) => _ = self.saves.insert(id),
                 None => {}
             }
-            let (member, topic) = ((id, partition.pass()), partition.assignment().topic.clone());
+            let member = (id, partition.pass());
+            let topic = partition.assignment().topic.clone();
             match partition.take_source_need(now.mono) {
                 Some(SourceNeed::Leader) => _ = self.lookups.insert(id),
                 Some(SourceNeed::EpochEnd(leader, epoch)) => {
-                    let (current_leader_epoch, leader_epoch) = (leader.epoch.0, epoch.0);
+                    let current_leader_epoch = leader.epoch.0;
+                    let leader_epoch = epoch.0;
                     let check = OffsetForLeaderPartition {
                         partition: id.partition,
                         current_leader_epoch,
@@ -231,7 +233,8 @@ impl Fetcher {
                     epoch_checks.entry(leader.stream.endpoint).or_default().push((member, topic, check));
                 }
                 Some(SourceNeed::LogStart(leader)) => {
-                    let (partition_index, current_leader_epoch) = (id.partition, leader.epoch.0);
+                    let partition_index = id.partition;
+                    let current_leader_epoch = leader.epoch.0;
                     let check =
                         ListOffsetsPartition { partition_index, current_leader_epoch, timestamp: EARLIEST };
                     start_checks.entry(leader.stream.endpoint).or_default().push((member, topic, check));
@@ -270,7 +273,9 @@ impl Fetcher {
     fn call_shards(&mut self, operations: Vec<((PartitionId, u64), Operation)>, now: Now) {
         let mut rest = operations.into_iter().peekable();
         while rest.peek().is_some() {
-            let (mut members, mut group, mut size) = (Vec::new(), Vec::new(), 0);
+            let mut members = Vec::new();
+            let mut group = Vec::new();
+            let mut size = 0;
             while let Some((member, operation)) =
                 rest.next_if(|_| size < CHUNK_SIZE / 2 && members.len() < SHARD_OPERATIONS_MAX)
             {
@@ -291,7 +296,8 @@ impl Fetcher {
         } else {
             (StoreNeed::Save, &mut self.saves)
         };
-        let (mut members, mut entries) = (Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut entries = Vec::new();
         while members.len() < STORE_PARTITIONS_MAX
             && let Some(id) = waiting.pop_first()
         {
@@ -315,7 +321,8 @@ impl Fetcher {
         if self.lookups.is_empty() || self.is_in_flight(&Kind::Metadata) {
             return;
         }
-        let (mut members, mut names) = (Vec::new(), BTreeSet::new());
+        let mut members = Vec::new();
+        let mut names = BTreeSet::new();
         for id in std::mem::take(&mut self.lookups) {
             if let Some(partition) = self.partitions.get(&id).filter(|it| it.awaits_leader()) {
                 members.push((id, partition.pass()));

@@ -173,8 +173,10 @@ impl Partition {
     pub fn reassign(&mut self, assignment: Assignment) {
         if (assignment.state, assignment.attempt) != (self.assignment.state, self.assignment.attempt) {
             self.drop_pending();
-            (self.errors, self.retry_at) = (None, Monotonic(0));
-            (self.out_of_range, self.missing_since) = (None, None);
+            self.errors = None;
+            self.retry_at = Monotonic(0);
+            self.out_of_range = None;
+            self.missing_since = None;
         }
         self.assignment = assignment;
     }
@@ -237,7 +239,8 @@ impl Partition {
     pub fn on_saved(&mut self, code: ErrorCode, now: Now) {
         match (code, self.stored.as_mut().zip(self.storing)) {
             (ErrorCode::NONE, Some((stored, count))) => {
-                (stored.saved_count, self.storing) = (count, None);
+                stored.saved_count = count;
+                self.storing = None;
                 self.clear_errors_if_idle();
             }
             (ErrorCode::FENCED_LEADER_EPOCH, _) => {
@@ -305,7 +308,8 @@ impl Partition {
     }
 
     fn fail(&mut self, kind: FailureKind, detail: &str) {
-        let (offset, attempt) = (self.log_end().0, self.assignment.attempt);
+        let offset = self.log_end().0;
+        let attempt = self.assignment.attempt;
         self.change_state(|state| {
             state.failure = Some(Failure { kind, detail: state::bounded(detail), offset, attempt })
         });
@@ -316,11 +320,13 @@ impl Partition {
     /// Starts a new pass. The chunks that were fetched are still appended.
     pub fn start_over(&mut self) {
         self.pass_count = self.pass_count.wrapping_add(1) % (1 << 24);
-        (self.step, self.source_start) = (Step::Idle, Offset::ZERO);
+        self.step = Step::Idle;
+        self.source_start = Offset::ZERO;
     }
 
     fn drop_pending(&mut self) {
-        (self.pending, self.pending_size) = (VecDeque::new(), 0);
+        self.pending = VecDeque::new();
+        self.pending_size = 0;
         self.start_over();
     }
 

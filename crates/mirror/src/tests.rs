@@ -76,9 +76,11 @@ impl Host {
             skips_gap: false,
             delete_retention_ms: None,
         };
-        let (fetcher, now) =
-            (Fetcher::new("prod"), Now { wall: Timestamp(1 << 40), mono: Monotonic(1 << 40) });
-        let (source, tail, copy) = (log(&[0, 2]), Vec::new(), Vec::new());
+        let fetcher = Fetcher::new("prod");
+        let now = Now { wall: Timestamp(1 << 40), mono: Monotonic(1 << 40) };
+        let source = log(&[0, 2]);
+        let tail = Vec::new();
+        let copy = Vec::new();
         let mut host =
             Self { fetcher, assignment, now, source_id, source_start: 0, source, tail, copy, roll_count: 0 };
         host.reassign(|_| {});
@@ -112,7 +114,9 @@ impl Host {
     }
 
     fn reply(&mut self, call: Call) -> Reply {
-        let (name, topic_id, end) = ("orders".to_owned(), TOPIC_ID.0, end_of(&self.source));
+        let name = "orders".to_owned();
+        let topic_id = TOPIC_ID.0;
+        let end = end_of(&self.source);
         match call {
             Call::Load(_) => {
                 let partitions = vec![Default::default()];
@@ -136,7 +140,8 @@ impl Host {
                 assert!(!request.allow_auto_topic_creation, "the source must not be written to");
                 let partitions =
                     vec![metadata::MetadataResponsePartition { leader_epoch: 3, ..Default::default() }];
-                let (name, topic_id) = (Some(name), self.source_id.topic_id.0);
+                let name = Some(name);
+                let topic_id = self.source_id.topic_id.0;
                 Reply::Metadata(metadata::MetadataResponse {
                     cluster_id: Some(self.source_id.cluster_id.clone()),
                     brokers: vec![Default::default()],
@@ -223,7 +228,13 @@ fn another_source_fails_the_partition_and_the_copy_stays() {
         (|host| host.source_id.topic_id = TopicId(Uuid([2; 16])), FailureKind::Replaced),
         (|host| host.source = log(&[0]), FailureKind::Diverged),
         (|host| host.source = [log(&[0]), batch(2, b"other"), log(&[4])].concat(), FailureKind::Diverged),
-        (|host| (host.source_start, host.source) = (6, log(&[6])), FailureKind::Gap),
+        (
+            |host| {
+                host.source_start = 6;
+                host.source = log(&[6]);
+            },
+            FailureKind::Gap,
+        ),
     ];
     for (change, kind) in cases {
         let mut host = Host::caught_up();
@@ -232,7 +243,10 @@ fn another_source_fails_the_partition_and_the_copy_stays() {
         assert_eq!(host.run(), (4, Some(kind)));
         host.reassign(|it| it.attempt += 1);
         assert_eq!(host.run(), (4, Some(kind)), "a plain resume");
-        host.reassign(|it| (it.attempt, it.skips_gap) = (2, true));
+        host.reassign(|it| {
+            it.attempt = 2;
+            it.skips_gap = true;
+        });
         host.fetcher.configure(Settings::default());
         assert_eq!(host.run(), if kind == FailureKind::Gap { (8, None) } else { (4, Some(kind)) });
     }
@@ -308,7 +322,8 @@ fn throttle_limits_the_fetched_bytes() {
 
 #[test]
 fn comparison_accepts_only_what_compaction_explains() {
-    let (whole, range) = (log(&[0, 2, 4]), (Offset(0), Offset(6)));
+    let whole = log(&[0, 2, 4]);
+    let range = (Offset(0), Offset(6));
     let difference =
         |source: &[u8], copy: &[u8], is_compacted| compare(source, copy, range, is_compacted).difference;
     assert_eq!(difference(&whole, &log(&[0, 4]), true), None);
@@ -321,7 +336,8 @@ fn comparison_accepts_only_what_compaction_explains() {
 #[test]
 fn placeholder_is_a_gap_even_where_a_less_compacted_replica_of_the_source_has_a_batch() {
     let placeholder = crate::batches::filler(Offset(1), ottla_protocol::time::Timestamp(0)).bytes;
-    let (source, copy) = (log(&[0, 2, 4]), [&placeholder[..], &log(&[4])].concat());
+    let source = log(&[0, 2, 4]);
+    let copy = [&placeholder[..], &log(&[4])].concat();
     let compared = |is_compacted| compare(&source, &copy, (Offset(0), Offset(6)), is_compacted);
     assert_eq!((compared(true).end, compared(true).difference), (Offset(6), None));
     assert_eq!(compared(false).difference.unwrap(), "only the source has a batch at offset 0");

@@ -52,9 +52,11 @@ async fn run(monitor: Arc<Monitor>) {
     let reporter = Reporter(monitor);
     let sources = &reporter.0.sources;
     let mut balancer = Balancer::new(is_on(sources, "auto.leader.rebalance.enable"));
-    let (mut client, mut failure) = (None, None::<(Instant, String)>);
+    let mut client = None;
+    let mut failure = None::<(Instant, String)>;
     loop {
-        let (image, before) = (sources.image(), balancer.status().clone());
+        let image = sources.image();
+        let before = balancer.status().clone();
         let Ok(config) = sources.config_resolver.broker(&image) else {
             tokio::time::sleep(BACKOFF).await;
             continue;
@@ -67,12 +69,14 @@ async fn run(monitor: Arc<Monitor>) {
         match send(sources, &mut client, &mut balancer, requests).await {
             Ok(()) => drop(failure.take_if(|_| is_complete_round)),
             Err(error) => {
-                let (since, error) = (failure.take().map(|(since, _)| since), format!("{error:#}"));
+                let since = failure.take().map(|(since, _)| since);
+                let error = format!("{error:#}");
                 if since.is_none() {
                     tracing::info!(error, "a request of the balancer has failed; retrying");
                 }
                 // The brokers' addresses or this node's credentials may have changed.
-                (client, failure) = (None, Some((since.unwrap_or_else(Instant::now), error)));
+                client = None;
+                failure = Some((since.unwrap_or_else(Instant::now), error));
                 tokio::time::sleep(BACKOFF).await;
             }
         }

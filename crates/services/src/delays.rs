@@ -88,9 +88,12 @@ impl Drop for Reporter {
 
 async fn run(monitor: Arc<Monitor>) {
     let reporter = Reporter(monitor);
-    let (monitor, sources) = (&reporter.0, &reporter.0.sources);
-    let (mut led, mut applied) = (BTreeMap::new(), None::<Arc<MetadataImage>>);
-    let (mut connection, mut report_at) = (None, Instant::now());
+    let monitor = &reporter.0;
+    let sources = &reporter.0.sources;
+    let mut led = BTreeMap::new();
+    let mut applied = None::<Arc<MetadataImage>>;
+    let mut connection = None;
+    let mut report_at = Instant::now();
     loop {
         let image = sources.image();
         let is_changed = applied.as_ref().is_none_or(|applied| !Arc::ptr_eq(applied, &image));
@@ -118,13 +121,14 @@ fn assign(led: &mut BTreeMap<PartitionId, Led>, image: &MetadataImage, config: &
         let own: Vec<_> = topic.partitions.iter().filter(|(_, it)| it.leader == config.node.id).collect();
         (!own.is_empty()).then_some((topic, target, own))
     });
-    let (topics, mut previous): (Vec<_>, _) = (topics.collect(), std::mem::take(led));
+    let topics: Vec<_> = topics.collect();
+    let mut previous = std::mem::take(led);
     let topic_share =
         usize::try_from(config.delays.cache_bytes_max).unwrap_or(usize::MAX) / topics.len().max(1);
     for (topic, target_name, own) in topics {
         let topic_config = EffectiveTopicConfig::of_topic(&topic.name, image, config).topic;
-        let (target, cache_size_max) =
-            (find_target(topic, target_name, image, config), topic_share / own.len());
+        let target = find_target(topic, target_name, image, config);
+        let cache_size_max = topic_share / own.len();
         for (index, state) in own {
             let id = PartitionId { topic_id: topic.id, partition: *index };
             let assignment = Assignment {
@@ -147,7 +151,8 @@ fn assign(led: &mut BTreeMap<PartitionId, Led>, image: &MetadataImage, config: &
             });
             let kept = previous.remove(&id).filter(|it| it.assignment == assignment && settings.is_some());
             let mut partition = kept.unwrap_or_else(|| {
-                let (range, progress) = (watch::Sender::new(None), RefCell::default());
+                let range = watch::Sender::new(None);
+                let progress = RefCell::default();
                 let shared = Rc::new(Shared { settings: Cell::new(None), range, progress });
                 Led { assignment, shared, obstacle: None, task: None }
             });

@@ -65,7 +65,8 @@ pub fn run(context: &Context) -> LocalBoxFuture<'_, ()> {
 
 async fn supervise(service: &Definition, context: &Context) {
     let sources = &context.monitor.sources;
-    let (mut stop, mut thread) = (None, None::<std::thread::JoinHandle<()>>);
+    let mut stop = None;
+    let mut thread = None::<std::thread::JoinHandle<()>>;
     loop {
         // A thread that is stopping may be in the middle of a computation.
         thread.take_if(|thread| thread.is_finished());
@@ -73,7 +74,10 @@ async fn supervise(service: &Definition, context: &Context) {
             drop(stop.take());
         } else if thread.is_none() {
             match start(service, context.clone()) {
-                Ok(started) => (stop, thread) = (Some(started.0), Some(started.1)),
+                Ok(started) => {
+                    stop = Some(started.0);
+                    thread = Some(started.1);
+                }
                 Err(error) => {
                     tracing::warn!(service = service.name, %error, "failed to start a service; retrying")
                 }
@@ -88,7 +92,8 @@ fn start(
     service: &Definition,
     context: Context,
 ) -> std::io::Result<(oneshot::Sender<()>, std::thread::JoinHandle<()>)> {
-    let (run, (stop, stopped)) = (service.run, oneshot::channel());
+    let run = service.run;
+    let (stop, stopped) = oneshot::channel();
     let thread = std::thread::Builder::new().name(service.name.to_owned()).spawn(move || {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = match builder.max_blocking_threads(JOB_THREADS_MAX).enable_all().build() {

@@ -86,12 +86,14 @@ impl Drop for Reporter {
 }
 
 async fn run(monitor: Arc<Monitor>) {
-    let (reporter, mut queries) = (Reporter(Arc::clone(&monitor)), monitor.serve_mirror_sources());
+    let reporter = Reporter(Arc::clone(&monitor));
+    let mut queries = monitor.serve_mirror_sources();
     let node = Rc::new(Node { monitor, client: Mutex::default() });
     let mut images = node.sources().images.clone();
     images.mark_changed();
     // Dropping a set aborts its tasks.
-    let (mut running, mut others) = (BTreeMap::<String, (Rc<Mirror>, JoinSet<()>)>::new(), JoinSet::new());
+    let mut running = BTreeMap::<String, (Rc<Mirror>, JoinSet<()>)>::new();
+    let mut others = JoinSet::new();
     others.spawn_local(promotion::run(Rc::clone(&node)));
     let turns = Rc::new(Semaphore::new(QUERIES_MAX));
     loop {
@@ -104,7 +106,8 @@ async fn run(monitor: Arc<Monitor>) {
             }
             Some((query, reply)) = queries.recv() => {
                 let mirror = running.get(&query.name).map(|(mirror, _)| Rc::clone(mirror));
-                let (node, turns) = (Rc::clone(&node), Rc::clone(&turns));
+                let node = Rc::clone(&node);
+                let turns = Rc::clone(&turns);
                 others.spawn_local(async move {
                     let serving = async { (turns.acquire().await, serve(node, mirror, query).await).1 };
                     let result = timeout(QUERY_TIMEOUT, serving).await;
@@ -125,12 +128,13 @@ async fn apply(
     running: &mut BTreeMap<String, (Rc<Mirror>, JoinSet<()>)>,
 ) {
     let Ok(config) = node.sources().config_resolver.broker(image) else { return };
-    let (names, mut assignments) =
-        (image.configs.mirrors(), Assignment::all(image, config.node.id, &config.topic_config));
+    let names = image.configs.mirrors();
+    let mut assignments = Assignment::all(image, config.node.id, &config.topic_config);
     running.retain(|name, _| names.contains(&**name));
     for name in names {
         if !running.contains_key(name) {
-            let (mirror, mut tasks) = (Mirror::load(Rc::clone(node), name).await, JoinSet::new());
+            let mirror = Mirror::load(Rc::clone(node), name).await;
+            let mut tasks = JoinSet::new();
             tasks.spawn_local(reload(Rc::clone(&mirror)));
             tasks.spawn_local(fetch::run(Rc::clone(&mirror)));
             tasks.spawn_local(sync::run(Rc::clone(&mirror)));
@@ -193,14 +197,17 @@ impl Node {
 
     /// Returns the client of the local cluster.
     async fn client(&self) -> anyhow::Result<Client> {
-        let (mut known, route) = (self.client.lock().await, self.sources().route());
+        let mut known = self.client.lock().await;
+        let route = self.sources().route();
         if let Some((_, client)) = known.as_ref().filter(|(known, _)| *known == route) {
             return Ok(client.clone());
         }
         let client = self.sources().connect(|options| {
             MIRROR_CLIENT_ID.clone_into(&mut options.connection.client_id);
-            (options.api_timeout, options.connection.request_timeout) = (API_TIMEOUT, API_TIMEOUT);
-            (options.retry_backoff, options.unknown_topic_wait) = (Duration::from_millis(20), Duration::ZERO);
+            options.api_timeout = API_TIMEOUT;
+            options.connection.request_timeout = API_TIMEOUT;
+            options.retry_backoff = Duration::from_millis(20);
+            options.unknown_topic_wait = Duration::ZERO;
         });
         Ok(known.insert((route, client.await?)).1.clone())
     }
@@ -229,7 +236,8 @@ impl Mirror {
     }
 
     async fn reload(&self) {
-        let (dir, name) = (self.node.sources().config.mirrors.definitions_dir.clone(), self.name.clone());
+        let dir = self.node.sources().config.mirrors.definitions_dir.clone();
+        let name = self.name.clone();
         let known = self.definition.borrow().clone().ok();
         if let Ok(loaded) = tokio::task::spawn_blocking(move || Definition::load(&dir, &name, known)).await {
             update(&self.definition, loaded.map_err(|error| describe(&error)));
@@ -261,7 +269,8 @@ impl Mirror {
         let brokers = refreshed.inspect_err(|_| drop(self.source.take()))?.brokers.len();
         ensure!(brokers <= ottla_mirror::BROKERS_MAX, "the source reports {brokers} brokers");
         // Clusters that were formatted by the same script have the same id.
-        let (cluster, sources) = (client.cluster(), self.node.sources());
+        let cluster = client.cluster();
+        let sources = self.node.sources();
         let is_own = cluster.cluster_id.as_ref() == Some(&sources.cluster_id)
             && cluster.topics.values().any(|topic| sources.image().topics.by_id(topic.id).is_some());
         ensure!(!is_own, "bootstrap.servers of the mirror's file names this cluster itself");

@@ -101,7 +101,8 @@ impl SharedRegistry {
         is_default: bool,
         bind_listener: &BindListener<'_>,
     ) -> anyhow::Result<Arc<Self>> {
-        let (own, is_broker) = (&config.registry, config.node.roles.broker);
+        let own = &config.registry;
+        let is_broker = config.node.roles.broker;
         let bind = |name, address: &Option<String>, is_optional| match address.as_ref().filter(|_| is_broker)
         {
             Some(address) => bind_listener(name, address, is_optional),
@@ -161,8 +162,8 @@ impl SharedRegistry {
             ..self.lock_report().clone()
         };
         if let Some(snapshot) = &*self.snapshot.load() {
-            (report.version_count, report.memory_bytes) =
-                (snapshot.state.version_count(), snapshot.state.memory());
+            report.version_count = snapshot.state.version_count();
+            report.memory_bytes = snapshot.state.memory();
         }
         for listener in self.listeners() {
             report.responses.extend(
@@ -190,13 +191,16 @@ impl SchemaValidator for SharedRegistry {
         records: &mut dyn Iterator<Item = RecordView<'_>>,
         size: usize,
     ) -> Verdict {
-        let (snapshot, empty) = (self.snapshot.load(), State::default());
+        let snapshot = self.snapshot.load();
+        let empty = State::default();
         let state = snapshot.as_ref().map_or(&empty, |it| &it.state);
         if rules.needs_only_ids() {
             return validation::check(state, rules, records, size);
         }
         // Reading the CPU time is a system call, so the clock is read first.
-        let (started, cpu_limit, mut late_index) = (Instant::now(), cpu_time() + CHECK_TIME_MAX, None);
+        let started = Instant::now();
+        let cpu_limit = cpu_time() + CHECK_TIME_MAX;
+        let mut late_index = None;
         let timely = records.zip(0..).map_while(|(record, index)| {
             late_index = (started.elapsed() > CHECK_TIME_MAX && cpu_time() > cpu_limit).then_some(index);
             late_index.is_none().then_some(record)
@@ -266,7 +270,8 @@ async fn run(Context { monitor, registry, connection_count_max }: Context) {
 
 impl Service {
     async fn serve_calls(self: &Arc<Self>) -> Infallible {
-        let (mut calls, mut running) = (self.shared.calls.1.lock().await, JoinSet::new());
+        let mut calls = self.shared.calls.1.lock().await;
+        let mut running = JoinSet::new();
         loop {
             let Some((request, requester, mut reserved, reply)) = calls.recv().await else { continue };
             let service = Arc::clone(self);
@@ -305,7 +310,9 @@ impl Service {
         }
         let needs = api::needs(request);
         let job = |snapshot: &Arc<Snapshot>| {
-            let (service, snapshot, call) = (Arc::clone(self), Arc::clone(snapshot), Arc::clone(&call));
+            let service = Arc::clone(self);
+            let snapshot = Arc::clone(snapshot);
+            let call = Arc::clone(&call);
             move || service.as_caller(&call.1, |caller| api::decide(&snapshot.state, &call.0, caller))
         };
         let decide = async |snapshot: &Arc<Snapshot>| match needs {
@@ -342,7 +349,8 @@ impl Service {
         loop {
             let latest = self.shared.snapshot.load_full().unwrap_or_else(|| Arc::clone(&snapshot));
             if !Arc::ptr_eq(&latest, &snapshot) {
-                (decision, snapshot) = (turns::run_in(Arc::clone(&turn), job(&latest)).await?, latest);
+                decision = turns::run_in(Arc::clone(&turn), job(&latest)).await?;
+                snapshot = latest;
             }
             if decision.records.is_empty() || self.write(&snapshot, &decision.records).await? {
                 return Ok(decision.response);
@@ -352,7 +360,8 @@ impl Service {
     }
 
     fn as_caller<T>(&self, requester: &Requester, work: impl FnOnce(&Caller<'_>) -> T) -> T {
-        let (sources, image) = (&self.monitor.sources, self.monitor.sources.image());
+        let sources = &self.monitor.sources;
+        let image = self.monitor.sources.image();
         let memory_max = {
             let mut cached = self.memory_max.lock().unwrap_or_else(PoisonError::into_inner);
             if cached.0.as_ptr() != Arc::as_ptr(&image) {
@@ -363,7 +372,8 @@ impl Service {
             }
             cached.1
         };
-        let (config, user) = (&sources.config.authorizer, Arc::clone(&requester.user));
+        let config = &sources.config.authorizer;
+        let user = Arc::clone(&requester.user);
         let requester = authorizer::Requester { user: &requester.user, address: requester.address };
         let is_allowed = |operation, resource_type, name: &str| {
             !config.is_enabled
@@ -392,7 +402,8 @@ impl Service {
 
     /// Returns the client for long polls, and that for everything else.
     async fn clients(&self) -> anyhow::Result<[Client; 2]> {
-        let (sources, mut cached) = (&self.monitor.sources, self.clients.lock().await);
+        let sources = &self.monitor.sources;
+        let mut cached = self.clients.lock().await;
         let route = sources.route();
         if let Some((_, clients)) = cached.as_ref().filter(|(known, _)| *known == route) {
             return Ok(clients.clone());

@@ -157,7 +157,8 @@ impl Service {
 
 impl Call<'_> {
     async fn route(&mut self) -> Result<Response, ApiError> {
-        let (head, cluster_id) = (&self.request.head, &self.service.monitor.sources.cluster_id);
+        let head = &self.request.head;
+        let cluster_id = &self.service.monitor.sources.cluster_id;
         let segments: Vec<_> = head.uri.path().trim_matches('/').split_terminator('/').take(8).collect();
         let cluster = || json!({ "kind": "KafkaCluster", "cluster_id": cluster_id });
         let value = match (head.method.as_str(), &*segments) {
@@ -212,7 +213,8 @@ impl Call<'_> {
 
     /// Returns the registry with the rights of the request's user.
     fn registry(&self) -> Registry {
-        let (registry, requester) = (Arc::clone(&self.service.registry), self.request.requester.clone());
+        let registry = Arc::clone(&self.service.registry);
+        let requester = self.request.requester.clone();
         Registry::new(move |request| registry.call(request, requester.clone()))
     }
 

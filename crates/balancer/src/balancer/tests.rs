@@ -61,7 +61,8 @@ impl Cluster {
     }
 
     fn step(&mut self) -> Requests {
-        let (image, now) = (self.controller.image().clone(), self.controller.now.mono);
+        let image = self.controller.image().clone();
+        let now = self.controller.now.mono;
         let layers = ConfigLayers::new(
             Arc::new(StaticConfig::from_properties(PROPERTIES).unwrap()),
             &image.configs,
@@ -113,7 +114,8 @@ impl Cluster {
             else {
                 continue;
             };
-            let (leader_epoch, partition_epoch) = (state.leader_epoch.0, state.partition_epoch);
+            let leader_epoch = state.leader_epoch.0;
+            let partition_epoch = state.partition_epoch;
             let data = PartitionData {
                 partition_index: *index,
                 leader_epoch,

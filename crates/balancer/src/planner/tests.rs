@@ -5,7 +5,8 @@ use super::*;
 /// Parses brokers such as `1 2@rack !3`, where `!` marks a cordoned broker.
 fn brokers(text: &str) -> Vec<BrokerInfo> {
     let info = |item: &str| {
-        let (is_cordoned, item) = (item.starts_with('!'), item.trim_start_matches('!'));
+        let is_cordoned = item.starts_with('!');
+        let item = item.trim_start_matches('!');
         let (id, rack) = item.split_once('@').map_or((item, None), |(id, rack)| (id, Some(rack.into())));
         BrokerInfo {
             id: BrokerId(id.parse().unwrap()),
@@ -47,7 +48,8 @@ fn after(topic: &[Move], moves: &[Move]) -> Vec<Vec<i32>> {
 }
 
 fn counts(replicas: &[Vec<i32>]) -> (BTreeMap<i32, usize>, BTreeMap<i32, usize>) {
-    let (mut all, mut first) = (BTreeMap::new(), BTreeMap::new());
+    let mut all = BTreeMap::new();
+    let mut first = BTreeMap::new();
     for list in replicas {
         assert_eq!(list.iter().collect::<BTreeSet<_>>().len(), list.len(), "{list:?}");
         *first.entry(list[0]).or_default() += 1;
@@ -125,7 +127,8 @@ fn drain_fails_without_enough_brokers() {
 
 #[test]
 fn drain_deletes_replica_only_if_allowed_and_no_broker_can_take_it() {
-    let (brokers, topic) = (brokers("1 2 3"), topic("3,1,2 3,1"));
+    let brokers = brokers("1 2 3");
+    let topic = topic("3,1,2 3,1");
     assert!(drain(BrokerId(3), &brokers, topic.clone(), Some(3)).is_err());
     let moves = drain(BrokerId(3), &brokers, topic.clone(), Some(2)).unwrap();
     assert_eq!(after(&topic, &moves), [[1, 2], [2, 1]]);
@@ -134,7 +137,8 @@ fn drain_deletes_replica_only_if_allowed_and_no_broker_can_take_it() {
 #[test]
 fn leaderships_pass_through_broker_in_between() {
     // Brokers 1 and 3 share no partition, and broker 2 differs from each by one.
-    let (brokers, topic) = (brokers("1 2 3"), topic("1,2 1,2 1 2,3 2,3 3"));
+    let brokers = brokers("1 2 3");
+    let topic = topic("1,2 1,2 1 2,3 2,3 3");
     let moves = rebalance(&brokers, topic.clone(), 0).unwrap();
     assert_eq!(counts(&after(&topic, &moves)).1, BTreeMap::from([(1, 2), (2, 2), (3, 2)]));
     assert_eq!(moves.iter().map(Move::copies).sum::<usize>(), 0);
@@ -142,7 +146,8 @@ fn leaderships_pass_through_broker_in_between() {
 
 #[test]
 fn new_broker_gets_share_of_every_topic() {
-    let (first, second) = (topic(&"1 ".repeat(20)), named_topic("b", "1 1 1 1"));
+    let first = topic(&"1 ".repeat(20));
+    let second = named_topic("b", "1 1 1 1");
     let moves = rebalance(&brokers("1 2"), [first, second].concat(), 0).unwrap();
     assert_eq!((moves.len(), moves.iter().filter(|it| &*it.partition.topic == "b").count()), (12, 2));
 }
@@ -168,7 +173,8 @@ impl Random {
 /// Returns up to 6 brokers in up to 3 racks, and up to 24 partitions that favor the brokers with low ids.
 fn random_cluster(seed: u64) -> (Vec<BrokerInfo>, Vec<Move>) {
     let mut random = Random(seed);
-    let (count, racks) = (2 + random.below(5), random.below(4));
+    let count = 2 + random.below(5);
+    let racks = random.below(4);
     let mut broker = |id| BrokerInfo {
         id: BrokerId(id),
         rack: (racks > 0).then(|| random.below(racks).to_string()),
@@ -272,7 +278,8 @@ fn deviation(brokers: &[BrokerInfo], partitions: &[Move], role: Role, load: fn(&
 #[test]
 fn new_broker_gets_its_share_of_bytes_traffic_and_counts_and_the_plan_is_final() {
     for seed in 0..200 {
-        let (mut random, brokers) = (Random(seed), brokers("1 2 3 4"));
+        let mut random = Random(seed);
+        let brokers = brokers("1 2 3 4");
         let mut busy = topic(&"1,2,3 2,3,1 3,1,2 ".repeat(8 + random.below(8)));
         for step in &mut busy {
             step.size = (20 + random.below(60) as u64) * MIB;
@@ -300,7 +307,8 @@ fn new_broker_gets_its_share_of_bytes_traffic_and_counts_and_the_plan_is_final()
 
 #[test]
 fn equal_counts_with_unequal_bytes_are_evened_out() {
-    let (mut topic, brokers) = (topic("1 1 1 1 2 2 2 2"), brokers("1 2"));
+    let mut topic = topic("1 1 1 1 2 2 2 2");
+    let brokers = brokers("1 2");
     topic[..4].iter_mut().for_each(|step| step.size = 100 * MIB);
     let after = moved(&topic, &rebalance(&brokers, topic.clone(), 0).unwrap());
     assert_eq!(deviation(&brokers, &after, Role::Replica, |it| it.size), 0.0);
@@ -319,21 +327,24 @@ fn pinned_and_recently_moved_replicas_stay() {
 fn rebuild_replaces_only_dead_replicas_of_partitions_with_a_leader() {
     let mut topic = topic("1,2,3 3,1 3 3,2 1,2");
     topic.iter_mut().for_each(|step| step.isr.retain(|id| step.from.len() == 1 || id.0 != 3));
-    (topic[2].leader, topic[3].is_pinned) = (None, true);
+    topic[2].leader = None;
+    topic[3].is_pinned = true;
     let moves = rebuild(&[BrokerId(3)].into(), &brokers("1 2 !3 4"), topic.clone());
     assert_eq!(after(&topic, &moves), [vec![1, 2, 4], vec![4, 1], vec![3], vec![3, 2], vec![1, 2]]);
 }
 
 #[test]
 fn full_disk_sheds_what_is_needed_and_does_not_get_it_back() {
-    let (mut topic, mut brokers) = (topic("1 1 1 1"), brokers("1 2 3"));
+    let mut topic = topic("1 1 1 1");
+    let mut brokers = brokers("1 2 3");
     topic.iter_mut().zip([70, 9, 8, 3]).for_each(|(step, size)| step.size = size * MIB);
     for (broker, (total, used)) in brokers.iter_mut().zip([(100, 90), (100, 79), (1000, 0)]) {
         broker.disk = Disk { total: total * MIB, used: used * MIB };
     }
     let moves = shed(BrokerId(1), 10 * MIB, |_| true, &brokers, topic.clone());
     assert_eq!(after(&topic, &moves), [[1], [3], [1], [3]]);
-    (brokers[0].disk.used, brokers[2].disk.used) = (78 * MIB, 12 * MIB);
+    brokers[0].disk.used = 78 * MIB;
+    brokers[2].disk.used = 12 * MIB;
     let back = rebalance(&brokers, moved(&topic, &moves), 0).unwrap();
     assert!(back.iter().all(|step| step.added().all(|id| id.0 != 1)), "{back:?}");
 }

@@ -103,7 +103,8 @@ impl Weights {
     }
 
     fn project(&self, step: &Move, broker: BrokerId) -> Option<f64> {
-        let (weight, magnitude) = (self.of(step), Some(self.magnitude(step)).filter(|it| *it >= WEIGHT_MIN)?);
+        let weight = self.of(step);
+        let magnitude = Some(self.magnitude(step)).filter(|it| *it >= WEIGHT_MIN)?;
         self.loads.get(&broker).map(|load| (load[0] * weight[0] + load[1] * weight[1]) / magnitude)
     }
 }

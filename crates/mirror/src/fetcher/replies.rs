@@ -152,7 +152,8 @@ impl Fetcher {
         visit: impl Fn(&mut Partition, &T),
     ) {
         self.each_pass(members, |partition| {
-            let (topic, index) = (partition.assignment().topic.clone(), partition.assignment().id.partition);
+            let topic = partition.assignment().topic.clone();
+            let index = partition.assignment().id.partition;
             match results.get(&(&*topic, index)) {
                 Some(result) if code(result) == 0 => visit(partition, result),
                 Some(result) => partition.on_source_error(ErrorCode(code(result)), now),
@@ -184,11 +185,13 @@ impl Fetcher {
             .iter()
             .for_each(|(id, it)| *loads.entry(id.endpoint.id).or_default() += it.members.len());
         self.each_pass(members, |partition| {
-            let (name, index) = (partition.assignment().topic.clone(), partition.assignment().id.partition);
-            let (topic, found) = (topics.get(&*name), partitions.get(&(&*name, index)));
+            let name = partition.assignment().topic.clone();
+            let index = partition.assignment().id.partition;
+            let topic = topics.get(&*name);
+            let found = partitions.get(&(&*name, index));
             let leader = found.and_then(|found| {
-                let (endpoint, load) =
-                    (brokers.get(&found.leader_id)?.clone(), loads.entry(found.leader_id).or_default());
+                let endpoint = brokers.get(&found.leader_id)?.clone();
+                let load = loads.entry(found.leader_id).or_default();
                 *load += 1;
                 let stream = StreamId { endpoint, index: (*load % stream_count) as u8 };
                 Some(Leader { stream, epoch: LeaderEpoch(found.leader_epoch) })

@@ -97,7 +97,8 @@ impl Stream {
             forgotten_topics_data: forgotten.collect(),
             ..Default::default()
         };
-        (self.sent, self.is_busy) = (targets, true);
+        self.sent = targets;
+        self.is_busy = true;
         request
     }
 

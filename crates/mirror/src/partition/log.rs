@@ -74,8 +74,10 @@ impl Partition {
                 let is_ready = self.has_room();
                 match self.pending.pop_front_if(|_| is_ready) {
                     Some(chunk) => {
-                        (self.pending_size, batches) = (self.pending_size - chunk.bytes.len(), chunk.bytes);
-                        let (expected_end, skips_gap) = (position.log_end, chunk.skips_gap);
+                        self.pending_size = self.pending_size - chunk.bytes.len();
+                        batches = chunk.bytes;
+                        let expected_end = position.log_end;
+                        let skips_gap = chunk.skips_gap;
                         let action = MirrorAction::Append { expected_end, batches: Vec::new(), skips_gap };
                         (Running::Append(batches.len(), chunk.last), action)
                     }
@@ -84,7 +86,8 @@ impl Partition {
             }
         };
         self.running = Some(running);
-        let (partition, leader_epoch) = (self.assignment.id, self.assignment.leader_epoch);
+        let partition = self.assignment.id;
+        let leader_epoch = self.assignment.leader_epoch;
         Some(Operation { request: MirrorRequest { partition, leader_epoch, action }, batches })
     }
 
@@ -101,7 +104,9 @@ impl Partition {
                 self.uncommitted.push_back((position.log_end, size));
                 let excess = position.roll_count.saturating_sub(size / ROLL_SIZE_MIN);
                 self.retry_at = self.retry_at.max(now.mono + ROLL_PAUSE * excess as u32);
-                (self.last_batch, self.waiting_since, self.errors) = (Some(last), now.mono, None);
+                self.last_batch = Some(last);
+                self.waiting_since = now.mono;
+                self.errors = None;
             }
             Running::Describe => {
                 self.last_batch = position.last_batch;

@@ -93,7 +93,8 @@ impl Partition {
         let is_settled = self.position.is_some()
             && self.pending.is_empty()
             && !matches!(self.running, Some(Running::Append(..)));
-        let (may_begin, last_epoch) = (is_settled && self.is_active() && self.has_room(), self.last_epoch());
+        let may_begin = is_settled && self.is_active() && self.has_room();
+        let last_epoch = self.last_epoch();
         match &mut self.step {
             Step::Idle if may_begin && self.retry_at <= now => {
                 self.step = Step::Locating;
@@ -151,7 +152,8 @@ impl Partition {
     }
 
     pub fn on_lookup(&mut self, Lookup { cluster_id, topic_id, leader }: Lookup<'_>, now: Now) {
-        let (source, last_epoch) = (Arc::clone(&self.assignment.source), self.last_epoch());
+        let source = Arc::clone(&self.assignment.source);
+        let last_epoch = self.last_epoch();
         if cluster_id != source.cluster_id {
             let detail =
                 format!("the source is now the cluster {cluster_id} instead of {}", source.cluster_id);
@@ -211,8 +213,9 @@ impl Partition {
         if !(Offset::ZERO..OFFSET_MAX).contains(&start) {
             return self.on_source_failed(&format!("the source reports the log start offset {start}"), now);
         }
-        let (leader, end, is_empty) =
-            (leader.clone(), position.log_end, position.log_start == position.log_end);
+        let leader = leader.clone();
+        let end = position.log_end;
+        let is_empty = position.log_start == position.log_end;
         let is_new = end < self.first_offset() || (is_empty && self.last_epoch().is_none());
         if self
             .out_of_range
@@ -273,7 +276,8 @@ impl Partition {
             None if fetching.has_fetched => self.source_end.map(|(end, _)| end),
             None => None,
             Some((data, ErrorCode::NONE)) => {
-                (fetching.has_fetched, fetching.stable_end) = (true, Offset(data.last_stable_offset));
+                fetching.has_fetched = true;
+                fetching.stable_end = Offset(data.last_stable_offset);
                 self.source_start = self.source_start.max(Offset(data.log_start_offset));
                 if let Err((kind, detail)) = self.accept(data, now) {
                     self.fail(kind, &detail);
@@ -305,7 +309,8 @@ impl Partition {
     fn accept(&mut self, data: &PartitionData, now: Now) -> Result<(), Fault> {
         let mut bytes = data.records.clone().unwrap_or_default();
         self.check_overlap(&mut bytes, Offset(data.high_watermark))?;
-        let (end, is_empty) = (self.log_end(), self.position.is_some_and(|it| it.log_start == it.log_end));
+        let end = self.log_end();
+        let is_empty = self.position.is_some_and(|it| it.log_start == it.log_end);
         let mut is_first =
             is_empty && self.pending.is_empty() && !matches!(self.running, Some(Running::Append(..)));
         let age_ms = self.complete_at.map_or(0, |at| now.wall.0 - at.0);

@@ -82,7 +82,8 @@ pub(super) struct Progress {
 impl Shared {
     /// Records a failure, and logs the first of a series.
     pub fn fail(&self, partition: &TopicPartition, error: &anyhow::Error) {
-        let (mut progress, error) = (self.progress.borrow_mut(), format!("{error:#}"));
+        let mut progress = self.progress.borrow_mut();
+        let error = format!("{error:#}");
         if progress.failure.is_none() {
             tracing::info!(%partition, error, "failed to release delayed records; retrying");
         }
@@ -161,7 +162,8 @@ impl Task {
         let mut ranges = self.shared.range.subscribe();
         if is_known_empty(&*ranges.wait_for(Option::is_some).await?) {
             let mut progress = self.shared.progress.borrow_mut();
-            (progress.backlog, progress.failure) = (Some(Backlog::default()), None);
+            progress.backlog = Some(Backlog::default());
+            progress.failure = None;
         }
         let range = *ranges.wait_for(|range| range.is_some() && !is_known_empty(range)).await?;
         let (range, settings) = range.zip(self.shared.settings.get()).context("the task was stopped")?;
@@ -237,8 +239,8 @@ impl Task {
     async fn read(&self, attempt: &Attempt) -> anyhow::Result<Infallible> {
         let mut ranges = self.shared.range.subscribe();
         loop {
-            let (range, settings) =
-                (*ranges.borrow_and_update(), self.shared.settings.get().context("the task was stopped")?);
+            let range = *ranges.borrow_and_update();
+            let settings = self.shared.settings.get().context("the task was stopped")?;
             let (next, backlog) = {
                 let mut scheduler = attempt.scheduler.lock().await;
                 scheduler.set_settings(settings, self.now());
@@ -278,8 +280,8 @@ impl Task {
         let is_plain = complete_batches(data.records.as_deref().unwrap_or_default()).all(
             |(header, _)| matches!(header, AnyHeader::Current(it) if it.attributes.compression() == Ok(Compression::None)),
         );
-        let (mut scheduler, monitor) =
-            (Arc::clone(&attempt.scheduler).lock_owned().await, Arc::clone(&self.monitor));
+        let mut scheduler = Arc::clone(&attempt.scheduler).lock_owned().await;
+        let monitor = Arc::clone(&self.monitor);
         let mut read = move || scheduler.on_read(offset, &data, monitor.sources.host.now().wall);
         Ok(if is_plain { read()? } else { tokio::task::spawn_blocking(read).await?? })
     }
@@ -289,8 +291,8 @@ impl Task {
     async fn charge(&self, attempt: &Attempt, settings: &Settings) -> anyhow::Result<()> {
         let size = attempt.scheduler.lock().await.size() + attempt.release_size.get();
         let excess = size.saturating_sub(settings.cache_size_max + 4 * settings.block_size);
-        let (mut reserved, memory) =
-            (attempt.excess.borrow_mut(), self.monitor.sources.budgets.process_memory);
+        let mut reserved = attempt.excess.borrow_mut();
+        let memory = self.monitor.sources.budgets.process_memory;
         // The limit may be passed once, so that a record of any size is released.
         ensure!(
             excess <= reserved.amount() || reserved.budget().admits(0, memory.for_queues()),
@@ -341,22 +343,25 @@ impl Task {
             };
             self.shared.progress.borrow_mut().is_committing = true;
             attempt.has_released.notify_one();
-            let (count, is_refused, start) =
-                (release.due.len(), release.refused_count > 0, release.checkpoint.start);
+            let count = release.due.len();
+            let is_refused = release.refused_count > 0;
+            let start = release.checkpoint.start;
             attempt.release_size.set(release.size);
             self.commit(producer, release).await?;
             attempt.release_size.set(0);
             self.charge(attempt, &self.shared.settings.get().unwrap_or(*started_with)).await?;
             self.committed_start.send_replace(start);
             let mut progress = self.shared.progress.borrow_mut();
-            (progress.failure, progress.is_committing) = (None, false);
+            progress.failure = None;
+            progress.is_committing = false;
             progress.released_count += count as u64;
             progress.refused_at = is_refused.then(Instant::now).or(progress.refused_at);
         }
     }
 
     async fn commit(&self, producer: &mut TransactionalProducer, release: Release) -> anyhow::Result<()> {
-        let (name, now) = (&self.assignment.name, self.now());
+        let name = &self.assignment.name;
+        let now = self.now();
         let due =
             release.due.into_iter().map(|(index, copy)| record(&self.assignment.target, index, copy, now));
         let forwarded =
@@ -380,8 +385,10 @@ impl Task {
 
     /// Deletes the records before a committed checkpoint, once `ottla.delay.retention.ms` has passed.
     async fn delete(&self) {
-        let (sources, mut starts) = (&self.monitor.sources, self.committed_start.subscribe());
-        let (id, Assignment { name, leader_epoch, retention, .. }) = (self.id, self.assignment.clone());
+        let sources = &self.monitor.sources;
+        let mut starts = self.committed_start.subscribe();
+        let id = self.id;
+        let Assignment { name, leader_epoch, retention, .. } = self.assignment.clone();
         loop {
             let start = *starts.borrow_and_update();
             if start <= self.shared.range.borrow().map_or(Offset(0), |range| range.start) {

@@ -21,8 +21,10 @@ const ACLS_MAX: usize = 3_500;
 const MATCHES_MAX: usize = 200_000_000;
 
 pub(super) async fn synchronize(round: &mut Round<'_>, groups: &[String]) -> anyhow::Result<()> {
-    let (admin, all) = (round.local.admin(), AclFilter::default());
-    let (theirs, local) = (round.source.admin().describe_acls(&all).await?, admin.describe_acls(&all).await?);
+    let admin = round.local.admin();
+    let all = AclFilter::default();
+    let theirs = round.source.admin().describe_acls(&all).await?;
+    let local = admin.describe_acls(&all).await?;
     let created = round.settings.created_acls.clone();
     let own: Vec<_> = local.iter().filter(|acl| created.contains(&fingerprint(acl))).collect();
     // A group keeps its ACLs when it has no offsets for a while, or its topics are promoted.
@@ -31,8 +33,8 @@ pub(super) async fn synchronize(round: &mut Round<'_>, groups: &[String]) -> any
     let groups =
         groups.iter().chain(own_groups).filter(|id| *id != "*").map(|id| (ResourceType::GROUP, id.clone()));
     let topics = round.topics.iter().map(|topic| (ResourceType::TOPIC, topic.name.to_string()));
-    let (resources, principals): (Vec<_>, _) =
-        (topics.chain(groups).collect(), round.definition.principals.clone());
+    let resources: Vec<_> = topics.chain(groups).collect();
+    let principals = round.definition.principals.clone();
     ensure!(theirs.len().saturating_mul(resources.len()) <= MATCHES_MAX, "the source has too many");
     let narrowing = tokio::task::spawn_blocking(move || {
         let copies = resources.iter().flat_map(|resource| {
@@ -46,7 +48,8 @@ pub(super) async fn synchronize(round: &mut Round<'_>, groups: &[String]) -> any
         (copies.take(4 * ACLS_MAX).collect::<Vec<_>>(), resources)
     });
     let (wanted, resources) = narrowing.await?;
-    let (wanted_prints, local_prints) = (fingerprints(wanted.iter()), fingerprints(local.iter()));
+    let wanted_prints = fingerprints(wanted.iter());
+    let local_prints = fingerprints(local.iter());
     ensure!(wanted.len() < 4 * ACLS_MAX && wanted_prints.len() <= ACLS_MAX, "there are more than {ACLS_MAX}");
     let is_revoked = |acl: &&Acl| {
         !wanted_prints.contains(&fingerprint(acl)) && resources.iter().any(|resource| applies(acl, resource))

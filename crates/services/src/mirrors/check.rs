@@ -37,8 +37,10 @@ pub(super) async fn reach(mirror: &Mirror) -> anyhow::Result<()> {
 }
 
 pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyhow::Result<SourceCheck> {
-    let (source, definition) = (mirror.source_with_topics().await?, mirror.definition()?);
-    let (cluster, sources) = (source.cluster(), mirror.node.sources());
+    let source = mirror.source_with_topics().await?;
+    let definition = mirror.definition()?;
+    let cluster = source.cluster();
+    let sources = mirror.node.sources();
     let excluded = either(&selection.excluded_topics, &selection.promoted_topics);
     let matching = topics::matching(&source, [&selection.topics, &excluded]).await?;
     let count: usize = matching.iter().map(|topic| topic.partitions.len()).sum();
@@ -53,7 +55,8 @@ pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyho
         ..SourceCheck::default()
     };
     let SourceCheck { problems, notes, .. } = &mut report;
-    let (image, mut configs) = (sources.image(), topics::describe(&source, &matching, None).await?);
+    let image = sources.image();
+    let mut configs = topics::describe(&source, &matching, None).await?;
     let is_taken = |topic: &&Arc<Topic>| {
         image.topics.by_name(&topic.name).is_some()
             && image.configs.mirror_topics().get(&topic.name).is_none_or(|name| **name != *mirror.name)
@@ -103,7 +106,8 @@ pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyho
         notes.push(format!("these keys of the file have no effect: {}", definition.unused_keys.join(", ")));
     }
     check_access(mirror, &source, selection, &mut report).await?;
-    let (record_counts, sizes) = (record_counts(&source, &matching).await, sizes(&source).await);
+    let record_counts = record_counts(&source, &matching).await;
+    let sizes = sizes(&source).await;
     report.topics.extend(matching.iter().map(|topic| CheckedTopic {
         name: topic.name.to_string(),
         partition_count: topic.partitions.len(),
@@ -195,7 +199,8 @@ async fn record_counts(source: &Client, topics: &[Arc<Topic>]) -> BTreeMap<Arc<s
 
 /// Returns the size of one replica of each topic, if the user may describe the cluster.
 async fn sizes(source: &Client) -> Option<BTreeMap<Arc<str>, u64>> {
-    let (cluster, mut sizes) = (source.cluster(), BTreeMap::<_, u64>::new());
+    let cluster = source.cluster();
+    let mut sizes = BTreeMap::<_, u64>::new();
     for id in cluster.brokers.keys() {
         let dirs = source.admin().describe_log_dirs(*id).await.ok().filter(|dirs| !dirs.is_empty())?;
         for replica in dirs.into_iter().flat_map(|dir| dir.replicas).filter(|it| !it.is_future) {
@@ -235,7 +240,8 @@ pub(super) async fn ends(mirror: &Mirror, names: &[String]) -> anyhow::Result<Ve
 
 /// Returns the source's topic `name`. Errors: it has none, or not the one that the copy was made from.
 pub(super) fn source_topic(mirror: &Mirror, source: &Client, name: &str) -> anyhow::Result<Arc<Topic>> {
-    let (cluster, image) = (source.cluster(), mirror.node.sources().image());
+    let cluster = source.cluster();
+    let image = mirror.node.sources().image();
     let topic = cluster.topics.get(name).with_context(|| format!("the source has no topic {name}"))?;
     let copied =
         image.configs.get(&ConfigResource::topic(name)).and_then(|it| SourceId::parse(it.get(SOURCE)?));

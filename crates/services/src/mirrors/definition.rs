@@ -127,7 +127,8 @@ impl Definition {
         let ca_file = properties.text("mirror.schema.registry.ca.file");
         let registry = properties.text("mirror.schema.registry.url");
         let registry = registry.map(|url| Registry::at_url(&url, ca_file.as_deref().map(Path::new)));
-        let (api_timeout, unknown_topic_wait) = (super::API_TIMEOUT, Duration::ZERO);
+        let api_timeout = super::API_TIMEOUT;
+        let unknown_topic_wait = Duration::ZERO;
         let mut definition = Self {
             bootstrap: list.to_string(),
             addresses: list.addresses,

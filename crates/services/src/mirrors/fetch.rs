@@ -59,10 +59,12 @@ pub(super) async fn run(mirror: Rc<Mirror>) {
         jobs: Semaphore::new(JOBS_MAX),
         checks: Semaphore::new(CHECKS_MAX),
     };
-    let (mut assignments, mut definition) = (mirror.assignments.subscribe(), mirror.definition.subscribe());
+    let mut assignments = mirror.assignments.subscribe();
+    let mut definition = mirror.definition.subscribe();
     assignments.mark_changed();
-    let (mut fetcher, mut calls, mut failed) =
-        (Fetcher::new(&mirror.name), FuturesUnordered::new(), BTreeSet::new());
+    let mut fetcher = Fetcher::new(&mirror.name);
+    let mut calls = FuturesUnordered::new();
+    let mut failed = BTreeSet::new();
     let mut reports = interval(REPORT_INTERVAL);
     reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -100,9 +102,11 @@ pub(super) async fn run(mirror: Rc<Mirror>) {
 fn report(mirror: &Mirror, fetcher: &Fetcher, failed: &mut BTreeSet<PartitionId>, now: Now) {
     let known = std::mem::take(failed);
     let partitions = fetcher.statuses(now).map(|status: PartitionStatus| {
-        let (topic, partition) = (status.topic, status.id.partition);
+        let topic = status.topic;
+        let partition = status.id.partition;
         if let Some(failure) = status.failure.as_ref().filter(|_| failed.insert(status.id) && !known.contains(&status.id)) {
-            let (mirror, reason) = (&mirror.name, &failure.detail);
+            let mirror = &mirror.name;
+            let reason = &failure.detail;
             tracing::error!(mirror, %topic, partition, reason, "mirrored partition has failed; its records are kept");
         }
         let lag_ms = status.complete_at.map(|at| if status.is_caught_up { 0 } else { (now.wall.0 - at.0).max(0) });
@@ -120,7 +124,8 @@ fn report(mirror: &Mirror, fetcher: &Fetcher, failed: &mut BTreeSet<PartitionId>
     });
     let partitions: Arc<[_]> = partitions.collect();
     mirror.report(|progress| {
-        (progress.partitions, progress.fetched_bytes) = (partitions, fetcher.fetched_size());
+        progress.partitions = partitions;
+        progress.fetched_bytes = fetcher.fetched_size();
         progress.definition_error = mirror.definition.borrow().as_ref().err().cloned();
         progress.imports_schemas = mirror.definition().is_ok_and(|it| it.registry.is_some());
     });
@@ -128,7 +133,8 @@ fn report(mirror: &Mirror, fetcher: &Fetcher, failed: &mut BTreeSet<PartitionId>
 
 impl Host<'_> {
     async fn perform(&self, call: Call) -> Result<Reply, CallError> {
-        let (node, group) = (&self.mirror.node, || group_id(&self.mirror.name));
+        let node = &self.mirror.node;
+        let group = || group_id(&self.mirror.name);
         let result = match call {
             Call::Load(request) => node.call_coordinator(&group(), &request).await.map(Reply::Load),
             Call::Save(request) => node.call_coordinator(&group(), &request).await.map(Reply::Save),
@@ -162,7 +168,8 @@ impl Host<'_> {
         broker: Option<Endpoint>,
         request: &R,
     ) -> anyhow::Result<R::Response> {
-        let (definition, _turn) = (self.mirror.definition()?, self.checks.acquire().await?);
+        let definition = self.mirror.definition()?;
+        let _turn = self.checks.acquire().await?;
         let known = self.idle.borrow_mut().remove(&broker).filter(|connection| !connection.is_closed());
         let connection = match (known, &broker) {
             (Some(connection), _) => connection,
@@ -227,7 +234,8 @@ impl Host<'_> {
             true => prepare(),
             false => (self.jobs.acquire().await?, tokio::task::spawn_blocking(prepare).await?).1,
         };
-        let (sources, mut results) = (self.mirror.node.sources(), Vec::new());
+        let sources = self.mirror.node.sources();
+        let mut results = Vec::new();
         let image = sources.image();
         let mut by_shard = BTreeMap::<_, Vec<(usize, MirrorRequest)>>::new();
         for request in prepared {

@@ -61,7 +61,8 @@ pub(super) async fn synchronize(
     groups.retain(|group| !is_service_id(&group.id) && (1..=ID_SIZE_MAX).contains(&group.id.len()));
     let groups = select(groups, |group| &group.id, [&round.settings.groups, ""]).await?;
     let ends = local_ends(round).await?;
-    let (mut previous, mut related) = (std::mem::take(&mut written.0), Vec::new());
+    let mut previous = std::mem::take(&mut written.0);
+    let mut related = Vec::new();
     let outcomes = stream::iter(&groups).map(async |group| {
         let mut is_shared = false;
         let outcome =
@@ -77,7 +78,8 @@ pub(super) async fn synchronize(
     for (group, outcome, is_shared, is_active) in
         outcomes.buffer_unordered(CONCURRENCY).collect::<Vec<_>>().await
     {
-        let (id, mut kept) = (&group.id, previous.remove(&group.id));
+        let id = &group.id;
+        let mut kept = previous.remove(&group.id);
         let list = |ids: &mut Vec<String>| ids.extend((ids.len() < LISTED_MAX).then(|| id.clone()));
         if is_active {
             list(&mut round.report.active_groups);
@@ -111,7 +113,8 @@ async fn local_ends(round: &mut Round<'_>) -> anyhow::Result<Offsets> {
             .keys()
             .map(|index| (TopicPartition::new(topic.name.clone(), *index), OffsetSpec::Latest))
     });
-    let (partitions, mut ends) = (partitions.collect::<Vec<_>>(), Offsets::new());
+    let partitions = partitions.collect::<Vec<_>>();
+    let mut ends = Offsets::new();
     let mut failure = None;
     for (partition, result) in
         round.local.admin().list_offsets(&partitions, IsolationLevel::ReadUncommitted).await
@@ -140,7 +143,8 @@ async fn synchronize_group(
         let Some(end) = ends.get(partition).filter(|_| committed.offset >= Offset::ZERO) else {
             return false;
         };
-        (committed.offset, committed.leader_epoch) = (committed.offset.min(*end), LeaderEpoch::UNKNOWN);
+        committed.offset = committed.offset.min(*end);
+        committed.leader_epoch = LeaderEpoch::UNKNOWN;
         committed.metadata.take_if(|metadata| metadata.len() > METADATA_SIZE_MAX);
         true
     });
@@ -153,7 +157,8 @@ async fn synchronize_group(
             .map(|(partition, it): (&TopicPartition, _)| (partition.clone(), it.offset))
             .collect_map()
     };
-    let (local, count) = (read(&round.local, group).await?, wanted.len());
+    let local = read(&round.local, group).await?;
+    let count = wanted.len();
     *has_other_topics = local.keys().any(|partition| round.state_of(&partition.topic).is_none());
     let is_fresh =
         written.is_some_and(|(at, _)| extent == Extent::Changes && at.elapsed() < RENEWAL_INTERVAL);
@@ -177,7 +182,8 @@ async fn synchronize_group(
     known.extend(offsets(&wanted));
     known.retain(|partition, _| ends.contains_key(partition));
     let outcome = Outcome::Written(known, wanted.len() < count);
-    let (admin, id) = (round.local.admin(), &group.id);
+    let admin = round.local.admin();
+    let id = &group.id;
     let results = match is_share_group(group) {
         _ if wanted.is_empty() => return Ok(outcome),
         true => admin.alter_share_group_offsets(id, &offsets(&wanted).into_iter().collect::<Vec<_>>()).await,

@@ -24,7 +24,8 @@ const TOPICS_MAX: usize = 500;
 pub(super) async fn run(node: Rc<Node>) {
     let mut images = node.sources().images.clone();
     loop {
-        let (image, mut is_stopping) = (images.borrow_and_update().clone(), false);
+        let image = images.borrow_and_update().clone();
+        let mut is_stopping = false;
         for name in image.configs.mirrors().into_iter().filter(|_| node.is_synchronizer()) {
             let ended = end_promotions(&node, &image, name).await;
             is_stopping |= ended
@@ -44,7 +45,8 @@ async fn end_promotions(node: &Node, image: &MetadataImage, name: &str) -> anyho
     for topics in stopping.chunks(TOPICS_MAX) {
         let states = load_states(node, name, &promotion::partitions(topics)).await?;
         let Some(request) = promotion::end_request(topics, &states) else { continue };
-        let (client, mut ended) = (node.client().await?, Vec::new());
+        let client = node.client().await?;
+        let mut ended = Vec::new();
         for result in
             client.send_to_any(&request).await?.responses.into_iter().filter(|it| it.error_code == 0)
         {
@@ -72,7 +74,8 @@ pub(super) async fn load_states(
     name: &str,
     partitions: &[PartitionId],
 ) -> anyhow::Result<BTreeMap<PartitionId, (PartitionState, i64)>> {
-    let (group, mut states) = (group_id(name), BTreeMap::new());
+    let group = group_id(name);
+    let mut states = BTreeMap::new();
     for partitions in partitions.chunks(PARTITIONS_MAX) {
         let response = node.call_coordinator(&group, &state::load_request(&group, partitions)).await?;
         states.extend(

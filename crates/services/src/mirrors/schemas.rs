@@ -30,9 +30,10 @@ pub(super) async fn import(round: &Round<'_>, source: &Registry) -> anyhow::Resu
     );
     let local = Registry::of_cluster(&Cluster::new(round.local.with_own_connections()));
     // Records can still have the id of a version that was deleted softly.
-    let (all, live) = (list(source, "&deleted=true").await?, list(source, "").await?);
-    let (known, known_live) =
-        (list(&local, "&deleted=true&brief=true").await?, list(&local, "&brief=true").await?);
+    let all = list(source, "&deleted=true").await?;
+    let live = list(source, "").await?;
+    let known = list(&local, "&deleted=true&brief=true").await?;
+    let known_live = list(&local, "&brief=true").await?;
     if local.get::<Value>("/mode").await?["mode"] != "IMPORT" {
         // A promotion may have ended the mode since this round began.
         let settings = MirrorSettings::of(&round.mirror.node.sources().image().configs, &round.mirror.name);
@@ -78,7 +79,8 @@ pub(super) async fn import(round: &Round<'_>, source: &Registry) -> anyhow::Resu
 }
 
 async fn list(registry: &Registry, options: &str) -> anyhow::Result<Versions> {
-    let (mut versions, mut size) = (Versions::new(), 0);
+    let mut versions = Versions::new();
+    let mut size = 0;
     loop {
         let known_count = versions.len();
         let page: Vec<Entry> =

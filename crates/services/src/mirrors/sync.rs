@@ -127,8 +127,10 @@ pub(super) async fn synchronize(mirror: &Mirror, extent: Extent) -> MirrorSync {
 
 async fn begin(mirror: &Mirror) -> anyhow::Result<Round<'_>> {
     let source = mirror.source_with_topics().await.context("cannot reach the source")?;
-    let (local, image) = (with_brokers(mirror.node.client().await?).await?, mirror.node.sources().image());
-    let (cluster, mut topics) = (source.cluster(), Vec::new());
+    let local = with_brokers(mirror.node.client().await?).await?;
+    let image = mirror.node.sources().image();
+    let cluster = source.cluster();
+    let mut topics = Vec::new();
     let cluster_id = cluster.cluster_id.as_deref().unwrap_or_default();
     for (name, _) in image.configs.mirror_topics().iter().filter(|(_, it)| ***it == *mirror.name) {
         let configs = image.configs.get_or_empty(&ConfigResource::topic(name));
@@ -149,7 +151,8 @@ async fn begin(mirror: &Mirror) -> anyhow::Result<Round<'_>> {
     let foreign = failures.filter(|(_, kind)| matches!(kind, FailureKind::Replaced | FailureKind::Diverged));
     let foreign = foreign.filter_map(|(id, _)| Some(&image.topics.by_id(id.topic_id)?.name)).collect_set();
     topics.retain(|topic| !foreign.contains(&topic.name));
-    let (definition, settings) = (mirror.definition()?, MirrorSettings::of(&image.configs, &mirror.name));
+    let definition = mirror.definition()?;
+    let settings = MirrorSettings::of(&image.configs, &mirror.name);
     Ok(Round { mirror, definition, settings, image, source, local, topics, report: MirrorSync::default() })
 }
 
@@ -194,9 +197,11 @@ pub(super) async fn select<T: Send + 'static>(
 ) -> anyhow::Result<Vec<T>> {
     let compile =
         |text: &str| Pattern::new(text).map_err(|reason| anyhow!("`{text}` is no valid pattern: {reason}"));
-    let (pattern, excluded) = (compile(pattern)?, compile(excluded)?);
+    let pattern = compile(pattern)?;
+    let excluded = compile(excluded)?;
     let selecting = tokio::task::spawn_blocking(move || {
-        let (mut pattern, mut excluded) = (pattern.matcher(JOB_STEPS_MAX), excluded.matcher(JOB_STEPS_MAX));
+        let mut pattern = pattern.matcher(JOB_STEPS_MAX);
+        let mut excluded = excluded.matcher(JOB_STEPS_MAX);
         let mut is_finished = true;
         items.retain(|item| {
             let matches = pattern.matches(name(item)).and_then(|it| Ok(it && !excluded.matches(name(item))?));

@@ -108,8 +108,8 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
     let mut room = round.definition.partition_count_max.saturating_sub(count);
     let mut topics = round.topics.clone();
     topics.retain(|topic| round.state_of(&topic.name) == Some(MirrorState::Mirroring));
-    let (mirror, excluded) =
-        (&round.mirror.name, either(&round.settings.excluded_topics, &round.settings.promoted_topics));
+    let mirror = &round.mirror.name;
+    let excluded = either(&round.settings.excluded_topics, &round.settings.promoted_topics);
     let mut others = matching(&round.source, [&round.settings.topics, &excluded]).await?;
     others.retain(|topic| round.state_of(&topic.name).is_none());
     let limit = round.definition.partition_count_max;
@@ -148,7 +148,8 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
     let mut new = Vec::new();
     for topic in &topics {
         let configs = configs.remove(&*topic.name).unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
-        let (name, is_new) = (&topic.name, image.topics.by_name(&topic.name).is_none());
+        let name = &topic.name;
+        let is_new = image.topics.by_name(&topic.name).is_none();
         let result = match (wanted_configs(round, topic, configs, is_new), is_new) {
             (Ok(configs), true) => {
                 new.push((new_topic(round, topic, configs), topic.partitions.len()));
@@ -214,7 +215,8 @@ fn new_topic(round: &Round<'_>, topic: &Topic, configs: BTreeMap<String, String>
 async fn create(round: &mut Round<'_>, topics: Vec<(NewTopic, usize)>) -> anyhow::Result<()> {
     let mut rest = topics.into_iter().peekable();
     while rest.peek().is_some() {
-        let (mut group, mut size) = (Vec::new(), 0);
+        let mut group = Vec::new();
+        let mut size = 0;
         while let Some((topic, count)) = rest.next_if(|(_, count)| {
             group.is_empty() || (group.len() < TOPICS_MAX && size + count <= NEW_PARTITIONS_MAX)
         }) {
@@ -238,8 +240,8 @@ async fn update(
     wanted: BTreeMap<String, String>,
     has_new_partitions: bool,
 ) -> anyhow::Result<()> {
-    let (admin, known) =
-        (round.local.admin(), round.image.configs.get_or_empty(&image::ConfigResource::topic(&topic.name)));
+    let admin = round.local.admin();
+    let known = round.image.configs.get_or_empty(&image::ConfigResource::topic(&topic.name));
     if has_new_partitions {
         admin.create_partitions(&topic.name, topic.partition_count()).await?;
     }

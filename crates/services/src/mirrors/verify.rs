@@ -26,8 +26,12 @@ const RESPONSE_SIZE_MAX: usize = 128 << 20;
 const VERSIONS: (i16, i16) = (4, 12);
 
 pub(super) async fn verify(mirror: &Mirror, range: &VerifyRange) -> anyhow::Result<Verified> {
-    let (sources, name, started) = (mirror.node.sources(), &*range.topic, Instant::now());
-    let (source, local, image) = (mirror.source().await?, mirror.node.client().await?, sources.image());
+    let sources = mirror.node.sources();
+    let name = &*range.topic;
+    let started = Instant::now();
+    let source = mirror.source().await?;
+    let local = mirror.node.client().await?;
+    let image = sources.image();
     ensure!(
         image.configs.mirror_topics().get(name).is_some_and(|it| **it == *mirror.name),
         "it is not mirrored"
@@ -40,10 +44,10 @@ pub(super) async fn verify(mirror: &Mirror, range: &VerifyRange) -> anyhow::Resu
     check::source_topic(mirror, &source, name)?;
     let partition = TopicPartition::new(name, range.partition);
     // The source's end is read last, so it cannot be below the copy's.
-    let ((own_start, own_end), (their_start, their_end)) =
-        (bounds(&local, &partition).await?, bounds(&source, &partition).await?);
-    let (start, end) =
-        (Offset(range.offset).max(own_start).max(their_start), range.end.map_or(own_end, Offset));
+    let (own_start, own_end) = bounds(&local, &partition).await?;
+    let (their_start, their_end) = bounds(&source, &partition).await?;
+    let start = Offset(range.offset).max(own_start).max(their_start);
+    let end = range.end.map_or(own_end, Offset);
     let mut result = Verified { start: start.0, offset: start.0, end: end.0, ..Verified::default() };
     if their_end < end {
         result.difference = Some(format!("the copy ends at offset {end}, and the source at {their_end}"));
@@ -51,8 +55,10 @@ pub(super) async fn verify(mirror: &Mirror, range: &VerifyRange) -> anyhow::Resu
     if start >= end || result.difference.is_some() {
         return Ok(result);
     }
-    let (theirs, own) = (connect(&source, &partition).await?, connect(&local, &partition).await?);
-    let (rate, mut fetched_size) = (mirror.settings.borrow().bytes_per_second, 0);
+    let theirs = connect(&source, &partition).await?;
+    let own = connect(&local, &partition).await?;
+    let rate = mirror.settings.borrow().bytes_per_second;
+    let mut fetched_size = 0;
     let size = rate.map_or(FETCH_SIZE, |rate| rate.min(FETCH_SIZE));
     while result.offset < end.0
         && result.difference.is_none()
@@ -73,7 +79,8 @@ pub(super) async fn verify(mirror: &Mirror, range: &VerifyRange) -> anyhow::Resu
         result.equal_count += compared.equal_count;
         result.equal_bytes += compared.equal_size;
         result.compacted_count += compared.compacted_count;
-        (result.offset, result.difference) = (compared.end.0, compared.difference);
+        result.offset = compared.end.0;
+        result.difference = compared.difference;
         if let Some(rate) = rate {
             sleep_until(
                 started + Duration::from_secs_f64(fetched_size as f64 / rate as f64).min(2 * STEP_TIME),

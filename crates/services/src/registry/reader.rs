@@ -60,7 +60,8 @@ impl Service {
     /// Publishes a snapshot after each change of the topic, from the first refresh on.
     pub(super) async fn follow(&self) -> Infallible {
         let _ = self.shared.requested.subscribe().wait_for(|refresh| refresh.0 > 0).await.map(drop);
-        let (mut replay, mut failures) = (self.new_replay(None), Failures::default());
+        let mut replay = self.new_replay(None);
+        let mut failures = Failures::default();
         let mut was_lost = None;
         loop {
             let current = leadership(&self.monitor.sources.image());
@@ -85,7 +86,8 @@ impl Service {
                     let applying = tokio::task::spawn_blocking(move || (replay.apply(&data), replay));
                     let Ok((result, applied)) = applying.await else { return std::future::pending().await };
                     replay = applied;
-                    (replay.snapshot.leader_epoch, replay.responded_at) = (leader.2, Instant::now());
+                    replay.snapshot.leader_epoch = leader.2;
+                    replay.responded_at = Instant::now();
                     if replay.is_published || replay.snapshot.end >= high_watermark {
                         self.publish(&mut replay, &mut was_lost);
                     }
@@ -99,7 +101,8 @@ impl Service {
 
     /// Finishes the requested refreshes. Those that arrive during one share the next.
     pub(super) async fn serve_refreshes(&self) -> Infallible {
-        let (mut requested, mut failures) = (self.shared.requested.subscribe(), Failures::default());
+        let mut requested = self.shared.requested.subscribe();
+        let mut failures = Failures::default();
         loop {
             let finished = *self.shared.finished.borrow();
             let Ok(refresh) = requested.wait_for(|it| *it > finished).await.map(|it| *it) else { continue };
@@ -132,8 +135,8 @@ impl Service {
             .admin()
             .list_offset(&partition, OffsetSpec::Latest, IsolationLevel::ReadUncommitted)
             .await?;
-        let (end, epoch) =
-            (listed.offset.context("the leader returned no offset")?, epoch.max(listed.leader_epoch));
+        let end = listed.offset.context("the leader returned no offset")?;
+        let epoch = epoch.max(listed.leader_epoch);
         self.snapshot_with(|it| it.topic_id == Some(topic_id) && it.end >= end && it.leader_epoch >= epoch)
             .await;
         Ok(())
@@ -206,7 +209,8 @@ impl Service {
 
     /// `was_lost` is the state before the topic lost records, until they are back.
     fn publish(&self, replay: &mut Replay, was_lost: &mut Option<State>) {
-        let (new, old) = (&replay.snapshot, self.shared.snapshot.load_full());
+        let new = &replay.snapshot;
+        let old = self.shared.snapshot.load_full();
         let position = |it: &Snapshot| (it.topic_id, it.end, it.leader_epoch);
         let is_first = !std::mem::replace(&mut replay.is_published, true);
         if !is_first && old.as_deref().map(position) == Some(position(new)) {
@@ -230,7 +234,8 @@ impl Service {
         self.shared.snapshot.store(Some(Arc::new(new.clone())));
         self.published.send_replace(());
         let mut report = self.shared.lock_report();
-        (report.lost_count, report.skipped) = (lost_count, replay.skipped.clone());
+        report.lost_count = lost_count;
+        report.skipped = replay.skipped.clone();
     }
 
     /// Reports a failure that has lasted, and pauses after any.

@@ -224,8 +224,9 @@ impl Service {
         if records.len() > 1 && records.iter().map(|it| it.key.len()).sum::<usize>() > COMPRESSED_SIZE_MIN {
             options.compression = Compression::Lz4;
         }
-        let (mut batch, now, offset) =
-            (BatchBuilder::new(options), self.monitor.sources.host.now().wall, snapshot.end.to_string());
+        let mut batch = BatchBuilder::new(options);
+        let now = self.monitor.sources.host.now().wall;
+        let offset = snapshot.end.to_string();
         for (index, Record { key, value, user }) in records.iter().enumerate() {
             let headers = [(EXPECTED_OFFSET, if index == 0 { &*offset } else { "" }), (USER_HEADER, user)];
             let headers = headers.into_iter().filter(|(_, value)| !value.is_empty());
@@ -246,8 +247,8 @@ async fn new_producer(client: &Client, topic_id: TopicId) -> anyhow::Result<Prod
     };
     let response = client.send_to_any(&request).await?;
     ottla_client::ApiError::check(response.error_code, None)?;
-    let (producer_id, producer_epoch) =
-        (ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch));
+    let producer_id = ProducerId(response.producer_id);
+    let producer_epoch = ProducerEpoch(response.producer_epoch);
     Ok(Producer {
         topic_id,
         options: BatchOptions { producer_id, producer_epoch, base_sequence: 0, ..BatchOptions::default() },

@@ -72,11 +72,12 @@ impl Batches {
 
     /// Errors: the timestamp is invalid, or all records together exceed `size_max` bytes.
     pub fn add(&mut self, record: &Record, size_max: usize) -> Result<(), ApiError> {
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
         let by_key =
             || key.map_or(self.default_partition, |key| partition_for_key(key, self.partition_count));
-        let (partition, timestamp) =
-            (record.partition.unwrap_or_else(by_key), record.timestamp.unwrap_or(self.now));
+        let partition = record.partition.unwrap_or_else(by_key);
+        let timestamp = record.timestamp.unwrap_or(self.now);
         let headers: Vec<_> = record
             .headers
             .iter()
@@ -147,7 +148,8 @@ impl Call<'_> {
         batches: Vec<Batch>,
         deadline: Instant,
     ) -> Vec<(usize, Result<Delivered, ApiError>)> {
-        let (mut results, mut result) = (Vec::new(), Ok(PartitionProduceResponse::default()));
+        let mut results = Vec::new();
+        let mut result = Ok(PartitionProduceResponse::default());
         for Batch { bytes, records } in batches {
             while result.is_ok() {
                 match self.send(topic, index, &bytes).await {

@@ -151,8 +151,8 @@ impl Call<'_> {
                     .to_string()
             }
         });
-        let (offsets, [key_id, value_id]) =
-            (offsets.collect::<Vec<_>>().join(","), [0, 1].map(|it| json!(ids[it])));
+        let offsets = offsets.collect::<Vec<_>>().join(",");
+        let [key_id, value_id] = [0, 1].map(|it| json!(ids[it]));
         let body =
             format!(r#"{{"offsets":[{offsets}],"key_schema_id":{key_id},"value_schema_id":{value_id}}}"#);
         Ok(Response { status: status_of(&results), body })
@@ -163,7 +163,8 @@ impl Call<'_> {
         if self.request.media_type("content-type") != "application/json" {
             return Err(unsupported("application/json"));
         }
-        let (topic, bytes) = (self.topic(name).await?, self.request.body.clone());
+        let topic = self.topic(name).await?;
+        let bytes = self.request.body.clone();
         let own_name = name.to_owned();
         let (encodings, drafts) = self.run_job(move || parse_v3(&own_name, &bytes)).await?;
         let used: Vec<_> = drafts
@@ -231,9 +232,11 @@ impl Call<'_> {
         drafts: Vec<Draft>,
         size_max: usize,
     ) -> Result<Vec<(i32, Vec<Batch>)>, ApiError> {
-        let (now, topic) = (self.service.monitor.sources.host.now().wall, Arc::clone(topic));
+        let now = self.service.monitor.sources.host.now().wall;
+        let topic = Arc::clone(topic);
         let encoding = self.run_job(move || {
-            let (mut batches, mut fuel) = (Batches::new(&topic, now), Fuel::for_payloads(size_max));
+            let mut batches = Batches::new(&topic, now);
+            let mut fuel = Fuel::for_payloads(size_max);
             for (index, draft) in drafts.into_iter().enumerate() {
                 let added = draft
                     .encode(&topic, &encoders, &mut fuel)
@@ -351,9 +354,11 @@ impl Draft {
 }
 
 fn parse_v3(topic: &str, body: &[u8]) -> Result<(Vec<Encoding>, Vec<Draft>), ApiError> {
-    let (mut encodings, mut drafts) = (Vec::new(), Vec::new());
+    let mut encodings = Vec::new();
+    let mut drafts = Vec::new();
     for record in serde_json::Deserializer::from_slice(body).into_iter::<RecordV3>() {
-        let (record, mut fields) = (record.map_err(malformed)?, [None, None]);
+        let record = record.map_err(malformed)?;
+        let mut fields = [None, None];
         for (slot, (part, field)) in
             fields.iter_mut().zip([(Part::Key, record.key), (Part::Value, record.value)])
         {

@@ -55,7 +55,8 @@ impl Call<'_> {
     pub(super) async fn describe(&self, name: &str, path: &[&str]) -> Result<Value, ApiError> {
         self.topic(name).await?;
         self.client.refresh(&[name], AutoCreate::Forbidden).await.map_err(|error| from_client(&error))?;
-        let (topic, admin) = (self.topic(name).await?, self.client.admin());
+        let topic = self.topic(name).await?;
+        let admin = self.client.admin();
         let partitions = || topic.partitions.iter().map(partition_json).collect::<Value>();
         match path {
             [] => {
@@ -70,8 +71,8 @@ impl Call<'_> {
                 Ok(topic.partition(partition_index(&topic, index)?).map(partition_json).into())
             }
             ["partitions", index, "offsets"] => {
-                let (partition, mut offsets) =
-                    (TopicPartition::new(name, partition_index(&topic, index)?), json!({}));
+                let partition = TopicPartition::new(name, partition_index(&topic, index)?);
+                let mut offsets = json!({});
                 for (key, spec) in
                     [("beginning_offset", OffsetSpec::Earliest), ("end_offset", OffsetSpec::Latest)]
                 {
@@ -91,10 +92,8 @@ impl Call<'_> {
         let accepted = self.request.media_type("accept");
         let format =
             FORMATS.into_iter().find(|(name, _)| *name == accepted).map_or(Format::Binary, |it| it.1);
-        let (index, size) = (
-            partition_index(&*self.topic(name).await?, index)?,
-            max_bytes.unwrap_or(usize::MAX).min(FETCH_SIZE_MAX),
-        );
+        let index = partition_index(&*self.topic(name).await?, index)?;
+        let size = max_bytes.unwrap_or(usize::MAX).min(FETCH_SIZE_MAX);
         // The first batch is returned whole.
         self.service.memory.grow(self.reserved, 2 * FETCH_SIZE_MAX)?;
         let deadline = Instant::now() + Duration::from_millis(timeout).min(WAIT_MAX);
@@ -140,7 +139,8 @@ impl Call<'_> {
         offset: i64,
         size: usize,
     ) -> Result<bytes::Bytes, ApiError> {
-        let (topic, size) = (self.topic(name).await?, size as i32);
+        let topic = self.topic(name).await?;
+        let size = size as i32;
         let leader = self.client.leader(name, index).await.map_err(|error| from_client(&error))?;
 
         let fetch = TopicFetch::new(name, topic.id).partition(index, Offset(offset), size.max(64 << 10));
@@ -176,8 +176,12 @@ impl Page {
             self.field(part, record)
                 .map_err(|reason| format!("the {} at offset {}: {reason}", part.name(), record.offset))
         });
-        let (key, value, separator) = (key?, value?, if self.text.is_empty() { "" } else { "," });
-        let (topic, index, offset) = (&self.topic, self.index, record.offset);
+        let key = key?;
+        let value = value?;
+        let separator = if self.text.is_empty() { "" } else { "," };
+        let topic = &self.topic;
+        let index = self.index;
+        let offset = record.offset;
         self.text += &format!(
             r#"{separator}{{"topic":"{topic}","key":{key},"value":{value},"partition":{index},"offset":{offset}}}"#
         );
