@@ -35,7 +35,8 @@ async fn load(session: &Session, params: &ListParams) -> Result<Model, HttpError
     params.reject_sort()?;
     let diagnosis = diagnose(&session.cluster).await?;
     session.findings.store(&diagnosis);
-    let (Diagnosis { health, mut findings }, subject) = (diagnosis, params.get("subject"));
+    let Diagnosis { health, mut findings } = diagnosis;
+    let subject = params.get("subject");
     findings.retain(|finding| subject.is_empty() || badges::subject_key(&finding.subject) == subject);
     findings.retain(|finding| params.matches(&finding.summary) || params.matches(&finding.kind));
     let total = findings.len();

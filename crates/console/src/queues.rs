@@ -132,7 +132,8 @@ async fn check_share_group(cluster: &Cluster, id: &str) -> Result<(), HttpError>
 async fn load(cluster: &Cluster, id: String) -> Result<Detail, HttpError> {
     check_share_group(cluster, &id).await?;
     let mut loaded = within(COORDINATOR_TIMEOUT, queues::load(cluster, std::slice::from_ref(&id))).await?;
-    let (mut queue, mut dead_letters) = (loaded.queues.pop().unwrap_or_default(), Vec::new());
+    let mut queue = loaded.queues.pop().unwrap_or_default();
+    let mut dead_letters = Vec::new();
     if queue.dead_letter_topic.is_some() && queue.dead != Some(0) {
         let read = async { DeadLetters::open(cluster.client(), &id).await?.read(DEAD_LETTERS_SHOWN).await };
         match within(COORDINATOR_TIMEOUT, read).await {
@@ -164,7 +165,8 @@ async fn set_dead_letter_topic(
     Query(GroupId { id }): Query<GroupId>,
     Json(DeadLetterTopic { topic }): Json<DeadLetterTopic>,
 ) -> Result<Json<Value>, HttpError> {
-    let (cluster, topic) = (&session.cluster, topic.trim());
+    let cluster = &session.cluster;
+    let topic = topic.trim();
     if !(1..=249).contains(&topic.len()) {
         return Err(HttpError::bad_request("the name of a topic has 1 to 249 characters"));
     }

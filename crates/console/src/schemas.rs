@@ -82,7 +82,9 @@ impl From<RegistryError> for HttpError {
 }
 
 async fn list(session: &Session, params: &ListParams) -> Result<Paged<Entry>, HttpError> {
-    let (registry, runtime, params) = (session.registry(), tokio::runtime::Handle::current(), params.clone());
+    let registry = session.registry();
+    let runtime = tokio::runtime::Handle::current();
+    let params = params.clone();
     // The list of all subjects may have megabytes to parse.
     crate::blocking::run(move || {
         let mut entries = runtime.block_on(registry.subjects(""))?;
@@ -115,7 +117,9 @@ async fn load(
 }
 
 async fn referrers(registry: &Registry, entry: &Entry) -> Result<BTreeSet<String>, RegistryError> {
-    let (mut pending, mut subjects, mut ids) = (vec![entry.clone()], BTreeSet::new(), BTreeSet::new());
+    let mut pending = vec![entry.clone()];
+    let mut subjects = BTreeSet::new();
+    let mut ids = BTreeSet::new();
     while let Some(Entry { subject, version, .. }) = pending.pop() {
         let subject = encode_segment(&subject);
         for id in
@@ -133,7 +137,8 @@ async fn referrers(registry: &Registry, entry: &Entry) -> Result<BTreeSet<String
 }
 
 async fn register(session: Session, Json(new): Json<NewSchema>) -> Result<Json<Value>, HttpError> {
-    let (registry, subject) = (session.registry(), new.subject.trim());
+    let registry = session.registry();
+    let subject = new.subject.trim();
     // The form has no references, so a new version keeps those of the latest.
     let latest = registry.version(subject, "latest").await.unwrap_or_default();
     let body =
@@ -148,8 +153,8 @@ async fn set_level(
 ) -> Result<Json<Value>, HttpError> {
     // Without a subject, this would be the global level.
     session.registry().version(&it.subject, "latest").await?;
-    let (path, body) =
-        (format!("/config/{}", encode_segment(&it.subject)), json!({ "compatibility": new.compatibility }));
+    let path = format!("/config/{}", encode_segment(&it.subject));
+    let body = json!({ "compatibility": new.compatibility });
     Ok(Json(session.registry().call("PUT", &path, &body).await?))
 }
 

@@ -44,7 +44,8 @@ pub(crate) fn write_metrics(monitor: &Monitor, out: &mut Writer) {
 
 pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
     let Ok(report) = report(monitor, viewer) else { return Vec::new() };
-    let (report, mut findings) = (report.unwrap_or_default(), Vec::from_iter(maintenance(monitor, viewer)));
+    let report = report.unwrap_or_default();
+    let mut findings = Vec::from_iter(maintenance(monitor, viewer));
     let mut warn = |kind, summary: &str, evidence, remedy| {
         findings.push(Finding::new(
             kind,
@@ -74,7 +75,8 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
         );
     }
     let stalled = report.moves.iter().filter(|it| it.stalled_seconds >= STALLED_SECONDS).map(|it| {
-        let (rest, time) = (bytes(it.size_bytes - it.copied_bytes), duration(it.stalled_seconds));
+        let rest = bytes(it.size_bytes - it.copied_bytes);
+        let time = duration(it.stalled_seconds);
         format!("{}-{} lacks {rest}, and has not come closer for {time}.", it.topic, it.partition)
     });
     let stalled: Vec<_> = stalled.collect();

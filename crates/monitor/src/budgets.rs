@@ -37,7 +37,8 @@ fn table(sources: &Sources) -> Vec<NamedBudget<'_>> {
 }
 
 fn finding(sources: &Sources, named: &NamedBudget<'_>) -> Finding {
-    let (&NamedBudget { name, budget, limit, key }, node) = (named, sources.config.node.id);
+    let &NamedBudget { name, budget, limit, key } = named;
+    let node = sources.config.node.id;
     let amount = |it: usize| if name.ends_with("_bytes") { format::bytes(it as u64) } else { it.to_string() };
     let mut evidence = vec![format!("{} of {} are in use.", amount(budget.used()), amount(limit))];
     let mut summary = format!("The budget `{name}` of node {node} is full");

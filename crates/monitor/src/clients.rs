@@ -79,7 +79,8 @@ impl Clients {
         query: &ClientsQuery,
     ) -> Result<Listing<ClientReport>, ErrorCode> {
         viewer.check_cluster(AclOperation::Describe)?;
-        let (filter, state) = (query.filter.to_lowercase(), self.lock());
+        let filter = query.filter.to_lowercase();
+        let state = self.lock();
         let mut matching = state.table.iter().filter(|client| {
             (query.includes_internal || !client.is_internal())
                 && (filter.is_empty() || client.contains(&filter))
@@ -141,7 +142,8 @@ impl Clients {
         if viewer.check_cluster(AclOperation::Describe).is_err() {
             return Vec::new();
         }
-        let (state, node) = (self.lock(), monitor.sources.config.node.id);
+        let state = self.lock();
+        let node = monitor.sources.config.node.id;
         let mut findings: Vec<Finding> = Vec::new();
         for finding in state.table.iter().filter_map(|client| throttling::finding(&client, node, viewer)) {
             // The table is sorted by client id, which is the subject.

@@ -96,7 +96,8 @@ impl<S: Clone + Default + Send> Clusters<S> {
     }
 
     fn cell(&self, user: Option<Impersonation>, route: Route) -> Arc<OnceCell<Cluster>> {
-        let (mut entries, now) = (self.entries(), Instant::now());
+        let mut entries = self.entries();
+        let now = Instant::now();
         let current = entries.remove(&user).filter(|it| it.route == route && now < it.created_at + LIFETIME);
         if entries.len() >= self.count_max
             && let Some((oldest, _)) = entries.iter().min_by_key(|(_, entry)| entry.used_at)

@@ -84,7 +84,8 @@ impl Counters {
     /// Updates the counters that [`Self::topics`] returns.
     pub async fn read_topics(&self, sources: &Sources) {
         let reads = sources.data_shards().map(async |index| {
-            let (slot, mut after) = (&self.slots[index], None);
+            let slot = &self.slots[index];
+            let mut after = None;
             loop {
                 let copy = move |shard: &Shard| shard.topic_metrics(after).take(PAGE_TOPICS).collect();
                 let store = |page: Vec<(TopicId, TopicCounters)>| {

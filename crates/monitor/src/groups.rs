@@ -81,13 +81,15 @@ impl Groups {
         shards: Vec<collection::ShardGroups>,
         previous: Option<Arc<Sample>>,
     ) -> Option<Vec<Group>> {
-        let (sources, image) = (&monitor.sources, monitor.sources.image());
+        let sources = &monitor.sources;
+        let image = monitor.sources.image();
         let (mut groups, partitions, share_partitions) = blocking({
             let image = Arc::clone(&image);
             move || {
                 let groups =
                     collection::merge(shards, previous.as_ref().map_or(&[], |it| &it.groups), &image);
-                let (partitions, keys) = (group::partitions_of(&groups), share_states::keys(&groups, &image));
+                let partitions = group::partitions_of(&groups);
+                let keys = share_states::keys(&groups, &image);
                 (groups, partitions, keys)
             }
         })
@@ -103,7 +105,8 @@ impl Groups {
         })
         .await?;
         let found = self.leaders.ranges(sources, &image, &lookups).await;
-        let (now, interval) = (sources.host.now().wall.0, sources.config.monitor.interval);
+        let now = sources.host.now().wall.0;
+        let interval = sources.config.monitor.interval;
         blocking(move || {
             group::apply_lookups(&mut groups, &lookups, &found);
             let limits = history::Limits::new(interval, groups.len());

@@ -44,7 +44,8 @@ pub struct Value {
 impl Line {
     /// Records `event`, at the current time.
     pub fn of(event: &Event<'_>) -> Self {
-        let (level, target) = (*event.metadata().level(), event.metadata().target());
+        let level = *event.metadata().level();
+        let target = event.metadata().target();
         let mut line = Self {
             at: Timestamp::now(),
             level,

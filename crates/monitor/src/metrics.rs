@@ -51,7 +51,8 @@ pub async fn scrape_node(monitor: Arc<Monitor>) -> impl FnOnce() -> Vec<String> 
 pub(crate) fn query_scrape(monitor: &Arc<Monitor>, viewer: &Viewer<'_>) -> Result<Vec<String>, ErrorCode> {
     viewer.check_cluster(AclOperation::ClusterAction)?;
     // `Handle::block_on` would panic if the runtime shuts down meanwhile.
-    let ((sender, result), reading) = (oneshot::channel(), scrape_node(Arc::clone(monitor)));
+    let (sender, result) = oneshot::channel();
+    let reading = scrape_node(Arc::clone(monitor));
     tokio::spawn(async move { drop(sender.send(tokio::time::timeout(READ_TIMEOUT, reading).await)) });
     let render = result.blocking_recv().ok().and_then(Result::ok).ok_or(ErrorCode::REQUEST_TIMED_OUT)?;
     Ok(render())

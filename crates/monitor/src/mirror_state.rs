@@ -65,7 +65,8 @@ impl MirrorState {
         viewer: &Viewer<'_>,
         query: SourceQuery,
     ) -> impl Future<Output = Result<Result<SourceReply, String>, ErrorCode>> + use<> {
-        let (allowed, calls) = (viewer.check_cluster(AclOperation::Alter), lock(&self.calls).clone());
+        let allowed = viewer.check_cluster(AclOperation::Alter);
+        let calls = lock(&self.calls).clone();
         async move {
             allowed?;
             let file = format!("{}.properties", query.name);
@@ -85,10 +86,8 @@ impl MirrorState {
         viewer.check_cluster(AclOperation::Describe)?;
         let configs = &viewer.image.configs;
         let report = |name: &str| {
-            let (settings, mut progress) = (
-                MirrorSettings::of(configs, name),
-                lock(&self.progress).get(name).cloned().unwrap_or_default(),
-            );
+            let settings = MirrorSettings::of(configs, name);
+            let mut progress = lock(&self.progress).get(name).cloned().unwrap_or_default();
             if !viewer.sees_all() {
                 progress.partitions =
                     progress.partitions.iter().filter(|it| viewer.sees_topic(&it.topic)).cloned().collect();
@@ -162,7 +161,8 @@ impl MirrorState {
     }
 
     pub fn findings(&self, monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
-        let (node, mut findings) = (monitor.sources.config.node.id, Vec::new());
+        let node = monitor.sources.config.node.id;
+        let mut findings = Vec::new();
         for MirrorReport { name, topics, progress, .. } in self.reports(viewer).unwrap_or_default() {
             let state =
                 |topic: &str| Some(&*topics[topics.binary_search_by(|it| (*it.name).cmp(topic)).ok()?].state);

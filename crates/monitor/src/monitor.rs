@@ -101,7 +101,8 @@ impl Monitor {
         let mut forwarded = JoinSet::new();
         while let Some(query) = queries.recv().await {
             let monitor = Arc::clone(self);
-            let (shard, request) = (query.shard, query.request);
+            let shard = query.shard;
+            let request = query.request;
             let responding = tokio::task::spawn_blocking(move || {
                 let result = match serde_json::from_slice(&query.body) {
                     Ok(inner) if !monitor.is_served(&inner, shard.0.into()) => {
@@ -119,7 +120,8 @@ impl Monitor {
                 ControlFlow::Break(frame) => self.sources.respond(NodeResponse { shard, request, frame }),
                 // The services have their own threads and limits, and may wait for other nodes.
                 ControlFlow::Continue((inner, NodeRequest { context, .. })) => {
-                    let (monitor, call) = (Arc::clone(self), self.forward(inner, &context));
+                    let monitor = Arc::clone(self);
+                    let call = self.forward(inner, &context);
                     forwarded.spawn(async move {
                         let to_json = call.await;
                         let encode = move || encode_frame(&context, &response_of(to_json()));
@@ -199,8 +201,8 @@ impl Monitor {
             AnyQuery::TieredTopics(query) => json(query, &partitions.tiered_topics(viewer)),
             AnyQuery::InternalTopics(query) => {
                 let exists = |name| viewer.image.topics.by_name(name).is_some();
-                let (has_consumer_offsets, has_transaction_state) =
-                    (exists(CONSUMER_OFFSETS), exists("__transaction_state"));
+                let has_consumer_offsets = exists(CONSUMER_OFFSETS);
+                let has_transaction_state = exists("__transaction_state");
                 json(query, &InternalTopics { has_consumer_offsets, has_transaction_state })
             }
             AnyQuery::TopicLoad(query) => json(query, &partitions.load(viewer, query)),

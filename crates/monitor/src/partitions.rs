@@ -43,7 +43,8 @@ struct Assignment {
 impl Partitions {
     /// Takes a sample of all data shards, and starts a measurement of each disk.
     pub async fn sample(&self, monitor: &Monitor) {
-        let (sources, started) = (&monitor.sources, Instant::now());
+        let sources = &monitor.sources;
+        let started = Instant::now();
         if sources.data_shards().is_empty() {
             return;
         }
@@ -66,11 +67,13 @@ impl Partitions {
     }
 
     async fn current_assignment(&self, sources: &Sources) -> Option<Assignment> {
-        let (image, cached) = (sources.image(), lock(&self.assignment).clone());
+        let image = sources.image();
+        let cached = lock(&self.assignment).clone();
         if let Some(cached) = cached.as_ref().filter(|it| Arc::ptr_eq(&it.image, &image)) {
             return Some(cached.clone());
         }
-        let (node, shard_count) = (sources.config.node.id, u16::try_from(sources.shard_count).ok()?);
+        let node = sources.config.node.id;
+        let shard_count = u16::try_from(sources.shard_count).ok()?;
         let update = move || {
             // The comparison skips what the images share, and most images differ only in their offset.
             let unchanged = cached.filter(|it| it.image.topics == image.topics).map(|it| it.shards);

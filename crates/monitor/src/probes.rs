@@ -70,7 +70,8 @@ pub fn safety_of_stop(
     quorum: Result<&QuorumState, &str>,
     may_name: &dyn Fn(&str) -> bool,
 ) -> Health {
-    let (sources, image) = (&monitor.sources, monitor.sources.image());
+    let sources = &monitor.sources;
+    let image = monitor.sources.image();
     let recovery = if node == sources.config.node.id { local_recovery(monitor) } else { None };
     let staleness = quorum.ok().and_then(|state| state.staleness(&image));
     let quorum = match quorum {
@@ -94,14 +95,16 @@ pub(crate) fn query_safe_to_stop(
     query: &SafeToStopQuery,
 ) -> Result<Health, ErrorCode> {
     viewer.check_cluster(AclOperation::Describe)?;
-    let (node, voters) = (BrokerId(query.node), monitor.sources.node_status().quorum.voters);
+    let node = BrokerId(query.node);
+    let voters = monitor.sources.node_status().quorum.voters;
     let cluster = &viewer.image.cluster;
     let is_registered = cluster.brokers.contains_key(&node) || cluster.controllers.contains_key(&node);
     if !is_registered && voters.iter().all(|voter| voter.id != node) {
         return Err(ErrorCode::BROKER_ID_NOT_REGISTERED);
     }
     // `Handle::block_on` would panic if the runtime shuts down meanwhile.
-    let ((sender, result), describing) = (oneshot::channel(), describe_quorum(&monitor.sources));
+    let (sender, result) = oneshot::channel();
+    let describing = describe_quorum(&monitor.sources);
     tokio::spawn(async move { drop(sender.send(describing.await)) });
     let quorum = result.blocking_recv().map_err(|_| ErrorCode::BROKER_NOT_AVAILABLE)?;
     Ok(safety_of_stop(monitor, node, quorum.as_ref().map_err(String::as_str), &|it| viewer.sees_topic(it)))

@@ -36,7 +36,8 @@ pub struct QueryReceiver<T = NodeRequest> {
 
 /// Creates an empty queue.
 pub fn channel<T>() -> (QuerySender<T>, QueryReceiver<T>) {
-    let ((to_small, small), (to_large, large)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+    let (to_small, small) = mpsc::unbounded_channel();
+    let (to_large, large) = mpsc::unbounded_channel();
     let lanes = [to_small, to_large].map(|sender| (sender, Arc::new(Semaphore::new(LANE_SIZE_MAX))));
     (QuerySender { lanes }, QueryReceiver { small, large })
 }

@@ -100,8 +100,9 @@ impl QueueState {
     }
 
     pub fn findings(&self, monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
-        let (in_flight, delays, now) =
-            (latest(&self.in_flight), latest(&self.delays), monitor.sources.host.now().wall.0);
+        let in_flight = latest(&self.in_flight);
+        let delays = latest(&self.delays);
+        let now = monitor.sources.host.now().wall.0;
         let dead_letters = in_flight
             .iter()
             .filter(|it| sees(viewer, it))
@@ -142,9 +143,10 @@ fn late_ms(partitions: &[DelayReport], now: i64) -> i64 {
 }
 
 fn blocked_dead_letters(report: &InFlightReport, image: &MetadataImage) -> Option<Finding> {
-    let (error, topic) =
-        (report.dead_letter_error.as_ref()?, image.configs.dead_letter_topic(&report.group)?);
-    let (group, topic) = (crate::groups::quote(&report.group), crate::groups::quote(topic));
+    let error = report.dead_letter_error.as_ref()?;
+    let topic = image.configs.dead_letter_topic(&report.group)?;
+    let group = crate::groups::quote(&report.group);
+    let topic = crate::groups::quote(topic);
     Some(Finding::new(
         "dead_letters_blocked",
         Severity::Warning,

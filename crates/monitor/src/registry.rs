@@ -30,7 +30,8 @@ fn is_topic_invalid(monitor: &Monitor, viewer: &Viewer<'_>) -> bool {
 }
 
 pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
-    let (report, mut findings) = (monitor.sources.host.registry_report(), Vec::new());
+    let report = monitor.sources.host.registry_report();
+    let mut findings = Vec::new();
     if viewer.check_cluster(AclOperation::Describe).is_err() {
         return findings;
     }

@@ -20,7 +20,8 @@ pub(crate) fn to_json(result: &impl Serialize, size_max: usize) -> Result<Vec<u8
 
 /// Collects the items of a result, and stops once their names alone are too large for [`to_json`].
 pub(crate) fn collect<T>(items: impl Iterator<Item = T>, name_size: impl Fn(&T) -> usize) -> Vec<T> {
-    let (mut collected, mut size) = (Vec::new(), 0);
+    let mut collected = Vec::new();
+    let mut size = 0;
     for item in items {
         size += name_size(&item);
         collected.push(item);

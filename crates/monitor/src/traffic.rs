@@ -122,7 +122,8 @@ fn sample(start: &Reading, end: &Reading, at: i64, shard_count: usize) -> Sample
     let latency = |api, time: fn(&ApiMetrics) -> &Histogram| {
         let [start, end] = [start, end].map(|it| it.total.requests.kinds.get(&RequestKind::of(api)));
         let recent = time(end?).since(start.map_or(&Histogram::default(), |start| time(start)));
-        let (p50_ms, p99_ms) = (recent.quantile_ms(0.5), recent.quantile_ms(0.99));
+        let p50_ms = recent.quantile_ms(0.5);
+        let p99_ms = recent.quantile_ms(0.99);
         (recent.count() > 0).then_some(Latency { p50_ms, p99_ms })
     };
     // The controller shard counts only on a node without data shards.

@@ -147,7 +147,8 @@ impl Cluster {
     /// and the states of brokers are then unknown. The result is `None` for Apache Kafka, which does not
     /// report it.
     pub async fn staleness(&self) -> Option<String> {
-        let (query, metadata) = (StalenessQuery {}, self.client.cluster());
+        let query = StalenessQuery {};
+        let metadata = self.client.cluster();
         let mut results: FuturesUnordered<_> =
             metadata.brokers.keys().map(|id| self.query(*id, &query)).collect();
         let mut deadline = Instant::now() + self.client.options().api_timeout.min(QUERY_TIMEOUT);
@@ -206,7 +207,8 @@ impl Cluster {
     /// FindCoordinator would then create the topic, which a `GET` must not cause.
     pub async fn lacks_internal_topic(&self, exists: fn(&InternalTopics) -> bool) -> bool {
         let query = InternalTopicsQuery {};
-        let (mut results, mut is_missing) = (FuturesUnordered::new(), false);
+        let mut results = FuturesUnordered::new();
+        let mut is_missing = false;
         for node in self.brokers().await.unwrap_or_default() {
             results.push(self.query(node, &query));
         }

@@ -107,7 +107,8 @@ fn deduplicate(results: Vec<(BrokerId, Vec<Finding>)>) -> Vec<Finding> {
             if *source == node {
                 same.push(finding);
             } else if same.iter().all(|other| other.severity < finding.severity) {
-                (*source, *same) = (node, vec![finding]);
+                *source = node;
+                *same = vec![finding];
             }
         }
     }
@@ -160,7 +161,8 @@ mod tests {
     use super::*;
 
     fn finding(kind: &str, severity: Severity, summary: &str) -> Finding {
-        let (kind, summary) = (kind.into(), summary.into());
+        let kind = kind.into();
+        let summary = summary.into();
         Finding {
             kind,
             severity,

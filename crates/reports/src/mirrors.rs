@@ -165,7 +165,8 @@ fn combine(reports: &[(i32, MirrorReport)]) -> Mirror {
             partitions,
         }
     });
-    let (first, synchronizer) = (&reports[0].1, reports.iter().find(|(_, it)| it.progress.sync.is_some()));
+    let first = &reports[0].1;
+    let synchronizer = reports.iter().find(|(_, it)| it.progress.sync.is_some());
     let errors = reports.iter().filter_map(|(node, it)| Some((*node, it.progress.definition_error.clone()?)));
     Mirror {
         name: first.name.clone(),

@@ -87,7 +87,8 @@ pub async fn load(cluster: &Cluster, ids: &[String]) -> Result<Queues, QueryErro
     let is_complete = reports.unavailable.is_empty();
     let (in_flight, delays): (Vec<_>, Vec<_>) =
         reports.results.into_iter().map(|(_, it)| (it.in_flight, it.delays)).unzip();
-    let (in_flight, delay_topics) = (in_flight.concat(), delay_topics(delays.concat(), is_complete));
+    let in_flight = in_flight.concat();
+    let delay_topics = delay_topics(delays.concat(), is_complete);
     let mut queues = Vec::new();
     for page in ids.chunks(16) {
         let load = async |id: &String| {
@@ -126,7 +127,8 @@ async fn total_lag(
     sample: &[PartitionLag],
 ) -> Option<u64> {
     let end_after_marker = |it: &PartitionLag| {
-        let (partition, end) = (TopicPartition::new(it.topic.as_str(), it.partition), it.end_offset?);
+        let partition = TopicPartition::new(it.topic.as_str(), it.partition);
+        let end = it.end_offset?;
         // More offsets may include aborted records, which the sample ignores and a share group may deliver.
         let is_marker = end.saturating_sub(it.offset?) == 1 && offsets.get(&partition)?.lag? == 1;
         is_marker.then_some((partition, Offset(end)))
@@ -156,13 +158,16 @@ impl Queue {
         let topics = offsets.keys().chain(assigned).map(|it| it.topic.to_string()).collect_set();
         let sum =
             |count: fn(&InFlightReport) -> u64| Some(in_flight?.iter().map(|it| count(it)).sum::<u64>());
-        let (acquired, backing_off, archiving) =
-            (sum(|it| it.acquired_count), sum(|it| it.backing_off_count), sum(|it| it.archiving_count));
+        let acquired = sum(|it| it.acquired_count);
+        let backing_off = sum(|it| it.backing_off_count);
+        let archiving = sum(|it| it.archiving_count);
         let report = cluster.query(described.coordinator, &GroupQuery { id: self.group.clone() }).await;
         let report = report.ok().flatten().unwrap_or_default();
         let lag = total_lag(cluster, offsets, &report.partitions).await;
         self.ready = (|| Some(lag?.saturating_sub(acquired? + backing_off? + archiving?)))();
-        (self.in_flight, self.backing_off, self.workers) = (acquired, backing_off, described.members.len());
+        self.in_flight = acquired;
+        self.backing_off = backing_off;
+        self.workers = described.members.len();
         let delayed = delay_topics.iter().filter(|it| topics.contains(&it.target));
         self.delayed = in_flight.and(delayed.map(|it| it.pending).sum());
         let failure = in_flight.into_iter().flatten().find_map(|it| it.dead_letter_error.as_ref());

@@ -81,8 +81,8 @@ impl Grant {
     pub(super) fn to_acls(&self) -> Result<Vec<Acl>, HttpError> {
         let permission = self.permission.as_deref().map_or(Ok(AclPermission::ALLOW), parse)?;
         let pattern_type = self.pattern_type.as_deref().map_or(Ok(PatternType::LITERAL), parse)?;
-        let (principal, host) =
-            (to_principal(&self.principal)?, to_host(self.host.as_deref().unwrap_or("*"))?);
+        let principal = to_principal(&self.principal)?;
+        let host = to_host(self.host.as_deref().unwrap_or("*"))?;
         let mut acls = Vec::new();
         for (resource_type, name, operations) in self.resources()? {
             let pattern_type =

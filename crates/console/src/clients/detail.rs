@@ -80,7 +80,8 @@ pub(super) async fn page(
 
 async fn load(session: &Session, query: &ClientQuery) -> Result<Clients, HttpError> {
     let all = session.cluster.query_all(query).await?;
-    let (mut clients, mut is_truncated) = (BTreeMap::new(), false);
+    let mut clients = BTreeMap::new();
+    let mut is_truncated = false;
     for (broker, listing) in all.results {
         is_truncated |= listing.total > listing.items.len();
         for ClientDetails { summary, connections, telemetry } in listing.items {

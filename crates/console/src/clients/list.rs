@@ -88,7 +88,8 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
     };
     let query = ClientsQuery { filter: params.filter.clone(), includes_internal: options.internal, limit };
     let all = session.cluster.query_all(&query).await?;
-    let (mut clients, mut total) = (BTreeMap::new(), 0);
+    let mut clients = BTreeMap::new();
+    let mut total = 0;
     for (_, listing) in all.results {
         total = listing.total.max(total);
         for client in listing.items {

@@ -62,7 +62,8 @@ impl Findings {
             }
             for section in sections(finding).filter(|_| finding.is_problem()) {
                 let (severity, count) = this.by_section.entry(section).or_insert((finding.severity, 0));
-                (*severity, *count) = (finding.severity.max(*severity), *count + 1);
+                *severity = finding.severity.max(*severity);
+                *count = *count + 1;
             }
         }
         this

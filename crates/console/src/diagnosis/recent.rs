@@ -57,7 +57,8 @@ impl RecentFindings {
             return;
         }
         // The task is detached, because it must outlive the request. The timeouts of its queries end it.
-        let (this, cluster) = (self.clone(), cluster.clone());
+        let this = self.clone();
+        let cluster = cluster.clone();
         tokio::spawn(async move {
             if let Ok(diagnosis) = diagnose(&cluster).await {
                 this.store(&diagnosis);
@@ -75,7 +76,8 @@ impl State {
 
 /// Keeps the user's findings recent. It is a middleware for `axum::middleware::from_fn`.
 pub(crate) async fn refresh(request: Request, next: Next) -> Response {
-    let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+    let path = request.uri().path();
+    let query = request.uri().query().unwrap_or_default();
     // The JSON API has no badges, but can sort by them. The other two pages store their own diagnosis.
     let needs_findings = request.method() == Method::GET
         && (!path.starts_with("/api/") || query.contains("sort="))

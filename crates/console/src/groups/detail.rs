@@ -66,7 +66,8 @@ pub(super) struct Member {
 pub(super) async fn load(cluster: &Cluster, id: &str, params: &ListParams) -> Result<Group, HttpError> {
     check_exists(cluster, id).await?;
     let mut described = within(COORDINATOR_TIMEOUT, cluster.admin().describe_group(id)).await?;
-    let (coordinator, query) = (described.coordinator, GroupQuery { id: id.to_owned() });
+    let coordinator = described.coordinator;
+    let query = GroupQuery { id: id.to_owned() };
     let (report, findings) =
         tokio::join!(cluster.query(coordinator, &query), cluster.query(coordinator, &FindingsQuery {}));
     let failure = report.as_ref().err().or(findings.as_ref().err());

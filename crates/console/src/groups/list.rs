@@ -51,7 +51,8 @@ pub(crate) async fn load(
             format!("only {} of its groups are sorted; use a filter", format::count(listing.items.len()));
         all.unavailable.push(Unavailable::new(node.0, reason));
     }
-    let (findings, params) = (session.findings.latest(), params.clone());
+    let findings = session.findings.latest();
+    let params = params.clone();
     let merge = move || -> Result<Groups, HttpError> {
         let total: usize = all.results.iter().map(|(_, listing)| listing.total).sum();
         let mut groups: Vec<_> = all.results.into_iter().flat_map(|(_, listing)| listing.items).collect();

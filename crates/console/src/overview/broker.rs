@@ -82,7 +82,8 @@ pub(super) async fn show(
     params: ListParams,
 ) -> Result<Markup, HttpError> {
     let broker = load(&session.cluster, id).await?;
-    let (report, node) = (&broker.report, broker.node.as_ref());
+    let report = &broker.report;
+    let node = broker.node.as_ref();
     let subtitle = html! {
         (state(report, node.is_some(), &session.findings.latest()))
         span {

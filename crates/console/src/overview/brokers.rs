@@ -117,7 +117,9 @@ pub(super) fn columns(findings: &Findings, is_restricted: bool) -> Table<'_, Row
 }
 
 pub(super) fn row(it: &Row, findings: &Findings, is_restricted: bool) -> Markup {
-    let (report, node, latest) = (&it.report, it.node.as_ref(), it.latest());
+    let report = &it.report;
+    let node = it.node.as_ref();
+    let latest = it.latest();
     html! {
         tr {
             td { (view::link(&format!("/brokers/{}", report.id), &format!("Broker {}", report.id))) }
@@ -162,7 +164,8 @@ async fn load(session: &Session, params: &ListParams) -> Result<Brokers, HttpErr
         cluster.quorum(),
         cluster.staleness(),
     );
-    let (is_restricted, mut unavailable) = (nodes.as_ref().is_err_and(is_forbidden), Vec::new());
+    let is_restricted = nodes.as_ref().is_err_and(is_forbidden);
+    let mut unavailable = Vec::new();
     let nodes = results(nodes, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect_map();
     let disks = results(disks, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect_map();
     unavailable.sort_by_key(|missing| missing.node);

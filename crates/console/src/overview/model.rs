@@ -49,7 +49,8 @@ pub(super) struct Overview {
 }
 
 pub(super) async fn load(session: &Session, params: &ListParams) -> Result<Overview, HttpError> {
-    let (cluster, first_groups) = (&session.cluster, params.first(GROUP_COUNT));
+    let cluster = &session.cluster;
+    let first_groups = params.first(GROUP_COUNT);
     let latest_events = EventsQuery { filter: String::new(), limit: EVENT_COUNT };
     let (report, diagnosis, groups, nodes, disks, history, events, quorum, balancer) = tokio::join!(
         cluster.query_any(&ClusterQuery {}),
@@ -62,7 +63,9 @@ pub(super) async fn load(session: &Session, params: &ListParams) -> Result<Overv
         cluster.quorum(),
         cluster.balancer(),
     );
-    let (report, mut diagnosis, groups) = (report?, diagnosis?, groups?);
+    let report = report?;
+    let mut diagnosis = diagnosis?;
+    let groups = groups?;
     session.findings.store(&diagnosis);
     // A broker that is down explains the other findings of its severity, so it precedes them.
     let is_cause = |it: &Finding| ["no_controller", "fenced_broker", "unreachable_node"].contains(&&*it.kind);

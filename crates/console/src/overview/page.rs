@@ -13,8 +13,8 @@ use crate::{HttpError, Session, diagnosis, groups};
 
 pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup, HttpError> {
     let overview = load(&session, &params).await?;
-    let (findings, Overview { cluster, nodes, disks, unavailable, .. }) =
-        (session.findings.latest(), &overview);
+    let findings = session.findings.latest();
+    let Overview { cluster, nodes, disks, unavailable, .. } = &overview;
     let rows = brokers::rows(&cluster.brokers, nodes, disks, overview.quorum.as_ref(), unavailable);
     let broker_table = brokers::columns(&findings, overview.is_restricted).parameter("sort_brokers").show(
         &params,

@@ -76,7 +76,8 @@ fn render(
     session: &Session,
     Detail { entry, versions, base, compatibility, referenced_by, topics }: &Detail,
 ) -> Markup {
-    let (url, query) = (url_of(&entry.subject), format!("?subject={}", view::encode(&entry.subject)));
+    let url = url_of(&entry.subject);
+    let query = format!("?subject={}", view::encode(&entry.subject));
     let end = (versions.partition_point(|it| *it < entry.version) + VERSION_COUNT_MAX / 2)
         .clamp(VERSION_COUNT_MAX.min(versions.len()), versions.len());
     let picker = html! {

@@ -118,7 +118,8 @@ pub(super) async fn load(
 }
 
 async fn subjects(cluster: &Cluster, topic: &str) -> Vec<String> {
-    let (registry, prefix) = (Registry::of_cluster(cluster), format!("{topic}-"));
+    let registry = Registry::of_cluster(cluster);
+    let prefix = format!("{topic}-");
     let entries = tokio::time::timeout(SUBJECTS_TIMEOUT, registry.subjects(&prefix)).await;
     let subjects = entries.into_iter().flatten().flatten().map(|entry| entry.subject);
     subjects.filter(|it| subject::topic_of(it) == Some(topic)).take(SUBJECT_COUNT_MAX).collect()

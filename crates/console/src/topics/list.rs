@@ -113,7 +113,8 @@ async fn load_page(
     }
     let is_sorted_by_usage = USAGE_COLUMNS.contains(&params.sort_column());
     let mut unavailable = if is_sorted_by_usage { add_usage(cluster, &mut all).await? } else { Vec::new() };
-    let (findings, params) = (session.findings.latest(), params.clone());
+    let findings = session.findings.latest();
+    let params = params.clone();
     let mut topics = blocking::run(move || columns(&findings).select(&params, all)).await??;
     if !is_sorted_by_usage {
         unavailable = add_usage(cluster, &mut topics.items).await?;

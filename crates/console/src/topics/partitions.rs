@@ -68,9 +68,11 @@ async fn load(
     // By index, only the logs of the page are needed.
     let is_by_index = matches!(params.get("sort"), "" | "partition");
     let range = if is_by_index { params.offset().min(total)..params.end().min(total) } else { 0..total };
-    let (mut items, mut unavailable) = (Vec::new(), Vec::new());
+    let mut items = Vec::new();
+    let mut unavailable = Vec::new();
     for partitions in topic.partitions[range].chunks(QUERY_REPLICAS_MAX) {
-        let (first_partition, limit) = (partitions[0].partition_index, partitions.len());
+        let first_partition = partitions[0].partition_index;
+        let limit = partitions.len();
         let reports =
             cluster.query_all(&ReplicasQuery { topic: name.to_owned(), first_partition, limit }).await?;
         let mut logs = BTreeMap::new();

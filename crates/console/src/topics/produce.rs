@@ -173,7 +173,8 @@ impl Encoding {
         let (Self::Schema, Some(text)) = (self, text.map(str::to_owned)) else {
             return self.decode(&what, text);
         };
-        let (registry, runtime) = (session.registry(), tokio::runtime::Handle::current());
+        let registry = session.registry();
+        let runtime = tokio::runtime::Handle::current();
         let entry = registry.version(&part.subject(topic), "latest").await?;
         // The slot also bounds the job that parses the schema.
         crate::blocking::run(move || {

@@ -126,13 +126,15 @@ pub(super) async fn abort(
 }
 
 async fn search(admin: &Admin, params: &ListParams, options: &Options) -> Result<Search, HttpError> {
-    let (mut partitions, mut partition_count) = (Vec::new(), 0);
+    let mut partitions = Vec::new();
+    let mut partition_count = 0;
     for topic in admin.list_topics().await?.iter().filter(|topic| params.matches(&topic.name)) {
         let led = topic.partitions.iter().filter(|partition| partition.leader.is_some());
         partitions.extend(led.map(|partition| TopicPartition::new(Arc::clone(&topic.name), partition.index)));
         partition_count += topic.partitions.len();
     }
-    let (mut open, mut checked_partition_count) = (Vec::new(), 0);
+    let mut open = Vec::new();
+    let mut checked_partition_count = 0;
     for batch in partitions.chunks(BATCH_PARTITIONS_MAX) {
         // A leader that does not respond would delay every further batch too.
         let Ok(described) = tokio::time::timeout(BATCH_TIMEOUT, admin.describe_producers(batch)).await else {

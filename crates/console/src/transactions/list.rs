@@ -101,7 +101,8 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
     let request = ListTransactionsRequest { state_filters, duration_filter: -1, ..Default::default() };
     let brokers = session.cluster.brokers().await?;
     let responses = join_all(brokers.iter().map(|broker| send(session, *broker, &request))).await;
-    let (mut listed, mut unavailable) = (Vec::new(), Vec::new());
+    let mut listed = Vec::new();
+    let mut unavailable = Vec::new();
     for (BrokerId(node), response) in brokers.into_iter().zip(responses) {
         let states = response.and_then(|response| match ErrorCode(response.error_code) {
             ErrorCode::NONE => Ok(response.transaction_states),
@@ -134,7 +135,8 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
         });
         all
     });
-    let (mut all, params) = (listing.await?, params.clone());
+    let mut all = listing.await?;
+    let params = params.clone();
     let needs_all = matches!(params.sort_column(), "started" | "partition_count");
     if needs_all {
         for transactions in all.chunks_mut(DESCRIBED_COUNT_MAX) {

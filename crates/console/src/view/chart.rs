@@ -117,7 +117,8 @@ impl Chart {
         let mut times: Vec<i64> = self.series.iter().flat_map(|series| series.1.keys().copied()).collect();
         times.sort_unstable();
         times.dedup();
-        let (start, end) = (times.first().copied().unwrap_or(0), times.last().copied().unwrap_or(0));
+        let start = times.first().copied().unwrap_or(0);
+        let end = times.last().copied().unwrap_or(0);
         // The tolerance keeps a history of slightly more than an hour from selecting the next span.
         let covers = |span: &i64| span + span / 20 >= end - start;
         let span = SPANS.iter().map(|span| span * 1000).find(covers).unwrap_or(24 * 3_600_000);
@@ -162,7 +163,8 @@ impl Axis {
     /// Returns the path of a line, and that of the area below it.
     fn paths(&self, points: &BTreeMap<i64, f64>, top: f64) -> (String, String) {
         let points: Vec<(i64, f64)> = points.iter().map(|(at, value)| (*at, *value)).collect();
-        let (mut line, mut area) = (String::new(), String::new());
+        let mut line = String::new();
+        let mut area = String::new();
         for run in points.chunk_by(|a, b| b.0 - a.0 <= self.gap) {
             let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
             let point =

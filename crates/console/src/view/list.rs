@@ -61,7 +61,8 @@ impl ListParams {
                 })
             }
         };
-        let (page, limit) = (number("page", 1, PAGE_MAX)?, number("limit", LIMIT_DEFAULT, LIMIT_MAX)?);
+        let page = number("page", 1, PAGE_MAX)?;
+        let limit = number("limit", LIMIT_DEFAULT, LIMIT_MAX)?;
         let filter = get("filter").unwrap_or_default().to_owned();
         if filter.len() > FILTER_SIZE_MAX {
             return Err(HttpError::bad_request(format!("`filter` has at most {FILTER_SIZE_MAX} bytes")));

@@ -135,7 +135,8 @@ impl Metrics {
 
 /// Returns the sorted attributes of a data point, or `None` if they exceed a limit.
 fn labels_of(point: Bytes) -> Result<Option<Box<[Label]>>, DecodeError> {
-    let (mut labels, mut fits) = (Vec::<Label>::new(), true);
+    let mut labels = Vec::<Label>::new();
+    let mut fits = true;
     for_each(point, ATTRIBUTES, |attribute| {
         let KeyValue { key, value } = KeyValue::decode(attribute)?;
         let AnyValue { string_value, int_value } = value.unwrap_or_default();
@@ -241,11 +242,14 @@ mod tests {
 
     #[test]
     fn mutated_messages_fail_or_stay_within_limits() {
-        let (example, mut random, mut valid_count) = (example(), Random::new(714), 0);
+        let example = example();
+        let mut random = Random::new(714);
+        let mut valid_count = 0;
         for _ in 0..20_000 {
             let mut bytes = example.clone();
             for _ in 0..=random.below(3) {
-                let (index, byte) = (random.below(bytes.len()), random.next_u64() as u8);
+                let index = random.below(bytes.len());
+                let byte = random.next_u64() as u8;
                 match random.below(4) {
                     0 => bytes.insert(index, byte),
                     1 => bytes.truncate(index + 1),

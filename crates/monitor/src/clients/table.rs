@@ -193,7 +193,8 @@ impl ClientTable {
         client.software = software.clone();
         let usage = &mut client.next.usage;
         if recent.throttle_time > usage.throttle_time {
-            (usage.throttle_time, client.throttled_by) = (recent.throttle_time, throttled_by);
+            usage.throttle_time = recent.throttle_time;
+            client.throttled_by = throttled_by;
         }
         *usage += Usage { throttle_time: Duration::ZERO, ..*recent };
         Some(&mut client.next)
@@ -220,7 +221,8 @@ impl ClientView<'_> {
 
     /// Returns `true` if a name of the client contains `text`, which is in lower case.
     pub fn contains(&self, text: &str) -> bool {
-        let (principal, host) = (self.key.principal(), self.key.host.to_string());
+        let principal = self.key.principal();
+        let host = self.key.host.to_string();
         [&*self.key.client_id, &principal, &host, &self.software().unwrap_or_default()]
             .iter()
             .any(|name| name.to_lowercase().contains(text))
@@ -228,7 +230,8 @@ impl ClientView<'_> {
 
     /// Returns the usage in the recent samples, and their total length.
     pub fn usage(&self) -> (Usage, Duration) {
-        let (mut total, mut elapsed) = (Usage::default(), Duration::ZERO);
+        let mut total = Usage::default();
+        let mut elapsed = Duration::ZERO;
         for (usage, interval) in self.client.window.iter().rev().zip(self.table.intervals.iter().rev()) {
             total += *usage;
             elapsed += *interval;
@@ -243,7 +246,8 @@ impl ClientView<'_> {
 
     /// Returns the type of the quota that has recently throttled the client, and the share of that time.
     pub fn throttling(&self) -> Option<(ClientQuotaType, f64)> {
-        let (quota_type, (usage, elapsed)) = (self.client.throttled_by?, self.usage());
+        let quota_type = self.client.throttled_by?;
+        let (usage, elapsed) = self.usage();
         let ratio = usage.throttle_time.div_duration_f64(elapsed).min(1.0);
         (ratio > 0.0).then_some((quota_type, ratio))
     }

@@ -48,7 +48,8 @@ pub(super) fn decode_all(
     size_max: usize,
     budget: &Budget,
 ) -> (Vec<(ClientKey, Instance)>, PushCounts) {
-    let (mut instances, started_at) = (Vec::new(), Instant::now());
+    let mut instances = Vec::new();
+    let started_at = Instant::now();
     let mut counts =
         PushCounts { dropped: queues.iter().map(|it| it.dropped_count).sum(), ..Default::default() };
     for push in queues.into_iter().flat_map(|queue| queue.pushes.into_values()) {
@@ -67,7 +68,8 @@ pub(super) fn decode_all(
             Ok(None) => counts.dropped += 1,
             Err(error) => {
                 counts.invalid += 1;
-                let (client_id, client) = (&*key.client_id, key.host);
+                let client_id = &*key.client_id;
+                let client = key.host;
                 tracing::debug!(client_id, %client, %error, "invalid client telemetry; discarding it");
             }
         }

@@ -22,7 +22,8 @@ pub(super) fn finding(client: &ClientView<'_>, node: BrokerId, viewer: &Viewer<'
         return None;
     }
     let quota = client.quota(viewer, quota_type)?;
-    let (ClientKey { client_id, host, .. }, key) = (client.key, quota_type.key());
+    let ClientKey { client_id, host, .. } = client.key;
+    let key = quota_type.key();
     let (usage, elapsed) = client.usage();
     let rate = |count: u64| count as f64 / elapsed.as_secs_f64();
     let observed = match quota_type {
@@ -32,7 +33,8 @@ pub(super) fn finding(client: &ClientView<'_>, node: BrokerId, viewer: &Viewer<'
             format!("sent {:.1} requests per second", rate(usage.request_count))
         }
     };
-    let (share, period) = (format::percent(ratio), format::duration(elapsed.as_secs_f64()));
+    let share = format::percent(ratio);
+    let period = format::duration(elapsed.as_secs_f64());
     // Names may contain control characters, and findings are printed to terminals.
     let principal = client.key.principal().escape_debug().to_string();
     let mut evidence = vec![

@@ -27,15 +27,18 @@ pub(super) async fn read_shards(sources: &Sources) -> Vec<ShardGroups> {
 }
 
 async fn read_shard(sources: &Sources, shard: usize) -> ShardGroups {
-    let (mut groups, mut next) = (Vec::<GroupSnapshot>::new(), Some(GroupPageCursor::default()));
-    let (mut page_count, mut busy) = (0, Duration::ZERO);
+    let mut groups = Vec::<GroupSnapshot>::new();
+    let mut next = Some(GroupPageCursor::default());
+    let mut page_count = 0;
+    let mut busy = Duration::ZERO;
     while let Some(cursor) = next {
         let page = sources.read_shard(shard, move |shard, now| {
             let started = Instant::now();
             (shard.group_page(cursor, now), started.elapsed())
         });
         let (page, elapsed) = tokio::time::timeout(SHARD_TIMEOUT, page).await.ok()??;
-        (page_count, busy) = (page_count + 1, busy + elapsed);
+        page_count = page_count + 1;
+        busy = busy + elapsed;
         for mut part in page.groups {
             match groups.last_mut().filter(|group| group.id == part.id) {
                 Some(group) => {

@@ -135,7 +135,8 @@ impl<'a> GroupView<'a> {
     /// Adds the next record of `partition` to a finding, with the commands that show it and skip it.
     fn with_next_record(&self, mut finding: Finding, partition: &Partition) -> Finding {
         let Some(offset) = partition.next_record() else { return finding };
-        let (topic, index) = (topic_word(partition), partition.index);
+        let topic = topic_word(partition);
+        let index = partition.index;
         finding.remedy += &format!(
             " `ottla consume {topic} --partition {index} --from {offset} --count 1` shows the record at which the \
              group waits."

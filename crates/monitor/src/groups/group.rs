@@ -48,7 +48,8 @@ pub(super) struct TotalLag {
 impl TotalLag {
     /// Returns the total at the time `now`. A partition without an offset does not count unless it is empty.
     pub fn of<'a>(partitions: impl IntoIterator<Item = &'a Partition>, now: i64) -> Self {
-        let (mut has_offset, mut has_uncounted) = (false, false);
+        let mut has_offset = false;
+        let mut has_uncounted = false;
         let counted = partitions.into_iter().filter(|it| {
             let is_counted = it.position != Position::None || it.lag().is_some();
             has_offset |= it.position != Position::None;
@@ -123,10 +124,12 @@ impl Group {
     pub fn advance(&mut self, now: i64, limits: Limits) {
         // During a rebalance a partition may have no owner, which must not end its stall.
         let is_rebalancing = !self.members.is_empty() && self.state != "Stable";
-        let (mut consumed, mut produced) = (0_u64, 0_u64);
+        let mut consumed = 0_u64;
+        let mut produced = 0_u64;
         for partition in &mut self.partitions {
             let step = partition.advance(now, is_rebalancing);
-            (consumed, produced) = (consumed.saturating_add(step.0), produced.saturating_add(step.1));
+            consumed = consumed.saturating_add(step.0);
+            produced = produced.saturating_add(step.1);
         }
         let total = TotalLag::of(&self.partitions, now);
         self.trend.add(now, total.records, consumed, produced);

@@ -137,7 +137,8 @@ impl Trend {
         block.produced = block.produced.saturating_add(produced);
         let Some(lag) = lag else { return };
         if block.sample_count == 0 {
-            (block.start, block.lag_min) = (last, lag);
+            block.start = last;
+            block.lag_min = lag;
         }
         block.lag_min = block.lag_min.min(lag);
         block.sample_count += 1;
@@ -147,7 +148,8 @@ impl Trend {
     /// Returns the rates over the current block and up to `complete_count` blocks before it.
     pub fn rates(&self, complete_count: usize) -> Option<Rates> {
         let blocks = || self.blocks.iter().rev().take(complete_count + 1).filter(|it| it.sample_count > 0);
-        let ((start_at, start_lag), (end_at, end_lag)) = (blocks().next_back()?.start, self.last?);
+        let (start_at, start_lag) = blocks().next_back()?.start;
+        let (end_at, end_lag) = self.last?;
         let seconds = Some((end_at - start_at) as f64 / 1e3).filter(|seconds| *seconds > 0.0)?;
         Some(Rates {
             lag: (end_lag as f64 - start_lag as f64) / seconds,

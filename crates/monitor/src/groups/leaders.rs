@@ -76,7 +76,8 @@ impl Groups {
                 .extend(partitions.map(|&(partition, offset)| (PartitionId { topic_id, partition }, offset)));
         }
         // `Handle::block_on` would panic if the runtime shuts down meanwhile.
-        let (monitor, image) = (Arc::clone(monitor), Arc::clone(&viewer.image));
+        let monitor = Arc::clone(monitor);
+        let image = Arc::clone(&viewer.image);
         let (sender, result) = oneshot::channel();
         tokio::spawn(async move {
             drop(sender.send(monitor.groups.leaders.local(&monitor.sources, &image, &requests).await));
@@ -145,7 +146,8 @@ impl Leaders {
             .enumerate()
             .map(|(shard, requests)| read_shard(sources, shard, requests))
             .collect();
-        let (mut results, mut lookups) = (vec![None; requests.len()], Vec::new());
+        let mut results = vec![None; requests.len()];
+        let mut lookups = Vec::new();
         for (index, range) in join_all(shards).await.into_iter().flatten() {
             lookups.extend(range.next_record.map(|lookup| (index, lookup)));
             results[index] = Some(LogRange {
@@ -173,7 +175,8 @@ impl Leaders {
     async fn run_lookups(&self, lookups: Vec<(usize, NextRecordLookup)>) -> Option<Vec<(usize, NextRecord)>> {
         let permit = Arc::clone(&self.disk_reads).acquire_owned().await.ok()?;
         blocking(move || {
-            let (_permit, deadline) = (permit, Instant::now() + LOOKUP_TIME_MAX);
+            let _permit = permit;
+            let deadline = Instant::now() + LOOKUP_TIME_MAX;
             let run = |(index, lookup): (usize, NextRecordLookup)| match lookup.run().ok()? {
                 log::NextRecord::At(offset, at) => {
                     Some((index, NextRecord::At { offset: offset.0, timestamp: at.0 }))

@@ -244,7 +244,8 @@ impl Partition {
         else {
             return (0, 0);
         };
-        let (position, lost_count) = (offset.saturating_add(completed_count.into()), self.lost_count());
+        let position = offset.saturating_add(completed_count.into());
+        let lost_count = self.lost_count();
         let count_if = |condition: bool, samples: u32| if condition { samples.saturating_add(1) } else { 0 };
         let progress = &mut self.progress;
         let (last_position, last_end) =
@@ -264,7 +265,9 @@ impl Partition {
         progress.target_samples = progress.target_samples.saturating_add(1);
         if lag == 0 || position >= progress.target_offset || range.end < progress.target_offset {
             progress.previous_target_samples = if lag == 0 { 0 } else { progress.target_samples };
-            (progress.target_offset, progress.target_lag, progress.target_samples) = (range.end, lag, 0);
+            progress.target_offset = range.end;
+            progress.target_lag = lag;
+            progress.target_samples = 0;
         }
         (distance(last_position, position), distance(last_end, range.end))
     }
@@ -294,7 +297,8 @@ impl Partition {
 
     /// Returns the cached lookup if it applies to the current offset and log.
     fn current_lookup(&self) -> Option<Lookup> {
-        let ((offset, range), lookup) = (self.first_unread()?, self.progress.lookup?);
+        let (offset, range) = self.first_unread()?;
+        let lookup = self.progress.lookup?;
         let has_changed = match lookup.timestamp {
             Some(_) => lookup.is_unstable && range.stable_end > Some(lookup.to),
             None => range.end > lookup.to,

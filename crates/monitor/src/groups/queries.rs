@@ -25,7 +25,8 @@ const READER_ID_SIZE_MAX: usize = 255;
 
 impl Groups {
     pub fn list(&self, viewer: &Viewer<'_>, query: &GroupsQuery) -> Listing<GroupSummary> {
-        let (sample, filter) = (self.latest(), query.filter.to_lowercase());
+        let sample = self.latest();
+        let filter = query.filter.to_lowercase();
         let groups = sample.iter().flat_map(|sample| sample.coordinated(&viewer.image));
         let groups = groups.filter(|group| filter.is_empty() || group.id.to_lowercase().contains(&filter));
         let select = |group| match &query.topic {
@@ -57,7 +58,8 @@ impl Groups {
             return None;
         }
         let mut partitions = visible_partitions(group, viewer);
-        let (summary, partition_count) = (summary(group, &partitions), partitions.len());
+        let summary = summary(group, &partitions);
+        let partition_count = partitions.len();
         if partition_count > PARTITIONS_MAX {
             partitions.sort_by_cached_key(|partition| Reverse(partition.lag()));
             partitions.truncate(PARTITIONS_MAX);

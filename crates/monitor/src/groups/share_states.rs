@@ -51,7 +51,8 @@ pub(super) async fn read(sources: &Sources, peers: &Peers, image: &MetadataImage
         if node == sources.config.node.id {
             return join_all(keys.iter().map(|(index, keys)| local(sources, *index, keys))).await.concat();
         }
-        let (mut keys, mut positions): (Vec<_>, _) = (keys.into_values().flatten().collect(), Vec::new());
+        let mut keys: Vec<_> = keys.into_values().flatten().collect();
+        let mut positions = Vec::new();
         keys.sort_unstable();
         for page in keys.chunks(PAGE_KEYS_MAX) {
             let exchange = async |connection: &Connection| {

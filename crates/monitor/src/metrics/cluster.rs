@@ -31,7 +31,8 @@ pub(crate) fn own_lines(monitor: &Monitor, viewer: &Viewer<'_>) -> Result<Lines,
 
 /// Queries all other unfenced brokers. The result is `None` for those that do not respond.
 pub(super) async fn query_others(monitor: &Monitor) -> Vec<Option<Lines>> {
-    let (image, own) = (monitor.sources.image(), monitor.sources.config.node.id);
+    let image = monitor.sources.image();
+    let own = monitor.sources.config.node.id;
     let brokers = image.cluster.brokers.iter().filter(|(id, broker)| **id != own && !broker.fenced);
     let others: Vec<BrokerId> = brokers.map(|(id, _)| *id).collect();
     if others.is_empty() {

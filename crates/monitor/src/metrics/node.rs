@@ -11,7 +11,8 @@ use crate::{Monitor, budgets, process};
 
 /// Adds the series of `now`. Quantiles and rates cover the time since `window_start`.
 pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_start: &Reading) {
-    let (status, roles) = (&now.control_plane.status, monitor.sources.config.node.roles);
+    let status = &now.control_plane.status;
+    let roles = monitor.sources.config.node.roles;
     let lag_ms = metadata_lag_ms(monitor, status);
     if roles.broker {
         out.add(Metric::BrokerState, &[], broker_state(status.state));
@@ -21,7 +22,8 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
         out.add(Metric::IsrExpands, &[], status.counters.isr_expands);
     }
     if roles.controller {
-        let (now, start) = (&now.control_plane, &window_start.control_plane);
+        let now = &now.control_plane;
+        let start = &window_start.control_plane;
         out.add(Metric::ActiveControllerCount, &[], u8::from(status.is_active_controller));
         out.add(Metric::MetadataErrorCount, &[], 0);
         out.add(Metric::LastAppliedRecordLagMs, &[], lag_ms);
@@ -58,7 +60,8 @@ fn metadata_lag_ms(monitor: &Monitor, status: &NodeStatus) -> u128 {
 }
 
 fn write_quorum(out: &mut Writer, now: &Reading, window_start: &Reading) {
-    let (quorum, channel) = (&now.control_plane.status.quorum, now.control_plane.raft_channel);
+    let quorum = &now.control_plane.status.quorum;
+    let channel = now.control_plane.raft_channel;
     out.add(Metric::RaftCurrentState, &[&quorum.role.name()], 1);
     out.add(Metric::RaftCurrentLeader, &[], quorum.leader.unwrap_or(BrokerId::NONE).0);
     out.add(Metric::RaftCurrentEpoch, &[], quorum.epoch.0);
@@ -66,7 +69,8 @@ fn write_quorum(out: &mut Writer, now: &Reading, window_start: &Reading) {
     out.add(Metric::RaftHighWatermark, &[], quorum.high_watermark.map_or(-1, |offset| offset.0));
     out.add(Metric::RaftLogEndOffset, &[], quorum.log_end_offset.0);
 
-    let (end, start) = (now.control_plane.status.counters, window_start.control_plane.status.counters);
+    let end = now.control_plane.status.counters;
+    let start = window_start.control_plane.status.counters;
     let seconds = now.at.since(window_start.at).as_secs_f64().max(0.001);
     let increase = |end: u64, start: u64| end.saturating_sub(start) as f64;
     let commits = increase(end.commits, start.commits).max(1.0);

@@ -38,7 +38,9 @@ pub fn metrics_reference() -> String {
             };
             let alias = row.alias().map(|alias| format!(", `{alias}`")).unwrap_or_default();
             let bean = if row.bean.is_empty() { String::new() } else { format!("`{}`", row.bean) };
-            let (name, labels, help) = (row.name, row.labels.join(", "), row.help);
+            let name = row.name;
+            let labels = row.labels.join(", ");
+            let help = row.help;
             let _ = writeln!(page, "| `{name}`{alias} | {kind} | {labels} | {help} | {bean} |");
         }
     }

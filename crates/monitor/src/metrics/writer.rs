@@ -116,7 +116,8 @@ impl Writer {
         let (row, Some(Family { lines, .. })) = self.family(metric, labels) else { return };
         debug_assert_eq!(row.kind, Kind::Histogram);
         for micros in BUCKET_MICROS {
-            let (bound, count) = (micros as f64 / 1e6, histogram.count_up_to(Duration::from_micros(micros)));
+            let bound = micros as f64 / 1e6;
+            let count = histogram.count_up_to(Duration::from_micros(micros));
             write_line(lines, row, "_bucket", labels, Some(("le", &bound)), &count);
         }
         write_line(lines, row, "_bucket", labels, Some(("le", &"+Inf")), &histogram.count());

@@ -48,12 +48,14 @@ impl Disks {
             if std::mem::replace(&mut lock(&shared).is_in_progress, true) {
                 continue;
             }
-            let (path, measurements) = (dir.path.clone(), Arc::clone(&shared));
+            let path = dir.path.clone();
+            let measurements = Arc::clone(&shared);
             let host = Arc::clone(host);
             let measure = move || {
                 let space = PosixDisk.space(&path).ok();
                 let mut measurements = lock(&measurements);
-                (measurements.is_in_progress, measurements.space) = (false, space);
+                measurements.is_in_progress = false;
+                measurements.space = space;
                 if let Some(DiskSpace { total, usable }) = space {
                     measurements.forecast.record(host.now().mono, total, usable);
                 }

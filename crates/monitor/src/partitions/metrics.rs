@@ -25,8 +25,11 @@ impl Partitions {
     /// Adds this node's series. O(partitions of the cluster).
     pub fn write_metrics(&self, monitor: &Monitor, out: &mut Writer) {
         let sources = &monitor.sources;
-        let (image, status, replicas) = (sources.image(), sources.node_status(), self.latest());
-        let (replication, now) = (Replication::new(sources, &image), sources.host.now().mono);
+        let image = sources.image();
+        let status = sources.node_status();
+        let replicas = self.latest();
+        let replication = Replication::new(sources, &image);
+        let now = sources.host.now().mono;
         if sources.config.node.roles.broker {
             write_assignments(sources, replication, &replicas, out);
             write_sample_totals(sources, &replicas, now, out);
@@ -53,7 +56,8 @@ fn holds_session(status: &NodeStatus, now: Monotonic) -> bool {
 
 /// Adds the series of each local replica, and the totals that follow from the image.
 fn write_assignments(sources: &Sources, replication: Replication<'_>, replicas: &Replicas, out: &mut Writer) {
-    let (node, wants_partitions) = (sources.config.node.id, out.wants(Metric::LogSize));
+    let node = sources.config.node.id;
+    let wants_partitions = out.wants(Metric::LogSize);
     let [mut assigned, mut led, mut under_replicated, mut under_min_isr, mut at_min_isr, mut reassigning] =
         [0_usize; 6];
     for topic in replication.image.topics.iter() {
@@ -109,7 +113,8 @@ fn write_replica(
 }
 
 fn write_sample_totals(sources: &Sources, replicas: &Replicas, now: Monotonic, out: &mut Writer) {
-    let (shards, logs) = (|| replicas.shards.iter(), || replicas.iter().map(|replica| &replica.log));
+    let shards = || replicas.shards.iter();
+    let logs = || replicas.iter().map(|replica| &replica.log);
     out.add(Metric::OfflineReplicaCount, &[], shards().map(|it| it.offline_count).sum::<usize>());
     out.add(Metric::ProducerIdCount, &[], logs().map(|log| u64::from(log.producer_count)).sum::<u64>());
     out.add(Metric::MaxLag, &[&FETCHER], logs().map(|log| log.follower_lag).max().unwrap_or(0));

@@ -67,8 +67,8 @@ impl Partitions {
         viewer: &Viewer<'_>,
         query: &TopicsQuery,
     ) -> Result<Listing<TopicSummary>, ErrorCode> {
-        let (replication, filter) =
-            (Replication::new(&monitor.sources, &viewer.image), query.filter.to_ascii_lowercase());
+        let replication = Replication::new(&monitor.sources, &viewer.image);
+        let filter = query.filter.to_ascii_lowercase();
         let matching = viewer.image.topics.iter().filter(|topic| {
             (query.includes_internal || !is_internal_topic(&topic.name))
                 && filter.len() <= topic.name.len()
@@ -202,7 +202,8 @@ fn broker(registration: &BrokerRegistration, shows_listeners: bool) -> BrokerRep
 fn retention(viewer: &Viewer<'_>, broker: &BrokerConfig, topic: &str) -> Option<Retention> {
     viewer.is_allowed(AclOperation::DescribeConfigs, ResourceType::Topic, topic).then(|| {
         let config = EffectiveTopicConfig::of_topic(topic, &viewer.image, broker).topic;
-        let (compacts, deletes) = (config.cleanup_policy.compact, config.cleanup_policy.delete);
+        let compacts = config.cleanup_policy.compact;
+        let deletes = config.cleanup_policy.delete;
         let limit = |value: i64| u64::try_from(value).ok().filter(|_| deletes && value < i64::MAX);
         Retention { compacts, deletes, ms: limit(config.retention_ms), bytes: limit(config.retention_bytes) }
     })
@@ -229,12 +230,14 @@ fn load(replicas: &Replicas, topic: &TopicImage) -> TopicLoad {
     };
     for (partition, replica) in replicas.of_topic(topic) {
         let [Some(newer), Some(older)] = replica.window_rates.map(|it| it.map(f64::from)) else { continue };
-        let (sustained, mean) = (newer.min(older), newer.midpoint(older));
+        let sustained = newer.min(older);
+        let mean = newer.midpoint(older);
         load.measured_count += 1;
         load.total_rate += mean;
         if sustained > load.busiest_rate {
-            (load.busiest_partition, load.busiest_rate, load.busiest_mean_rate) =
-                (partition, sustained, mean);
+            load.busiest_partition = partition;
+            load.busiest_rate = sustained;
+            load.busiest_mean_rate = mean;
         }
     }
     load

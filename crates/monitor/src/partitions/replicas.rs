@@ -173,10 +173,12 @@ impl ShardSample {
             (shard.log_manager_snapshot(), shard.remote_storage_snapshot(), now.mono)
         };
         let (log_manager, remote_storage, at) = previous.read(sources, shard, read).await?;
-        let (mut sample, image) = (previous.successor(ids, log_manager, at), sources.image());
+        let mut sample = previous.successor(ids, log_manager, at);
+        let image = sources.image();
         sample.remote_storage = remote_storage;
         while sample.replicas.len() < sample.ids.len() {
-            let (ids, first) = (Arc::clone(&sample.ids), sample.replicas.len());
+            let ids = Arc::clone(&sample.ids);
+            let first = sample.replicas.len();
             let (page, time) =
                 previous.read(sources, shard, move |shard, _| read_page(shard, &ids[first..])).await?;
             sample.page_time_max = sample.page_time_max.max(time);
@@ -326,7 +328,8 @@ mod tests {
     fn transaction_is_idle_until_it_gets_a_record_and_ages_until_it_ends() {
         let mut sample = ShardSample::default();
         let mut observe = |first_offset, last_sequence| {
-            let (producer_id, first_offset) = (ProducerId(7), Offset(first_offset));
+            let producer_id = ProducerId(7);
+            let first_offset = Offset(first_offset);
             let state = OpenTransaction { producer_id, first_offset, last_sequence };
             sample =
                 next(&sample, LogSnapshot { oldest_transaction: Some(state.into()), ..Default::default() });

@@ -12,7 +12,8 @@ use crate::sources::Sources;
 /// A partition without a leader does not count, because one lost partition would otherwise keep the brokers
 /// of all its replicas out of service. Neither does a replica that a reassignment is adding.
 pub fn catch_up(sources: &Sources) -> Health {
-    let (config, image) = (&sources.config, sources.image());
+    let config = &sources.config;
+    let image = sources.image();
     let node = config.node.id;
     let mut reasons = Vec::new();
     // An image from before the registration may still list the previous incarnation in the ISRs.

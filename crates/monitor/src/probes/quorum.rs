@@ -55,7 +55,9 @@ impl QuorumState {
 ///
 /// Errors: a message, if there is no active controller or it does not respond.
 pub fn describe_quorum(sources: &Sources) -> impl Future<Output = Result<QuorumState, String>> + use<> {
-    let (quorum, image, config) = (sources.node_status().quorum, sources.image(), &sources.config);
+    let quorum = sources.node_status().quorum;
+    let image = sources.image();
+    let config = &sources.config;
     // A single node has no thread for a controller listener, and needs no request.
     let is_alone = quorum.voters.iter().map(|voter| voter.id).eq([config.node.id])
         && image.cluster.brokers.keys().all(|id| *id == config.node.id);
@@ -96,7 +98,8 @@ pub fn describe_quorum(sources: &Sources) -> impl Future<Output = Result<QuorumS
 /// Returns the reason why this node's metadata may be out of date, as a lowercase clause. The contact with
 /// the quorum's leader shows that seconds before the session expires. O(voters).
 pub(crate) fn staleness(sources: &Sources) -> Option<String> {
-    let (status, now) = (sources.node_status(), sources.host.now().mono);
+    let status = sources.node_status();
+    let now = sources.host.now().mono;
     // The probes report the other states, in which a node is expected to lack a leader at times.
     if !matches!(status.state, NodeState::Running | NodeState::Fenced) {
         return None;
@@ -120,7 +123,8 @@ pub(crate) fn control_plane_report(
     viewer: &Viewer<'_>,
 ) -> Result<ControlPlaneReport, ErrorCode> {
     viewer.check_cluster(AclOperation::Describe)?;
-    let (quorum, image) = (sources.node_status().quorum, &viewer.image);
+    let quorum = sources.node_status().quorum;
+    let image = &viewer.image;
     let voters = quorum.voters.iter().map(|voter| voter.id);
     let address = |id: BrokerId| (id.0, controller_address(sources, image, id).map(|(it, _)| it.to_string()));
     Ok(ControlPlaneReport {

@@ -41,7 +41,8 @@ fn skewed(shares: Vec<TopicLoad>) -> Vec<Finding> {
         if share.busiest_rate >= sum.busiest_rate {
             *sum = share;
         }
-        (sum.measured_count, sum.total_rate) = (measured_count, total_rate);
+        sum.measured_count = measured_count;
+        sum.total_rate = total_rate;
     }
     let mut topics = Vec::from_iter(topics.into_values());
     topics.sort_by(|a, b| b.busiest_rate.total_cmp(&a.busiest_rate));

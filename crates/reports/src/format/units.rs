@@ -74,7 +74,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
         }
         None => text.to_owned(),
     };
-    let (mut rest, mut nanos) = (parts.as_str(), 0_u128);
+    let mut rest = parts.as_str();
+    let mut nanos = 0_u128;
     loop {
         let (number, after) = split_number(rest);
         let (unit, next) = after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));
@@ -106,7 +107,8 @@ pub fn parse_config(key: &str, value: &str) -> Result<String, String> {
         ConfigUnit::Bytes => parse_bytes(text).map(u128::from),
         ConfigUnit::ByteRate => parse_byte_rate(text).map(u128::from),
         ConfigUnit::Time(name, length) => parse_duration(text).and_then(|duration| {
-            let (nanos, length) = (duration.as_nanos(), u128::from(length));
+            let nanos = duration.as_nanos();
+            let length = u128::from(length);
             let whole = nanos.is_multiple_of(length).then_some(nanos / length);
             whole.ok_or_else(|| format!("`{text}` is not a whole number of {name}"))
         }),
@@ -118,7 +120,8 @@ pub fn parse_config(key: &str, value: &str) -> Result<String, String> {
 /// `None` if the key has no unit, or if that would add nothing to the number.
 #[must_use]
 pub fn config_in_units(key: &str, value: &str) -> Option<String> {
-    let (unit, number) = (ConfigUnit::of(key)?, value.trim().parse::<i64>().ok()?);
+    let unit = ConfigUnit::of(key)?;
+    let number = value.trim().parse::<i64>().ok()?;
     if number == -1 && key.rsplit('.').nth(1) == Some("retention") {
         return Some("unlimited".to_owned());
     }

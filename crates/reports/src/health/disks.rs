@@ -54,7 +54,8 @@ fn of_disk(id: BrokerId, disk: &Disk) -> Option<Finding> {
         return Some(finding("disk_stalled", Severity::Critical, "does not respond", evidence, remedy));
     }
     let of_space = |kind, severity, problem: &str, details: String| {
-        let (free, total) = (bytes(report.free_bytes), bytes(report.total_bytes));
+        let free = bytes(report.free_bytes);
+        let total = bytes(report.total_bytes);
         let mut topics: Vec<_> = disk.topics.iter().filter(|it| it.size_bytes > 0).collect();
         topics.sort_by_key(|it| (Reverse(it.size_bytes), &it.name));
         let space = format!("has {free} free of {total}{details}");
@@ -146,7 +147,8 @@ mod tests {
 
     #[test]
     fn severity_follows_the_time_until_full_and_disks_with_the_same_problem_share_a_finding() {
-        let (hours, minutes) = (disk(500, Some(7_200.0)), disk(500, Some(600.0)));
+        let hours = disk(500, Some(7_200.0));
+        let minutes = disk(500, Some(600.0));
         assert_eq!(check(&[disk(100, None), disk(500, Some(86_400.0)), Disk::default()]), []);
         assert_eq!(check(std::slice::from_ref(&hours)), [("disk_filling".into(), Severity::Warning, 2)]);
         assert_eq!(check(&[hours, minutes]), [("disk_filling".into(), Severity::Critical, 4)]);

@@ -206,7 +206,8 @@ impl Disk {
     }
 
     pub(super) fn is_almost_full(&self) -> bool {
-        let (used, total) = (u128::from(self.used_bytes()), u128::from(self.report.total_bytes));
+        let used = u128::from(self.used_bytes());
+        let total = u128::from(self.report.total_bytes);
         total > 0 && self.warning_percent.is_some_and(|it| it < 100 && used * 100 >= total * u128::from(it))
     }
 

@@ -153,8 +153,8 @@ impl DeadLetters {
 
     /// Returns the next dead letters with their original records: `count_max`, unless fewer remain.
     pub async fn read(&mut self, count_max: usize) -> Result<Vec<DeadLetter>, DeadLetterError> {
-        let (mut consumer, mut letters) =
-            (Consumer::builder(&self.client).without_sessions().build(), Vec::new());
+        let mut consumer = Consumer::builder(&self.client).without_sessions().build();
+        let mut letters = Vec::new();
         for (partition, range) in &mut self.unread {
             if letters.len() < count_max {
                 let mut add = |record| {
@@ -216,7 +216,8 @@ impl DeadLetters {
         while self.count() > 0 && done.sent + done.skipped < count_max {
             let left = usize::try_from(count_max - done.sent - done.skipped).unwrap_or(usize::MAX);
             let mut deliveries = Vec::new();
-            let (mut unsent, mut obstacle) = (Vec::new(), None);
+            let mut unsent = Vec::new();
+            let mut obstacle = None;
             for letter in self.read(left.min(PAGE_LENGTH)).await? {
                 let contents = letter.contents().filter(|_| topics.contains(&letter.source.topic));
                 if obstacle.is_some() || (contents.is_none() && !may_skip) {
@@ -288,7 +289,8 @@ impl DeadLetters {
 ///
 /// Errors: the reason why it cannot, with the remedy.
 pub async fn check_dead_letter_topic(client: &Client, topic: &str) -> Result<(), DeadLetterError> {
-    let (admin, invalid) = (client.admin(), |reason| Err(DeadLetterError::Invalid(reason)));
+    let admin = client.admin();
+    let invalid = |reason| Err(DeadLetterError::Invalid(reason));
     let features = admin.describe_features().await?;
     if !features.iter().any(|feature| feature.name == "share.version" && feature.level >= 2) {
         return invalid(format!(
@@ -351,7 +353,8 @@ fn transfer_error(error: impl std::fmt::Display) -> DeadLetterError {
 
 /// Returns the stored offsets of each partition of a topic.
 async fn ranges(client: &Client, topic: &str) -> Result<BTreeMap<TopicPartition, Range<Offset>>, Error> {
-    let (topic, admin) = (client.find_topic(topic, AutoCreate::Forbidden).await?, client.admin());
+    let topic = client.find_topic(topic, AutoCreate::Forbidden).await?;
+    let admin = client.admin();
     let mut ranges = BTreeMap::<TopicPartition, Range<Offset>>::new();
     for spec in [OffsetSpec::Earliest, OffsetSpec::Latest] {
         let wanted: Vec<_> = topic
@@ -379,7 +382,8 @@ async fn read_range(
         return Ok(range.start);
     }
     consumer.assign(partition.clone(), StartOffset::At(range.start));
-    let (mut end, mut moved_at) = (None, tokio::time::Instant::now());
+    let mut end = None;
+    let mut moved_at = tokio::time::Instant::now();
     while end.is_none() {
         for record in consumer.poll(Duration::from_millis(200)).await.map_err(transfer_error)? {
             let next = record.offset.next();

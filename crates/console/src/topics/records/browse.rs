@@ -70,10 +70,15 @@ pub(super) async fn browse(
     params: &ScanParams,
     output: Output,
 ) -> Result<RecordPage, HttpError> {
-    let (start, limit, bounds) = (params.start()?, params.limit(output)?, params.bounds()?);
-    let (until, columns) = (params.until()?, params.columns()?);
-    let (is_read_committed, filter) = (params.is_read_committed()?, params.filter(session, name).await?);
-    let (client, permit) = (session.cluster.client(), admission.admit().await?);
+    let start = params.start()?;
+    let limit = params.limit(output)?;
+    let bounds = params.bounds()?;
+    let until = params.until()?;
+    let columns = params.columns()?;
+    let is_read_committed = params.is_read_committed()?;
+    let filter = params.filter(session, name).await?;
+    let client = session.cluster.client();
+    let permit = admission.admit().await?;
     let topic = metadata::describe(client, name).await?;
     let count = topic.partitions.len();
     let is_by_key = params.key_match == "exact" && params.partition.is_empty() && count > 1;
@@ -94,7 +99,8 @@ pub(super) async fn browse(
         readers.iter().map(|reader| (!reader.has_failed).then_some(reader.unread.end)).collect();
     let (budget, _cancel) = Budget::start(bounds, permit);
     let decoding = Decoding::new(session.registry(), name, budget.deadline().into());
-    let (topic, is_backward) = (name.to_owned(), start.is_backward());
+    let topic = name.to_owned();
+    let is_backward = start.is_backward();
     let selection = Selection { topic, is_backward, is_read_committed, filter, columns, output, decoding };
     let scan = Scan { readers, selection, budget, limit, page: Vec::new() };
     let (mut scan, stop) = scan.run(&leaders).await?;
@@ -187,7 +193,8 @@ async fn open_readers(
     let ends = leaders.limit_ends(partitions, ends, until).await;
     let unread = |index: i32, position: Option<i64>| -> Result<Range<i64>, String> {
         let get = |offsets| offset_of(offsets, index);
-        let (first, end) = (get(&starts)?.max(0), get(&ends)?.max(0));
+        let first = get(&starts)?.max(0);
+        let end = get(&ends)?.max(0);
         let position = match (position, start) {
             (Some(position), _) | (None, Start::Offset(position)) => position,
             (None, Start::Newest | Start::Tail) => end,

@@ -119,7 +119,8 @@ impl Budget {
     pub fn start(bounds: Work, permit: OwnedSemaphorePermit) -> (Self, CancelOnDrop) {
         let is_canceled = Arc::new(AtomicBool::new(false));
         let guard = CancelOnDrop(Arc::clone(&is_canceled));
-        let (used, started) = (Work::default(), Instant::now());
+        let used = Work::default();
+        let started = Instant::now();
         let encoded_size_left = ENCODED_SIZE_MAX;
         (
             Self {

@@ -42,7 +42,8 @@ impl CursorScope {
                 "the cursor belongs to another topic, or to a deleted one of this name; start again";
             return Err(HttpError::new(StatusCode::CONFLICT, message));
         }
-        let (mut positions, mut read) = (Vec::new(), 0);
+        let mut positions = Vec::new();
+        let mut read = 0;
         while read < rest.len() {
             let position = read_varlong(rest, &mut read).map_err(|_| invalid())?;
             positions.push((position >= 0).then_some(position));

@@ -64,7 +64,8 @@ pub(super) async fn preview(
     }
     let [partition, until_offset, until_time] = bounds.map(Option::unwrap_or_default);
     let params = ScanParams { partition, until_offset, until_time, ..ScanParams::default() };
-    let (until, topic) = (params.until()?, deletable_topic(&session, &name).await?);
+    let until = params.until()?;
+    let topic = deletable_topic(&session, &name).await?;
     if matches!(until, Until::Time(time) if time > format::now()) {
         return Err(HttpError::bad_request("the time is in the future; to delete all records, set no time"));
     }
@@ -145,7 +146,8 @@ async fn deletable_topic(session: &Session, name: &str) -> Result<MetadataRespon
         return Err(HttpError::bad_request(message));
     }
     // Without the right to describe configs the result is empty, and the broker rejects the deletion.
-    let (admin, names) = (session.cluster.admin(), [name]);
+    let admin = session.cluster.admin();
+    let names = [name];
     let policies = within(REQUEST_TIMEOUT, admin.describe_topic_config(&names, "cleanup.policy")).await?;
     if policies.get(name).is_some_and(|policy| policy == "compact") {
         return Err(HttpError::bad_request(format!(

@@ -65,7 +65,9 @@ pub(super) fn json(text: &str) -> Markup {
 /// Returns the parts of the indented document, each with its CSS class.
 fn layout(text: &str) -> Vec<(Option<&'static str>, String)> {
     let new_line = |depth: usize| format!("\n{}", "  ".repeat(depth.min(JSON_DEPTH_MAX)));
-    let (mut parts, mut depth, mut previous) = (Vec::new(), 0_usize, "");
+    let mut parts = Vec::new();
+    let mut depth = 0_usize;
+    let mut previous = "";
     let mut tokens = tokens(text).peekable();
     while let Some(token) = tokens.next() {
         let is_opened = matches!(previous, "{" | "[");

@@ -95,7 +95,8 @@ fn inspector(topic: &str, record: &Record, requested: Option<View>) -> Markup {
 }
 
 fn actions(topic: &str, record: &Record) -> Markup {
-    let (url, Record { partition, offset, .. }) = (view::topic_url(topic), record);
+    let url = view::topic_url(topic);
+    let Record { partition, offset, .. } = record;
     let range = format!("from=offset&offset={offset}&until_offset={}", offset.saturating_add(1));
     let key = record.key.as_ref().filter(|key| (1..=FILTER_SIZE_MAX / 3).contains(&key.size));
     let search = key.map(|key| match key.text().filter(|text| !text.contains(char::is_control)) {

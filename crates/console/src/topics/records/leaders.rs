@@ -50,7 +50,8 @@ pub(super) struct PartitionRead {
 
 impl Leaders {
     pub fn new(client: &Client, topic: &str, topic_id: Uuid, is_read_committed: bool) -> Self {
-        let (shared, own) = (client.clone(), client.with_own_connections());
+        let shared = client.clone();
+        let own = client.with_own_connections();
         Self { shared, own, topic: topic.to_owned(), topic_id, is_read_committed }
     }
 

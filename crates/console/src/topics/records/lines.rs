@@ -34,7 +34,9 @@ pub(super) fn json(
     decoded: &[Readable; 2],
 ) -> Option<Vec<u8>> {
     let Entry { offset, timestamp, key, value, .. } = *Some(entry).filter(|it| fits(it))?;
-    let (key, value, timestamp_type) = (key.map(Bytes::new), value.map(Bytes::new), batch.timestamp_type);
+    let key = key.map(Bytes::new);
+    let value = value.map(Bytes::new);
+    let timestamp_type = batch.timestamp_type;
     let headers = headers(entry);
     let record = JsonRecord { topic, partition, offset, timestamp, timestamp_type, headers, key, value };
     let mut line = serde_json::to_vec(&record).ok()?;

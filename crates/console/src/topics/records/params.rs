@@ -195,7 +195,8 @@ impl ScanParams {
     }
 
     pub fn bounds(&self) -> Result<Work, HttpError> {
-        let (default, max) = (BOUNDS_DEFAULT, BOUNDS_MAX);
+        let default = BOUNDS_DEFAULT;
+        let max = BOUNDS_MAX;
         Ok(Work {
             records: number("scan_records", &self.scan_records, default.records, max.records)?,
             bytes: number("scan_bytes", &self.scan_bytes, default.bytes, max.bytes)?,

@@ -236,7 +236,8 @@ impl Reader {
             Err(error) => {
                 budget.charge(0, DECOMPRESSED_SIZE_MAX);
                 if self.problems.len() < PROBLEM_COUNT_MAX {
-                    let (offset, reason) = (Some(batch.next_offset().saturating_sub(1)), error.to_string());
+                    let offset = Some(batch.next_offset().saturating_sub(1));
+                    let reason = error.to_string();
                     self.problems.push(Problem { partition: self.partition, offset, reason });
                 }
                 self.advance(bound, selection);
@@ -257,8 +258,11 @@ impl Reader {
         selection: &Selection,
     ) -> Examined {
         let start = if selection.is_backward { bound.max(self.unread.start) } else { self.unread.start };
-        let (mut matches, mut buffer) = (VecDeque::new(), Vec::new());
-        let (mut count, mut timestamp, mut is_full) = (0, None, false);
+        let mut matches = VecDeque::new();
+        let mut buffer = Vec::new();
+        let mut count = 0;
+        let mut timestamp = None;
+        let mut is_full = false;
         for entry in entries.filter(|entry| (start..self.unread.end).contains(&entry.offset)) {
             if count == 0 || !selection.is_backward {
                 timestamp = Some(entry.timestamp);

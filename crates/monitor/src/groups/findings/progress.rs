@@ -119,7 +119,8 @@ pub(super) fn inactive(view: &GroupView<'_>) -> Option<Finding> {
 /// Returns a sentence about the last member if it timed out, or left while it was stalled, as a client does
 /// after `max.poll.interval.ms`.
 fn failure_of_last_member(view: &GroupView<'_>, unread: &[&Partition]) -> Option<String> {
-    let (now, last) = (view.group.at, view.group.rebalances.as_ref()?.events.iter().next_back()?);
+    let now = view.group.at;
+    let last = view.group.rebalances.as_ref()?.events.iter().next_back()?;
     let absent_ms = now.saturating_sub(last.at.0);
     let stall_ms = i64::try_from((view.interval * STALL_SAMPLES).as_millis()).unwrap_or(i64::MAX);
     let was_stalled = |it: &&Partition| {
@@ -130,7 +131,8 @@ fn failure_of_last_member(view: &GroupView<'_>, unread: &[&Partition]) -> Option
         RebalanceCause::MemberLeft => unread.iter().any(was_stalled),
         cause => matches!(cause, RebalanceCause::PollTimeout | RebalanceCause::SessionTimeout),
     };
-    let (client, ago) = (client_of(last.member.as_ref()?), duration_ms(absent_ms));
+    let client = client_of(last.member.as_ref()?);
+    let ago = duration_ms(absent_ms);
     has_failed.then(|| format!("Its last member, {client}, was removed {ago} ago: {}.", last.cause.text()))
 }
 
@@ -138,7 +140,8 @@ fn failure_of_last_member(view: &GroupView<'_>, unread: &[&Partition]) -> Option
 /// reach a new record. The rates are those of the whole group, so no topic may be hidden.
 pub(super) fn slow(view: &GroupView<'_>) -> Option<Finding> {
     let group = view.group;
-    let (first, rates) = (group.trend.falling_behind_since()?, group.trend.rates(3)?);
+    let first = group.trend.falling_behind_since()?;
+    let rates = group.trend.rates(3)?;
     let lag = TotalLag::of(&group.partitions, group.at).records?;
     if view.partitions.len() < group.partitions.len() || rates.produced <= rates.consumed {
         return None;
@@ -183,7 +186,8 @@ fn scaling_advice(view: &GroupView<'_>, worst: &Partition, lag: u64, rates: Rate
             "Add members: the group has {members}, and needs about {needed} at the current speed."
         );
     }
-    let (topic, partition_count) = (&worst.topic.name, worst.topic.partitions.len());
+    let topic = &worst.topic.name;
+    let partition_count = worst.topic.partitions.len();
     let partitions = format::plural(partition_count, "partition");
     let is_dominant = worst.lag().unwrap_or_default() as f64 >= lag as f64 * DOMINANT_SHARE;
     let has_own_member = group.partitions.iter().filter(|it| it.owner == worst.owner).count() == 1;

@@ -24,7 +24,8 @@ const REQUESTS_MIN: usize = 6;
 
 /// Finds the client with the most repetitions.
 pub(super) fn find(view: &GroupView<'_>) -> Option<Finding> {
-    let (now, history) = (view.group.at, view.group.rebalances.as_ref()?);
+    let now = view.group.at;
+    let history = view.group.rebalances.as_ref()?;
     let interval_ms = i64::from(u32::try_from(view.interval.as_millis()).unwrap_or(u32::MAX));
     let events = history.events.iter().map(|event| &**event);
     let events: Vec<_> = events.filter(|event| now - event.at.0 <= WINDOW_SAMPLES * interval_ms).collect();
@@ -43,7 +44,8 @@ pub(super) fn find(view: &GroupView<'_>) -> Option<Finding> {
         now - last.at.0 <= ((last.at.0 - first.at.0) / 2 * 3).max(i64::from(BLOCK_SAMPLES) * interval_ms)
     };
     let repetitions = loops.filter(is_ongoing).max_by_key(Vec::len)?;
-    let (first, last) = (repetitions.first()?, repetitions.last()?);
+    let first = repetitions.first()?;
+    let last = repetitions.last()?;
     let member = last.member.as_ref()?;
     let mut evidence = vec![
         format!(

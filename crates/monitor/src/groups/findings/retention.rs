@@ -94,11 +94,13 @@ fn severity(partitions: &[&Partition], without_members: Severity) -> Severity {
 /// Describes the limit that the unread records are close to, if there is one.
 fn risk(partition: &Partition, now: i64) -> Option<String> {
     if let Some((age_ms, retention_ms)) = risk_by_time(partition, now) {
-        let (age, retention) = (duration_ms(age_ms), duration_ms(retention_ms));
+        let age = duration_ms(age_ms);
+        let retention = duration_ms(retention_ms);
         return Some(format!("has an unread record that is {age} old, and `retention.ms` is {retention}"));
     }
     let (unread_size, retention_bytes) = risk_by_size(partition)?;
-    let (unread, retention) = (format::bytes(unread_size), format::bytes(retention_bytes));
+    let unread = format::bytes(unread_size);
+    let retention = format::bytes(retention_bytes);
     Some(format!("has about {unread} unread, and `retention.bytes` is {retention}"))
 }
 

@@ -70,8 +70,8 @@ impl Simulation {
                 let (offset, end) = offsets(self.sample, partition.index);
                 let mut range =
                     LogRange { end, stable_end: self.range.stable_end.or(Some(end)), ..self.range };
-                (partition.position, partition.range) =
-                    (Position::new(offset, 0), Some(Arc::new(range.clone())));
+                partition.position = Position::new(offset, 0);
+                partition.range = Some(Arc::new(range.clone()));
                 if let Some(offset) = partition.needed_lookup() {
                     let record = self.timestamp.map(|timestamp| NextRecord::At { offset, timestamp });
                     range.next_record = Some(record.unwrap_or(NextRecord::None));

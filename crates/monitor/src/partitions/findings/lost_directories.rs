@@ -10,7 +10,8 @@ use crate::viewer::Viewer;
 
 pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
     let broker = viewer.image.cluster.broker(node)?;
-    let (mut affected, mut ids) = (Affected::default(), BTreeSet::new());
+    let mut affected = Affected::default();
+    let mut ids = BTreeSet::new();
     for topic in viewer.image.topics.iter().filter(|topic| viewer.sees_topic(&topic.name)) {
         for (index, partition) in topic.partitions.iter().filter(|(_, it)| it.depends_on(node)) {
             if let Some(id) =

@@ -57,7 +57,8 @@ pub(super) fn foreign_prefix(config: &BrokerConfig, replicas: &Replicas) -> Opti
 
 /// Returns a finding if the store has segments that no partition serves.
 pub(super) fn unknown_segments(viewer: &Viewer<'_>, replicas: &Replicas) -> Option<Finding> {
-    let (mut evidence, mut total) = (Vec::new(), 0);
+    let mut evidence = Vec::new();
+    let mut total = 0;
     for storage in replicas.shards.iter().map(|shard| &shard.remote_storage) {
         let causes = [
             (&storage.unknown_segments, "that `__remote_log_metadata` does not name"),
@@ -98,7 +99,9 @@ pub(super) fn of_uploads(
     now: Monotonic,
 ) -> Vec<Finding> {
     let finding = |problem: Problem| {
-        let (mut affected, mut total, mut error) = (Affected::default(), TieringReport::default(), None);
+        let mut affected = Affected::default();
+        let mut total = TieringReport::default();
+        let mut error = None;
         for (id, tiering) in replicas.tiered() {
             if problem_of(tiering, config.monitor.interval, now) == Some(problem)
                 && let Some(topic) = viewer.image.topics.by_id(id.topic_id)
@@ -110,7 +113,8 @@ pub(super) fn of_uploads(
             }
         }
         let (kind, state, remedy) = problem.texts();
-        let (node, wait) = (config.node.id, duration(total.upload_wait_seconds));
+        let node = config.node.id;
+        let wait = duration(total.upload_wait_seconds);
         let lag = format!(
             "The upload lag is {}, and the longest wait {wait}. These partitions have {} locally and {} in \
              remote storage.",
@@ -173,7 +177,9 @@ mod tests {
 
     /// Returns the problem after one sample per second, each with or without a failure.
     fn check(copy_pending_since: Option<Monotonic>, failures: &[(usize, bool)]) -> (Option<Problem>, f64) {
-        let (interval, mut now, mut sample) = (Duration::from_secs(1), Monotonic(0), None);
+        let interval = Duration::from_secs(1);
+        let mut now = Monotonic(0);
+        let mut sample = None;
         for is_failing in failures.iter().flat_map(|(count, it)| std::iter::repeat_n(*it, *count)) {
             let copy_failure = is_failing.then(|| "error".into());
             let tiers = TieringSnapshot { copy_pending_since, copy_failure, ..Default::default() };

@@ -37,8 +37,11 @@ pub(super) fn hung(
         let Some(replica) = replica.filter(|it| it.log.is_leader && is_readable(&topic.name)) else {
             continue;
         };
-        let (name, index, state) = (&topic.name, transaction.partition.partition, transaction.state);
-        let (producer, offset) = (state.producer_id.0, state.first_offset.0);
+        let name = &topic.name;
+        let index = transaction.partition.partition;
+        let state = transaction.state;
+        let producer = state.producer_id.0;
+        let offset = state.first_offset.0;
         let age = duration(now.since(transaction.first_seen).as_secs_f64());
         let evidence = format!(
             "Producer {producer} has had a transaction open in {name}-{index} for at least {age}. It starts \
