@@ -295,7 +295,8 @@ impl Users {
             let text = environment.secret(name)?.unwrap_or_default();
             Ok(text.split([',', ';', ' ']).filter(|item| !item.is_empty()).map(str::to_owned).collect())
         };
-        let (mut names, passwords) = (list(CLIENT_USERS)?, list(CLIENT_PASSWORDS)?);
+        let mut names = list(CLIENT_USERS)?;
+        let passwords = list(CLIENT_PASSWORDS)?;
         if names.is_empty() && !passwords.is_empty() {
             names.push("user".to_owned());
         }

@@ -40,7 +40,8 @@ impl Configuration {
             if dir != Path::new(metadata_dir) && log.is_dir() {
                 bail!(BootError::UnexpectedMetadataLog { found: log, configured: metadata_dir.into() });
             }
-            let (found, expected) = (stored.node_id, config.node.id);
+            let found = stored.node_id;
+            let expected = config.node.id;
             ensure!(
                 found == expected || self.seeds.is_some() && !self.is_node_id_set(),
                 "{path} belongs to node {found}, and this is node {expected}: set node.id={found}, or use \

@@ -95,7 +95,8 @@ impl Configuration {
     pub fn parse_without_rejected(options: &Options, rejected: &mut Vec<Rejected>) -> anyhow::Result<Self> {
         let (options, topics) = ephemeral::complete(options)?;
         let options = &*options;
-        let (environment, flags) = (&options.environment, Flags::parse(options)?);
+        let environment = &options.environment;
+        let flags = Flags::parse(options)?;
         let mut warnings = Vec::new();
         let (mut settings, is_kafka_configuration) = merge(options, &flags, &mut warnings)?;
         ensure!(

@@ -31,7 +31,8 @@ pub(super) fn complete(
     jvm_properties: &mut BTreeMap<String, String>,
     warnings: &mut Vec<Warning>,
 ) -> anyhow::Result<Option<String>> {
-    let (mut listeners, mut advertised) = (bound(settings)?, entries(settings, ADVERTISED)?);
+    let mut listeners = bound(settings)?;
+    let mut advertised = entries(settings, ADVERTISED)?;
     let model = inter_broker_listener(settings, &listeners)?;
     let named = settings.list(CONTROLLER_NAMES).next().map(str::to_owned);
     let name = named.unwrap_or_else(|| unused_name(settings));

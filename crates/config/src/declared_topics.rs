@@ -52,7 +52,8 @@ fn parse_entry(entry: &str) -> anyhow::Result<CreatableTopic> {
         "" | "-1" => Ok(-1),
         text => text.parse::<i16>().ok().filter(|it| *it > 0).context("a count must be a positive number"),
     };
-    let (num_partitions, replication_factor) = (count()?.into(), count()?);
+    let num_partitions = count()?.into();
+    let replication_factor = count()?;
     // The image's script passes the policy to kafka-topics unquoted, so people append options to it.
     let mut options =
         fields.next().unwrap_or_default().split("--config").map(|it| it.trim_matches([' ', '=']));

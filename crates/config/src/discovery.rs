@@ -134,7 +134,8 @@ mod tests {
 
     #[test]
     fn candidate_with_data_is_preferred_to_an_empty_volume() {
-        let (empty, used) = (tempfile::TempDir::new().unwrap(), tempfile::TempDir::new().unwrap());
+        let empty = tempfile::TempDir::new().unwrap();
+        let used = tempfile::TempDir::new().unwrap();
         std::fs::write(used.path().join(META_PROPERTIES), "").unwrap();
         assert_eq!(select(&[used.path(), empty.path()], &[empty.path().to_owned()]).unwrap(), used.path());
     }

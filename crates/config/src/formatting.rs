@@ -96,7 +96,8 @@ impl Configuration {
     pub fn scram_credentials(&self) -> anyhow::Result<Vec<UserScramCredentialRecord>> {
         let mut credentials = Vec::new();
         for (mechanism, user) in &self.scram_users {
-            let (mut salt, iterations) = ([0; 24], ScramMechanism::ITERATIONS_MIN);
+            let mut salt = [0; 24];
+            let iterations = ScramMechanism::ITERATIONS_MIN;
             getrandom::fill(&mut salt)?;
             let salted = mechanism.salted_password(&user.password, &salt, iterations);
             credentials.push(mechanism.credential(&user.name, &salt, &salted, iterations));

@@ -58,7 +58,8 @@ pub(super) fn properties(
     let mut all = Properties::new();
     for variable in jvm::VARIABLES {
         let text = environment.secret(variable)?.unwrap_or_default();
-        let (properties, source) = (jvm::parse(variable, &text), Source::Variable(variable.to_owned()));
+        let properties = jvm::parse(variable, &text);
+        let source = Source::Variable(variable.to_owned());
         for option in jvm::options(variable, &text) {
             // The arguments of an agent may be secrets.
             let agent = option.trim_matches(['"', '\'']).split('=').next().unwrap_or_default();

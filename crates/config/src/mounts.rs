@@ -23,7 +23,8 @@ pub fn of_process() -> Vec<Mount> {
 pub fn parse(text: &str) -> Vec<Mount> {
     let mount = |line: &str| {
         let (mount, file_system) = line.split_once(" - ")?;
-        let (mut mount, mut file_system) = (mount.split(' '), file_system.split(' '));
+        let mut mount = mount.split(' ');
+        let mut file_system = file_system.split(' ');
         Some(Mount {
             root: unescape(mount.nth(3)?),
             point: unescape(mount.next()?),

@@ -25,7 +25,8 @@ pub(super) fn resolve(
     config: &mut StaticConfig,
     environment: impl Fn(&str) -> Option<String>,
 ) -> Vec<Rejected> {
-    let (mut providers, mut rejected) = (BTreeMap::new(), Vec::new());
+    let mut providers = BTreeMap::new();
+    let mut rejected = Vec::new();
     let aliases = config.get(PROVIDERS).unwrap_or_default().split(',').map(str::trim);
     for alias in aliases.filter(|alias| !alias.is_empty()) {
         let provider = Provider::new(config, alias).with_context(|| format!("config provider {alias}"));
@@ -50,7 +51,8 @@ fn resolve_value(
     environment: impl Fn(&str) -> Option<String>,
 ) -> anyhow::Result<String> {
     ensure!(!key.starts_with(PROVIDERS), "{key} cannot contain a placeholder");
-    let (mut value, mut position) = (String::new(), 0);
+    let mut value = String::new();
+    let mut position = 0;
     for placeholder in placeholders(text) {
         let resolved = match providers.get(placeholder.provider) {
             Some(Some(provider)) => provider.get(&placeholder, &environment),

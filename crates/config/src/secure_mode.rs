@@ -166,7 +166,8 @@ impl SecureMode {
     ///
     /// Errors: a file cannot be read or written, or the join file is missing or belongs to another cluster.
     pub fn prepare_files(&self, config: &BrokerConfig) -> anyhow::Result<()> {
-        let (authority, node) = (self.authority()?, &config.node);
+        let authority = self.authority()?;
+        let node = &config.node;
         for dir in node.log_dirs.iter().chain([&node.metadata_log_dir]).map(Path::new) {
             // A directory that is missing at a later start may be a disk that is not mounted.
             if self.is_new || dir.exists() {

@@ -194,7 +194,8 @@ pub(super) fn is_continued(line: &str) -> bool {
 
 /// Returns the number of the line, starting at 1, on which each property of `text` begins.
 fn first_lines(text: &str) -> Vec<usize> {
-    let (mut numbers, mut is_continuation) = (Vec::new(), false);
+    let mut numbers = Vec::new();
+    let mut is_continuation = false;
     for (index, line) in text.replace("\r\n", "\n").replace('\r', "\n").lines().enumerate() {
         let line = line.trim_start_matches([' ', '\t', '\x0c']);
         if !is_continuation {

@@ -178,14 +178,16 @@ impl Translator {
             }
             return;
         }
-        let (host, port) = (host.unwrap_or_default(), port.unwrap_or_else(|| "9092".to_owned()));
+        let host = host.unwrap_or_default();
+        let port = port.unwrap_or_else(|| "9092".to_owned());
         if let (Some(origin), None) = (binding_keys.first(), self.get("listeners")) {
             self.set("listeners", plaintext_listener(&host, &port), origin);
         }
         if let (Some(origin), None) = (advertising_keys.first(), self.get("advertised.listeners")) {
             let is_plaintext = |item: &str| item.trim().to_uppercase().starts_with("PLAINTEXT:");
             if self.get("listeners").is_none_or(|listeners| listeners.split(',').any(is_plaintext)) {
-                let (host, port) = (advertised_host.unwrap_or(host), advertised_port.unwrap_or(port));
+                let host = advertised_host.unwrap_or(host);
+                let port = advertised_port.unwrap_or(port);
                 self.set("advertised.listeners", plaintext_listener(&host, &port), origin);
             } else {
                 self.warn(
@@ -215,11 +217,13 @@ impl Translator {
                 !(key.ends_with("principal.builder.class") && value.trim() == OLD_PRINCIPAL_BUILDER)
             });
         }
-        let (old, new) = ("delegation.token.master.key", "delegation.token.secret.key");
+        let old = "delegation.token.master.key";
+        let new = "delegation.token.secret.key";
         if let (Some(secret), None) = (self.take(old), self.get(new)) {
             self.set(new, secret, old);
         }
-        let (old, new) = ("control.plane.listener.name", "controller.listener.names");
+        let old = "control.plane.listener.name";
+        let new = "controller.listener.names";
         if let (Some(name), None) = (self.take(old), self.get(new)) {
             self.set(new, name, old);
         }

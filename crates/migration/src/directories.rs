@@ -171,7 +171,8 @@ impl DirectoryPaths {
 
 impl Locks {
     fn add(&mut self, disk: &dyn Disk, dir: &Path) -> Result<(), Problem> {
-        let (path, failed) = (dir.join(LOCK), |error| unreadable(dir, &error));
+        let path = dir.join(LOCK);
+        let failed = |error| unreadable(dir, &error);
         ottla_broker::node::format::create_durably(disk, dir).map_err(failed)?;
         if !disk.exists(&dir.join(META_PROPERTIES)).map_err(failed)? {
             // A process that was killed may have created the directory without syncing its parents.
@@ -254,7 +255,8 @@ impl Directories {
     }
 
     fn check(&self) -> Result<(), Problem> {
-        let (node_id, cluster_id) = (self.node_id(), self.cluster_id().map(|(_, id)| id));
+        let node_id = self.node_id();
+        let cluster_id = self.cluster_id().map(|(_, id)| id);
         for (path, properties) in self.properties() {
             let is_other_node = properties.node_id.is_some_and(|id| Some(id) != node_id);
             if is_other_node || properties.cluster_id.as_deref().is_some_and(|id| Some(id) != cluster_id) {
@@ -271,7 +273,8 @@ impl Directories {
                 }
             }
         }
-        let (metadata_dir, has_id) = (self.metadata().path.display(), self.metadata_directory_id().is_some());
+        let metadata_dir = self.metadata().path.display();
+        let has_id = self.metadata_directory_id().is_some();
         if let Some(other) = self.first_of_version(1).filter(|_| !has_id) {
             let reason = format!(
                 "the metadata directory is not formatted for KRaft, but {} is: is its disk mounted? If the \

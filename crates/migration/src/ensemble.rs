@@ -56,7 +56,8 @@ impl Ensemble {
         match Self::connect(config).await {
             Err(EnsembleError::ChrootMissing { chroot }) => {
                 let unrooted = Self::open(&config.without_chroot()).await?;
-                let (path, options) = (&chroot, &unrooted.create_options("/"));
+                let path = &chroot;
+                let options = &unrooted.create_options("/");
                 let created = unrooted.retry(|client| async move {
                     client.mkdir(path, options).await.map_err(EnsembleError::at(path))
                 });

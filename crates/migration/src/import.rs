@@ -164,7 +164,8 @@ impl Importer<'_> {
             let name: String = name.chars().take(100).collect();
             return self.block(path, format!("{name} exceeds {STRING_SIZE_MAX} bytes: shorten or delete it"));
         }
-        let (resource_type, resource_name) = (resource.kind.id(), resource.name.to_string());
+        let resource_type = resource.kind.id();
+        let resource_name = resource.name.to_string();
         self.push(ConfigRecord { resource_type, resource_name, name, value: Some(value) });
     }
 

@@ -58,7 +58,8 @@ impl ListenerConfigs {
     ///
     /// Errors: a password cannot be decrypted with the file's secret.
     pub fn overrides(&self, id: BrokerId, file: &StaticConfig) -> Result<Vec<(&str, String)>, Problem> {
-        let (encoder, mut overrides) = (PasswordEncoder::from_config(file), Vec::new());
+        let encoder = PasswordEncoder::from_config(file);
+        let mut overrides = Vec::new();
         for (key, Entry { value, overridden }) in &self.0 {
             if file.get(key).is_some_and(|in_file| Some(digest(value, in_file)) != *overridden) {
                 continue;

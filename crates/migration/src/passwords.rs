@@ -106,7 +106,8 @@ impl PasswordEncoder {
         if algorithms.is_gcm && text("authenticationTagLength")? != GCM_TAG_BITS {
             return Err(PasswordError::Malformed("authenticationTagLength"));
         }
-        let (salt, iv) = (bytes("salt")?, bytes("initializationVector")?);
+        let salt = bytes("salt")?;
+        let iv = bytes("initializationVector")?;
         let encrypted = bytes("encryptedPassword")?;
         let length: usize =
             text("passwordLength")?.parse().map_err(|_| PasswordError::Malformed("passwordLength"))?;
@@ -127,7 +128,8 @@ impl PasswordEncoder {
     pub fn encrypt(&self, password: &str) -> Result<String, PasswordError> {
         let secret = self.secret.as_ref().ok_or(PasswordError::MissingSecret)?;
         let algorithms = self.algorithms.clone()?;
-        let (mut salt, mut iv) = ([0; SALT_SIZE], vec![0; algorithms.iv_size()]);
+        let mut salt = [0; SALT_SIZE];
+        let mut iv = vec![0; algorithms.iv_size()];
         getrandom::fill(&mut salt).and(getrandom::fill(&mut iv)).map_err(|_| PasswordError::Random)?;
         Ok(encode(algorithms, secret, &salt, &iv, password))
     }

@@ -48,7 +48,8 @@ pub fn confluent_tiering(key: &str, value: &str) -> Option<Problem> {
 #[must_use]
 pub fn features(levels: &BTreeMap<String, i16>) -> Vec<Problem> {
     let supported = supported_features();
-    let (oldest, newest) = (MetadataVersion::MINIMUM, MetadataVersion::LATEST_PRODUCTION);
+    let oldest = MetadataVersion::MINIMUM;
+    let newest = MetadataVersion::LATEST_PRODUCTION;
     let mut problems = Vec::new();
     // Kafka before 3.3 has no level at all.
     let metadata_version = levels.get(METADATA_VERSION).copied().unwrap_or(0);

@@ -150,7 +150,8 @@ impl Rollback {
         let Some(claim) = plan::claim(&tree, node)? else {
             // Another node has completed the rollback, or the response to the last multi was lost.
             ensure!(directories::is_restored(node)?, plan::left_behind(node));
-            (report.remaining_nodes, report.repeated_nodes) = (Vec::new(), Vec::new());
+            report.remaining_nodes = Vec::new();
+            report.repeated_nodes = Vec::new();
             return Ok(());
         };
         let plan = match plan::plan(tree, &claim, node, &self.options) {

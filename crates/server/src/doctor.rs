@@ -161,7 +161,8 @@ fn check_startup(
             diagnosis.findings.push(rejection(metadata_dir, &error, remedy));
         }
     }
-    let (overlay, now) = (OverlayDisk::new(PosixDisk::shared()).shared(), Clock::start().now());
+    let overlay = OverlayDisk::new(PosixDisk::shared()).shared();
+    let now = Clock::start().now();
     let is_controller = |listener: &Listener| config.node.controller_listener_names.contains(&listener.name);
     let setup = NodeSetup {
         static_config,

@@ -174,7 +174,8 @@ fn advertised_address(listener: &Listener) -> Address {
 
 /// Returns the options for a connection to `listener`, or `None` if they would lack its TLS or its login.
 fn connection(security: &NodeSecurity, listener: &str) -> Option<ConnectionOptions> {
-    let (protocol, options) = (security.protocol(listener)?, security.connection_options(listener));
+    let protocol = security.protocol(listener)?;
+    let options = security.connection_options(listener);
     (uses_tls(protocol) == options.tls.is_some() && uses_sasl(protocol) == options.sasl.is_some())
         .then_some(options)
 }

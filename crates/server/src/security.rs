@@ -84,7 +84,8 @@ impl NodeSecurity {
     /// Returns the default options of a connection, with the TLS settings and the login for `listener` of
     /// another node.
     pub(crate) fn connection_options(&self, listener: &str) -> ConnectionOptions {
-        let (tls, sasl) = (self.tls.client(listener), self.logins.get(listener).cloned());
+        let tls = self.tls.client(listener);
+        let sasl = self.logins.get(listener).cloned();
         ConnectionOptions { tls, sasl, client_id: "ottla-node".to_owned(), ..ConnectionOptions::default() }
     }
 

@@ -39,7 +39,8 @@ impl SecureMode {
             let address = listener.map(|listener| Address::new(&listener.host, listener.port));
             address.with_context(|| format!("--secure needs an advertised listener named {name}"))
         };
-        let (client, internal) = (address(CLIENT_LISTENER)?, address(INTERNAL_LISTENER)?);
+        let client = address(CLIENT_LISTENER)?;
+        let internal = address(INTERNAL_LISTENER)?;
         let path = self.dir.join(CLIENT_FILE);
         // A used directory without an identity may be rejected at boot. Its password must then survive.
         let password = stored_password(&path).filter(|_| !self.is_new).map_or_else(random_text, Ok)?;
@@ -49,7 +50,8 @@ impl SecureMode {
         let text = librdkafka_config(&client, &password, &dir.join(CA_FILE));
         files::write(&dir.join(LIBRDKAFKA_FILE), &text, files::OWNER_ONLY)?;
         // The password has 128 random bits, so more iterations would add nothing.
-        let (salt, iterations) = (random_text()?.into_bytes(), ScramMechanism::ITERATIONS_MIN);
+        let salt = random_text()?.into_bytes();
+        let iterations = ScramMechanism::ITERATIONS_MIN;
         let salted = MECHANISM.salted_password(&password, &salt, iterations);
         let credential = MECHANISM.credential(NAME, &salt, &salted, iterations);
         Ok(Some(NewAdmin { credential, instructions: instructions(&dir, &internal) }))
@@ -87,7 +89,8 @@ ssl.truststore.certificates={certificate}
 /// Returns the same login with librdkafka's keys. The CA certificate is named by its path, because kcat reads
 /// no value of several lines.
 fn librdkafka_config(bootstrap: &Address, password: &str, ca_file: &Path) -> String {
-    let (mechanism, ca_file) = (MECHANISM.name(), ca_file.display());
+    let mechanism = MECHANISM.name();
+    let ca_file = ca_file.display();
     format!(
         "# The admin of this cluster, for `kcat -F` and other clients that use librdkafka. Keep it secret.
 # The login needs librdkafka 2.6.1 or later (`kcat -V`); older ones get \"invalid credentials\".
@@ -102,7 +105,8 @@ ssl.ca.location={ca_file}
 }
 
 fn instructions(dir: &Path, internal: &Address) -> String {
-    let (client_file, dir) = (dir.join(CLIENT_FILE), dir.display());
+    let client_file = dir.join(CLIENT_FILE);
+    let dir = dir.display();
     let client_file = client_file.display();
     format!(
         "Created a secure cluster. Clients need TLS, a password and ACLs. The files in {dir}:

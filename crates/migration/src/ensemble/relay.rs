@@ -42,8 +42,11 @@ impl Relay {
     /// Errors: no loopback port can be bound.
     pub(super) async fn start(server: &Server, tls: Option<&ClientTls>) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let (address, last_error) = (listener.local_addr()?, Arc::new(Mutex::new(None)));
-        let (server, tls, errors) = (server.clone(), tls.cloned(), Arc::clone(&last_error));
+        let address = listener.local_addr()?;
+        let last_error = Arc::new(Mutex::new(None));
+        let server = server.clone();
+        let tls = tls.cloned();
+        let errors = Arc::clone(&last_error);
         // The client has one connection at a time.
         let task = tokio::spawn(async move {
             while let Ok((mut local, _)) = listener.accept().await {
@@ -89,8 +92,8 @@ async fn forward(local: &mut TcpStream, server: &Server, tls: Option<&ClientTls>
 }
 
 async fn exchange(local: &mut TcpStream, remote: impl AsyncRead + AsyncWrite) -> io::Result<()> {
-    let ((mut from_local, mut to_local), (mut from_remote, mut to_remote)) =
-        (local.split(), tokio::io::split(remote));
+    let (mut from_local, mut to_local) = local.split();
+    let (mut from_remote, mut to_remote) = tokio::io::split(remote);
     let requests = async {
         while let Some(request) = read_request(&mut from_local).await {
             if to_remote.write_all(&request).await.and(to_remote.flush().await).is_err() {
@@ -156,7 +159,8 @@ fn replace_create2(mut rest: &mut [u8]) -> Option<()> {
     }
 }
 fn check_peer(stream: &TcpStream) -> io::Result<()> {
-    let (peer, own) = (stream.peer_addr()?, stream.local_addr()?);
+    let peer = stream.peer_addr()?;
+    let own = stream.local_addr()?;
     for _ in 0..TABLE_READ_COUNT_MAX {
         let table = std::fs::read_to_string(SOCKET_TABLE)
             .map_err(|error| io::Error::other(format!("cannot read {SOCKET_TABLE}: {error}")))?;
@@ -177,7 +181,8 @@ fn owner(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<u32> {
         SocketAddr::V4(it) => Some(format!("{:08X}:{:04X}", u32::from_ne_bytes(it.ip().octets()), it.port())),
         SocketAddr::V6(_) => None,
     });
-    let (local, remote) = (local?, remote?);
+    let local = local?;
+    let remote = remote?;
     table.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
         [_, from, to, ESTABLISHED, _, _, _, user, ..] if from == local && to == remote => user.parse().ok(),
         _ => None,

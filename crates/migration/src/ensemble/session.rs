@@ -69,7 +69,8 @@ pub(super) async fn open(
             (server, open_until(server, config, credentials, deadline + ATTEMPT_INTERVAL * index).await)
         });
     }
-    let (mut reasons, mut is_tls_failure) = (Vec::new(), false);
+    let mut reasons = Vec::new();
+    let mut is_tls_failure = false;
     while let Some((server, result)) = attempts.next().await {
         let reason = match result {
             Ok(client) if config.chroot().is_empty() => return Ok(client),
@@ -108,7 +109,8 @@ async fn open_until(
                 reason = latest;
             }
             Ok(Err(Failure::Login(latest))) if login_count < LOGIN_COUNT_MAX => {
-                (reason, login_count) = (latest, login_count + 1);
+                reason = latest;
+                login_count = login_count + 1;
                 continue;
             }
             Ok(result) => return result,

@@ -60,7 +60,8 @@ fn entries(
     before: &BTreeSet<AclEntry>,
     target: Target<'_>,
 ) -> BTreeSet<AclEntry> {
-    let (mut entries, mut left_out) = (BTreeSet::new(), Vec::new());
+    let mut entries = BTreeSet::new();
+    let mut left_out = Vec::new();
     let subject = path.escape_debug().to_string();
     for acl in acls {
         let is_for_tokens = acl.operation >= AclOperation::CreateTokens as i8;

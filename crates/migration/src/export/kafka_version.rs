@@ -58,7 +58,8 @@ impl FromStr for KafkaVersion {
         let mut numbers = text.trim().split(['.', '-']).map(|number| number.parse().ok());
         let version = numbers.next().flatten().zip(numbers.next().flatten());
         let version = version.map(|(major, minor)| Self(major, minor));
-        let (oldest, newest) = (Self::OLDEST, Self::NEWEST);
+        let oldest = Self::OLDEST;
+        let newest = Self::NEWEST;
         let version = version.filter(|version| (oldest..=newest).contains(version));
         version.ok_or_else(|| format!("expected a release of Kafka from {oldest} to {newest}"))
     }

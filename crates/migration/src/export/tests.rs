@@ -58,7 +58,8 @@ pub(crate) fn apply(tree: &mut Tree, operations: &[Operation]) {
             }
             Operation::Set(path, data) => {
                 let znode = tree.znodes.get_mut(path).unwrap();
-                (znode.data, znode.version) = (data.clone(), znode.version + 1);
+                znode.data = data.clone();
+                znode.version = znode.version + 1;
             }
             Operation::Delete(path) => {
                 assert_eq!(tree.children(path).count(), 0, "{operation:?}");
@@ -102,7 +103,8 @@ pub(crate) fn register(broker_id: i32) -> MetadataRecord {
 }
 
 pub(crate) fn config(resource: &ConfigResource, name: &str, value: Option<&str>) -> MetadataRecord {
-    let (resource_type, resource_name) = (resource.kind.id(), resource.name.to_string());
+    let resource_type = resource.kind.id();
+    let resource_name = resource.name.to_string();
     ConfigRecord { resource_type, resource_name, name: name.into(), value: value.map(Into::into) }.into()
 }
 
@@ -130,7 +132,9 @@ fn quota(entity: &[(&str, Option<&str>)], key: &str, value: Option<f64>) -> Meta
 }
 
 fn acl(name: &str, pattern_type: i8, operation: i8, permission_type: i8) -> StandardAcl {
-    let (principal, host, resource_name) = ("User:a\\b".into(), "*".into(), name.into());
+    let principal = "User:a\\b".into();
+    let host = "*".into();
+    let resource_name = name.into();
     StandardAcl { resource_type: 3, resource_name, pattern_type, principal, host, operation, permission_type }
 }
 
@@ -147,7 +151,8 @@ fn token(requester: &str) -> DelegationToken {
 
 /// Exports `image` into `tree`, and checks that a second export changes nothing. Returns the problems.
 fn export_into(tree: &mut Tree, image: &MetadataImage, version: &str, properties: &str) -> Vec<String> {
-    let (config, version) = (StaticConfig::from_properties(properties).unwrap(), version.parse().unwrap());
+    let config = StaticConfig::from_properties(properties).unwrap();
+    let version = version.parse().unwrap();
     let run = |tree: &Tree| {
         let mut draft = Draft::new(tree.clone());
         export(
@@ -194,7 +199,8 @@ fn random_change(image: &MetadataImage, random: &mut Random) -> Vec<MetadataReco
     }
     let name = pick(random, &["kept", "old", "pending", "new"]);
     let user = pick(random, &["a b", "CN=x,O=y/z*", "<default>", "ü"]);
-    let (is_set, topic) = (random.below(3) > 0, image.topics.by_name(name));
+    let is_set = random.below(3) > 0;
+    let topic = image.topics.by_name(name);
     let number = (1 + random.below(1000)).to_string();
     let value = is_set.then_some(&*number);
     match (random.below(9), topic) {
@@ -213,10 +219,8 @@ fn random_change(image: &MetadataImage, random: &mut Random) -> Vec<MetadataReco
             vec![config(&resource, "log.retention.ms", value)]
         }
         (4, _) => {
-            let (user, client) = (
-                ("user", pick(random, &[Some(user), None])),
-                ("client-id", pick(random, &[Some(name), None])),
-            );
+            let user = ("user", pick(random, &[Some(user), None]));
+            let client = ("client-id", pick(random, &[Some(name), None]));
             let entities = [&[user][..], &[client], &[user, client]];
             let (key, limit) = pick(random, &[("producer_byte_rate", 7.0), ("request_percentage", 0.5)]);
             let ip = [("ip", pick(random, &[Some("::1"), Some("10.0.0.1"), None]))];
@@ -226,8 +230,10 @@ fn random_change(image: &MetadataImage, random: &mut Random) -> Vec<MetadataReco
             ]
         }
         (5, _) => {
-            let (salt, key) = (number.into_bytes().into(), vec![7; 32]);
-            let (stored_key, server_key) = (key.clone().into(), key.into());
+            let salt = number.into_bytes().into();
+            let key = vec![7; 32];
+            let stored_key = key.clone().into();
+            let server_key = key.into();
             vec![
                 UserScramCredentialRecord {
                     name: user.into(),
@@ -263,11 +269,13 @@ fn random_change(image: &MetadataImage, random: &mut Random) -> Vec<MetadataReco
 #[test]
 fn import_of_export_equals_image_also_over_an_interrupted_export_of_another_log() {
     for seed in 0..100 {
-        let (mut random, mut tree) = (Random::new(seed), kafka_tree());
+        let mut random = Random::new(seed);
+        let mut tree = kafka_tree();
         let mut history = |tree: &Tree| {
             (0..25).fold(imported(tree), |image, _| changed(&image, random_change(&image, &mut random)))
         };
-        let (other, mut image) = (history(&tree), history(&tree));
+        let other = history(&tree);
+        let mut image = history(&tree);
         let mut draft = Draft::new(tree.clone());
         export(
             &mut draft,
@@ -386,7 +394,8 @@ fn unchanged_configs_return_as_they_were_and_those_of_ottla_are_left_out() {
 fn passwords_are_encrypted_once_with_the_secret_of_their_node() {
     let encoder =
         |properties| PasswordEncoder::from_config(&StaticConfig::from_properties(properties).unwrap());
-    let (own, broker) = (encoder("password.encoder.secret=s\npassword.encoder.iterations=1024"), BrokerId(1));
+    let own = encoder("password.encoder.secret=s\npassword.encoder.iterations=1024");
+    let broker = BrokerId(1);
     let mut draft = Draft::new(kafka_tree());
     let set = |key, value| config(&ConfigResource::broker(broker), key, value);
     let first = changed(
@@ -423,7 +432,11 @@ fn passwords_are_encrypted_once_with_the_secret_of_their_node() {
 #[test]
 fn acl_that_kafka_cannot_load_is_left_out_only_if_that_grants_nothing() {
     const OPEN: &str = "allow.everyone.if.no.acl.found=true";
-    let (deny, allow, read, create_tokens, two_phase_commit) = (2, 3, 3, 13, 15);
+    let deny = 2;
+    let allow = 3;
+    let read = 3;
+    let create_tokens = 13;
+    let two_phase_commit = 15;
     let cases = [
         (acl("a/b", LITERAL, read, deny), "", "Blocker /kafka-acl/Group/a/b"),
         (acl("..", PREFIXED, read, deny), "", "Blocker /kafka-acl-extended/prefixed/Group/.."),
@@ -487,7 +500,8 @@ fn changed_quota_is_kept_if_kafka_had_written_its_key() {
     let mut draft = Draft::new(kafka_tree());
     let path = "/config/ips/10.0.0.1";
     draft.znode(path).data = r#"{"version":1,"config":{"connection_creation_rate":"1"}}"#.into();
-    let (mut tree, entity) = (draft.tree, [("ip", Some("10.0.0.1"))]);
+    let mut tree = draft.tree;
+    let entity = [("ip", Some("10.0.0.1"))];
     let image = changed(&imported(&tree), [quota(&entity, "connection_creation_rate", Some(3.0))]);
     assert_eq!(export_into(&mut tree, &image, "2.7", ""), [""; 0]);
     assert!(content(&tree, path).contains(r#""connection_creation_rate":"3""#));

@@ -66,7 +66,8 @@ impl Topics {
             let TopicZnode { topic_id, partitions, .. } = TopicZnode::decode(&znode.data).ok()?;
             let ids = topic_ids(tree, &cluster_id, name);
             let parse = |id: Option<String>| id?.parse().ok().map(TopicId);
-            let (id, original_id) = (parse(ids.exported)?, parse(ids.original));
+            let id = parse(ids.exported)?;
+            let original_id = parse(ids.original);
             let topic = Topic { id, original_id, is_id_stored: topic_id.is_some(), replicas: partitions };
             Some((name.to_owned(), topic))
         });
@@ -95,7 +96,8 @@ pub fn has_topic_ids(tree: &Tree) -> bool {
 
 /// Records that the topic `name` is about to be replaced by the one with `id`, or deleted.
 pub(super) fn record(draft: &mut Draft, cluster_id: &str, name: &str, id: Option<TopicId>) {
-    let (ids, exported) = (topic_ids(&draft.tree, cluster_id, name), id.map(|id| id.to_string()));
+    let ids = topic_ids(&draft.tree, cluster_id, name);
+    let exported = id.map(|id| id.to_string());
     if ids.exported != exported {
         draft.put(&format!("{TOPIC_IDS_PATH}/{name}"), &TopicIds { exported, ..ids });
     }

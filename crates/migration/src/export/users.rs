@@ -90,7 +90,8 @@ pub(super) fn export_tokens(draft: &mut Draft, image: &MetadataImage, target: Ta
         draft.remove(&paths::token(id));
     }
     for (id, token) in tokens {
-        let (path, mut znode) = (paths::token(id), TokenZnode::of(id, token));
+        let path = paths::token(id);
+        let mut znode = TokenZnode::of(id, token);
         if draft.read::<TokenZnode>(&path).is_some_and(|old| old.to_token().as_ref() == Ok(&**token)) {
             continue;
         }

@@ -19,7 +19,8 @@ impl Importer<'_> {
     pub(super) fn import_cluster(&mut self) {
         let feature_level = MetadataVersion::IBP_3_9_IV0.level();
         self.push(FeatureLevelRecord { name: METADATA_VERSION.into(), feature_level });
-        let (path, resource) = (paths::broker_config(None), ConfigResource::cluster_default());
+        let path = paths::broker_config(None);
+        let resource = ConfigResource::cluster_default();
         self.push_config(&path, &resource, ZOOKEEPER_ROLLBACK_ENABLE.into(), "true".into());
         self.import_cluster_id();
         self.import_producer_ids();

@@ -27,7 +27,8 @@ impl Importer<'_> {
                 continue;
             };
             let is_id_stored = topic.is_id_stored;
-            let (path, resource) = (paths::topic_config(name), ConfigResource::topic(name));
+            let path = paths::topic_config(name);
+            let resource = ConfigResource::topic(name);
             let Some(ConfigZnode { mut config }) = self.read(&path) else { continue };
             old_configs::translate(&mut config);
             for (key, value) in config {
@@ -53,7 +54,8 @@ impl Importer<'_> {
 
     /// Warns about the replicated topics that do not wait for their ISR. It needs the image.
     pub(super) fn check_unclean_elections(&mut self) {
-        let (file, image) = (Arc::new(self.node.config.clone()), &self.result.image);
+        let file = Arc::new(self.node.config.clone());
+        let image = &self.result.image;
         let layers = ConfigLayers::new(file, &image.configs, self.node.id.unwrap_or_default());
         let defaults = TopicConfig::defaults(&layers);
         let affected = image.topics.iter().filter(|topic| {

@@ -33,7 +33,9 @@ impl Importer<'_> {
         let tree = self.tree;
         // With `delete.topic.enable=false`, Kafka's controller removes the marker and keeps the topic.
         let can_delete = self.node.config.get("delete.topic.enable").is_none_or(is_true);
-        let (mut deleted, mut kept, mut without_isr) = (Vec::new(), Vec::new(), Vec::new());
+        let mut deleted = Vec::new();
+        let mut kept = Vec::new();
+        let mut without_isr = Vec::new();
         for (name, znode) in tree.children(paths::TOPICS) {
             let is_marked = tree.get(&paths::delete_topic(name)).is_some();
             let is_deleted = is_marked && can_delete;
@@ -125,7 +127,8 @@ impl Importer<'_> {
     }
 
     fn check_unique_ids(&mut self) {
-        let (mut names, mut duplicates) = (BTreeMap::new(), Vec::new());
+        let mut names = BTreeMap::new();
+        let mut duplicates = Vec::new();
         for (name, topic) in self.result.topics.iter().filter(|(_, topic)| !topic.is_deleted) {
             duplicates.extend(names.insert(topic.id, name).map(|other| (paths::topic(name), other.clone())));
         }

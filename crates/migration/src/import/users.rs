@@ -137,6 +137,7 @@ fn credential_record(
     if stored_key.len() != key_size || server_key.len() != key_size {
         return Err("the keys of a SCRAM credential have the wrong size: set the password again".into());
     }
-    let (name, mechanism) = (user.to_owned(), mechanism.0);
+    let name = user.to_owned();
+    let mechanism = mechanism.0;
     Ok(UserScramCredentialRecord { name, mechanism, salt, stored_key, server_key, iterations })
 }

@@ -85,7 +85,8 @@ impl Markers {
     fn read(disk: &dyn Disk, log_dir: &Path, placement: &Placement) -> Result<Self, StorageError> {
         let mut markers = Self::default();
         for replica in placement.kept_in(log_dir) {
-            let (dir, partition) = (replica.served_path(), &replica.name.topic_partition);
+            let dir = replica.served_path();
+            let partition = &replica.name.topic_partition;
             let entries = disk.list(&dir)?;
             let names = || entries.iter().map(|entry| entry.name.as_str());
             if let Some(offset) = names().filter_map(parse_truncation_marker).min() {

@@ -165,7 +165,9 @@ pub(super) fn restore(
 
 /// Restores Kafka's file, or writes one for a directory that Kafka never had.
 fn restore_meta_properties(node: &LocalNode, cluster_id: &str, dir: &Path) -> Result<(), StorageError> {
-    let (disk, path, copy) = (&*node.disk, dir.join(META_PROPERTIES), dir.join(META_PROPERTIES_COPY));
+    let disk = &*node.disk;
+    let path = dir.join(META_PROPERTIES);
+    let copy = dir.join(META_PROPERTIES_COPY);
     let is_of_kafka = |path: &Path| {
         let properties = MetaProperties::read(disk, path).ok().flatten();
         properties.is_some_and(|properties| properties.version == 0 && properties.node_id == Some(node.id))
@@ -176,7 +178,8 @@ fn restore_meta_properties(node: &LocalNode, cluster_id: &str, dir: &Path) -> Re
         disk.rename(&copy, &path)?;
         disk.sync_dir(dir)
     } else {
-        let (cluster_id, node_id) = (Some(cluster_id.to_owned()), Some(node.id));
+        let cluster_id = Some(cluster_id.to_owned());
+        let node_id = Some(node.id);
         MetaProperties { version: 0, cluster_id, node_id, directory_id: None }.write(disk, &path)
     }
 }

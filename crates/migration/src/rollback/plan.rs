@@ -114,8 +114,12 @@ pub(super) fn plan(tree: Tree, claim: &Claim, node: &LocalNode, options: &Option
     let cluster_id = cluster_id(&tree)?;
     let mut progress = read_progress(&tree, claim, node)?;
     let mut stages = Stages { draft: Draft::new(tree.clone()), written: tree };
-    let (mut before_restore, mut after_restore, mut release) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut topics, mut remaining, mut is_exporting) = (None, Vec::new(), false);
+    let mut before_restore = Vec::new();
+    let mut after_restore = Vec::new();
+    let mut release = Vec::new();
+    let mut topics = None;
+    let mut remaining = Vec::new();
+    let mut is_exporting = false;
     let mut placement = Placement::default();
     if progress.is_finishing {
         ensure!(!progress.skipped.contains(&node.id.0), left_behind(node));
@@ -290,7 +294,8 @@ fn export(
     progress.export = export.or(progress.export);
     let mut operations = stages.end_with(progress);
     if let Some(Metadata { image, .. }) = exported {
-        let (version, has_topic_ids) = (progress.kafka_version, progress.has_topic_ids);
+        let version = progress.kafka_version;
+        let has_topic_ids = progress.has_topic_ids;
         export::export(&mut stages.draft, image, Target { version, has_topic_ids, config: &node.config });
     }
     // A node that has not registered may not have set the passwords that the import could not decrypt.

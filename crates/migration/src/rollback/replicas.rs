@@ -154,7 +154,8 @@ impl Placement {
 /// Lists the partition directories of a log directory, with those that this rollback has set aside. Kafka
 /// removes the `-delete` directories itself.
 fn list(node: &LocalNode, log_dir: &Path, topics: &Topics) -> Result<Vec<Replica>, StorageError> {
-    let (disk, aside) = (&*node.disk, node.set_aside.dir(log_dir));
+    let disk = &*node.disk;
+    let aside = node.set_aside.dir(log_dir);
     let ids = read_topic_ids(disk, &aside)?;
     let mut replicas = Vec::new();
     for parent in [log_dir, &aside] {

@@ -48,7 +48,8 @@ fn claimed_tree(has_topic_ids: bool) -> Tree {
     };
     draft.znode(CLAIM_PATH).data = claim.encode();
     for node in [1, 2] {
-        let (controller, inter_broker) = (String::new(), String::new());
+        let controller = String::new();
+        let inter_broker = String::new();
         let registration = NodeRegistration { directory_id: directory_id(node), controller, inter_broker };
         draft.znode(&NodeRegistration::path(BrokerId(node))).data = registration.encode();
     }
@@ -90,7 +91,8 @@ impl Node {
 
     /// Takes the node over, and gives it a metadata log with the import and `changes`.
     fn taken_over(mut self, changes: Vec<MetadataRecord>) -> Self {
-        let (config, encoder) = (StaticConfig::default(), PasswordEncoder::default());
+        let config = StaticConfig::default();
+        let encoder = PasswordEncoder::default();
         let local = import::LocalNode { id: None, config: &config, encoder: &encoder };
         let mut records = import::import(&kafka_tree(), local).bootstrap.records;
         self.end_offset = changes.len() as i64;
@@ -188,7 +190,8 @@ impl Node {
 
     /// Returns the files by path, with `ASIDE` for the directory of this rollback.
     fn files(&self) -> BTreeMap<String, String> {
-        let (mut files, mut dirs) = (BTreeMap::new(), vec![PathBuf::from("/")]);
+        let mut files = BTreeMap::new();
+        let mut dirs = vec![PathBuf::from("/")];
         while let Some(dir) = dirs.pop() {
             for entry in self.disk.list(&dir).unwrap() {
                 let path = dir.join(&entry.name);
@@ -217,7 +220,8 @@ impl Node {
 
 /// Returns node 1 after Ottla has re-created `old`, was killed in a move of `kept`, and has left markers.
 fn busy_node() -> Node {
-    let (stray, future) = (format!("/a/{STRAY}"), format!("/b/{FUTURE}"));
+    let stray = format!("/a/{STRAY}");
+    let future = format!("/b/{FUTURE}");
     let replicas = [
         ("/a/old-0", Some(id(1))),
         ("/a/old-1", original("old")),
@@ -282,7 +286,8 @@ fn rollback_is_repeatable_after_a_power_loss_at_every_disk_operation() {
         CrashMode::KeepSectors { size: 16 },
     ];
     for has_topic_ids in [false, true] {
-        let (node, mut tree) = (busy_node(), claimed_tree(has_topic_ids));
+        let node = busy_node();
+        let mut tree = claimed_tree(has_topic_ids);
         node.disk.record_forks();
         node.run(&mut tree, &[]);
         let forks = node.disk.take_forks();
@@ -330,7 +335,8 @@ fn every_order_of_nodes_and_every_interrupted_write_end_in_the_same_state() {
         assert_eq!(expected.get("/ottla"), None);
         for order in [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]] {
             for write_count in 0..24 {
-                let (nodes, mut tree) = (three_nodes(), claimed_tree(has_topic_ids));
+                let nodes = three_nodes();
+                let mut tree = claimed_tree(has_topic_ids);
                 let mut remaining = Vec::new();
                 for node in order.map(|id: usize| &nodes[id - 1]) {
                     let result = node.run_until(&mut tree, &[], write_count).unwrap();
@@ -371,7 +377,8 @@ fn directory_returns_if_a_longer_log_lacks_an_uncommitted_deletion() {
 
 #[test]
 fn interrupted_export_holds_back_shorter_logs_until_its_node_is_skipped() {
-    let ([first, second, third], mut tree) = (three_nodes(), claimed_tree(true));
+    let [first, second, third] = three_nodes();
+    let mut tree = claimed_tree(true);
     assert_eq!(first.run_until(&mut tree, &[], 8).unwrap(), None);
     assert!(second.refusal(&tree, &[]).contains("rollback of node 1 was interrupted"));
     assert!(third.refusal(&tree, &[1]).contains("on another node first"));
@@ -422,7 +429,8 @@ fn replica_without_a_directory_leaves_the_isr_unless_no_member_has_one() {
 
 #[test]
 fn rollback_waits_for_a_voter_that_is_not_a_broker() {
-    let (tree, node) = (claimed_tree(false), busy_node());
+    let tree = claimed_tree(false);
+    let node = busy_node();
     let (mut node, claim) = node.read(&tree).unwrap();
     let voters = &mut node.metadata.as_mut().unwrap().voters;
     assert_eq!(*voters, [BrokerId(1)]);
@@ -432,7 +440,8 @@ fn rollback_waits_for_a_voter_that_is_not_a_broker() {
 
 #[test]
 fn claimant_without_its_metadata_log_waits_for_the_export_of_another_node() {
-    let ([first, second, _], mut tree) = (three_nodes(), claimed_tree(true));
+    let [first, second, _] = three_nodes();
+    let mut tree = claimed_tree(true);
     first.disk.rename(Path::new("/a/__cluster_metadata-0"), Path::new("/moved")).unwrap();
     assert!(first.refusal(&tree, &[2, 3]).contains("the metadata log of node 1 is missing"));
     assert_eq!([&second, &first].map(|node| node.run(&mut tree, &[])), [vec![1, 3], vec![3]]);
@@ -440,7 +449,8 @@ fn claimant_without_its_metadata_log_waits_for_the_export_of_another_node() {
 
 #[test]
 fn refusals_change_no_file() {
-    let (tree, node) = (claimed_tree(false), busy_node());
+    let tree = claimed_tree(false);
+    let node = busy_node();
     assert!(node.refusal(&tree, &[1]).contains("the node on which the command runs"));
     assert!(node.refusal(&tree, &[7]).contains("no such node"));
 
@@ -471,7 +481,9 @@ fn records_that_are_only_in_the_journal_hold_back_the_rollback() {
 
     let after_crash = |mode| {
         let node = Node::of_kafka(1, &[]).taken_over(Vec::new());
-        let (disk, dir, now) = (node.disk.shared(), Path::new("/a/kept-0"), Now::default());
+        let disk = node.disk.shared();
+        let dir = Path::new("/a/kept-0");
+        let now = Now::default();
         let mut log = Log::create(disk, dir, <_>::default(), original("kept"), Offset::ZERO, now, 0).unwrap();
         let mut batch = BatchBuilder::new(BatchOptions::default());
         batch.append(Timestamp(0), None, Some(b"acknowledged"), &[]).unwrap();

@@ -161,7 +161,8 @@ impl Actor<'_> {
         membership: Membership,
         listener_configs: ListenerConfigs,
     ) -> Result<NodeState, StorageError> {
-        let (controller_port, membership) = (self.node.controller_port, Some(membership));
+        let controller_port = self.node.controller_port;
+        let membership = Some(membership);
         let state = NodeState { controller_port, membership, listener_configs, ..self.state().clone() };
         state.write(self.disk, &self.dirs.metadata().path)?;
         Ok(state)

@@ -42,7 +42,8 @@ impl Logs<'_> {
 
     /// Returns the missing logs, sorted by partition.
     pub(super) fn missing(&self) -> Vec<MissingLog> {
-        let (replicas, mut missing) = (self.dirs.current_replicas(), Vec::new());
+        let replicas = self.dirs.current_replicas();
+        let mut missing = Vec::new();
         let is_of_kafka = self.dirs.first_of_version(0).is_some();
         for topic in self.import.image.topics.iter() {
             for (index, state) in topic.partitions.iter() {
@@ -50,7 +51,8 @@ impl Logs<'_> {
                 let stored = replicas.get(&partition);
                 let is_own = |id| id == topic.id || is_of_kafka && self.is_id_obsolete(&partition);
                 if !stored.is_some_and(|id| id.is_none_or(is_own)) && self.is_in_sync(&partition) {
-                    let (is_replicated, has_other_id) = (state.replicas.len() > 1, stored.is_some());
+                    let is_replicated = state.replicas.len() > 1;
+                    let has_other_id = stored.is_some();
                     missing.push(MissingLog { partition, is_replicated, has_other_id });
                 }
             }

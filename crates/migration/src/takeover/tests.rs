@@ -120,7 +120,8 @@ impl Node {
 
     /// Decides the next step, and performs its writes to the disk. Returns it with its transaction.
     fn prepare(&mut self, tree: &Tree) -> Result<(Step, Vec<Write>), String> {
-        let (config, encoder) = (StaticConfig::default(), PasswordEncoder::default());
+        let config = StaticConfig::default();
+        let encoder = PasswordEncoder::default();
         let dirs = Directories::read(&self.disk, &self.paths).map_err(|problem| problem.to_string())?;
         let import = import(tree, LocalNode { id: dirs.node_id(), config: &config, encoder: &encoder });
         let step = next_step(&self.candidate, &dirs, tree, &import).map_err(|all| all[0].to_string())?;

@@ -53,7 +53,8 @@ pub(crate) fn check_storage(configuration: &Configuration, config: &BrokerConfig
 }
 
 fn check_security(configuration: &Configuration) -> anyhow::Result<()> {
-    let (config, layers) = (configuration.resolve()?, configuration.layers_at_start()?);
+    let config = configuration.resolve()?;
+    let layers = configuration.layers_at_start()?;
     let Err(error) = NodeSecurity::new(&config, &layers, &configuration.jvm_properties) else {
         return Ok(());
     };

@@ -100,8 +100,8 @@ impl Listener for ApiListener {
         Box::pin(async move {
             let sockets = self.sockets.iter().map(TcpListener::try_clone).collect::<Result<_, _>>()?;
             let mut connections = Connections::new(sockets, Arc::clone(&self.policies))?;
-            let (logins, hosts) =
-                (Logins::new(&monitor.sources)?, AllowedHosts::new(&monitor.sources.config));
+            let logins = Logins::new(&monitor.sources)?;
+            let hosts = AllowedHosts::new(&monitor.sources.config);
             let router = Router::new().fallback(respond).with_state(Arc::new(Gate {
                 listener: self,
                 api,
@@ -149,7 +149,8 @@ async fn respond(
 
 impl Gate {
     async fn handle(&self, peer: &Peer, request: Request) -> Result<Response, ApiError> {
-        let (sources, memory) = (&self.monitor.sources, self.api.memory());
+        let sources = &self.monitor.sources;
+        let memory = self.api.memory();
         let policy = self.listener.policies.current();
         if browser::is_from_browser(&request) {
             if matches!(policy.access, Access::Open) {

@@ -165,7 +165,8 @@ impl Connections {
         let activity = Arc::new(Activity::default());
         let address = address.ip().to_canonical();
         let peer = Peer { address, is_tls: false, certificate_user: None, activity: Arc::clone(&activity) };
-        let (policies, failures) = (Arc::clone(&self.policies), Arc::clone(&self.handshake_failures));
+        let policies = Arc::clone(&self.policies);
+        let failures = Arc::clone(&self.handshake_failures);
         let task = tokio::spawn(async move {
             if let Err(error) = serve_connection(&mut stream, peer, &policies, router).await
                 && error.kind() == io::ErrorKind::InvalidData
@@ -174,7 +175,8 @@ impl Connections {
                 tracing::info!(peer = %address, %error, suppressed, "TLS handshake of an HTTP client failed");
             }
             let _ = stream.shutdown().await;
-            let (mut rest, mut sink) = (stream.take(LINGER_SIZE_MAX), tokio::io::sink());
+            let mut rest = stream.take(LINGER_SIZE_MAX);
+            let mut sink = tokio::io::sink();
             let _ = timeout(LINGER_TIMEOUT, tokio::io::copy(&mut rest, &mut sink)).await;
         });
         self.open.push((activity, task));
@@ -197,7 +199,8 @@ async fn serve_connection(
     router: Router,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let (deadline, mut first) = (Instant::now() + HEAD_TIMEOUT, [0]);
+    let deadline = Instant::now() + HEAD_TIMEOUT;
+    let mut first = [0];
     timeout_at(deadline, stream.peek(&mut first)).await??;
     let policy = policies.current();
     let Some(tls) = policy.tls.filter(|_| first == [TLS_HANDSHAKE]) else {
@@ -217,7 +220,8 @@ async fn serve_connection(
 
 /// Serves requests until the connection ends. If the client disconnects, the running handler is dropped.
 async fn serve_requests(stream: impl AsyncRead + AsyncWrite + Unpin, peer: Peer, router: Router) {
-    let (address, router) = (peer.address, TowerToHyperService::new(router));
+    let address = peer.address;
+    let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         peer.activity.set_idle();
         request.extensions_mut().insert(peer.clone());

@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn network_has_a_burst_of_attempts_and_then_one_each_second() {
-        let (failures, now) = (FailedLogins::default(), Instant::now());
+        let failures = FailedLogins::default();
+        let now = Instant::now();
         let attempts = |network: u16, now| {
             let address = |host| IpAddr::from([0x2001, 0xdb8, 0, network, 0, 0, 0, host]);
             let allowed = (0..100).map(address).filter(|address| !failures.is_blocked(*address, now));

@@ -234,7 +234,8 @@ pub(super) async fn check_scrape(
     let sources = &gate.monitor.sources;
     let config = &sources.config.authorizer;
     let is_open = !config.is_enabled && matches!(gate.policies.current().access, Access::Open);
-    let (needs_login, mut user) = (sources.config.monitor.metrics_need_login, None);
+    let needs_login = sources.config.monitor.metrics_need_login;
+    let mut user = None;
     if needs_login && !is_open {
         gate.check_started()?;
         user = match gate.authenticate(&peer, request.headers()).await {
@@ -242,8 +243,10 @@ pub(super) async fn check_scrape(
             Err(error) => return Ok(challenge(&gate, &request, error)),
         };
         let user = user.as_deref().unwrap_or(Principal::ANONYMOUS_NAME);
-        let (requester, image) = (Requester { user, address: peer.address }, sources.image());
-        let (operation, resource) = (AclOperation::Describe, ResourceType::Cluster);
+        let requester = Requester { user, address: peer.address };
+        let image = sources.image();
+        let operation = AclOperation::Describe;
+        let resource = ResourceType::Cluster;
         if config.is_enabled
             && !authorizer::decide(config, &image.acls, requester, operation, resource, CLUSTER_NAME)
                 .is_allowed()

@@ -32,7 +32,8 @@ struct CatchUp {
 }
 
 pub(super) fn routes() -> Router<Arc<Monitor>> {
-    let (catch_up, latest) = (Arc::new(CatchUp::default()), Arc::new(LatestCheck::default()));
+    let catch_up = Arc::new(CatchUp::default());
+    let latest = Arc::new(LatestCheck::default());
     Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
@@ -94,7 +95,8 @@ async fn safe_to_stop(monitor: Arc<Monitor>, latest: Arc<LatestCheck>) -> Respon
         let quorum = probes::describe_quorum(&monitor.sources).await;
         let decide = move || {
             let config = &monitor.sources.config;
-            let (quorum, may_name) = (quorum.as_ref().map_err(String::as_str), !is_secured(&monitor));
+            let quorum = quorum.as_ref().map_err(String::as_str);
+            let may_name = !is_secured(&monitor);
             probes::safety_of_stop(&monitor, config.node.id, quorum, &|_| may_name)
         };
         on_blocking_thread(decide).await
@@ -132,7 +134,8 @@ async fn on_blocking_thread(check: impl FnOnce() -> Health + Send + 'static) -> 
 /// Returns `true` if clients may need a login or an ACL to see the names of topics. A controller has no
 /// client listeners, so those of the brokers count too.
 fn is_secured(monitor: &Monitor) -> bool {
-    let (config, image) = (&monitor.sources.config, monitor.sources.image());
+    let config = &monitor.sources.config;
+    let image = monitor.sources.image();
     let own = config.node.listeners.iter().map(|listener| listener.security_protocol);
     let endpoints = image.cluster.brokers.values().flat_map(|broker| &broker.endpoints);
     let mut protocols = own.chain(endpoints.map(|endpoint| endpoint.security_protocol));

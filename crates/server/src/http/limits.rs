@@ -76,7 +76,8 @@ pub(super) async fn read_body(
         return Err(too_large());
     }
     let reading = async {
-        let (mut chunks, mut bytes) = (body.into_data_stream(), Vec::new());
+        let mut chunks = body.into_data_stream();
+        let mut bytes = Vec::new();
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.map_err(|error| HttpError::bad_request(format!("invalid body: {error}")))?;
             if chunk.len() > size_max - bytes.len() {

@@ -84,7 +84,8 @@ fn mechanisms(gate: &Gate, peer: &Peer) -> Result<Option<Arc<SaslListener>>, Htt
 }
 
 fn render(sasl: &SaslListener, username: &str, next: &str, error: Option<&str>) -> Response {
-    let (has_password, has_token) = (sasl.accepts_passwords(), sasl.accepts_bearer_tokens());
+    let has_password = sasl.accepts_passwords();
+    let has_token = sasl.accepts_bearer_tokens();
     view::login_page(LoginForm { has_password, has_token, username, next, error }).into_response()
 }
 

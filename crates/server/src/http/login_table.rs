@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn login_ends_when_idle_and_at_its_lifetime() {
-        let (table, start) = (table(), Instant::now());
+        let table = table();
+        let start = Instant::now();
         table.insert("used", login("alice"), start);
         table.insert("idle", login("alice"), start);
         let lookups = [("used", 59), ("idle", 60), ("used", 99), ("used", 100), ("unknown", 0)];
@@ -102,7 +103,8 @@ mod tests {
 
     #[test]
     fn user_with_many_logins_evicts_only_its_own() {
-        let (table, start) = (table(), Instant::now());
+        let table = table();
+        let start = Instant::now();
         table.insert("bob", login("bob"), start);
         for index in 1..=1000 {
             table.insert(&index.to_string(), login("alice"), start + Duration::from_millis(index));

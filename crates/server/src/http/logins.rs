@@ -135,12 +135,15 @@ impl Logins {
         };
         // The logins that were queued before this one may have used the last attempt.
         self.check_attempts(peer)?;
-        let (failed, address) = (Arc::clone(&self.failed), peer.address);
+        let failed = Arc::clone(&self.failed);
+        let address = peer.address;
         let message = match credentials {
             Credentials::Password { .. } => "the user name or the password is wrong",
             Credentials::Token(_) => "the token is invalid or has expired",
         };
-        let (listener, image, now) = (Arc::clone(sasl), sources.image(), sources.host.now().wall);
+        let listener = Arc::clone(sasl);
+        let image = sources.image();
+        let now = sources.host.now().wall;
         let checking = tokio::task::spawn_blocking(move || {
             // The check continues if the client disconnects, so the permit must too.
             let _permit = permit;
@@ -180,7 +183,8 @@ impl Logins {
     }
 
     fn set_cookie(&self, peer: &Peer, value: &str, lifetime: Duration) -> String {
-        let (name, secure) = (self.cookie_name(peer), if peer.is_tls { "; Secure" } else { "" });
+        let name = self.cookie_name(peer);
+        let secure = if peer.is_tls { "; Secure" } else { "" };
         // With `Strict`, a link in an alert would lead to the login page.
         format!("{name}={value}; Path=/; Max-Age={}; HttpOnly; SameSite=Lax{secure}", lifetime.as_secs())
     }

@@ -67,7 +67,8 @@ async fn handler_survives_a_flood_of_connections_and_is_dropped_when_its_client_
 
 #[tokio::test(start_paused = true)]
 async fn slot_is_held_until_its_response_is_sent_or_its_handler_times_out() {
-    let (slots, peer) = (Slots::new(1), peer([127, 0, 0, 1]));
+    let slots = Slots::new(1);
+    let peer = peer([127, 0, 0, 1]);
     let respond = async || Ok::<Response, _>(vec![7; 200_000].into_response());
     let unsent = slots.run(&peer, respond()).await.unwrap();
     assert_eq!(slots.run(&peer, respond()).await.unwrap_err().status, StatusCode::SERVICE_UNAVAILABLE);

@@ -233,7 +233,8 @@ impl Joiner<'_> {
         else {
             return Ok(());
         };
-        let (addresses, token) = ([address.clone()], self.responder.identity.token);
+        let addresses = [address.clone()];
+        let token = self.responder.identity.token;
         let mut prober = Prober::start(&addresses, &self.to_brokers, token, OPTIONAL_PROBE_TIMEOUT);
         prober.update(Instant::now() + PROBE_TIMEOUT).await;
         if let Some(Some(SeedState::Running(other))) = prober.states.get(&address)

@@ -367,7 +367,8 @@ impl Channel {
         let allowed = throttle.allow(Monotonic(0) + origin.elapsed());
         drop(throttles);
         if let Some(suppressed) = allowed {
-            let (address, channel) = (&self.address, format!("{:?}", self.kind));
+            let address = &self.address;
+            let channel = format!("{:?}", self.kind);
             tracing::warn!(%address, channel, %cause, suppressed, "connection to another node failed");
         }
     }

@@ -188,7 +188,8 @@ impl Driver<'_> {
             self.locks = Some(self.paths.lock(disk).map_err(refusal)?);
             return Ok(false);
         }
-        let (node, mut random) = (self.node.clone(), Random::new(self.random.next_u64()));
+        let node = self.node.clone();
+        let mut random = Random::new(self.random.next_u64());
         let mut actor =
             Actor { disk, node: &node, dirs: &dirs, tree, import, random: &mut random, now: join::now() };
         let (writes, event) = match step {
@@ -265,7 +266,8 @@ impl Driver<'_> {
         claim: &Claim,
         mut membership: Membership,
     ) -> anyhow::Result<()> {
-        let (import, recorded) = (actor.import, actor.dirs.state.clone().context("the state file is gone")?);
+        let import = actor.import;
+        let recorded = actor.dirs.state.clone().context("the state file is gone")?;
         let directories = actor.convert(claim)?;
         if claim.brokers_without_passwords.contains(&recorded.node_id) && !import.own_passwords.is_empty() {
             let request =
@@ -303,7 +305,9 @@ fn candidate(config: &BrokerConfig, local: &LocalNode<'_>) -> anyhow::Result<Can
     let inter_broker = local.listeners.iter().find(|it| it.name == config.node.inter_broker_listener);
     let inter_broker = inter_broker.context("the inter-broker listener is not advertised")?;
     let bound = config.node.listeners.iter().find(|it| it.name == controller.name);
-    let (listener, host, port) = (controller.name.clone(), controller.host.clone(), controller.port);
+    let listener = controller.name.clone();
+    let host = controller.host.clone();
+    let port = controller.port;
     Ok(Candidate {
         id: local.node_id,
         default_id: config.node.id,

@@ -69,7 +69,8 @@ impl Shared {
         loop {
             let waited = self.queued.wait_while(self.lock(), |state| state.queue.is_empty());
             let mut state = waited.unwrap_or_else(PoisonError::into_inner);
-            let (lines, count) = (std::mem::take(&mut state.queue), state.queued_count);
+            let lines = std::mem::take(&mut state.queue);
+            let count = state.queued_count;
             drop(state);
             // A failure cannot be reported anywhere.
             let _ = writer.write_all(lines.as_bytes());
@@ -94,7 +95,8 @@ mod tests {
     #[test]
     fn blocked_pipe_drops_and_counts_lines_instead_of_blocking_callers() {
         let (reader, writer) = io::pipe().unwrap();
-        let (output, line) = (Output::start(writer).unwrap(), "x".repeat(999) + "\n");
+        let output = Output::start(writer).unwrap();
+        let line = "x".repeat(999) + "\n";
         (0..5_000).for_each(|_| output.write(&line));
         let dropped = output.0.lock().dropped_count;
         assert!(dropped > 2_000 && output.take_dropped() == 0, "{dropped}");

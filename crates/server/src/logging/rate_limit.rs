@@ -47,7 +47,8 @@ mod tests {
 
     #[test]
     fn flood_of_one_statement_is_limited_and_counted() {
-        let (mut limit, start) = (RateLimit::default(), Instant::now());
+        let mut limit = RateLimit::default();
+        let start = Instant::now();
         assert_eq!((0..1_000).filter(|_| limit.admit("a.rs:1", || "flood".to_owned(), start)).count(), 50);
         assert!(limit.admit("a.rs:2", String::new, start));
         assert_eq!(limit.take_ended(start + INTERVAL / 2), []);

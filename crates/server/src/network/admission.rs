@@ -66,7 +66,8 @@ impl Admission {
         lookup: Box<Lookup>,
     ) -> Arc<Self> {
         let (limits, resolved) = resolve_limits(config, layers, &lookup);
-        let (quota, names) = (ConnectionQuota::new(limits), HostNames { resolved, ..HostNames::default() });
+        let quota = ConnectionQuota::new(limits);
+        let names = HostNames { resolved, ..HostNames::default() };
         Arc::new(Self {
             quota: Mutex::new(quota),
             rates: Mutex::new(ConnectionRates::new(config, layers)),
@@ -161,7 +162,8 @@ impl Admission {
             freed.as_mut().enable();
             match self.quota().admit(listener, ip) {
                 Ok(()) => {
-                    let (admission, listener) = (Arc::clone(self), Arc::clone(listener));
+                    let admission = Arc::clone(self);
+                    let listener = Arc::clone(listener);
                     return Some(Admitted { admission, listener, ip, descriptor });
                 }
                 Err(ConnectionRejection::NoSlot) => {}
@@ -258,7 +260,8 @@ mod tests {
     #[test]
     fn connection_over_broker_limit_waits_for_slot() {
         let admission = admission(&[("max.connections", "1")]);
-        let (listener, ip) = (Arc::from("PLAINTEXT"), IpAddr::from([127, 0, 0, 1]));
+        let listener = Arc::from("PLAINTEXT");
+        let ip = IpAddr::from([127, 0, 0, 1]);
         let mut first = std::pin::pin!(admission.admit(&listener, ip));
         let Poll::Ready(Some(admitted)) = poll(first.as_mut()) else { panic!("the first was not admitted") };
         let mut second = std::pin::pin!(admission.admit(&listener, ip));
@@ -296,7 +299,8 @@ mod tests {
     #[test]
     fn connection_over_per_ip_limit_is_rejected_immediately() {
         let admission = admission(&[("max.connections.per.ip", "1")]);
-        let (listener, ip) = (Arc::from("PLAINTEXT"), IpAddr::from([127, 0, 0, 1]));
+        let listener = Arc::from("PLAINTEXT");
+        let ip = IpAddr::from([127, 0, 0, 1]);
         let mut first = std::pin::pin!(admission.admit(&listener, ip));
         let Poll::Ready(Some(_admitted)) = poll(first.as_mut()) else { panic!("the first was not admitted") };
         let mut second = std::pin::pin!(admission.admit(&listener, ip));

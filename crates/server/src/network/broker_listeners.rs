@@ -140,7 +140,9 @@ impl BrokerListeners {
             to_shards: self.to_shards.clone(),
             admission: Arc::clone(&self.admission),
         };
-        let (config, network, mut is_ready) = (listener.clone(), self.network, self.is_ready.subscribe());
+        let config = listener.clone();
+        let network = self.network;
+        let mut is_ready = self.is_ready.subscribe();
         let task = self.tasks.spawn(async move {
             if sockets.is_empty() {
                 sockets = bind_with_retries(&config, network).await;

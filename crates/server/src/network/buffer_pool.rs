@@ -56,7 +56,8 @@ impl BufferPool {
 
     /// Returns a buffer to the pool, or drops it if the pool is full. It is reused once it is not shared.
     pub(crate) fn release(&self, buffer: impl Into<Bytes>) {
-        let (mut free, buffer) = (self.free.borrow_mut(), buffer.into());
+        let mut free = self.free.borrow_mut();
+        let buffer = buffer.into();
         if free.created_at.elapsed() >= LIFETIME {
             *free = FreeList::default();
         }
@@ -86,7 +87,8 @@ mod tests {
     fn buffer_is_reused_only_after_its_last_part_is_dropped() {
         let pool = BufferPool::new(1);
         let buffer = pool.acquire(5000).freeze();
-        let (address, part) = (buffer.as_ptr(), buffer.slice(10..20));
+        let address = buffer.as_ptr();
+        let part = buffer.slice(10..20);
         pool.release(buffer);
         assert_ne!(pool.acquire(5000).as_ptr(), address);
         drop(part);

@@ -327,7 +327,8 @@ async fn poll_when_woken<F: Future>(future: F) -> F::Output {
     }
     let task = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
     let flag = Arc::new(Flag { is_woken: AtomicBool::new(true), task });
-    let (waker, mut future) = (Waker::from(Arc::clone(&flag)), pin!(future));
+    let waker = Waker::from(Arc::clone(&flag));
+    let mut future = pin!(future);
     poll_fn(|_| match flag.is_woken.load(Ordering::Relaxed) && flag.is_woken.swap(false, Ordering::Acquire) {
         true => future.as_mut().poll(&mut Context::from_waker(&waker)),
         false => Poll::Pending,
@@ -509,7 +510,8 @@ impl<H: ConnectionHost> Connection<'_, H> {
             WaitingFor::Broker
         };
         self.mailbox.allocation.borrow_mut().set(bytes as u64, waiting_for);
-        let (unsent, before) = (self.output.sink.bytes.len(), self.mailbox.unsent.borrow().amount());
+        let unsent = self.output.sink.bytes.len();
+        let before = self.mailbox.unsent.borrow().amount();
         if unsent != before {
             self.mailbox.unsent.borrow_mut().resize(unsent);
         }
@@ -578,7 +580,8 @@ impl<H: ConnectionHost> Connection<'_, H> {
             self.blocked = None;
             return false;
         }
-        let (buffer, filled) = (std::mem::take(&mut self.partial.buffer).freeze(), self.partial.filled);
+        let buffer = std::mem::take(&mut self.partial.buffer).freeze();
+        let filled = self.partial.filled;
         let consumed = self.dispatch_frames(&buffer[..filled], Some(&buffer));
         self.partial.filled -= consumed;
         let buffers = self.host.buffers();

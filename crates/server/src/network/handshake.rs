@@ -132,7 +132,8 @@ impl Handshake {
                 admitted.count_failed_handshake();
                 failures.log(&admitted.listener, remote_addr, &error);
                 let _ = stream.shutdown().await;
-                let (mut rest, mut sink) = (stream.take(HANDSHAKE_BYTES_MAX), tokio::io::sink());
+                let mut rest = stream.take(HANDSHAKE_BYTES_MAX);
+                let mut sink = tokio::io::sink();
                 let _ = timeout(LINGER_TIMEOUT, tokio::io::copy(&mut rest, &mut sink)).await;
             }
         }
@@ -165,7 +166,8 @@ async fn accept(
     let config = hide_server_name(&mut record).map_or_else(|| tls.config(), |name| tls.config_for(name));
     let mut session = ServerConnection::new(config).map_err(io::Error::other)?;
     loop {
-        let (mut unread, mut result) = (&record[..], Ok(()));
+        let mut unread = &record[..];
+        let mut result = Ok(());
         while result.is_ok() && !unread.is_empty() && session.read_tls(&mut unread)? > 0 {
             result = session.process_new_packets().map(drop);
         }

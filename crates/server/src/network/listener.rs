@@ -48,7 +48,8 @@ fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundListener> {
         };
         error.context(format!("cannot listen on {shown}{hint}"))
     })?;
-    let (name, protocol) = (listener.name.as_str().into(), listener.security_protocol);
+    let name = listener.name.as_str().into();
+    let protocol = listener.security_protocol;
     Ok(BoundListener { name, protocol, address, sockets })
 }
 
@@ -137,7 +138,8 @@ mod tests {
     #[test]
     fn wildcard_listener_accepts_ipv4_and_ipv6() {
         for wildcard in ["", "0.0.0.0"] {
-            let (name, security_protocol) = ("PLAINTEXT".into(), SecurityProtocol::PLAINTEXT);
+            let name = "PLAINTEXT".into();
+            let security_protocol = SecurityProtocol::PLAINTEXT;
             let bound =
                 bind(&Listener { name, security_protocol, host: wildcard.into(), port: 0 }, 5).unwrap();
             for host in ["127.0.0.1", "::1"] {
@@ -179,7 +181,8 @@ mod tests {
         let system = TcpListener::bind("127.0.0.1:0").unwrap();
         let system = sockopt::tcp_congestion(&system).unwrap();
         for (host, expected) in [("127.0.0.1", "reno"), ("0.0.0.0", system.as_str())] {
-            let (name, security_protocol) = ("PLAINTEXT".into(), SecurityProtocol::PLAINTEXT);
+            let name = "PLAINTEXT".into();
+            let security_protocol = SecurityProtocol::PLAINTEXT;
             let listener = Listener { name, security_protocol, host: host.into(), port: 0 };
             let bound = bind(&listener, 5).unwrap();
             let _client = std::net::TcpStream::connect(("127.0.0.1", bound.address.port())).unwrap();

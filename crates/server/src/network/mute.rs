@@ -65,7 +65,8 @@ impl Mute {
         }
         let now = now();
         self.since.set(self.since.get().or(Some(now)));
-        let (remaining, mut timer) = (self.until() - now, self.timer.borrow_mut());
+        let remaining = self.until() - now;
+        let mut timer = self.timer.borrow_mut();
         if remaining.is_zero()
             || timer.insert(Box::pin(sleep_until(Instant::now() + remaining))).as_mut().poll(cx).is_ready()
         {

@@ -58,7 +58,8 @@ impl Output {
         scratch: &RefCell<Vec<u8>>,
         cx: &mut Context<'_>,
     ) -> io::Result<Poll<()>> {
-        let (socket, tls) = (stream.socket.as_ref(), &mut stream.tls);
+        let socket = stream.socket.as_ref();
+        let tls = &mut stream.tls;
         let mut sends = 0;
         while self.has_more() || tls.as_ref().is_some_and(|tls| tls.has_unsent()) {
             if sends == SENDS_PER_POLL_MAX {
@@ -136,7 +137,8 @@ impl Output {
     /// Copies the next part of the output into `scratch`, up to the first file region that is not
     /// `copied`. Returns the number of bytes copied, and whether more output follows.
     fn coalesce(&self, scratch: &mut [u8], copied: Copied) -> io::Result<(usize, bool)> {
-        let (mut size, mut from) = (0, self.sent);
+        let mut size = 0;
+        let mut from = self.sent;
         let mut splices = self.sink.splices[self.spliced..].iter();
         loop {
             let splice = splices.next();
@@ -231,9 +233,11 @@ mod tests {
     /// Sends `parts`, each a number of bytes followed by a region of `file`. Returns the received and the
     /// expected bytes.
     async fn sent(file: &Arc<dyn DiskFile>, parts: &[(usize, u64)]) -> (Vec<u8>, Vec<u8>) {
-        let (mut output, mut expected) = (Output::default(), Vec::new());
+        let mut output = Output::default();
+        let mut expected = Vec::new();
         for (number, &(count, size)) in parts.iter().enumerate() {
-            let (bytes, position) = (vec![number as u8; count], number as u64 * 7);
+            let bytes = vec![number as u8; count];
+            let position = number as u64 * 7;
             let mut region = vec![0; size as usize];
             assert_eq!(file.read_at(&mut region, position).unwrap(), region.len());
             expected.extend(bytes.iter().chain(&region));

@@ -77,7 +77,8 @@ impl Counters {
 }
 
 fn sample(mailbox: &Mailbox, shard: &Shard, now: Monotonic) -> ConnectionSample {
-    let (state, counters) = (mailbox.state.borrow(), &mailbox.counters);
+    let state = mailbox.state.borrow();
+    let counters = &mailbox.counters;
     let total = Usage {
         request_count: counters.request_count.get(),
         bytes_in: counters.bytes_in.get(),

@@ -164,8 +164,8 @@ fn plugin_problem(config: &StaticConfig) -> Option<Problem> {
 
 /// Returns the blockers of the SASL listeners that show without their JAAS entries.
 fn sasl_problems(layers: &ConfigLayers) -> Vec<Problem> {
-    let (config, protocols) =
-        (layers.static_config(), support::listener_protocols(layers).unwrap_or_default());
+    let config = layers.static_config();
+    let protocols = support::listener_protocols(layers).unwrap_or_default();
     let listeners = config.get("listeners").unwrap_or_default().split(',');
     let names = listeners.filter_map(|listener| Some(listener.trim().split_once(':')?.0.to_uppercase()));
     let mut problems = Vec::new();
@@ -235,8 +235,8 @@ mod tests {
 
     #[test]
     fn key_store_of_static_listener_must_be_complete_in_the_file() {
-        let (location, password) =
-            ("listener.name.a.ssl.keystore.location", "listener.name.a.ssl.keystore.password");
+        let location = "listener.name.a.ssl.keystore.location";
+        let password = "listener.name.a.ssl.keystore.password";
         for (file, dynamic, expected) in [
             ("listeners=A://:1 ssl.keystore.location=f", &[password][..], 1),
             ("listeners=A://:1 ssl.keystore.location=f ssl.keystore.password=hidden", &[password], 0),

@@ -143,7 +143,8 @@ pub(super) fn inspect(
 
 /// Returns the problems of the step that the node would take.
 fn judge(step: Result<Step, Vec<Problem>>, config: &BrokerConfig, import: &Import) -> Vec<Problem> {
-    let (id, subject) = (config.node.id, format!("node {}", config.node.id));
+    let id = config.node.id;
+    let subject = format!("node {}", config.node.id);
     let lacks_logs = "the directories lack logs that ZooKeeper lists as in sync, so the node would wait \
                       until other brokers lead those partitions. Are all disks of log.dirs mounted?";
     match step {

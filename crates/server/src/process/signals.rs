@@ -14,7 +14,8 @@ pub(super) struct StopSignals {
 impl StopSignals {
     /// Handles SIGTERM and SIGINT. Must be called inside a runtime.
     pub(super) fn install() -> io::Result<Self> {
-        let (terminate, interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+        let terminate = signal(SignalKind::terminate())?;
+        let interrupt = signal(SignalKind::interrupt())?;
         Ok(Self { terminate, interrupt, hangup: None })
     }
 

@@ -180,7 +180,8 @@ impl Backend {
         if let Kind::Bucket(bucket) = &self.kind {
             return bucket.complete_multipart(path, id, parts).await.map(drop);
         }
-        let (staged, file) = (staged_file(path, 1), file_of(path));
+        let staged = staged_file(path, 1);
+        let file = file_of(path);
         blocking(move || {
             if fs::metadata(&staged)?.len() != size {
                 return Err(io::Error::other("the upload was aborted"));

@@ -83,7 +83,8 @@ mod tests {
 
     /// Returns a response that announces [`SIZE`] bytes, and has `count` mebibytes of `byte`.
     async fn response(byte: u8, count: usize) -> GetResult {
-        let (store, path) = (InMemory::new(), Path::from("key"));
+        let store = InMemory::new();
+        let path = Path::from("key");
         store.put(&path, vec![0; SIZE].into()).await.unwrap();
         let mut response = store.get(&path).await.unwrap();
         let chunks = stream::iter((0..count).map(move |_| Ok(Bytes::from(vec![byte; 1 << 20]))));

@@ -109,7 +109,8 @@ impl StoreConfig {
         // DescribeConfigs returns the URL even on a node that needs no store.
         url::check_url(configuration)?;
 
-        let (config, settings) = (configuration.resolve()?, configuration.static_config());
+        let config = configuration.resolve()?;
+        let settings = configuration.static_config();
         let remote = &config.remote_storage;
         if !remote.is_enabled || !config.node.roles.broker {
             return Ok(None);

@@ -70,7 +70,8 @@ fn read_owner(config: &StoreConfig) -> anyhow::Result<Option<Option<Owner>>> {
 
 /// Writes and deletes an empty object. Otherwise a read-only store would show only at the first upload.
 fn check_writable(config: &StoreConfig) -> anyhow::Result<()> {
-    let (storage, key) = (open(config)?, format!("{}_ottla-check-{:016x}", config.prefix, random_seed()?));
+    let storage = open(config)?;
+    let key = format!("{}_ottla-check-{:016x}", config.prefix, random_seed()?);
     let Err(error) = storage.store().put(&key, Bytes::new()).and_then(|()| storage.store().delete(&[key]))
     else {
         tracing::info!(location = %config, "remote storage is accessible");

@@ -18,7 +18,8 @@ const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(500);
 
 /// Creates the `topics` that do not exist, with this node's credentials for other brokers.
 pub(super) async fn create(monitor: Arc<Monitor>, mut topics: Vec<CreatableTopic>) {
-    let (start, mut reported) = (Instant::now(), BTreeSet::new());
+    let start = Instant::now();
+    let mut reported = BTreeSet::new();
     loop {
         let image = monitor.sources.image();
         topics.retain(|topic| image.topics.by_name(&topic.name).is_none());
@@ -43,7 +44,8 @@ pub(super) async fn create(monitor: Arc<Monitor>, mut topics: Vec<CreatableTopic
 
 /// Removes the created topics from `topics`. Errors: the last failure.
 async fn attempt(sources: &Sources, topics: &mut Vec<CreatableTopic>) -> anyhow::Result<()> {
-    let (admin, mut result) = (sources.connect(|_| {}).await?.admin(), Ok(()));
+    let admin = sources.connect(|_| {}).await?.admin();
+    let mut result = Ok(());
     for topic in std::mem::take(topics) {
         let new = NewTopic::new(&topic.name).partitions(topic.num_partitions);
         let configs = topic.configs.iter().filter_map(|it| Some((&it.name, it.value.as_ref()?)));

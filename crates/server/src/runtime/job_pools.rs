@@ -194,7 +194,10 @@ impl Pool {
         while state.queue.len() > state.idle && state.threads < state.threads_max {
             let pool = Arc::clone(self);
             match thread::Builder::new().name(self.name.to_owned()).spawn(move || pool.serve()) {
-                Ok(_) => (state.threads, state.idle) = (state.threads + 1, state.idle + 1),
+                Ok(_) => {
+                    state.threads = state.threads + 1;
+                    state.idle = state.idle + 1;
+                }
                 Err(error) => {
                     return assert!(state.threads > 0, "cannot start a {} thread: {error}", self.name);
                 }
@@ -290,7 +293,8 @@ mod tests {
     fn job_ages_only_while_it_completes_no_call() {
         let dir = tempfile::tempdir().unwrap();
         let pools = JobPools::new(&[dir.path().display().to_string()], 1).unwrap();
-        let ((to_job, orders), (to_test, synced)) = (mpsc::channel(), mpsc::channel());
+        let (to_job, orders) = mpsc::channel();
+        let (to_test, synced) = mpsc::channel();
         let path = dir.path().to_path_buf();
         pools.pool(JobQueue::Sync(dir.path())).run(move || {
             for () in orders {
@@ -340,7 +344,8 @@ mod tests {
         let (to_test, started) = mpsc::channel();
         let mut releases = Vec::new();
         for _ in 0..5 {
-            let (to_test, (release, hang)) = (to_test.clone(), mpsc::channel::<()>());
+            let to_test = to_test.clone();
+            let (release, hang) = mpsc::channel::<()>();
             releases.push(release);
             pool.run(move || {
                 to_test.send(()).unwrap();
@@ -372,7 +377,8 @@ mod tests {
         let (to_test, started) = mpsc::channel();
         let hanging = pools.pool(JobQueue::Sync(Path::new("/data/nested/t-0")));
         for _ in 0..SYNC_THREADS + 1 {
-            let (disk, to_test) = (Arc::clone(&disk), to_test.clone());
+            let disk = Arc::clone(&disk);
+            let to_test = to_test.clone();
             hanging.run(move || {
                 to_test.send(()).unwrap();
                 drop(disk.read());

@@ -98,7 +98,8 @@ pub(crate) fn run(setup: NodeSetup) {
         is_done: false,
     };
     host.run_effects();
-    let (clock, mut empty_at) = (setup.clock, setup.clock.monotonic());
+    let clock = setup.clock;
+    let mut empty_at = setup.clock.monotonic();
     // The clients' requests, each with its `empty_at`.
     let mut requests = VecDeque::new();
     while !host.is_done {
@@ -225,7 +226,8 @@ impl NodeHost {
                 // Data shards that have not started yet get their first image from `StartShards`.
                 let first = if self.has_started { 0 } else { self.shard_count };
                 for shard in first..self.shards.len() {
-                    let (image, changes) = (Arc::clone(&image), Arc::clone(&changes));
+                    let image = Arc::clone(&image);
+                    let changes = Arc::clone(&changes);
                     self.send_to_shard(shard, ShardInput::Publish { image, changes });
                 }
                 self.image_count.fetch_add(1, Ordering::Release);

@@ -515,7 +515,8 @@ impl ShardHost {
                     self.step("request of a service", || request.perform(&mut shard, now));
                 }
                 ShardMessage::Monitor(ShardRequest::SampleConnections { is_first, reply }) => {
-                    let (mailboxes, mut shard) = (self.mailboxes.borrow(), self.shard.borrow_mut());
+                    let mailboxes = self.mailboxes.borrow();
+                    let mut shard = self.shard.borrow_mut();
                     let mut sampler = self.sampler.borrow_mut();
                     let _ = reply.send(sampler.next_page(is_first, &mailboxes, &mut shard, self.monotonic()));
                 }

@@ -45,7 +45,9 @@ impl Steps {
             && std::mem::replace(&mut self.slow_until, end) <= start
             && let Some(suppressed) = self.throttle.allow(end)
         {
-            let (shard, step, duration_ms) = (self.shard.0, name(), duration.as_millis());
+            let shard = self.shard.0;
+            let step = name();
+            let duration_ms = duration.as_millis();
             tracing::warn!(
                 shard,
                 step,
@@ -71,9 +73,11 @@ impl Steps {
 
     fn rotate(&mut self, now: Monotonic) {
         if now >= self.period_end + PERIOD {
-            (self.longest, self.period_end) = ([Duration::ZERO; 2], now + PERIOD);
+            self.longest = [Duration::ZERO; 2];
+            self.period_end = now + PERIOD;
         } else if now >= self.period_end {
-            (self.longest, self.period_end) = ([self.longest[1], Duration::ZERO], self.period_end + PERIOD);
+            self.longest = [self.longest[1], Duration::ZERO];
+            self.period_end = self.period_end + PERIOD;
         }
     }
 }
@@ -122,7 +126,8 @@ mod tests {
 
     #[test]
     fn slow_step_is_logged_once_per_interval_and_without_the_step_that_contains_it() {
-        let (mut steps, mut logged) = (Steps::new(ShardId(0)), Vec::new());
+        let mut steps = Steps::new(ShardId(0));
+        let mut logged = Vec::new();
         for (start, end, name) in [
             (0, 999, "fast"),
             (1_000, 2_000, "first"),

@@ -96,7 +96,8 @@ impl Supervisor {
         let remote_owner = remote_storage::check_access(&configuration)?;
         let first_start = FirstStart::prepare(&mut configuration, &config, &*disk)?;
         // A first start has added the listeners' configs from ZooKeeper.
-        let (mut static_config, layers) = (configuration.static_config(), configuration.layers());
+        let mut static_config = configuration.static_config();
+        let layers = configuration.layers();
         let mut config = configuration.resolve()?;
         configuration.secure_mode.iter().try_for_each(|mode| mode.prepare_files(&config))?;
         let security = NodeSecurity::new(&config, &layers, &configuration.jvm_properties)
@@ -130,7 +131,8 @@ impl Supervisor {
         wait_reason.send_replace(None);
         config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
         let Configuration { secure_mode, release_version, .. } = &configuration;
-        let (static_config, limits) = (Arc::new(static_config), ProcessLimits::read());
+        let static_config = Arc::new(static_config);
+        let limits = ProcessLimits::read();
         let shard_count = if config.node.roles.broker { threads::shard_count(&config, limits) } else { 0 };
         let descriptors = Descriptors::of_process(&config, shard_count)?;
         disk.files().set_limit(descriptors.log_files);
@@ -233,7 +235,8 @@ fn bind_http(
         DefaultHttp::Disabled if config.monitor.is_default_listener => None,
         _ => HttpListener::bind(config, security)?,
     };
-    let (is_default, mut config) = (!configuration.is_explicit("ottla.registry.listener"), config.clone());
+    let is_default = !configuration.is_explicit("ottla.registry.listener");
+    let mut config = config.clone();
     config.registry.listener.take_if(|_| is_default && default_http == DefaultHttp::Disabled);
     let bind =
         |name, address: &str, is_optional| ApiListener::bind(name, address, is_optional, &config, security);

@@ -144,9 +144,11 @@ impl Threads {
         let config_resolver = ConfigResolver::new(Arc::clone(&static_config), config.node.id);
         let admission = configure(&config_resolver, &booted.image, descriptors.connections, &to_supervisor)?;
         let pools = Arc::new(JobPools::new(&config.node.log_dirs, limits.cpu_count)?);
-        let ((to_monitor, queries), (stop_monitor, stop)) = (queue::channel(), oneshot::channel());
+        let (to_monitor, queries) = queue::channel();
+        let (stop_monitor, stop) = oneshot::channel();
         let images = watch::Sender::new(Arc::clone(&booted.image));
-        let (control_plane, liveness) = (watch::Sender::default(), Arc::<Liveness>::default());
+        let control_plane = watch::Sender::default();
+        let liveness = Arc::<Liveness>::default();
         let budgets = booted.node.budgets().clone();
         let monitor = Monitor::new(Sources {
             budgets: budgets.clone(),

@@ -141,7 +141,8 @@ mod tests {
     fn watchdog() -> (Watchdog, std::sync::mpsc::Receiver<NodeInput>) {
         let (to_node, node) = std::sync::mpsc::channel();
         let pools = Arc::new(JobPools::new(&["/a".to_owned(), "/b".to_owned()], 1).unwrap());
-        let (shards, stalled_dirs) = (Vec::new(), Vec::new());
+        let shards = Vec::new();
+        let stalled_dirs = Vec::new();
         (
             Watchdog {
                 pools,
@@ -158,7 +159,8 @@ mod tests {
 
     #[test]
     fn hanging_job_marks_its_directory_as_stalled() {
-        let ((mut watchdog, node), (to_shard, mut shard)) = (watchdog(), mpsc::unbounded_channel());
+        let (mut watchdog, node) = watchdog();
+        let (to_shard, mut shard) = mpsc::unbounded_channel();
         let progress = watchdog.watch(to_shard);
         let barrier = Arc::new(std::sync::Barrier::new(2));
         let in_job = Arc::clone(&barrier);
@@ -176,7 +178,8 @@ mod tests {
             );
             (is_reported, is_overdue)
         });
-        let (quiet, stalled) = ((false, false), (true, false));
+        let quiet = (false, false);
+        let stalled = (true, false);
         assert_eq!(checks.collect::<Vec<_>>(), [quiet, quiet, stalled, stalled, stalled, (true, true)]);
         assert!(node.try_recv().is_err(), "the broker as a whole is healthy");
         barrier.wait();
@@ -184,7 +187,8 @@ mod tests {
 
     #[test]
     fn blocked_shard_marks_node_as_stalled_until_it_runs_again() {
-        let ((mut watchdog, node), (to_shard, _shard)) = (watchdog(), mpsc::unbounded_channel());
+        let (mut watchdog, node) = watchdog();
+        let (to_shard, _shard) = mpsc::unbounded_channel();
         let progress = watchdog.watch(to_shard);
         for _ in 0..10 {
             watchdog.check();

@@ -117,7 +117,8 @@ impl Reloader {
 
     fn reload(&mut self, checks: Checks) {
         for (listener, configs) in &self.desired {
-            let (source, running) = (Source::new(configs.clone()), self.security.tls.get(listener));
+            let source = Source::new(configs.clone());
+            let running = self.security.tls.get(listener);
             let has_failed =
                 |(failed, at): &(Source, Instant)| *failed == source && at.elapsed() < RETRY_INTERVAL;
             if running.as_ref().is_some_and(|running| running.source == source)

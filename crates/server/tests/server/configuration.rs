@@ -20,7 +20,9 @@ const KRAFT: &str = "
 fn report(input: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().to_str().unwrap();
-    let (mut options, mut variables, mut file) = (Options::default(), Vec::new(), String::new());
+    let mut options = Options::default();
+    let mut variables = Vec::new();
+    let mut file = String::new();
     for line in input.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let line = line.replace("DIR/", &format!("{root}/"));
         let (flag, value) = line.split_once(' ').unwrap_or((&line, ""));

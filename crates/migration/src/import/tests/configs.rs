@@ -140,7 +140,8 @@ fn configs_that_only_file_can_hold_must_equal_it() {
 
 #[test]
 fn listener_configs_override_file_until_it_changes() {
-    let (key, jaas) = ("listener.name.a.plain.sasl.jaas.config", r#"Module required user_a="hunter2";"#);
+    let key = "listener.name.a.plain.sasl.jaas.config";
+    let jaas = r#"Module required user_a="hunter2";"#;
     let store = "listener.name.b.ssl.keystore.location";
     let stored = encrypted("encoder-secret", jaas);
     let cluster = Cluster::new()
@@ -210,7 +211,8 @@ fn dynamic_configs_that_prevent_startup_block() {
 
 #[test]
 fn unclean_elections_of_replicated_topics_warn() {
-    let (key, topic) = ("unclean.leader.election.enable", json!({"version": 1, "partitions": {"0": [1, 2]}}));
+    let key = "unclean.leader.election.enable";
+    let topic = json!({"version": 1, "partitions": {"0": [1, 2]}});
     let cluster = Cluster::new().with("/brokers/topics/wide", topic);
     cluster.clone().with_configs("/config/topics/wide", &[(key, "true")]).warned("leads wide even if");
     let cluster = cluster.with_setting(key, "true");

@@ -9,7 +9,8 @@ const USER: &str = "CN=ann,O=a b/c*";
 fn acls(import: &Import) -> Vec<String> {
     let show = |acl: &std::sync::Arc<StandardAcl>| {
         let StandardAcl { resource_type, resource_name, pattern_type, principal, host, .. } = &**acl;
-        let (operation, permission) = (acl.operation, acl.permission_type);
+        let operation = acl.operation;
+        let permission = acl.permission_type;
         format!("{resource_type} {resource_name} {pattern_type} {principal} {host} {operation} {permission}")
     };
     let mut acls: Vec<_> = import.image.acls.by_id().values().map(show).collect();

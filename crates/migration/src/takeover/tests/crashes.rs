@@ -19,7 +19,8 @@ const MODES: [CrashMode; 4] = [
 fn crash_everywhere(tree: &Tree, create: impl Fn() -> Node, check: impl Fn(&Node, &Tree)) {
     for mode in MODES {
         for operation in 0.. {
-            let (mut node, mut tree) = (create(), tree.clone());
+            let mut node = create();
+            let mut tree = tree.clone();
             node.disk.lose_power_at(node.disk.operations() + operation, 9);
             let is_interrupted = node.start(&mut tree).is_err();
             node.disk.crash(mode);

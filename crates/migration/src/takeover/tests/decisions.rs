@@ -70,7 +70,8 @@ fn kafka_with(id: u16, path: &str, content: &str) -> Node {
 }
 
 fn configured(mut node: Node, id: Option<i32>, cluster_id: Option<&str>) -> Node {
-    (node.candidate.id, node.candidate.cluster_id) = (id.map(BrokerId), cluster_id.map(str::to_owned));
+    node.candidate.id = id.map(BrokerId);
+    node.candidate.cluster_id = cluster_id.map(str::to_owned);
     node
 }
 
@@ -78,7 +79,8 @@ fn configured(mut node: Node, id: Option<i32>, cluster_id: Option<&str>) -> Node
 #[rustfmt::skip]
 fn next_step_follows_from_the_directories_and_the_znodes() {
     use Znodes::*;
-    let (kafka, empty) = (Node::kafka, |id| Node::empty(id, 9));
+    let kafka = Node::kafka;
+    let empty = |id| Node::empty(id, 9);
     let other_topic = |id| kafka_with(id, "/a/orders-0/partition.metadata", &format!("version: 0\ntopic_id: {CLUSTER_ID}"));
     let kraft = || {
         let node = empty(None);
@@ -167,7 +169,8 @@ fn claim_fails_if_kafka_has_elected_a_controller_since_the_read() {
 #[test]
 fn claim_that_arrives_after_its_repetition_was_prepared_is_recognized() {
     for (mut node, mut tree) in [(Node::kafka(0), kafka_tree()), (Node::empty(None, 1), Tree::default())] {
-        let (first, second) = (node.prepare(&tree).unwrap().1, node.prepare(&tree).unwrap().1);
+        let first = node.prepare(&tree).unwrap().1;
+        let second = node.prepare(&tree).unwrap().1;
         assert!(apply(&mut tree, &first) && !apply(&mut tree, &second));
         node.start(&mut tree).unwrap();
         assert!(node.has_first_snapshot());
@@ -179,7 +182,9 @@ fn claim_that_arrives_after_its_repetition_was_prepared_is_recognized() {
 
 #[test]
 fn copy_of_the_claimant_from_before_the_import_does_not_import_again() {
-    let (mut tree, mut claimant, mut copy) = (kafka_tree(), Node::kafka(0), Node::kafka(0));
+    let mut tree = kafka_tree();
+    let mut claimant = Node::kafka(0);
+    let mut copy = Node::kafka(0);
     claimant.step(&mut tree).unwrap();
     copy.write("/a/.ottla_zookeeper", &claimant.read("/a/.ottla_zookeeper").unwrap());
     copy.random = Random::new(99);
@@ -213,7 +218,8 @@ fn tree_with_unreplicated_topic(topic_id: Option<&str>) -> Tree {
 fn log_in_sync_is_kept_if_its_topic_has_lost_the_id() {
     let stored = format!("version: 0\ntopic_id: {CLUSTER_ID}");
     let paths = ["/a/solo-0/partition.metadata", "/b/old-0/partition.metadata"];
-    let (mut tree, mut node) = (tree_with_unreplicated_topic(None), Node::kafka(0));
+    let mut tree = tree_with_unreplicated_topic(None);
+    let mut node = Node::kafka(0);
     paths.iter().for_each(|path| node.write(path, &stored));
     node.start(&mut tree).unwrap();
     for (topic, path) in ["solo", "old"].into_iter().zip(paths) {
@@ -247,7 +253,8 @@ fn broker_without_secret_does_not_claim_a_cluster_with_passwords() {
     let encoder = PasswordEncoder::from_config(&[("password.encoder.secret", "s")].into_iter().collect());
     let configs =
         serde_json::json!({"config": {"listener.name.a.ssl.key.password": encoder.encrypt("p").unwrap()}});
-    let (mut tree, mut taken_over) = (kafka_tree(), Znodes::TakenOver(&[0]).tree());
+    let mut tree = kafka_tree();
+    let mut taken_over = Znodes::TakenOver(&[0]).tree();
     // Broker 9 has no replicas, so it has probably been removed.
     put(&mut tree, "/config/brokers/9", configs.to_string());
     assert_eq!(describe(Node::kafka(1).prepare(&tree).map(|(step, _)| step)), "Claim(Takeover)");

@@ -144,7 +144,8 @@ impl Responder {
     /// Returns the response frame, or `None` if the request is not part of a probe.
     fn respond(&self, frame: &[u8]) -> Option<Vec<u8>> {
         let head = decode_request_head(frame).ok()?;
-        let (api, version) = (head.api_key, head.api_version);
+        let api = head.api_key;
+        let version = head.api_version;
         let is_supported = (api.min_version()..=api.max_version()).contains(&version);
         if !is_supported || head.client_id.as_deref() != Some(CLIENT_ID) {
             return None;

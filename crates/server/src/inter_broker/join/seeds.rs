@@ -141,7 +141,9 @@ impl Prober {
         let probe = Probe { options, local_token, timeout, is_only_seed: states.len() == 1 };
         let mut tasks = JoinSet::new();
         for seed in states.keys() {
-            let (seed, sender, probe) = (seed.clone(), sender.clone(), probe.clone());
+            let seed = seed.clone();
+            let sender = sender.clone();
+            let probe = probe.clone();
             tasks.spawn(async move {
                 while sender.send((seed.clone(), probe.seed(&seed).await)).await.is_ok() {
                     sleep(RETRY_INTERVAL).await;
@@ -199,7 +201,8 @@ impl Probe {
     /// Combines the states of a seed's addresses into the state of the seed.
     fn combine(&self, results: Vec<(SocketAddr, SeedState)>) -> SeedState {
         let mut failure = "the name has no address".to_owned();
-        let (mut responses, mut may_hide_a_node) = (Vec::new(), false);
+        let mut responses = Vec::new();
+        let mut may_hide_a_node = false;
         for (to, state) in results {
             match state {
                 SeedState::Member(_) | SeedState::Running(_) => return state,

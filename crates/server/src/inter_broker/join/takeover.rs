@@ -33,7 +33,8 @@ pub(super) async fn check(
 ) -> anyhow::Result<Takeover> {
     let connection =
         Connection::connect(&running.source, seeds::pinned(options, running.source_addr)).await?;
-    let (mut request, mut result) = (DescribeTopicPartitionsRequest::default(), Takeover::Safe);
+    let mut request = DescribeTopicPartitionsRequest::default();
+    let mut result = Takeover::Safe;
     loop {
         let response = connection.send(&request).await?;
         for topic in &response.topics {

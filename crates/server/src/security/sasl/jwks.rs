@@ -84,7 +84,8 @@ impl Jwks {
             backoff_max: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms")?,
         };
         let keys = Arc::new(RwLock::new(fetcher.fetch()?));
-        let ((to_fetcher, requests), shared) = (mpsc::sync_channel(1), Arc::clone(&keys));
+        let (to_fetcher, requests) = mpsc::sync_channel(1);
+        let shared = Arc::clone(&keys);
         thread::Builder::new().name("jwks".to_owned()).spawn(move || fetcher.run(&shared, &requests))?;
         Ok(Self { keys, source: Source::Http(to_fetcher) })
     }
@@ -166,7 +167,8 @@ impl Fetcher {
 
     /// Fetches the keys, with exponential backoff between attempts.
     fn fetch(&self) -> anyhow::Result<Vec<Key>> {
-        let (mut backoff, mut remaining) = (self.backoff, self.backoff_max);
+        let mut backoff = self.backoff;
+        let mut remaining = self.backoff_max;
         loop {
             match self.endpoint.get() {
                 Ok(body) => return parse(&body),
