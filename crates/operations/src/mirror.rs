@@ -240,14 +240,13 @@ const UNEXPECTED: &str = "the broker has answered another query";
 /// are two readings of the source, before and after the status of the topics.
 #[must_use]
 pub fn obstacles(topics: &[&Topic], earlier: &Ends, ends: &Ends) -> Vec<String> {
-    let (mut by_reason, mut lag) = (BTreeMap::<&str, Vec<String>>::new(), 0u64);
+    let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
+    let mut lag = 0u64;
     for topic in topics.iter().filter(|topic| topic.status != Status::Stopping) {
         let count = ends.range((topic.name.clone(), 0)..=(topic.name.clone(), i32::MAX)).count();
         for index in (0..).take(count.max(topic.partition_count)) {
-            let (key, copy) = (
-                (topic.name.clone(), index),
-                topic.partitions.binary_search_by_key(&index, |it| it.partition),
-            );
+            let key = (topic.name.clone(), index);
+            let copy = topic.partitions.binary_search_by_key(&index, |it| it.partition);
             let copy = copy.ok().map(|found| &topic.partitions[found]);
             let readings = earlier.get(&key).zip(ends.get(&key)).zip(copy.and_then(|it| it.committed_end));
             let reason = match readings

@@ -49,7 +49,9 @@ impl RemoteAdmin<'_> {
     ///
     /// Errors: a step has failed, or a partition has not continued after its segments. It can be run again.
     pub fn adopt(&self, partitions: &[UnknownPartition], now: Timestamp) -> anyhow::Result<Vec<String>> {
-        let (mut events, mut ends, mut topics) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
+        let mut events = Vec::new();
+        let mut ends = BTreeMap::new();
+        let mut topics = BTreeSet::new();
         for UnknownPartition { partition, segments, .. } in partitions {
             for unknown in segments.iter().filter(|it| it.relation.is_adoptable()) {
                 let Some(segment) =
@@ -98,7 +100,8 @@ impl RemoteAdmin<'_> {
     /// original, and must not delete them.
     pub fn check_is_writer(&self) -> anyhow::Result<()> {
         self.progress.begin("checking that the cluster writes to this remote storage", None);
-        let ((owner, cluster), probe) = (self.owners()?, random_uuid()?.to_string());
+        let (owner, cluster) = self.owners()?;
+        let probe = random_uuid()?.to_string();
         let mut is_writer = false;
         if owner.as_ref() == Some(&cluster) {
             self.configure(ConfigChange::set(PROBE_ID_CONFIG, &probe))?;

@@ -135,8 +135,8 @@ mod tests {
 
     #[test]
     fn ottla_is_recognized_on_both_kinds_of_listener() {
-        let (registration, tokens) =
-            ((ApiKey::ControllerRegistration, 0), (ApiKey::DescribeDelegationToken, 3));
+        let registration = (ApiKey::ControllerRegistration, 0);
+        let tokens = (ApiKey::DescribeDelegationToken, 3);
         assert_eq!(check(&[(ApiKey::OttlaQuery, 0), tokens], Some(33)), "Ottla");
         assert_eq!(check(&[registration], Some(33)), "Ottla");
         assert_eq!(check(&[registration, tokens], Some(33)), "Apache Kafka 4.4");

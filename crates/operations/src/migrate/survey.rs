@@ -177,7 +177,8 @@ impl Surveyor {
     async fn probe_brokers(&mut self, addresses: BTreeSet<Address>, responses: &mut Responses) {
         let mut probes = JoinSet::new();
         for address in addresses.into_iter().filter(|address| !responses.contains_key(address)) {
-            let (open, options) = (self.connections.remove(&address), self.options.clone());
+            let open = self.connections.remove(&address);
+            let options = self.options.clone();
             probes.spawn(async move { (probe::broker(&address, open, options).await, address) });
         }
         for (result, address) in probes.join_all().await {
@@ -202,7 +203,8 @@ impl Surveyor {
         let described = tokio::time::timeout(PROBE_TIMEOUT, admin.describe_controllers()).await;
         for (id, address) in described.ok().and_then(Result::ok).unwrap_or_default() {
             if let Some(node) = survey.nodes.get_mut(&id).filter(|node| is_unknown(node)) {
-                (node.is_controller, node.controller_address) = (true, Some(address));
+                node.is_controller = true;
+                node.controller_address = Some(address);
             }
         }
     }
@@ -213,7 +215,8 @@ impl Surveyor {
         for node in survey.nodes.values().filter(|node| node.program.is_none() && node.replaced_by.is_none())
         {
             if let Some(address) = node.controller_address.clone() {
-                let (id, options) = (node.id, self.options.clone());
+                let id = node.id;
+                let options = self.options.clone();
                 probes.spawn(async move { (id, probe::controller(&address, options).await) });
             }
         }

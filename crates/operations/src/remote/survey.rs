@@ -142,8 +142,8 @@ impl RemoteAdmin<'_> {
         let mut records = self.runtime.block_on(self.read_records(&listing))?;
         let mut found = Vec::new();
         for (partition, mut listed) in listing {
-            let (records, metadata) =
-                (records.remove(&partition.id).unwrap_or_default(), find(&topics, &partition));
+            let records = records.remove(&partition.id).unwrap_or_default();
+            let metadata = find(&topics, &partition);
             let state = |id: Uuid| records.get(&id).map(|(_, state)| *state);
             let is_served =
                 |id| matches!(state(id), Some(SegmentState::CopyFinished | SegmentState::DeleteStarted));
@@ -162,7 +162,8 @@ impl RemoteAdmin<'_> {
             }
             let mut segments = self.describe_segments(&partition, listed.segments)?;
             let live = records.values().filter(|(_, state)| *state < SegmentState::DeleteFinished);
-            let (mut recorded, mut log_start_offsets) = (Vec::new(), Vec::new());
+            let mut recorded = Vec::new();
+            let mut log_start_offsets = Vec::new();
             match metadata {
                 Some(metadata) => {
                     let finished =
@@ -181,8 +182,8 @@ impl RemoteAdmin<'_> {
                     }
                 }
                 None => {
-                    (recorded, log_start_offsets) =
-                        (live.map(|it| Arc::clone(&it.0)).collect(), listed.log_start_offsets)
+                    recorded = live.map(|it| Arc::clone(&it.0)).collect();
+                    log_start_offsets = listed.log_start_offsets;
                 }
             }
             found.push(UnknownPartition { partition, segments, recorded, log_start_offsets, missing });
@@ -227,7 +228,8 @@ impl RemoteAdmin<'_> {
     async fn read_records(&self, listing: &[(RemotePartition, ListedPartition)]) -> anyhow::Result<Records> {
         let count = self.client.topic(REMOTE_LOG_METADATA).await?.partition_count();
         let indexes: BTreeSet<_> = listing.iter().map(|(it, _)| metadata_partition(it.id, count)).collect();
-        let (mut consumer, mut records) = (Consumer::builder(self.client).build(), Records::new());
+        let mut consumer = Consumer::builder(self.client).build();
+        let mut records = Records::new();
         for index in indexes {
             let partition = TopicPartition::new(REMOTE_LOG_METADATA, index);
             let end = self
@@ -263,11 +265,13 @@ impl RemoteAdmin<'_> {
     ) -> anyhow::Result<Comparison> {
         let offset =
             |spec| self.offset(&TopicPartition::new(&*partition.topic, partition.id.partition), spec);
-        let (start, local_start) = (offset(OffsetSpec::Earliest)?, offset(OffsetSpec::EarliestLocal)?);
+        let start = offset(OffsetSpec::Earliest)?;
+        let local_start = offset(OffsetSpec::EarliestLocal)?;
         let end = offset(OffsetSpec::Latest)?;
         finished.push(local_start..Offset(i64::MAX));
         finished.sort_by_key(|range| range.start);
-        let (mut gaps, mut next) = (Vec::new(), start);
+        let mut gaps = Vec::new();
+        let mut next = start;
         for range in finished {
             gaps.extend((next < range.start).then_some(next..range.start));
             next = next.max(range.end);
@@ -284,8 +288,8 @@ impl RemoteAdmin<'_> {
     /// Returns the relation of the next segment. Leader epochs alone prove nothing, because a restored
     /// cluster uses them again; so the last batch that the segment shares with the log is compared.
     fn compare(&self, segment: &RemoteSegment, log: &mut Comparison) -> anyhow::Result<Relation> {
-        let (Range { start, end }, last) =
-            (log.offsets.clone(), segment.end_offset.min(log.offsets.end).plus(-1));
+        let Range { start, end } = log.offsets.clone();
+        let last = segment.end_offset.min(log.offsets.end).plus(-1);
         if segment.end_offset <= start {
             return Ok(Relation::Deleted);
         }
@@ -320,7 +324,8 @@ impl RemoteAdmin<'_> {
 
     /// Returns the batch that the leader has at `offset`.
     async fn fetch_batch(&self, partition: &RemotePartition, offset: Offset) -> anyhow::Result<Vec<u8>> {
-        let (topic, index) = (&*partition.topic, partition.id.partition);
+        let topic = &*partition.topic;
+        let index = partition.id.partition;
         let failed = || format!("cannot read offset {offset} of {topic}-{index}");
 
         let leader = self.client.leader(topic, index).await?;

@@ -103,7 +103,8 @@ impl Lineage {
         if !self.segments.contains(last) {
             self.segments.push(Arc::clone(last));
         }
-        (self.log_start_offset, self.recovery_point) = (start, last.end_offset);
+        self.log_start_offset = start;
+        self.recovery_point = last.end_offset;
         self.timestamp = Some(last.max_timestamp).filter(|at| start < last.end_offset && at.0 >= 0);
         let producers = snapshot::decode(&state.producer_snapshot).expect("the download has validated it");
         let open = producers.iter().filter_map(|it| Some((it.producer_id, it.transaction_first_offset?)));

@@ -431,7 +431,8 @@ pub(crate) fn map_in_parallel<T: Send, R: Send>(
 ) -> Result<Vec<R>, RemoteError> {
     progress.begin(noun, Some(items.len()));
     let thread_count = THREAD_COUNT.min(items.len());
-    let (queue, has_failed) = (Mutex::new(items.into_iter().enumerate()), AtomicBool::new(false));
+    let queue = Mutex::new(items.into_iter().enumerate());
+    let has_failed = AtomicBool::new(false);
     let take = || queue.lock().unwrap_or_else(PoisonError::into_inner).next();
     let work = || {
         let items = std::iter::from_fn(take).take_while(|_| !has_failed.load(Ordering::Relaxed));

@@ -179,7 +179,8 @@ impl Target {
 
     /// Returns the topics to create, divided into requests.
     fn creations(&self, plan: &Plan, missing: &BTreeSet<String>) -> Vec<Vec<NewTopic>> {
-        let (mut requests, mut record_count) = (Vec::<Vec<_>>::new(), 0);
+        let mut requests = Vec::<Vec<_>>::new();
+        let mut record_count = 0;
         for (name, topic) in plan.topics.iter().filter(|(name, _)| missing.contains(*name)) {
             let new = NewTopic::new(name)
                 .partitions(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX))

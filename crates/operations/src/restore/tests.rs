@@ -60,7 +60,8 @@ fn select(uploads: &[Upload], log_start: Option<i64>, unreadable: &[u128], corru
         }
         let epochs = epochs(&uploads[segment.id.as_u128() as usize]);
         let producer_snapshot = [&[0, 1][..], &crc32c(&[0; 4]).to_be_bytes(), &[0; 4]].concat();
-        let (offset, log_start_offset) = (segment.end_offset, epochs[0].start_offset);
+        let offset = segment.end_offset;
+        let log_start_offset = epochs[0].start_offset;
         Ok(LocalStart { offset, log_start_offset, epochs, producer_snapshot })
     };
     let log = Lineage::select(found, start_after).unwrap();
@@ -90,7 +91,8 @@ fn newest_epoch_wins_over_longer_log_after_unclean_election() {
 
 #[test]
 fn gaps_are_errors_unless_they_are_below_log_start() {
-    let (middle, head) = ([THREE[0].clone(), THREE[2].clone()], &THREE[1..]);
+    let middle = [THREE[0].clone(), THREE[2].clone()];
+    let head = &THREE[1..];
     assert_eq!(select(&middle, Some(0), &[], &[]), r#"20..30 [1] ["no segment has offsets 10 to 19"]"#);
     assert_eq!(select(&middle, None, &[], &[]), r#"20..30 [1] ["no segment has offsets 10 to 19"]"#);
     assert_eq!(select(&middle, Some(23), &[], &[]), "23..30 [1] []");
@@ -284,8 +286,8 @@ fn newest_backup_is_used_if_owner_is_lost_or_later_backup_is_deleted() {
 #[test]
 fn unlisted_topic_is_restored_unless_another_with_its_name_has_segments() {
     let bucket = Bucket::new();
-    let (selection, deleted) =
-        (Selection { includes_unlisted: true, ..Selection::default() }, partition("again", 103, 0));
+    let selection = Selection { includes_unlisted: true, ..Selection::default() };
+    let deleted = partition("again", 103, 0);
     bucket.put(&partition("again", 104, 0), 0, 10);
     bucket.storage.put_log_start(&deleted, (LeaderEpoch(0), Offset(5)), None).unwrap();
     assert_eq!(bucket.plan(selection).topics["again"].id, TopicId(Uuid::from_u128(104)));

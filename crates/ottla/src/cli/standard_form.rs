@@ -44,7 +44,8 @@ fn take_command<'a>(
     rest: &mut VecDeque<OsString>,
     line: &mut Vec<OsString>,
 ) -> &'a Command {
-    let (mut command, mut moved) = (root, Vec::new());
+    let mut command = root;
+    let mut moved = Vec::new();
     while command.has_subcommands()
         && let Some(word) = rest.pop_front()
     {
@@ -246,7 +247,8 @@ mod tests {
             let (given, expected) = case.split_once(" => ").unwrap();
             let words =
                 |line: &str| ["ottla"].into_iter().chain(line.split_whitespace()).map(Into::into).collect();
-            let (given, expected): (Vec<OsString>, Vec<OsString>) = (words(given), words(expected));
+            let given: Vec<OsString> = words(given);
+            let expected: Vec<OsString> = words(expected);
             assert_eq!(standard_form(given), expected, "{case}");
         }
     }

@@ -16,7 +16,8 @@ const WITHOUT_CLUSTER: [&str; 9] =
 fn commands() -> Vec<(String, clap::Command)> {
     let mut root = Cli::command().disable_help_subcommand(true);
     root.build();
-    let (mut pending, mut all) = (vec![("ottla".to_owned(), root)], Vec::new());
+    let mut pending = vec![("ottla".to_owned(), root)];
+    let mut all = Vec::new();
     while let Some((path, command)) = pending.pop() {
         let visible = command.get_subcommands().filter(|it| !it.is_hide_set());
         pending.extend(visible.map(|it| (format!("{path} {}", it.get_name()), it.clone())));
@@ -59,7 +60,8 @@ fn missing_command_defaults_to_serve() {
 
 #[test]
 fn every_command_has_an_example_and_every_example_parses() {
-    let (mut root, mut problems) = (Cli::command(), Vec::new());
+    let mut root = Cli::command();
+    let mut problems = Vec::new();
     for (path, command) in commands() {
         let examples = examples(&command);
         if !examples.iter().any(|words| words.join(" ").starts_with(&path)) {

@@ -133,7 +133,8 @@ fn acl_table(acls: &[Acl]) -> Table {
 
 /// Restricts `filter` to the ACLs that apply to one resource.
 fn covering(resource_type: ResourceType, name: &str, filter: AclFilter) -> AclFilter {
-    let (resource_type, resource_name) = (Some(resource_type), Some(name.to_owned()));
+    let resource_type = Some(resource_type);
+    let resource_name = Some(name.to_owned());
     AclFilter { resource_type, resource_name, pattern_type: Some(PatternType::MATCH), ..filter }
 }
 

@@ -85,8 +85,10 @@ async fn connect_with(
     let list = list.as_deref().unwrap_or(settings::DEFAULT_BOOTSTRAP);
     let list = BootstrapList::parse(list, BootstrapList::DEFAULT_PORT)?;
     settings.tls |= list.requires_tls;
-    let (connection, api_timeout) = (&mut client.connection, client.api_timeout);
-    (connection.connect_timeout, connection.request_timeout) = (api_timeout, api_timeout);
+    let connection = &mut client.connection;
+    let api_timeout = client.api_timeout;
+    connection.connect_timeout = api_timeout;
+    connection.request_timeout = api_timeout;
     configure(connection, &settings, properties)?;
     let probe_options = connection.clone();
     let mut connecting = pin!(Client::builder(list.to_string()).options(client).connect());

@@ -113,7 +113,8 @@ async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> 
             GroupOptions { auto_commit: None, session_timeout: SESSION_TIMEOUT, ..GroupOptions::new(group) };
         consumer.subscribe(group, options.topics.clone()).await;
     }
-    let (watchdog, idle_timeout) = (watchdog(client, options), options.idle_timeout.map(|seconds| seconds.0));
+    let watchdog = watchdog(client, options);
+    let idle_timeout = options.idle_timeout.map(|seconds| seconds.0);
     // A member that does not leave delays the next rebalance, so it also handles SIGTERM.
     let mut signals = options.group.as_ref().map(|_| Signals::install()).transpose()?;
     let interrupted = async {
@@ -159,13 +160,15 @@ async fn print(
     format: &Format,
     watchdog: &Watchdog,
 ) -> anyhow::Result<ExitCode> {
-    let (mut decoding, mut selection) = (Decoding::new(client, options)?, Selection::new(client, options)?);
+    let mut decoding = Decoding::new(client, options)?;
+    let mut selection = Selection::new(client, options)?;
     let mut out = terminal::for_records(BufWriter::with_capacity(256 << 10, io::stdout().lock()));
     // The reader of a pipe may be waiting for single records too, so open-ended output is flushed after every
     // poll.
     let is_eager = plan.is_waiting || io::stdout().is_terminal();
     let mut left = options.count.unwrap_or(u64::MAX);
-    let (mut progress, mut has_fetched) = (None, false);
+    let mut progress = None;
+    let mut has_fetched = false;
     while left > 0 && !plan.is_done(consumer) {
         let mut last = BTreeMap::new();
         let records = match consumer.poll(POLL_WAIT).await {

@@ -36,7 +36,8 @@ pub fn run(options: &HealthOptions) -> anyhow::Result<ExitCode> {
     if let Some(name) = ignored.filter(|_| options.url == format!("localhost:{DEFAULT_PORT}")) {
         eprintln!("note: checking {url}; {name} does not select the node, --url does");
     }
-    let (started, wait) = (Instant::now(), options.wait.map_or(Duration::ZERO, |seconds| seconds.0));
+    let started = Instant::now();
+    let wait = options.wait.map_or(Duration::ZERO, |seconds| seconds.0);
     let mut health = probe(&url, &endpoint);
     while !health.is_ok && started.elapsed() < wait {
         std::thread::sleep(RETRY_BACKOFF);

@@ -96,7 +96,8 @@ pub fn suggestion(name: &str, names: impl IntoIterator<Item = impl AsRef<str>>) 
     if let Some(key) = in_milliseconds(name).filter(|key| names.iter().any(|other| other.as_ref() == key)) {
         return Some(format!("Did you mean `{}`? Its value is in milliseconds.", key.escape_debug()));
     }
-    let (lowercase, distance_max) = (name.to_lowercase(), name.len().div_ceil(3));
+    let lowercase = name.to_lowercase();
+    let distance_max = name.len().div_ceil(3);
     let distances = names.into_iter().filter(|other| other.as_ref() != name).filter_map(|other| {
         let other_lowercase = other.as_ref().to_lowercase();
         let distance = strsim::damerau_levenshtein(&lowercase, &other_lowercase);

@@ -22,7 +22,8 @@ use crate::cli::{Confirmation, MirrorArgs, MirrorCommand, MirrorTopics, Span};
 
 /// Runs `ottla mirror`.
 pub async fn run(args: MirrorArgs) -> anyhow::Result<ExitCode> {
-    let (client, is_json) = (super::connect(&args.cluster, super::BRIEF_WAIT).await?, args.output.json);
+    let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
+    let is_json = args.output.json;
     let cluster = &Cluster::new(client.clone());
     let running = async {
         match &args.command {
@@ -76,7 +77,8 @@ async fn set_state(
     skips_gap: Option<bool>,
     is_json: bool,
 ) -> anyhow::Result<bool> {
-    let (mirror, control) = (load(cluster, name).await?, control(cluster, name)?);
+    let mirror = load(cluster, name).await?;
+    let control = control(cluster, name)?;
     let mut topics = select(&mirror, topic.as_deref())?;
     topics.retain(|topic| topic.status != Status::Stopping);
     let done = match skips_gap {
@@ -96,7 +98,8 @@ async fn delete(
     confirmation: Confirmation,
     is_json: bool,
 ) -> anyhow::Result<bool> {
-    let (mirror, pattern) = (load(cluster, name).await?, topic.as_deref());
+    let mirror = load(cluster, name).await?;
+    let pattern = topic.as_deref();
     let names: Vec<_> = select(&mirror, pattern)?.into_iter().map(|topic| &topic.name).collect();
     let subject = match (pattern, counted(names.len(), "topic")) {
         (Some(_), count) => format!("{count} of the mirror {name}"),
@@ -120,7 +123,8 @@ async fn delete(
 /// Lets the registry assign ids again, if `mirror` has imported schemas.
 async fn end_import(cluster: &Cluster, mirror: &Mirror) -> anyhow::Result<()> {
     if mirror.imports_schemas {
-        let (registry, mode) = (Registry::of_cluster(cluster), json!({ "mode": "READWRITE" }));
+        let registry = Registry::of_cluster(cluster);
+        let mode = json!({ "mode": "READWRITE" });
         let result = registry.call::<Value>("PUT", "/mode", &mode).await;
         result.context("the registry is still in the mode IMPORT, so set READWRITE with PUT /mode")?;
     }

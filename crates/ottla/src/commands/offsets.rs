@@ -46,7 +46,8 @@ impl OffsetReader {
     ) -> BTreeMap<TopicPartition, Offset> {
         let mut requests = JoinSet::new();
         for (leader, partitions) in self.by_leader(partitions).await {
-            let (admin, timeout) = (self.client.admin(), self.timeout);
+            let admin = self.client.admin();
+            let timeout = self.timeout;
             let queries: Vec<_> = partitions.into_iter().map(|partition| (partition, spec)).collect();
             requests.spawn(async move {
                 let listed = admin.list_offsets(&queries, IsolationLevel::ReadUncommitted);

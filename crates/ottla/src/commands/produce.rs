@@ -59,7 +59,8 @@ pub async fn run(mut options: ProduceOptions) -> anyhow::Result<ExitCode> {
 }
 
 async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<ExitCode> {
-    let (defaults, encoders) = (ProducerOptions::default(), encoders(client, options).await?);
+    let defaults = ProducerOptions::default();
+    let encoders = encoders(client, options).await?;
     // After a request to a frozen leader, half of the timeout remains for its successor.
     let request_timeout = defaults.request_timeout.min(options.cluster.timeout.0 / 2);
     let producer = Producer::builder(client)
@@ -117,7 +118,8 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
             &json!({ "topic": topic, "records": delivered, "bytes": bytes, "seconds": seconds }),
         )?;
     } else if !options.quiet {
-        let (size, rate) = (output::bytes(bytes), output::bytes((bytes as f64 / seconds.max(1e-9)) as u64));
+        let size = output::bytes(bytes);
+        let rate = output::bytes((bytes as f64 / seconds.max(1e-9)) as u64);
         let records = counted(delivered, "record");
         eprintln!("{records} ({size}) delivered to {} in {seconds:.2} s ({rate}/s)", options.topic);
     }
@@ -126,7 +128,8 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
 
 /// Returns the encoders that `--key-schema` and `--schema` select.
 async fn encoders(client: &Client, options: &ProduceOptions) -> anyhow::Result<[Option<Encoder>; 2]> {
-    let (registry, mut encoders) = (schema::open(&options.registry, client)?, [None, None]);
+    let registry = schema::open(&options.registry, client)?;
+    let mut encoders = [None, None];
     for (slot, (part, option)) in
         encoders.iter_mut().zip([(Part::Key, &options.key_schema), (Part::Value, &options.schema)])
     {

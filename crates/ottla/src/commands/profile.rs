@@ -136,7 +136,8 @@ fn validate(settings: &ConnectionSettings) -> anyhow::Result<()> {
 
 fn list(is_json: bool) -> anyhow::Result<ExitCode> {
     let Profiles { current, profiles } = Profiles::load()?;
-    let (mut list, mut table) = (Vec::new(), table(&["PROFILE", "CURRENT", "BOOTSTRAP", "USER"]));
+    let mut list = Vec::new();
+    let mut table = table(&["PROFILE", "CURRENT", "BOOTSTRAP", "USER"]);
     for (name, ConnectionSettings { bootstrap_server, sasl_user, .. }) in profiles {
         let is_current = current.as_ref() == Some(&name);
         list.push(json!({

@@ -27,7 +27,8 @@ const PREVIEW_LENGTH: usize = 40;
 
 /// Runs `ottla queue`.
 pub async fn run(args: QueueArgs) -> anyhow::Result<ExitCode> {
-    let (client, is_json) = (super::connect(&args.cluster, super::BRIEF_WAIT).await?, args.output.json);
+    let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
+    let is_json = args.output.json;
     let result = match args.command {
         QueueCommand::List { groups } => list(&client, groups, is_json).await,
         QueueCommand::Delay(options) => delay(&client, options, is_json).await,
@@ -143,13 +144,15 @@ async fn list(client: &Client, named: Vec<String>, is_json: bool) -> anyhow::Res
 
 async fn delay(client: &Client, options: DelayOptions, is_json: bool) -> anyhow::Result<()> {
     let DelayOptions { topic, delay_topic, default, max, mode } = options;
-    let (admin, source) = (client.admin(), delay_topic.unwrap_or_else(|| format!("{topic}.later")));
+    let admin = client.admin();
+    let source = delay_topic.unwrap_or_else(|| format!("{topic}.later"));
     let find = async |name: &str| match admin.describe_topics(&[name]).await?.pop().map(|(_, result)| result)
     {
         Some(Err(error)) if error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Err(error),
         found => Ok(found.and_then(Result::ok)),
     };
-    let (old_target, old_source) = (find(&topic).await?, find(&source).await?);
+    let old_target = find(&topic).await?;
+    let old_source = find(&source).await?;
     if old_source.is_some() {
         let target =
             admin.describe_topic_config(&[&source], DELAY_TARGET).await?.remove(&source).unwrap_or_default();
@@ -292,7 +295,8 @@ async fn redrive(
     confirmation: Confirmation,
     is_json: bool,
 ) -> anyhow::Result<()> {
-    let (mut reader, mode) = (open(client, group).await?, confirmation.mode);
+    let mut reader = open(client, group).await?;
+    let mode = confirmation.mode;
     let total = reader.count().min(count.unwrap_or(u64::MAX));
     let mut done = queues::Redriven { sent: total, skipped: 0 };
     if total > 0 && !mode.is_dry_run {

@@ -81,7 +81,8 @@ impl Quotas {
             let quotas = changes.iter().map(|&(key, value)| (key.to_owned(), value)).collect_map();
             return print_json(&json!(json::Quotas { entity: entity.clone(), quotas }));
         }
-        let (mut out, entity) = (terminal::stdout(), describe(entity));
+        let mut out = terminal::stdout();
+        let entity = describe(entity);
         let (set, deleted) = mode.select(("Set", "Deleted"), ("Would set", "Would delete"));
         for &(key, value) in changes {
             match value {

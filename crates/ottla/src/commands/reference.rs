@@ -33,7 +33,8 @@ fn page() -> Result<String, std::fmt::Error> {
     shared.build();
     let mut page = format!("{INTRODUCTION}\n| command | purpose |\n|---|---|\n");
     for command in visible(&root) {
-        let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
+        let name = command.get_name();
+        let about = command.get_about().unwrap_or_default();
         writeln!(page, "| [`{name}`](#ottla-{name}) | {} |", escape(&about.to_string()))?;
     }
     page += "\n## Connection options\n\nEvery command that connects to a cluster takes these options.\n";

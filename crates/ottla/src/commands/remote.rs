@@ -32,7 +32,8 @@ fn run_with(runtime: &Runtime, client: &Client, args: &RemoteArgs) -> anyhow::Re
         (None, None) => Some(runtime.block_on(url_of_brokers(client))?),
         (url, _) => url.clone(),
     };
-    let (cancellation, bars) = (Cancellation::default(), ProgressBars::default());
+    let cancellation = Cancellation::default();
+    let bars = ProgressBars::default();
     let storage =
         open_storage((url.as_deref(), args.config.as_deref()), args.cluster.timeout.0, &cancellation)?;
     let admin = RemoteAdmin { runtime, client, storage: &storage, progress: &bars };

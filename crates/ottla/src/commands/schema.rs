@@ -28,7 +28,8 @@ pub async fn run(args: SchemaArgs) -> anyhow::Result<ExitCode> {
             (open(&args.registry, &client)?, Some(client))
         }
     };
-    let (command, success) = (Command { registry, is_json: args.output.json }, |()| ExitCode::SUCCESS);
+    let command = Command { registry, is_json: args.output.json };
+    let success = |()| ExitCode::SUCCESS;
     let result = match &args.command {
         SchemaCommand::List { subject } => command.list(subject.as_deref()).await.map(success),
         SchemaCommand::Show { subject, version, id } => {
@@ -131,7 +132,8 @@ impl Command {
             let mut json = summary(&entry);
             json["schema"] = json!(entry.schema);
             json["references"] = json!(entry.references);
-            (json["metadata"], json["rule_set"]) = (entry.metadata, entry.rule_set);
+            json["metadata"] = entry.metadata;
+            json["rule_set"] = entry.rule_set;
             return Ok(print_json(&json)?);
         }
         for it in &entry.references {
@@ -141,7 +143,8 @@ impl Command {
     }
 
     async fn register(&self, file: &SchemaFile) -> anyhow::Result<ExitCode> {
-        let (body, subject) = (self.body(file).await?, encode_segment(&file.subject));
+        let body = self.body(file).await?;
+        let subject = encode_segment(&file.subject);
         let look_up = format!("/subjects/{subject}?normalize={}", file.normalize);
         let known = self.registry.call::<Entry>("POST", &look_up, &body).await.ok();
         let is_new = known.is_none();
@@ -179,14 +182,16 @@ impl Command {
 
     /// Prints whether `body` is compatible, and returns the exit code for that.
     async fn report(&self, file: &SchemaFile, body: &Value) -> anyhow::Result<ExitCode> {
-        let (subject, level) = (&file.subject, self.registry.level(&file.subject).await?);
+        let subject = &file.subject;
+        let level = self.registry.level(&file.subject).await?;
         let path = format!(
             "/compatibility/subjects/{}/versions?verbose=true&normalize={}",
             encode_segment(subject),
             file.normalize
         );
         let result: Value = self.registry.call("POST", &path, body).await?;
-        let (is_compatible, messages) = (result["is_compatible"] == true, result["messages"].as_array());
+        let is_compatible = result["is_compatible"] == true;
+        let messages = result["messages"].as_array();
         let messages: Vec<_> = messages.into_iter().flatten().filter_map(Value::as_str).collect();
         if self.is_json {
             print_json(

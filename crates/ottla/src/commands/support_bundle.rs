@@ -119,9 +119,11 @@ async fn collect(client: &Client, mut archive: Archive) -> anyhow::Result<Manife
     });
     let sources = std::iter::once(of_cluster.boxed_local()).chain(of_nodes);
     let mut results = stream::iter(sources).buffer_unordered(CONCURRENT_NODES_MAX);
-    let (mut done_count, total_count) = (0, nodes.len() + 1);
+    let mut done_count = 0;
+    let total_count = nodes.len() + 1;
     while let Some((dir, parts)) = results.next().await {
-        let (file_count, missing_count) = (manifest.files.len(), manifest.missing.len());
+        let file_count = manifest.files.len();
+        let missing_count = manifest.missing.len();
         let parts = parts.unwrap_or_else(|error| vec![Part { name: "", content: Err(error) }]);
         for Part { name, content } in parts {
             let path = format!("{dir}/{name}");

@@ -50,7 +50,8 @@ impl TieringReader {
             let leaders = page.iter().filter_map(|partition| partition.leader).collect_set();
             let mut queries = JoinSet::new();
             for &leader in leaders.difference(&self.unavailable) {
-                let (cluster, query) = (self.cluster.clone(), query.clone());
+                let cluster = self.cluster.clone();
+                let query = query.clone();
                 queries.spawn(async move { (leader, cluster.query(leader, &query).await) });
             }
             for (leader, result) in queries.join_all().await {

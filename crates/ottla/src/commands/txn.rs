@@ -240,7 +240,8 @@ impl Transactions {
                 start_offset
             })))?;
         } else {
-            let (done, producer_id) = (mode.select("aborted", "would abort"), producer.producer_id);
+            let done = mode.select("aborted", "would abort");
+            let producer_id = producer.producer_id;
             writeln!(
                 terminal::stdout(),
                 "{done} the transaction of producer {producer_id} on {partition} since offset {start_offset}"

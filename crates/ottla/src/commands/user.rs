@@ -48,7 +48,8 @@ impl Users {
                 self.create(&options).await
             }
             UserCommand::Alter { options, .. } => {
-                let (user, existing) = (&options.user, mechanisms_of(&options.user));
+                let user = &options.user;
+                let existing = mechanisms_of(&options.user);
                 ensure!(!existing.is_empty(), "{}\n  `ottla user create` creates a user.", unknown(user));
                 let verb = options.mode.select("Changed the password of", "Would change the password of");
                 self.set_password(&options, &existing, verb).await?;

@@ -254,7 +254,8 @@ impl Watchdog {
     }
 
     async fn find_coordinator(&self, group: &str) -> Result<BrokerId, Error> {
-        let (key, coordinator_keys) = (group.to_owned(), vec![group.to_owned()]);
+        let key = group.to_owned();
+        let coordinator_keys = vec![group.to_owned()];
         let request = FindCoordinatorRequest { key, coordinator_keys, ..Default::default() };
         let response = self.client.send_to_any(&request).await?;
         let (code, id) = match response.coordinators.first() {

@@ -142,7 +142,8 @@ async fn execute(options: &Options, resources: Vec<AclFilter>) -> anyhow::Result
         return list(&admin, resources, &options.principal).await;
     }
     for resource in resources {
-        let (acls, name) = (options.acls(&resource), pattern(&resource));
+        let acls = options.acls(&resource);
+        let name = pattern(&resource);
         if options.add {
             add(&admin, &resource, acls).await?;
             continue;
@@ -272,8 +273,8 @@ impl Options {
 
     /// Returns the ACLs that the options describe for one of the [resources](Self::resources).
     fn acls(&self, resource: &AclFilter) -> Vec<Acl> {
-        let (resource_type, any_host) =
-            (resource.resource_type.unwrap_or(ResourceType::CLUSTER), ["*".to_owned()]);
+        let resource_type = resource.resource_type.unwrap_or(ResourceType::CLUSTER);
+        let any_host = ["*".to_owned()];
         let mut acls = Vec::new();
         for (permission, principals, hosts) in [
             (AclPermission::ALLOW, &self.allow_principal, &self.allow_host),

@@ -143,7 +143,8 @@ pub async fn wait_for_brokers(mut options: CubOptions) -> anyhow::Result<ExitCod
     options.brokers.command_config = options.config.or(options.brokers.command_config);
     let mut properties = options.brokers.properties()?;
     options.security_protocol.iter().for_each(|protocol| properties.set("security.protocol", protocol));
-    let (expected, mut found) = (options.expected_brokers, 0);
+    let expected = options.expected_brokers;
+    let mut found = 0;
     let waiting = async {
         let client = connect(&properties, Some(Duration::MAX)).await?;
         loop {

@@ -122,7 +122,8 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
         entities.iter().all(|(_, name)| name.is_some()),
         "--alter needs --entity-name or --entity-default"
     );
-    let (name, changes) = (name.unwrap_or_default(), options.changes()?);
+    let name = name.unwrap_or_default();
+    let changes = options.changes()?;
     ensure!(!changes.is_empty(), "--alter needs --add-config, --add-config-file or --delete-config");
     if is_quota {
         alter_quotas(&admin, &entities, &changes).await?;
@@ -214,7 +215,8 @@ async fn describe(admin: &Admin, kind: &str, name: Option<&str>, is_all: bool) -
         for entry in entries.iter().filter(|entry| is_all || entry.source == own_source) {
             let synonyms =
                 entry.synonyms.iter().map(|it| format!("{}:{}", it.source.name(), pair(&it.name, &it.value)));
-            let (own, is_sensitive) = (pair(&entry.name, &entry.value), entry.is_sensitive);
+            let own = pair(&entry.name, &entry.value);
+            let is_sensitive = entry.is_sensitive;
             outln!("  {own} sensitive={is_sensitive} synonyms={{{}}}", join(synonyms, ", "));
         }
     }

@@ -95,7 +95,8 @@ pub async fn connect(properties: &Properties, wait_max: Option<Duration>) -> any
         checked => checked?,
     }
     properties.unused_keys().into_iter().for_each(|key| eprintln!("warning: {key} has no effect"));
-    let (start, mut is_first) = (Instant::now(), true);
+    let start = Instant::now();
+    let mut is_first = true;
     loop {
         let error = match Client::builder(&list).options(options.clone()).connect().await {
             Ok(client) => return Ok(client),

@@ -94,7 +94,8 @@ fn parse_offset(text: &str) -> Result<StartOffset, &'static str> {
 
 pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let mut session = Session::new(&options)?;
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let (result, code) = tokio::select! {
         result = session.consume() => (result, 0),
         _ = interrupt.recv() => (Ok(()), 130),
@@ -175,8 +176,9 @@ impl<'a> Session<'a> {
         let random = format!("console-consumer-{}", getrandom::u32().unwrap_or_default() % 100_000);
         let group =
             GroupOptions { auto_commit: None, ..GroupOptions::new(self.group.clone().unwrap_or(random)) };
-        let (mut subscribed, mut search_at, mut active_at) =
-            (BTreeSet::new(), Instant::now(), Instant::now());
+        let mut subscribed = BTreeSet::new();
+        let mut search_at = Instant::now();
+        let mut active_at = Instant::now();
         let mut committed = BTreeMap::new();
         let mut out = terminal::for_records(BufWriter::new(io::stdout().lock()));
         while self.count < count_max {

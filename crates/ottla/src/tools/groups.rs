@@ -176,7 +176,8 @@ async fn delete_offsets(admin: &Admin, group: &str, topics: &[TopicPartitions]) 
     let status = |result: Result<(), Error>| {
         result.map_or_else(|it| format!("Error: {}", java::exception(it)), |()| "Successful".into())
     };
-    let (mut partitions, mut rows) = (Vec::new(), Vec::new());
+    let mut partitions = Vec::new();
+    let mut rows = Vec::new();
     for TopicPartitions { topic, partitions: named } in topics {
         let all = if named.is_empty() {
             admin.client().topic(topic).await.map(|it| it.partition_count())

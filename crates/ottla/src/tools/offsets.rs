@@ -39,7 +39,8 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     if rules.is_empty() {
         rules.push((topic_pattern(options.topic.as_deref().unwrap_or(".*"))?, 0..i32::MAX));
     }
-    let (admin, mut partitions) = (options.brokers.connect().await?.admin(), Vec::new());
+    let admin = options.brokers.connect().await?.admin();
+    let mut partitions = Vec::new();
     for topic in
         admin.list_topics().await?.iter().filter(|it| !(options.exclude_internal_topics && it.is_internal))
     {

@@ -79,7 +79,9 @@ pub async fn run(options: Options) -> anyhow::Result<ExitCode> {
     let producer = Producer::builder(&client).options(settings).start();
     let report =
         |error: ProduceError| eprintln!("error: cannot send a record to topic {}: {error}", options.topic);
-    let (mut lines, mut deliveries, mut number) = (read_lines(), FuturesUnordered::new(), 0_u64);
+    let mut lines = read_lines();
+    let mut deliveries = FuturesUnordered::new();
+    let mut number = 0_u64;
     let result = loop {
         let line = tokio::select! {
             biased;
@@ -130,7 +132,8 @@ fn producer_options(options: &Options, properties: &mut Properties) -> anyhow::R
         Some("0") => Acks::None,
         Some(other) => bail!("acks must be all, -1, 1 or 0, and not {other}"),
     };
-    let (codec, default) = (properties.choose(None, "compression.type"), ProducerOptions::default());
+    let codec = properties.choose(None, "compression.type");
+    let default = ProducerOptions::default();
     Ok(ProducerOptions {
         acks,
         is_idempotent: properties.flag("enable.idempotence", true) && acks == Acks::All,
@@ -210,10 +213,8 @@ impl LineReader {
             Some(None) if !self.ignores_errors => bail!("No {name} found on line number {number}: '{line}'"),
             _ => Ok(None),
         };
-        let (headers, key) = (
-            field(&self.headers_delimiter, "headers delimiter")?,
-            field(&self.key_separator, "key separator")?,
-        );
+        let headers = field(&self.headers_delimiter, "headers delimiter")?;
+        let key = field(&self.key_separator, "key separator")?;
         let is_present = |text: &&str| Some(*text) != self.null_marker.as_deref();
         let bytes = |text: Option<&str>| text.filter(is_present).map(|text| text.to_owned().into());
         let mut record = Record { key: bytes(key), value: bytes(Some(rest)), ..Record::new(topic) };

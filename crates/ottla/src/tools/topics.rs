@@ -98,7 +98,8 @@ async fn execute(options: &Options) -> anyhow::Result<()> {
     if options.create {
         return create(&admin, name, options).await;
     }
-    let (pattern, mut topics) = (topic_pattern(name)?, admin.list_topics().await?);
+    let pattern = topic_pattern(name)?;
+    let mut topics = admin.list_topics().await?;
     topics.retain(|topic| pattern.is_match(&topic.name) && !(options.exclude_internal && topic.is_internal));
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     let names: Vec<_> = topics.iter().map(|topic| &*topic.name).collect();
@@ -207,7 +208,8 @@ async fn describe(admin: &Admin, topics: &[Arc<Topic>], options: &Options) -> an
 
 fn columns(partition: &Partition, reassignment: Option<&Reassignment>) -> String {
     let leader = partition.leader.map_or("none".to_owned(), |id| id.to_string());
-    let (replicas, isr) = (join(&partition.replicas, ","), join(&partition.isr, ","));
+    let replicas = join(&partition.replicas, ",");
+    let isr = join(&partition.isr, ",");
     let moves = reassignment.map(|it| {
         format!(
             "\tAdding Replicas: {}\tRemoving Replicas: {}",

@@ -15,7 +15,8 @@ const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 /// itself.
 fn configured(id: i32, roles: &str, controller_port: Option<u16>) -> Server {
     let mut node = node();
-    let (port, own) = (node.port, node.port + 1);
+    let port = node.port;
+    let own = node.port + 1;
     let listener = |role| match role {
         "broker" => format!("PLAINTEXT://127.0.0.1:{port}"),
         _ => format!("CONTROLLER://127.0.0.1:{own}"),
@@ -57,8 +58,8 @@ async fn only_voter_neither_gains_two_voters_nor_starts_without_its_metadata() {
     node.fails_to_start("has run with the voters [1]").await;
     *node.arguments.last_mut().unwrap() = voters;
 
-    let (segment, aside) =
-        (node.path("data/__cluster_metadata-0/00000000000000000000.log"), node.path("aside"));
+    let segment = node.path("data/__cluster_metadata-0/00000000000000000000.log");
+    let aside = node.path("aside");
     fs::rename(&segment, &aside).unwrap();
     node.fails_to_start("its files were deleted or replaced").await;
     fs::rename(&aside, &segment).unwrap();
@@ -74,7 +75,8 @@ async fn clone_of_a_running_node_does_not_start() {
     copy_dir(&with_voters.nodes[0].path("data"), &voter.path("data"));
     voter.fails_to_start("node 1 is already running at").await;
 
-    let (single, mut joining) = (with_orders(node()).await, node());
+    let single = with_orders(node()).await;
+    let mut joining = node();
     copy_dir(&single.nodes[0].path("data"), &joining.path("data"));
     joining.arguments.extend(["--join".into(), single.nodes[0].address()]);
     joining.fails_to_start("the directory is a copy").await;
@@ -106,7 +108,8 @@ async fn second_process_is_a_finding_and_replaced_process_stops() {
 #[tokio::test]
 async fn partition_of_an_unmounted_disk_stays_offline_until_it_is_given_up() {
     let mut node = node();
-    let (second, disk) = (node.path("second"), node.path("disk"));
+    let second = node.path("second");
+    let disk = node.path("disk");
     let dirs = format!("log.dirs={},{}", node.path("data").display(), second.display());
     node.arguments.splice(0..2, ["--set".into(), dirs]);
     let mut cluster = with_orders(node).await;
@@ -146,7 +149,8 @@ async fn broker_does_not_follow_an_emptied_controller_with_a_longer_log_in_the_s
 async fn last_in_sync_replica_returns_with_its_disk() {
     let mut controller = configured(1, "controller", None);
     let [mut leader, mut follower] = [2, 3].map(|id| configured(id, "broker", Some(controller.port + 1)));
-    let (first, second) = (leader.path("data"), leader.path("second"));
+    let first = leader.path("data");
+    let second = leader.path("second");
     let log_dirs = |dirs: &[&PathBuf]| {
         let paths: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
         ["--set".into(), format!("log.dirs={}", paths.join(","))]

@@ -24,7 +24,8 @@ pub async fn node_with_orders(node: Server) -> (Server, Shell) {
 #[tokio::test]
 async fn options_may_precede_commands_that_use_them() {
     let (node, _) = node_with_orders(Server::new(2)).await;
-    let (shell, address) = (Shell::default(), node.address());
+    let shell = Shell::default();
+    let address = node.address();
     for line in
         ["-b HOST --json topic list", "--json topics -b HOST ls", "--timeout 1m topic --list --json -bHOST"]
     {
@@ -177,7 +178,8 @@ async fn ports_that_are_not_client_listeners_are_recognized() {
 async fn closed_pipe_is_quiet() {
     let (node, _) = node_with_orders(Server::new(2)).await;
     let run = |line: &str, is_stderr_closed: bool| {
-        let ((_, closed), (mut stderr, open)) = (std::io::pipe().unwrap(), std::io::pipe().unwrap());
+        let (_, closed) = std::io::pipe().unwrap();
+        let (mut stderr, open) = std::io::pipe().unwrap();
         let status = Command::new(env!("CARGO_BIN_EXE_ottla"))
             .args(line.split_whitespace())
             .env_clear()

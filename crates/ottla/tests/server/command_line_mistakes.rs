@@ -43,7 +43,8 @@ async fn further_spellings_are_accepted() {
 
 #[tokio::test]
 async fn filters_select_unhealthy_partitions() {
-    let (mut first, mut second) = (Server::new(2), Server::new(2));
+    let mut first = Server::new(2);
+    let mut second = Server::new(2);
     first.start().await;
     second.arguments.extend(["--join".into(), first.address()]);
     second.arguments.extend(["--set".into(), "process.roles=broker".into()]);

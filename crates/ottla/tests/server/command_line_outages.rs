@@ -243,7 +243,8 @@ async fn commands_report_the_parts_that_a_stopped_broker_takes_offline() {
 async fn group_consumer_and_producer_survive_the_failover_of_a_frozen_coordinator() {
     let (nodes, shell) = cluster("3").await;
     let coordinator = nodes[0].client().await.group_coordinator("g").await.unwrap().0;
-    let (other, third) = (coordinator % 3 + 1, (coordinator + 1) % 3 + 1);
+    let other = coordinator % 3 + 1;
+    let third = (coordinator + 1) % 3 + 1;
     let node = |id: i32| &nodes[usize::try_from(id - 1).unwrap()];
     let assignment = format!("{other}:{third},{coordinator}:{other}");
     shell

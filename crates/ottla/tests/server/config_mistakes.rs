@@ -18,7 +18,8 @@ async fn sole_controller_without_its_metadata_log_does_not_start() {
         }
         let (mut node, shell) = node_with_orders(node).await;
         node.stop(Signal::TERM).await;
-        let (log, backup) = (node.path("data/__cluster_metadata-0"), node.path("backup"));
+        let log = node.path("data/__cluster_metadata-0");
+        let backup = node.path("backup");
         fs::rename(&log, &backup).unwrap();
         node.spawn();
         assert!(!node.wait_for_exit().await.success());
@@ -36,7 +37,8 @@ async fn sole_controller_without_its_metadata_log_does_not_start() {
 async fn directories_with_data_are_not_bypassed() {
     let mut node = Server::new(2);
     node.start().await;
-    let (data, other) = (node.path("data").display().to_string(), node.path("other").display().to_string());
+    let data = node.path("data").display().to_string();
+    let other = node.path("other").display().to_string();
     let image = Shell::default().with("OTTLA_DEFAULT_DATA_DIRS", format!("{data}:{other}"));
     let text = image.with("KAFKA_LOG_DIR", node.path("applogs").display()).run("config check", "").unwrap();
     assert!(

@@ -12,7 +12,8 @@ const RUNS: usize = 4;
 
 /// Creates, configures and deletes topics and writes synced records. Returns the server's CPU time for that.
 async fn operations(server: &Server, client: &Client, prefix: &str) -> Duration {
-    let (admin, producer) = (client.admin(), Producer::builder(client).start());
+    let admin = client.admin();
+    let producer = Producer::builder(client).start();
     let before = server.cpu_time();
     for round in 0..ROUNDS {
         let name = format!("{prefix}-{round}");

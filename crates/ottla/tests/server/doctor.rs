@@ -98,9 +98,12 @@ fn chmod(root: &Path, path: &str, mode: u32) {
 
 /// Copies a replica to the other log directory, and makes the metadata name neither.
 fn duplicate_replicas(root: &Path) {
-    let (log, name) = (fs::read(root.join(METADATA_LOG)).unwrap(), string("orders"));
+    let log = fs::read(root.join(METADATA_LOG)).unwrap();
+    let name = string("orders");
     let topic_id = &log[log.windows(name.len()).position(|it| it == name).unwrap() + name.len()..][..16];
-    let (node, no_nodes, epoch) = ([2, 0, 0, 0, 1], [1], 9_i32.to_be_bytes());
+    let node = [2, 0, 0, 0, 1];
+    let no_nodes = [1];
+    let epoch = 9_i32.to_be_bytes();
     for partition in [0, 1].map(i32::to_be_bytes) {
         // Version 0 of a PartitionRecord has no directories.
         append(
@@ -121,7 +124,8 @@ fn string(text: &str) -> Vec<u8> {
 fn append(root: &Path, record_type: u8, fields: &[&[u8]]) {
     let log = fs::read(root.join(METADATA_LOG)).unwrap();
     let last = *batches(&log).last().unwrap().unwrap().header();
-    let (base_offset, leader_epoch) = (last.next_offset(), last.leader_epoch);
+    let base_offset = last.next_offset();
+    let leader_epoch = last.leader_epoch;
     let mut batch = BatchBuilder::new(BatchOptions { base_offset, leader_epoch, ..BatchOptions::default() });
     let value = [&[1, record_type, 0][..], &fields.concat(), &[0]].concat();
     batch.append(last.max_timestamp, None, Some(&value), &[]).unwrap();
@@ -138,7 +142,10 @@ fn set_unsupported_config(root: &Path) {
 
 /// Makes the node start in cluster mode, in which it scans its directories later.
 fn register_second_broker(root: &Path) {
-    let (no_endpoints, no_features, no_rack, is_fenced) = (1, 1, 0, 1);
+    let no_endpoints = 1;
+    let no_features = 1;
+    let no_rack = 0;
+    let is_fenced = 1;
     let rest = [no_endpoints, no_features, no_rack, is_fenced];
     append(root, 0, &[&2_i32.to_be_bytes(), &[7; 16], &1_i64.to_be_bytes(), &rest]);
 }

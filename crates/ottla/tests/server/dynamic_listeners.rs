@@ -39,9 +39,11 @@ async fn set_listeners(connection: &Connection, value: String) -> ErrorCode {
 
 #[tokio::test]
 async fn listener_changes_take_effect_and_survive_restart() {
-    let (server, old) = (Server::new(3), free_ports());
+    let server = Server::new(3);
+    let old = free_ports();
     let new = old + 1;
-    let (initial, advertised) = (listeners(&server, "OLD", old), format!("PLAINTEXT://{}", server.address()));
+    let initial = listeners(&server, "OLD", old);
+    let advertised = format!("PLAINTEXT://{}", server.address());
     let mut server = server
         .set("listeners", &initial)
         .set("advertised.listeners", &advertised)

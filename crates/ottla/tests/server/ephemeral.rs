@@ -120,7 +120,8 @@ async fn broker_under_nohup_survives_sighup() {
 
 #[tokio::test]
 async fn directory_of_killed_broker_is_removed_by_next_start_and_nothing_else() {
-    let (tmp, elsewhere) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let tmp = TempDir::new().unwrap();
+    let elsewhere = TempDir::new().unwrap();
     let mut killed = [ephemeral(&tmp, ""), ephemeral(&tmp, ""), ephemeral(&tmp, "")];
     for server in &mut killed {
         server.start().await;
@@ -190,7 +191,8 @@ fn invalid_options_and_failed_starts_leave_nothing_behind() {
 
 #[tokio::test]
 async fn variables_of_another_broker_are_ignored() {
-    let (tmp, real) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let tmp = TempDir::new().unwrap();
+    let real = TempDir::new().unwrap();
     let mut server = ephemeral(&tmp, "--topic orders:1");
     let dir = real.path().display().to_string();
     let variables = [

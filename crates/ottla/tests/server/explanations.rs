@@ -61,7 +61,8 @@ async fn node_that_waits_for_a_seed_is_recognized() {
     first.arguments.extend(["--http-listen".into(), http.clone()]);
     first.spawn();
     second.spawn();
-    let (shell, reason) = (shell(&first), format!("{} is unreachable", absent.address()));
+    let shell = shell(&first);
+    let reason = format!("{} is unreachable", absent.address());
     eventually_fails(&shell, &format!("health --url {http}"), &reason).await;
     for line in ["cluster", "topic list", "diagnose"] {
         eventually_fails(&shell, line, "is waiting for its seeds").await;

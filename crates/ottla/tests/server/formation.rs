@@ -140,7 +140,8 @@ async fn cluster_id_mismatch_is_logged_on_both_sides() {
 async fn offsets_committed_on_single_node_survive_its_loss_after_two_more_join() {
     let [mut first, mut second, mut third] = nodes();
     first.start().await;
-    let (client, partition) = (first.client().await, TopicPartition::new("orders", 0));
+    let client = first.client().await;
+    let partition = TopicPartition::new("orders", 0);
     client.admin().create_topic(&NewTopic::new("orders")).await.unwrap();
     client.topic("orders").await.unwrap();
     let committed = client.admin().alter_group_offsets("group", &[(partition.clone(), Offset(7))]).await;
@@ -175,7 +176,8 @@ fn loopback() -> &'static str {
 
 #[tokio::test]
 async fn cluster_forms_and_replicates_over_ipv6() {
-    let (mut nodes, host) = (nodes::<2>(), loopback());
+    let mut nodes = nodes::<2>();
+    let host = loopback();
     let addresses = nodes.each_ref().map(|node| Address::new(host, node.port).to_string());
     for (node, address) in nodes.iter_mut().zip(&addresses) {
         listen(node, address.rsplit_once(':').unwrap().0);

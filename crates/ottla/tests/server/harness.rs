@@ -32,7 +32,8 @@ pub struct Server {
 impl Server {
     /// A node with an empty data directory and free loopback ports. It is not started yet.
     pub fn new(shard_count: u16) -> Self {
-        let (dir, port) = (TempDir::new().unwrap(), free_ports());
+        let dir = TempDir::new().unwrap();
+        let port = free_ports();
         let data_dir = dir.path().join("data").display().to_string();
         let arguments = vec!["--data-dir".into(), data_dir, "--listen".into(), format!("127.0.0.1:{port}")];
         Self { port, arguments, environment: Vec::new(), launcher: Vec::new(), dir, process: None }

@@ -78,7 +78,8 @@ impl Http {
     /// Sends a request. Errors: there is no response.
     pub async fn try_send(&self, method: &str, path: &str, body: &str) -> io::Result<Response> {
         let headers = self.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n"));
-        let (headers, size) = (headers.collect::<String>(), body.len());
+        let headers = headers.collect::<String>();
+        let size = body.len();
         let request = format!("{method} {path} HTTP/1.0\r\n{headers}Content-Length: {size}\r\n\r\n{body}");
         let http = self.clone();
         tokio::task::spawn_blocking(move || http.exchange(request.as_bytes())).await?

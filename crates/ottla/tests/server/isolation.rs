@@ -38,7 +38,8 @@ async fn commit(server: &Server, group: &str) -> i16 {
     let topic = server.client().await.topic("orders").await.unwrap();
     let mut request = OffsetCommitRequest { group_id: group.into(), ..Default::default() };
     request.topics.push(Default::default());
-    (request.topics[0].name, request.topics[0].topic_id) = ("orders".into(), topic.id.0);
+    request.topics[0].name = "orders".into();
+    request.topics[0].topic_id = topic.id.0;
     request.topics[0].partitions.push(Default::default());
     server.connection().await.send(&request).await.unwrap().topics[0].partitions[0].error_code
 }

@@ -30,8 +30,10 @@ fn has(report: &Value, kind: &str, text: &str) -> bool {
 
 #[test]
 fn every_setting_that_prevents_a_start_is_reported_at_once() {
-    let (dir, port) = (TempDir::new().unwrap(), free_ports());
-    let (file, data) = (dir.path().join("server.properties"), dir.path().join("data"));
+    let dir = TempDir::new().unwrap();
+    let port = free_ports();
+    let file = dir.path().join("server.properties");
+    let data = dir.path().join("data");
     let base = format!(
         "listeners=A://127.0.0.1:{port},B://127.0.0.1:{},C://127.0.0.1:{}\ninter.broker.listener.name=A\n\
          listener.security.protocol.map=A:PLAINTEXT,B:SASL_SSL,C:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT\n\
@@ -96,10 +98,12 @@ fn unreadable_file_and_unreachable_broker_are_blockers() {
 
 #[test]
 fn file_of_another_program_is_rejected_and_no_command_suggests_a_new_node() {
-    let (dir, shell) = (TempDir::new().unwrap(), Shell::default());
+    let dir = TempDir::new().unwrap();
+    let shell = Shell::default();
     let path = dir.path().join("zookeeper.properties");
     fs::write(&path, "dataDir=/tmp/zookeeper\nclientPort=2181\n").unwrap();
-    let (file, data) = (path.display(), dir.path().join("data"));
+    let file = path.display();
+    let data = dir.path().join("data");
     let report = check(&shell, &format!("{file} --data-dir {}", data.display()));
     assert!(has(&report, "blockers", "neither zookeeper.connect nor process.roles"), "{report:#}");
     assert!(!has(&report, "plan", "ottla serve"), "{report:#}");
@@ -141,7 +145,9 @@ async fn credentials_come_from_the_node_and_missing_permissions_are_blockers() {
 
 #[tokio::test]
 async fn stopped_node_and_directory_of_another_cluster_are_blockers() {
-    let (mut first, mut second, mut other) = (Server::new(2), Server::new(2), Server::new(1));
+    let mut first = Server::new(2);
+    let mut second = Server::new(2);
+    let mut other = Server::new(1);
     first.start().await;
     second.arguments.extend([
         "--join".into(),

@@ -109,8 +109,10 @@ async fn roll_stops_at_a_command_that_fails_hangs_or_has_no_effect() {
 #[tokio::test]
 async fn roll_outlives_its_bootstrap_server_and_stops_at_wrong_program_or_failed_node() {
     let mut cluster = three_nodes().await;
-    let (stop, start) = ("echo {id} > stop", "echo $ROLL_NODE_ID $ROLL_NODE_HOST $ROLL_NODE_ROLES > start");
-    let (stop_file, start_file) = (cluster.nodes[0].path("stop"), cluster.nodes[0].path("start"));
+    let stop = "echo {id} > stop";
+    let start = "echo $ROLL_NODE_ID $ROLL_NODE_HOST $ROLL_NODE_ROLES > start";
+    let stop_file = cluster.nodes[0].path("stop");
+    let start_file = cluster.nodes[0].path("start");
     let roll = Roll::spawn(&cluster.nodes[0], stop, start, "--node 1");
     assert_eq!(written(&stop_file).await, "1");
     cluster.nodes[0].stop(Signal::KILL).await;
@@ -133,7 +135,8 @@ async fn dedicated_controller_is_identified_through_its_own_listener() {
     for (node, id, role, listener) in
         [(&mut controller, 1, "controller", "C"), (&mut broker, 2, "broker", "B")]
     {
-        let (file, data) = (node.path("server.properties"), node.path("data"));
+        let file = node.path("server.properties");
+        let data = node.path("data");
         let properties = format!(
             "node.id={id}\nprocess.roles={role}\nlisteners={listener}://{}\nlog.dirs={}\n\
              controller.listener.names=C\ninter.broker.listener.name=B\ncontroller.quorum.voters=1@{voter}\n\

@@ -221,7 +221,8 @@ async fn schemas_keep_their_ids_through_the_topic_and_through_the_url() {
 
 #[tokio::test]
 async fn copy_can_be_tiered() {
-    let (store, configs) = (tempfile::tempdir().unwrap(), "--config remote.storage.enable=true");
+    let store = tempfile::tempdir().unwrap();
+    let configs = "--config remote.storage.enable=true";
     let tiered = node().set("ottla.remote.storage.url", &format!("file://{}", store.path().display()));
     let tiered =
         tiered.set("remote.log.manager.task.interval.ms", "100").set("log.initial.task.delay.ms", "0");
@@ -249,8 +250,8 @@ async fn copy_can_be_tiered() {
 async fn acls_follow_only_for_the_copies_and_credentials_stay_in_the_file() {
     let (mut source, _) = secure_node();
     source.start().await;
-    let (at_source, properties) =
-        (admin(&source), fs::read_to_string(source.path("data/client.properties")).unwrap());
+    let at_source = admin(&source);
+    let properties = fs::read_to_string(source.path("data/client.properties")).unwrap();
     let mut copy =
         with_mirror(secure_node().0, &format!("{properties}\nmirror.principal.map=User:old->User:eve"));
     copy.start().await;

@@ -30,7 +30,8 @@ async fn assert_records_survived(node: &Server) {
 
 #[tokio::test]
 async fn former_voters_with_longer_logs_follow_the_recovered_node() {
-    let (mut nodes, shell) = (seeded(), Shell::default());
+    let mut nodes = seeded();
+    let shell = Shell::default();
     nodes.iter_mut().for_each(Server::spawn);
     for node in &mut nodes {
         node.wait_until_ready().await;

@@ -108,7 +108,8 @@ async fn produce_rate_holds_for_pipelining_connections_on_different_shards() {
 async fn client_waits_for_a_throttle_time_longer_than_its_request_timeout() {
     let server = start().await;
     set_quota(&server.connection().await, "user", "producer_byte_rate", 1000.0).await;
-    let (timeout, started) = (Duration::from_secs(4), Instant::now());
+    let timeout = Duration::from_secs(4);
+    let started = Instant::now();
     let address = server.address().parse().unwrap();
     let connection = Connection::connect(&address, ConnectionOptions::default()).await.unwrap();
     let first = connection.enqueue(&produce(7000), 9, timeout).await.unwrap();

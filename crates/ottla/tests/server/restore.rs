@@ -126,7 +126,8 @@ async fn append(client: &Client, topic: &str) -> i64 {
 
 /// Fills the old cluster, and returns the expected ranges of `orders`.
 async fn populate(node: &Server, ledger: &mut Ledger) -> Vec<(i64, i64)> {
-    let (client, shell) = (node.client().await, shell(node));
+    let client = node.client().await;
+    let shell = shell(node);
     let admin = client.admin();
     let expired = NewTopic::new("expired").partitions(1).config("remote.storage.enable", "true");
     let local = NewTopic::new("local").partitions(1).config("cleanup.policy", "compact");
@@ -238,7 +239,8 @@ impl LostCluster {
         let dir = TempDir::new().unwrap();
         let url = format!("file://{}", dir.path().display());
         let node = start(with_authorizer(tiered(Server::new(2), &url))).await;
-        let (client, mut ledger) = (node.client().await, Ledger::new(1));
+        let client = node.client().await;
+        let mut ledger = Ledger::new(1);
         client.admin().create_topic(&orders(1)).await.unwrap();
         ledger.write_all_kinds(&client).await;
         let ends = [
@@ -284,7 +286,8 @@ async fn restore_changes_nothing_if_it_is_rejected_and_continues_after_interrupt
     drop((open, restricted));
 
     let node = start(with_authorizer(lost.new_node()).set("log.retention.bytes", "1000000000")).await;
-    let (client, shell) = (node.client().await, shell(&node));
+    let client = node.client().await;
+    let shell = shell(&node);
     shell.run("topic create orders", "").unwrap();
     shell.fails(&line, "other topics with the names `orders`");
     assert_eq!(client.admin().describe_acls(&AclFilter::default()).await.unwrap(), []);
@@ -301,7 +304,8 @@ async fn restore_changes_nothing_if_it_is_rejected_and_continues_after_interrupt
         command.env_clear().args(line.split(' ')).args(["-b", &node.address()]);
         let mut process = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         // The changes follow this warning.
-        let (mut stderr, mut output) = (BufReader::new(process.stderr.take().unwrap()), String::new());
+        let mut stderr = BufReader::new(process.stderr.take().unwrap());
+        let mut output = String::new();
         while !output.contains("must be stopped for good") && stderr.read_line(&mut output).unwrap() > 0 {}
         tokio::time::sleep(delay).await;
         process.kill().unwrap();
@@ -337,8 +341,10 @@ async fn restore_changes_nothing_if_it_is_rejected_and_continues_after_interrupt
 
 #[tokio::test]
 async fn rehearsal_on_a_copy_cannot_take_over_the_original() {
-    let (lost, dir) = (LostCluster::new().await, TempDir::new().unwrap());
-    let (copy, link) = (dir.path().join("copy"), dir.path().join("link"));
+    let lost = LostCluster::new().await;
+    let dir = TempDir::new().unwrap();
+    let copy = dir.path().join("copy");
+    let link = dir.path().join("link");
     assert!(Command::new("cp").arg("-R").args([lost.dir.path(), &copy]).status().unwrap().success());
     let node = tiered(Server::new(2), &format!("file://{}", copy.display())).set(RESTORE_ENABLE, "true");
     let node = start(with_authorizer(node)).await;

@@ -26,8 +26,10 @@ const ALICE: &str = "\0alice\0alice-secret";
 
 /// Returns a node with the additional SASL listener `CLIENT`, and that listener's port.
 fn with_sasl(mechanisms: &str) -> (Server, u16) {
-    let (server, port) = (Server::new(2), free_ports());
-    let (own, controller) = (server.address(), server.port + 1);
+    let server = Server::new(2);
+    let port = free_ports();
+    let own = server.address();
+    let controller = server.port + 1;
     let listeners =
         format!("PLAINTEXT://{own},CONTROLLER://127.0.0.1:{controller},CLIENT://localhost:{port}");
     let server = server
@@ -117,7 +119,8 @@ async fn hostile_logins_get_errors_and_close_without_leaking_secrets() {
 
     let metadata = wire::encode("test", 12, &MetadataRequest::default());
     for token in ["\0alice\0wrong-secret".to_owned(), format!("\0{}\0wrong-secret", "a".repeat(50_000))] {
-        let (mut socket, start) = (Socket::begin(port, "PLAIN"), Instant::now());
+        let mut socket = Socket::begin(port, "PLAIN");
+        let start = Instant::now();
         let [wrong, right] = [&token, ALICE].map(|token| wire::encode("test", 2, &authenticate(token)));
         socket.write(&[wrong, right, metadata.clone()]);
         assert_eq!(socket.read::<SaslAuthenticateRequest>(2).unwrap().error_code, 58);
@@ -183,7 +186,8 @@ async fn invalid_sasl_config_stops_start_with_key_and_file() {
 #[tokio::test]
 async fn controller_listener_accepts_formatted_scram_user_before_quorum_has_leader() {
     let mut server = Server::new(1);
-    let (path, port) = (server.path("server.properties").display().to_string(), server.port);
+    let path = server.path("server.properties").display().to_string();
+    let port = server.port;
     let config = format!(
         "node.id=1\nprocess.roles=controller\nlog.dirs={}\nlisteners=C://127.0.0.1:{port}\n\
          controller.listener.names=C\nlistener.security.protocol.map=C:SASL_PLAINTEXT\n\
@@ -203,7 +207,8 @@ async fn controller_listener_accepts_formatted_scram_user_before_quorum_has_lead
     crate::harness::eventually("the listener is bound", async || TcpStream::connect(server.address()).ok())
         .await;
 
-    let (mut socket, first) = (Socket::begin(port, "SCRAM-SHA-256"), "n,,n=node,r=abc");
+    let mut socket = Socket::begin(port, "SCRAM-SHA-256");
+    let first = "n,,n=node,r=abc";
     let challenge = String::from_utf8(socket.token(first).auth_bytes.into()).unwrap();
     let (last, verifier) = scram_final(ScramMechanism::Sha256, "pencil", first, &challenge, "");
     assert_eq!(socket.token(&last).auth_bytes, verifier);

@@ -101,15 +101,16 @@ async fn leader_accepts_a_schema_that_another_node_has_just_registered() {
     let cluster = Cluster::start([(); 2].map(|()| with_listeners(node()))).await;
     cluster.create("orders", "--replica-assignment 2 -c ottla.value.schema.validation=payload").await;
     cluster.create("ids", "--replica-assignment 2 -c confluent.value.schema.validation=true").await;
-    let (registry, client) = (listener(&cluster.nodes[0], "registry"), cluster.nodes[1].client().await);
+    let registry = listener(&cluster.nodes[0], "registry");
+    let client = cluster.nodes[1].client().await;
     let producer = Producer::builder(&client).linger(Default::default()).start();
     let produce = async |topic: &str, value: &[u8]| {
         let delivery = producer.send(Record::new(topic).value(value.to_vec())).await.unwrap();
         delivery.await.map(drop).map_err(|error| error.to_string())
     };
     for id in 1..=20 {
-        let (topic, schema) =
-            (["orders", "ids"][id % 2], ORDER.replace("\"fields", &format!("\"doc\":\"{id}\",\"fields")));
+        let topic = ["orders", "ids"][id % 2];
+        let schema = ORDER.replace("\"fields", &format!("\"doc\":\"{id}\",\"fields"));
         let response = registry
             .send("POST", &format!("/subjects/{topic}-value/versions"), json!({ "schema": schema }))
             .await;
@@ -136,7 +137,8 @@ async fn leader_accepts_a_schema_that_another_node_has_just_registered() {
 #[tokio::test]
 async fn registry_only_reads_while_another_runs_and_never_reuses_lost_ids() {
     let cluster = Cluster::start([with_listeners(node())]).await;
-    let (node, changed) = (&cluster.nodes[0], ORDER.replace("int", "long"));
+    let node = &cluster.nodes[0];
+    let changed = ORDER.replace("int", "long");
     cluster.shell.run(REGISTER, ORDER).unwrap();
     let mut member = Consumer::builder(&node.client().await).offset_reset(OffsetReset::Earliest).build();
     member.subscribe(ottla_client::GroupOptions::new("schema-registry"), vec!["_schemas".to_owned()]).await;

@@ -10,7 +10,8 @@ use crate::harness::{Server, eventually, free_ports};
 
 /// Returns a node with `--secure` that is not started yet, and the address of its inter-broker listener.
 pub fn secure_node() -> (Server, String) {
-    let (mut node, port) = (Server::new(2).set("offsets.topic.num.partitions", "2"), free_ports());
+    let mut node = Server::new(2).set("offsets.topic.num.partitions", "2");
+    let port = free_ports();
     node.arguments.extend(["--controller-listen".into(), format!("127.0.0.1:{port}"), "--secure".into()]);
     (node, format!("localhost:{}", port + 1))
 }
@@ -123,7 +124,8 @@ async fn commands_manage_users_acls_and_quotas() {
 
 #[tokio::test]
 async fn three_secure_nodes_replicate_and_node_of_another_ca_cannot_join() {
-    let ((mut first, seed), (mut foreign, _)) = (secure_node(), secure_node());
+    let (mut first, seed) = secure_node();
+    let (mut foreign, _) = secure_node();
     first.start().await;
     foreign.start().await;
     let mut intruder = joining_node(&seed, &foreign).set("initial.broker.registration.timeout.ms", "3000");

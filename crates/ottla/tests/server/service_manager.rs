@@ -47,7 +47,8 @@ async fn node_reports_ready_and_stopping() {
 
 #[tokio::test]
 async fn seed_reports_the_missing_seed_and_is_ready_only_after_it_has_started() {
-    let (mut first, mut second) = (Server::new(2), Server::new(2));
+    let mut first = Server::new(2);
+    let mut second = Server::new(2);
     let join = ["--join".to_owned(), format!("{},{}", first.address(), second.address())];
     first.arguments.extend(join.clone());
     second.arguments.extend(join);
@@ -60,7 +61,8 @@ async fn seed_reports_the_missing_seed_and_is_ready_only_after_it_has_started() 
 
 #[tokio::test]
 async fn node_without_a_quorum_reports_that_it_waits() {
-    let (server, absent) = (Server::new(2), Server::new(2));
+    let server = Server::new(2);
+    let absent = Server::new(2);
     let voters = format!("1@127.0.0.1:{},2@{}", server.port + 1, absent.address());
     let mut server = server.set("controller.quorum.voters", &voters);
     server.arguments.extend(["--cluster-id".into(), "5L6g3nShT-eMCtK--X86sw".into()]);

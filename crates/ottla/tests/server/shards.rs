@@ -90,7 +90,8 @@ async fn recreating_topic_on_seven_shards_loses_no_record_of_new_topic() {
     let mut server =
         Server::new(7).set("log.segment.delete.delay.ms", "0").set("log.flush.interval.messages", "1");
     server.start().await;
-    let (client, connection) = (server.client().await, server.connection().await);
+    let client = server.client().await;
+    let connection = server.connection().await;
     let mut topic = Topic::create(&server, &connection, PARTITIONS).await;
     for _ in 0..30 {
         // The flushes that this starts are in flight during the deletion.

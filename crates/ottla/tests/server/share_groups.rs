@@ -57,7 +57,8 @@ impl Queue {
     fn spawn(&self, arguments: &str, stdout: Option<Stdio>) -> Process {
         let mut paths = (0..).map(|index| self.server.path(&format!("command-{index}")));
         let path = paths.find(|path| !path.exists()).unwrap();
-        let (file, stderr) = (File::create(&path).unwrap(), path.with_extension("stderr"));
+        let file = File::create(&path).unwrap();
+        let stderr = path.with_extension("stderr");
         let child = Command::new(env!("CARGO_BIN_EXE_ottla"))
             .args(arguments.split_whitespace())
             .env("OTTLA_BOOTSTRAP", self.server.address())

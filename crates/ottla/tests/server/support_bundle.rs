@@ -22,7 +22,8 @@ const PLANTED: &str = "PlAnTeD";
 pub fn unpack(path: &Path) -> BTreeMap<String, String> {
     let mut archive = tar::Archive::new(GzDecoder::new(File::open(path).unwrap()));
     let files = archive.entries().unwrap().map(|entry| {
-        let (mut entry, mut text) = (entry?, String::new());
+        let mut entry = entry?;
+        let mut text = String::new();
         entry.read_to_string(&mut text)?;
         Ok((entry.path()?.to_str().unwrap().split_once('/').unwrap().1.to_owned(), text))
     });
@@ -55,7 +56,8 @@ async fn bundle_has_no_planted_secret_or_record() {
         );
     server.environment.push(("AWS_SECRET_ACCESS_KEY".into(), "PlAnTeD-aws".into()));
     let cluster = Cluster::start([server]).await;
-    let (server, shell) = (&cluster.nodes[0], &cluster.shell);
+    let server = &cluster.nodes[0];
+    let shell = &cluster.shell;
     cluster.create("orders", "-c retention.ms=3600000").await;
     shell
         .run("produce orders --key-separator : --header h=PlAnTeD-header", "PlAnTeD-key:PlAnTeD-value\n")
@@ -63,8 +65,8 @@ async fn bundle_has_no_planted_secret_or_record() {
     cluster.run("consume orders --group billing --count 1");
     shell.run("user create alice", "PlAnTeD-scram\n").unwrap();
     // The node's log quotes the value of this rejected request.
-    let (topic, change) =
-        (ConfigResource::Topic("orders".into()), ConfigChange::set("retention.ms", "PlAnTeD-typo"));
+    let topic = ConfigResource::Topic("orders".into());
+    let change = ConfigChange::set("retention.ms", "PlAnTeD-typo");
     cluster.admin.alter_configs(&topic, &[change]).await.unwrap_err();
     eventually("the rejection is logged", async || server.output().find("PlAnTeD-typo")).await;
     let groups = async || server.http().get("/api/v1/groups").await.body.find("billing");
@@ -106,8 +108,8 @@ async fn bundle_has_only_what_its_user_may_read() {
     let [complete, restricted] = ["complete", "restricted"].map(|name| server.path(name));
 
     admin.run(&format!("support-bundle {}", complete.display()), "").unwrap();
-    let (files, properties) =
-        (unpack(&complete), fs::read_to_string(server.path("data/client.properties")).unwrap());
+    let files = unpack(&complete);
+    let properties = fs::read_to_string(server.path("data/client.properties")).unwrap();
     let password = properties.split_once("password=\"").unwrap().1.split('"').next().unwrap();
     for secret in [PLANTED, password, "PRIVATE KEY"] {
         assert_lacks(&files, secret);

@@ -85,7 +85,8 @@ async fn check_round_trip(server: &Server, identity: Option<&str>, topic: &str, 
     let mut producers = tokio::task::JoinSet::new();
     for sizes in sizes.chunks(sizes.len().div_ceil(4)) {
         let producer = Producer::builder(&client(server, identity).await).start();
-        let (topic, sizes) = (topic.to_owned(), sizes.to_vec());
+        let topic = topic.to_owned();
+        let sizes = sizes.to_vec();
         producers.spawn(async move {
             let mut deliveries = Vec::new();
             for size in sizes {
@@ -146,7 +147,8 @@ async fn certificate_decides_principal_and_invalid_one_is_rejected() {
         [(Some("alice"), true), (Some("v1"), true), (Some("odd-subject"), false), (None, false)]
     {
         // The second connection of a client could resume the session of the first.
-        let (address, options) = (Address::new("localhost", server.port), options(identity));
+        let address = Address::new("localhost", server.port);
+        let options = options(identity);
         for _ in 0..2 {
             let connection = Connection::connect(&address, options.clone()).await.unwrap();
             assert_eq!(is_super_user(&connection).await, expected, "{identity:?}");

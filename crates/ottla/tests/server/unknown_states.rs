@@ -38,7 +38,8 @@ async fn frozen_node_and_dead_quorum_are_never_shown_as_healthy() {
     };
     let mut cluster = Cluster::start([node(), node(), node()]).await;
     cluster.create("orders", "--replica-assignment 1:2:3,3:1:2").await;
-    let (shell, http) = (cluster.shell.clone(), cluster.nodes[0].http());
+    let shell = cluster.shell.clone();
+    let http = cluster.nodes[0].http();
     assert_eq!(cluster.json("cluster")["offline"], json!([]));
     assert!(http.get("/").await.body.contains("All in sync"));
 
@@ -77,7 +78,8 @@ async fn frozen_node_and_dead_quorum_are_never_shown_as_healthy() {
             (&bundle, &[]),
         ],
     );
-    let (status, diagnosis) = (first_json(&status), first_json(&diagnosis));
+    let status = first_json(&status);
+    let diagnosis = first_json(&diagnosis);
     assert_eq!([&status["offline"], &status["moving"], &status["brokers"][0]["leaders"]], [&Value::Null; 3]);
     assert_eq!([&diagnosis["is_stale"], &diagnosis["severity"]], [&json!(true), &json!("critical")]);
     shell.fails("topic describe --unavailable-partitions", "may be out of date");

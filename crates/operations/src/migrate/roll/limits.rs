@@ -23,7 +23,8 @@ impl Limits {
     ///
     /// Errors: one of them does not respond.
     pub async fn fetch(surveyor: &Surveyor, survey: &Survey) -> anyhow::Result<Self> {
-        let (mut limits, topics) = (Self::default(), survey.topics());
+        let mut limits = Self::default();
+        let topics = survey.topics();
         let request =
             configs_request(topics.iter().map(|topic| resource(TOPIC_RESOURCE, topic, &[MIN_ISR])).collect());
         for broker in survey.nodes.values().filter(|node| node.is_broker && node.is_up()) {

@@ -94,7 +94,8 @@ impl Plan {
         );
         if self.target == Target::Ottla {
             let level = survey.features.get(METADATA_VERSION).copied().unwrap_or(0);
-            let (min, max) = (MetadataVersion::MINIMUM, MetadataVersion::LATEST_PRODUCTION);
+            let min = MetadataVersion::MINIMUM;
+            let max = MetadataVersion::LATEST_PRODUCTION;
             ensure!(
                 (min.level()..=max.level()).contains(&level),
                 "{METADATA_VERSION} is {}, and Ottla supports {min} to {max}\n  Raise an older level with \
@@ -150,7 +151,8 @@ impl Plan {
             ids(&down)
         );
         for node in survey.nodes.values().filter(|node| node.is_running() && node.program.is_none()) {
-            let (id, reason) = (node.id, node.error.as_deref().unwrap_or("its address is unknown"));
+            let id = node.id;
+            let reason = node.error.as_deref().unwrap_or("its address is unknown");
             ensure!(
                 !node.is_unfenced,
                 "broker {id} is running, but does not respond: {reason}\n  Run this command where all \

@@ -64,9 +64,12 @@ impl Roll<'_> {
     /// Rolls the remaining nodes. Errors: the first sign of trouble, a timeout, or a signal.
     pub async fn run(&mut self) -> anyhow::Result<()> {
         while let Some(node) = self.wait_for_next().await? {
-            let (done, left) = (self.plan.rolled.len(), self.plan.remaining(&self.survey).len());
+            let done = self.plan.rolled.len();
+            let left = self.plan.remaining(&self.survey).len();
             let prefix = format!("{}/{} {}", done + 1, done + left, describe(&node));
-            let (id, target, started) = (node.id, self.plan.target.title(), Instant::now());
+            let id = node.id;
+            let target = self.plan.target.title();
+            let started = Instant::now();
             self.baseline.release(id, &self.survey);
             if node.is_running() {
                 let program = node.program.as_ref().map_or("its program".to_owned(), ToString::to_string);
@@ -106,7 +109,8 @@ impl Roll<'_> {
                 Err(error) => return Ok(Poll::Pending(format!("{error:#}"))),
             };
             // The limits of a large cluster take long to read, and a replica may have failed meanwhile.
-            let (id, program) = (node.id, node.program.clone());
+            let id = node.id;
+            let program = node.program.clone();
             *survey = surveyor.survey().await;
             let next = plan.remaining(survey).first().copied();
             let Some(node) = next.filter(|it| it.id == id && it.program == program && it.is_running()) else {
@@ -148,7 +152,8 @@ impl Roll<'_> {
     /// Waits until the node `id` is up. Returns the name of its program.
     async fn wait_until_back(&mut self, id: BrokerId) -> anyhow::Result<String> {
         self.wait(&format!("node {id} is back"), OnTrouble::Fail, async |roll| {
-            let (node, target) = (roll.node(id)?, roll.plan.target);
+            let node = roll.node(id)?;
+            let target = roll.plan.target;
             if let Some(other) = &node.replaced_by {
                 bail!(
                     "{other} responds at the address of node {id}\n  Stop it, and start {} with the node's \
@@ -215,7 +220,8 @@ impl Roll<'_> {
     ) -> anyhow::Result<T> {
         let started = Instant::now();
         let timeout = self.step_timeout;
-        let (mut reported_at, mut trouble_since) = (started, None);
+        let mut reported_at = started;
+        let mut trouble_since = None;
         loop {
             let polled_at = Instant::now();
             self.survey = self.surveyor.survey().await;

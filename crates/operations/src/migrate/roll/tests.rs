@@ -33,13 +33,17 @@ fn refusal(result: anyhow::Result<()>) -> String {
 /// Turns the node `id` into a dedicated controller whose listener cannot be reached.
 fn hide_controller(survey: &mut Survey, id: i32) {
     let node = node(survey, id);
-    (node.is_broker, node.is_serving, node.is_unfenced) = (false, false, false);
-    (node.program, node.was_reachable) = (None, false);
+    node.is_broker = false;
+    node.is_serving = false;
+    node.is_unfenced = false;
+    node.program = None;
+    node.was_reachable = false;
 }
 
 #[test]
 fn order_is_unhealthy_nodes_then_brokers_then_controllers_then_the_active_one() {
-    let (mut survey, to_ottla) = (cluster("kkkkko"), plan(Target::Ottla, &[]));
+    let mut survey = cluster("kkkkko");
+    let to_ottla = plan(Target::Ottla, &[]);
     node(&mut survey, 5).is_controller = false;
     assert_eq!(order(&to_ottla, &survey), [5, 2, 3, 4, 1]);
     assert_eq!(order(&plan(Target::Ottla, &[1, 3, 6]), &survey), [3, 1]);
@@ -51,7 +55,8 @@ fn order_is_unhealthy_nodes_then_brokers_then_controllers_then_the_active_one() 
 
 #[test]
 fn node_is_safe_to_stop_only_if_all_others_are_in_sync() {
-    let (mut survey, plan) = (cluster("okk"), plan(Target::Ottla, &[]));
+    let mut survey = cluster("okk");
+    let plan = plan(Target::Ottla, &[]);
     assert_eq!(obstacle(&plan, &survey, 2, 2), "");
     set_partition(&mut survey, "t", &[1, 2, 3], &[2, 3]);
     assert_eq!(obstacle(&plan, &survey, 1, 2), "partitions are not in sync: 1 (t-0)");
@@ -80,7 +85,8 @@ fn node_that_is_down_and_not_selected_counts_neither_as_voter_nor_as_replica() {
 
 #[test]
 fn unavoidable_downtime_is_refused_unless_it_is_accepted() {
-    let (mut survey, mut plan) = (cluster("okk"), plan(Target::Ottla, &[]));
+    let mut survey = cluster("okk");
+    let mut plan = plan(Target::Ottla, &[]);
     set_partition(&mut survey, "done", &[1], &[1]);
     assert!(plan.downtime(&survey, &limits(2)).is_empty());
     set_partition(&mut survey, "single", &[2], &[2]);
@@ -119,7 +125,8 @@ fn roll_starts_only_from_a_known_state() {
 
 #[test]
 fn unreachable_controller_is_rolled_once_in_each_run() {
-    let (mut survey, mut plan) = (cluster("ook"), plan(Target::Ottla, &[3]));
+    let mut survey = cluster("ook");
+    let mut plan = plan(Target::Ottla, &[3]);
     hide_controller(&mut survey, 3);
     assert_eq!(order(&plan, &survey), [3]);
     plan.rolled.push(BrokerId(3));

@@ -59,6 +59,10 @@ pub fn node(survey: &mut Survey, id: i32) -> &mut Node {
 /// Stops the node `id`. The partitions do not change, as in the moment after a crash.
 pub fn stop(survey: &mut Survey, id: i32) {
     let node = node(survey, id);
-    (node.program, node.is_refused) = (None, true);
-    (node.is_serving, node.is_unfenced, node.is_fetching, node.is_caught_up) = (false, false, false, false);
+    node.program = None;
+    node.is_refused = true;
+    node.is_serving = false;
+    node.is_unfenced = false;
+    node.is_fetching = false;
+    node.is_caught_up = false;
 }

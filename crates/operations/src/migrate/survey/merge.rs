@@ -82,7 +82,8 @@ fn lasting_part(node: &Node) -> Node {
 fn add_listed_nodes(nodes: &mut Nodes, view: &BrokerView, has_quorum: bool) {
     for (&id, address) in &view.registered {
         let node = node(nodes, id);
-        (node.is_broker, node.is_registered) = (true, true);
+        node.is_broker = true;
+        node.is_registered = true;
         node.address.get_or_insert_with(|| address.clone());
     }
     // The static voters of a configuration are obsolete once the quorum is dynamic.
@@ -92,7 +93,9 @@ fn add_listed_nodes(nodes: &mut Nodes, view: &BrokerView, has_quorum: bool) {
     };
     for (&id, address) in view.voter_addresses.iter().filter(|(id, _)| is_voter(**id)) {
         let node = node(nodes, id);
-        (node.is_controller, node.is_voter, node.controller_address) = (true, true, Some(address.clone()));
+        node.is_controller = true;
+        node.is_voter = true;
+        node.controller_address = Some(address.clone());
     }
 }
 
@@ -101,7 +104,8 @@ fn add_quorum(nodes: &mut Nodes, quorum: &QuorumDescription) {
     // A node with a new disk is listed twice. As a voter it counts only with the disk that has the vote.
     for voter in &quorum.voters {
         let node = node(nodes, voter.id);
-        (node.is_controller, node.is_voter) = (true, true);
+        node.is_controller = true;
+        node.is_voter = true;
     }
     let voters = quorum.voters.iter().map(|voter| (voter, true));
     for (replica, is_voter) in voters.chain(quorum.observers.iter().map(|observer| (observer, false))) {
@@ -224,7 +228,8 @@ mod tests {
 
     #[test]
     fn replica_is_in_sync_only_if_every_current_broker_lists_it() {
-        let (stale, fresh) = (|| Some(view(ALL, ALL, 1, ALL)), || Some(view(ALL, &[1, 2], 1, ALL)));
+        let stale = || Some(view(ALL, ALL, 1, ALL));
+        let fresh = || Some(view(ALL, &[1, 2], 1, ALL));
         for views in [[fresh(), stale(), stale()], [stale(), stale(), fresh()]] {
             assert_eq!(isr(&survey(&Nodes::new(), views)), ids(&[1, 2]));
         }

@@ -128,6 +128,7 @@ impl Node {
     }
 
     pub(super) fn record_failure(&mut self, failure: &Failure) {
-        (self.error, self.is_refused) = (Some(failure.message.clone()), failure.is_refused);
+        self.error = Some(failure.message.clone());
+        self.is_refused = failure.is_refused;
     }
 }

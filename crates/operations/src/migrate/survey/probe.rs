@@ -147,7 +147,8 @@ fn view_of(metadata: MetadataResponse) -> BrokerView {
             partitions.insert(TopicPartition::new(Arc::clone(&name), partition.partition_index), state);
         }
     }
-    let (cluster_id, registered) = (metadata.cluster_id, unfenced.clone());
+    let cluster_id = metadata.cluster_id;
+    let registered = unfenced.clone();
     BrokerView { cluster_id, unfenced, registered, partitions, ..BrokerView::default() }
 }
 

@@ -39,7 +39,9 @@ impl Acls {
         let is_selective = access.producer || access.consumer || !access.operation.is_empty();
         let (config, unknown_keys) = self.authorizer_config().await;
         let mut table = table(&["TYPE", "NAME", "OPERATION", "RESULT", "REASON"]);
-        let (mut list, mut is_any_denied, mut depends_on_host) = (Vec::new(), false, false);
+        let mut list = Vec::new();
+        let mut is_any_denied = false;
+        let mut depends_on_host = false;
         for (kind, name) in resources {
             let acls = self.admin.describe_acls(&covering(kind, name, AclFilter::default())).await?;
             depends_on_host |=
@@ -57,7 +59,8 @@ impl Acls {
                     authorizer::AclOperation::from_code(operation.0).context("unknown operation")?;
                 let rule = authorizer::decide(&config, &image, requester, checked, resource_type, name);
                 is_any_denied |= !rule.is_allowed();
-                let (kind, reason) = (kind.to_string(), reason(rule, operation));
+                let kind = kind.to_string();
+                let reason = reason(rule, operation);
                 let result = if rule.is_allowed() { "allowed" } else { "denied" };
                 table.add_row([kind.as_str(), name, &operation.to_string(), result, &reason]);
                 list.push(json!({

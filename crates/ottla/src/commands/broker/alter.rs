@@ -23,7 +23,8 @@ const OTTLA_KEY: &str = "ottla.shard.count";
 
 impl Brokers {
     pub(super) async fn alter(&self, options: &BrokerAlterOptions) -> anyhow::Result<ExitCode> {
-        let (configs, levels) = (config_changes(options), level_changes(options));
+        let configs = config_changes(options);
+        let levels = level_changes(options);
         ensure!(
             !configs.is_empty() || !levels.is_empty(),
             "nothing to change: use --set KEY=VALUE, --delete KEY or --log-level LEVEL"
@@ -58,7 +59,9 @@ impl Brokers {
             self.admin.alter_configs(resource, changes).await?;
         }
         if self.is_json {
-            let (id, configs, levels) = (options.id, configs.len(), levels.len());
+            let id = options.id;
+            let configs = configs.len();
+            let levels = levels.len();
             print_json(&json!({ "broker": id, "configs_changed": configs, "loggers_changed": levels }))?;
         } else {
             let names: Vec<&str> = configs.iter().chain(&levels).map(ConfigChange::name).collect();

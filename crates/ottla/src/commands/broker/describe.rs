@@ -24,7 +24,8 @@ impl Brokers {
             status::find(&all, BrokerId(id))?;
         }
         let brokers = all.iter().filter(|it| options.ids.is_empty() || options.ids.contains(&it.id.0));
-        let (mut exit, mut list) = (ExitCode::SUCCESS, Vec::new());
+        let mut exit = ExitCode::SUCCESS;
+        let mut list = Vec::new();
         for broker in brokers {
             let mut json = broker.to_json();
             match self.entries(broker, options).await {

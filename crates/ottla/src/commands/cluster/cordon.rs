@@ -92,7 +92,8 @@ async fn wait_until_cordoned(admin: &Admin, id: BrokerId, expected: bool) -> Res
 
 /// Removes the cordon that [`cordon`] has set, if any.
 pub async fn uncordon(admin: &Admin, id: BrokerId, is_fenced: bool) -> Result<(), Error> {
-    let (resource, changes) = (ConfigResource::Broker(id), [ConfigChange::delete(CORDONED_LOG_DIRS)]);
+    let resource = ConfigResource::Broker(id);
+    let changes = [ConfigChange::delete(CORDONED_LOG_DIRS)];
     let result = if is_fenced {
         admin.alter_configs_at_controller(&resource, &changes).await
     } else {

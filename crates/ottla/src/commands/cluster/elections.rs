@@ -49,9 +49,11 @@ impl ClusterAdmin {
             let possible: Vec<_> = possible.map(|(partition, _)| partition.clone()).collect();
             results.extend(elect(&self.admin, election_type, &possible).await?);
         }
-        let (mut list, mut table) = (Vec::new(), table(&["PARTITION", "OLD LEADER", "NEW LEADER"]));
+        let mut list = Vec::new();
+        let mut table = table(&["PARTITION", "OLD LEADER", "NEW LEADER"]);
         for Move { partition, leader, .. } in &plan {
-            let (topic, old) = (&*partition.topic, leader.map(|id| id.0));
+            let topic = &*partition.topic;
+            let old = leader.map(|id| id.0);
             let mut json = json!({ "topic": topic, "partition": partition.partition, "old_leader": old });
             match &results[partition] {
                 Ok(new) => {
@@ -139,7 +141,8 @@ fn is_elected(election_type: ElectionType, leader: Option<BrokerId>, replicas: &
 
 /// Returns the replica that the controller would elect, or the reason that there is none with its remedy.
 fn predict(election_type: ElectionType, step: &Move, topics: &[Arc<Topic>]) -> Result<BrokerId, String> {
-    let (partition, replicas) = (&step.partition, ids(&step.to));
+    let partition = &step.partition;
+    let replicas = ids(&step.to);
     match (election_type, step.to.first()) {
         (ElectionType::Unclean, _) => {
             step.to.iter().copied().find(|id| is_online(topics, partition, *id)).ok_or_else(|| {

@@ -26,7 +26,8 @@ impl ClusterAdmin {
         }
         let mut table = table(&["FEATURE", "LEVEL", "SUPPORTED"]);
         for FeatureDescription { name, level, supported } in &features {
-            let (min, max) = (level_name(name, *supported.start()), level_name(name, *supported.end()));
+            let min = level_name(name, *supported.start());
+            let max = level_name(name, *supported.end());
             table.add_row([name.clone(), level_name(name, *level), format!("{min} to {max}")]);
         }
         print_table(&table)?;
@@ -39,7 +40,8 @@ impl ClusterAdmin {
         options: &FeatureOptions,
         direction: UpgradeType,
     ) -> anyhow::Result<ExitCode> {
-        let (features, mode) = (self.admin.describe_features().await?, options.confirmation.mode);
+        let features = self.admin.describe_features().await?;
+        let mode = options.confirmation.mode;
         let current = |name: &str| level_of(&features, name);
         let changes = changes(&features, options, direction)?;
         if changes.is_empty() {
@@ -62,7 +64,8 @@ impl ClusterAdmin {
             UpgradeType::SafeDowngrade => mode.select("downgraded", "would downgrade"),
         };
         for &(name, level) in &changes {
-            let (from, to) = (level_name(name, current(name)), level_name(name, level));
+            let from = level_name(name, current(name));
+            let to = level_name(name, level);
             self.print_message(&format!("{done} {name} from {from} to {to}"))?;
         }
         if self.is_json {
@@ -102,7 +105,8 @@ pub fn changes<'a>(
     if let Some(&(name, level)) =
         levels.iter().find(|it| it.1 != level_of(features, it.0) && !is_in_direction(it))
     {
-        let (current, level) = (level_name(name, level_of(features, name)), level_name(name, level));
+        let current = level_name(name, level_of(features, name));
+        let level = level_name(name, level);
         let (relation, command) = match direction {
             UpgradeType::Upgrade => ("newer", "downgrade"),
             UpgradeType::SafeDowngrade => ("older", "upgrade"),
@@ -123,7 +127,8 @@ fn parse_level(features: &[FeatureDescription], name: &str, text: &str) -> anyho
         let error = lookup::unknown("feature", name, features.iter().map(|feature| &feature.name));
         bail!("{error}\n  `ottla cluster features` lists the features.");
     };
-    let (min, max) = (level_name(name, *supported.start()), level_name(name, *supported.end()));
+    let min = level_name(name, *supported.start());
+    let max = level_name(name, *supported.end());
     let invalid = || format!("{name} has no level `{text}`\n  Use one from {min} to {max}.");
     let named = text.parse::<MetadataVersion>().ok().filter(|_| name == METADATA_VERSION);
     let level = text.parse().ok().or(named.map(MetadataVersion::level)).with_context(invalid)?;

@@ -140,7 +140,8 @@ pub async fn run(
     let (ended, failed) = executed?;
     let mut outcome = Outcome { failed, left: plan.len() - ended.len() - failed, ..Outcome::default() };
     verify_and_elect(admin, &ended, &elections, &mut outcome).await?;
-    (outcome.copied_bytes, outcome.elapsed) = (progress.copied_bytes, progress.started.elapsed());
+    outcome.copied_bytes = progress.copied_bytes;
+    outcome.elapsed = progress.started.elapsed();
     if outcome.left > 0 {
         eprintln!("stopped; {} not moved: run it again to resume", counted(outcome.left, "partition"));
     } else if outcome.failed > 0 {
@@ -161,7 +162,9 @@ async fn execute<'a>(
     progress: &mut Progress,
 ) -> anyhow::Result<(Vec<&'a Move>, usize)> {
     let mut waiting = plan.iter().peekable();
-    let (mut moving, mut ended, mut failed): (Vec<&Move>, _, _) = (Vec::new(), Vec::new(), 0);
+    let mut moving: Vec<&Move> = Vec::new();
+    let mut ended = Vec::new();
+    let mut failed = 0;
     let [mut interrupt, mut terminate, mut hangup] =
         [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?];
     let mut is_interrupted = false;
@@ -247,7 +250,8 @@ async fn verify_and_elect(
     let results = elections::elect(admin, ElectionType::Preferred, &partitions).await?;
     let errors: Vec<String> = results.into_values().filter_map(Result::err).collect();
     errors.iter().for_each(|error| eprintln!("error: {error}"));
-    (outcome.moved, outcome.elected) = (moved.len(), partitions.len() - errors.len());
+    outcome.moved = moved.len();
+    outcome.elected = partitions.len() - errors.len();
     outcome.failed += undone.len() + errors.len();
     Ok(())
 }

@@ -24,7 +24,8 @@ impl ClusterAdmin {
         let selected = self.selected_partitions(std::slice::from_ref(&partition)).await?;
         let topic = &partition.topic;
         ensure!(selected.len() == 1, "this command moves one partition\n  Name it, such as {topic}:0.");
-        let (topics, brokers) = (self.admin.list_topics().await?, status::of_cluster(&self.admin).await?);
+        let topics = self.admin.list_topics().await?;
+        let brokers = status::of_cluster(&self.admin).await?;
         let mut all = topics.iter().flat_map(|topic| elections::unchanged(topic));
         let mut step =
             all.find(|step| selected.contains(&step.partition)).context("the topic was deleted")?;
@@ -68,7 +69,8 @@ impl ClusterAdmin {
             // No replica moves, but the partition is pinned.
             self.admin.reassign_partitions(&[(name.clone(), Some(step.to.clone()))]).await?;
         }
-        let (replicas, preferred) = (ids(&step.to), step.to[0]);
+        let replicas = ids(&step.to);
+        let preferred = step.to[0];
         let outcome = self.apply_plan(vec![Move { is_pinned: true, ..step }], options).await?;
         if !options.mode.is_dry_run && outcome.is_complete() {
             let topics = self.admin.list_topics().await?;

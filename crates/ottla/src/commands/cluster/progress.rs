@@ -61,7 +61,8 @@ impl Progress {
     /// Measures the replicas that `plan` copies.
     pub async fn start(admin: &Admin, plan: &[Move], is_json: bool) -> Self {
         let sources = plan.iter().filter(|step| step.copies() > 0).filter_map(|step| step.leader);
-        let (sizes, now) = (ReplicaSizes::fetch(admin, sources).await, Instant::now());
+        let sizes = ReplicaSizes::fetch(admin, sources).await;
+        let now = Instant::now();
         let total_bytes = plan.iter().map(|step| size_to_copy(&sizes, step)).sum();
         let total = plan.len();
         Self { copied_bytes: 0, started: now, sizes, done: 0, total, total_bytes, printed_at: now, is_json }

@@ -66,7 +66,8 @@ impl ClusterAdmin {
         options: NodeOptions,
         address: Option<Address>,
     ) -> anyhow::Result<ExitCode> {
-        let (node, mode) = (BrokerId(options.node), options.mode);
+        let node = BrokerId(options.node);
+        let mode = options.mode;
         let quorum = self.admin.describe_quorum().await?;
         ensure!(quorum.voters.iter().all(|it| it.directory_id.is_some()), voters::STATIC_QUORUM);
         let observer = quorum
@@ -115,7 +116,8 @@ impl ClusterAdmin {
     }
 
     pub(super) async fn remove_voter(&self, options: NodeOptions) -> anyhow::Result<ExitCode> {
-        let (node, mode) = (BrokerId(options.node), options.mode);
+        let node = BrokerId(options.node);
+        let mode = options.mode;
         let quorum = self.admin.describe_quorum().await?;
         let Some(voter) = quorum.voters.iter().find(|voter| voter.id == node) else {
             return self.report_voter(node, "is not a voter", false, mode).await;

@@ -20,12 +20,13 @@ impl ClusterAdmin {
         let mut list = Vec::new();
         let mut table = table(&["PARTITION", "REPLICAS", "ADDING", "REMOVING", "COPIED", "TOTAL"]);
         for reassignment @ Reassignment { partition, replicas, adding, removing } in &ongoing {
-            let (copied, total) =
-                (sizes.sum(partition, adding), sizes.largest(partition) * adding.len() as u64);
+            let copied = sizes.sum(partition, adding);
+            let total = sizes.largest(partition) * adding.len() as u64;
             let name = partition.to_string();
             table.add_row([name, ids(replicas), ids(adding), ids(removing), bytes(copied), bytes(total)]);
             let mut json = to_json(reassignment);
-            (json["copied_bytes"], json["total_bytes"]) = (copied.into(), total.into());
+            json["copied_bytes"] = copied.into();
+            json["total_bytes"] = total.into();
             list.push(json);
         }
         if self.is_json {
@@ -54,7 +55,8 @@ impl ClusterAdmin {
         } else if !mode.is_dry_run {
             results = self.admin.reassign_partitions(&targets).await?;
         }
-        let (mut exit, mut list) = (ExitCode::SUCCESS, Vec::new());
+        let mut exit = ExitCode::SUCCESS;
+        let mut list = Vec::new();
         for reassignment @ Reassignment { partition, .. } in &ongoing {
             let mut json = to_json(reassignment);
             if let Some((_, Err(error))) = results.iter().find(|(key, _)| key == partition) {

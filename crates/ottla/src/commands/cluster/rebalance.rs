@@ -26,7 +26,8 @@ impl ClusterAdmin {
         options: MoveOptions,
     ) -> anyhow::Result<ExitCode> {
         moves::wait_for_existing(&self.admin, options, None).await?;
-        let (brokers, topics) = (self.brokers().await?, self.admin.list_topics().await?);
+        let brokers = self.brokers().await?;
+        let topics = self.admin.list_topics().await?;
         let replicas = usize::from(replicas.unwrap_or(0));
         let mut partitions = loaded(&brokers, &topics);
         let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
@@ -61,16 +62,19 @@ impl ClusterAdmin {
     /// have to catch up before they can lead.
     async fn report_balance(&self, brokers: &[BrokerStatus], prefix: &str) -> anyhow::Result<bool> {
         let topics = self.admin.list_topics().await?;
-        let (loads, (open, closed)): (_, (Vec<_>, Vec<_>)) =
-            (loads(&topics), brokers.iter().partition(|broker| broker.state() == BrokerState::Up));
+        let loads = loads(&topics);
+        let (open, closed): (Vec<_>, Vec<_>) =
+            brokers.iter().partition(|broker| broker.state() == BrokerState::Up);
         let open: Vec<BrokerId> = open.iter().map(|broker| broker.id).collect();
         let loads = open.iter().map(|id| loads.get(id).copied().unwrap_or_default());
         let (replicas, leaders): (Vec<_>, Vec<_>) = loads.map(|load| (load.replicas, load.leaders)).unzip();
         let list = |counts: &[usize]| counts.iter().map(usize::to_string).collect::<Vec<_>>().join("/");
-        let (all, led) = (list(&replicas), list(&leaders));
+        let all = list(&replicas);
+        let led = list(&leaders);
         self.print_message(&format!("{prefix}brokers {} have {all} replicas and lead {led}", ids(&open)))?;
         for broker in &closed {
-            let (id, state) = (broker.id, broker.state());
+            let id = broker.id;
+            let state = broker.state();
             let remedy = match state {
                 BrokerState::Cordoned => format!("run `ottla cluster uncordon {id}`"),
                 _ => "start it".to_owned(),
@@ -104,7 +108,8 @@ impl ClusterAdmin {
         replicas: Option<u16>,
         options: MoveOptions,
     ) -> anyhow::Result<ExitCode> {
-        let (brokers, replicas) = (self.brokers().await?, replicas.map(usize::from));
+        let brokers = self.brokers().await?;
+        let replicas = replicas.map(usize::from);
         // An unregistered broker can still have replicas.
         let broker = match status::find(&brokers, node) {
             Err(_) if loads(&self.admin.list_topics().await?).contains_key(&node) => None,
@@ -191,7 +196,8 @@ impl ClusterAdmin {
         options: MoveOptions,
     ) -> anyhow::Result<Outcome> {
         moves::wait_for_existing(&self.admin, options, None).await?;
-        let (brokers, topics) = (self.brokers().await?, self.admin.list_topics().await?);
+        let brokers = self.brokers().await?;
+        let topics = self.admin.list_topics().await?;
         let plan =
             planner::resize(topic, factor, &infos(&brokers), loaded(&brokers, &topics)).map_err(|error| {
                 too_few_brokers(
@@ -257,7 +263,8 @@ impl ClusterAdmin {
         let copies: usize = plan.iter().map(Move::copies).sum();
         let deletions: usize = plan.iter().map(|step| step.from.len() + step.copies() - step.to.len()).sum();
         let elections = plan.iter().filter(|step| step.leader != step.to.first().copied()).count();
-        let (copies, elections) = (plural(copies, "replica"), plural(elections, "leadership"));
+        let copies = plural(copies, "replica");
+        let elections = plural(elections, "leadership");
         self.print_message(&format!("\nwould copy {copies}, delete {deletions}, and move {elections}"))
     }
 

@@ -98,7 +98,8 @@ impl ClusterAdmin {
             _ => staleness,
         };
         let adding = moves.into_iter().flatten().map(|it| (it.partition, it.adding)).collect_map();
-        let (min_isrs, features) = (min_isrs.unwrap_or_default(), features.ok());
+        let min_isrs = min_isrs.unwrap_or_default();
+        let features = features.ok();
         Ok(Status {
             cluster_id: cluster.cluster_id,
             brokers,
@@ -260,7 +261,8 @@ impl Status {
                 let [from, to] =
                     [&it.from, &it.to].map(|list| ids(&Vec::from_iter(list.iter().copied().map(BrokerId))));
                 let from = if it.from.is_empty() { String::new() } else { format!(" from {from}") };
-                let (copied, size) = (bytes(it.copied_bytes), bytes(it.size_bytes));
+                let copied = bytes(it.copied_bytes);
+                let size = bytes(it.size_bytes);
                 writeln!(out, "  {}-{}{from} to {to}: {copied} of {size}", it.topic, it.partition)?;
             }
         }
@@ -271,7 +273,8 @@ impl Status {
     fn to_json(&self, snapshot: &Snapshot<'_>, findings: &[Finding]) -> Value {
         let loads = loads(&self.topics);
         let broker = |broker: &BrokerStatus| {
-            let (mut json, load) = (broker.to_json(), loads.get(&broker.id).copied().unwrap_or_default());
+            let mut json = broker.to_json();
+            let load = loads.get(&broker.id).copied().unwrap_or_default();
             json["leaders"] = self.if_current(load.leaders).into();
             json["replicas"] = load.replicas.into();
             json["replicas_behind"] = self.if_current(load.out_of_sync).into();

@@ -29,7 +29,8 @@ pub fn resolve(options: &ClusterOptions) -> anyhow::Result<(ConnectionSettings, 
             None => Properties::of(&profile).ok().and_then(|properties| bootstrap(&profile, &properties)),
         };
         let parse = |list| BootstrapList::parse(list, BootstrapList::DEFAULT_PORT);
-        let (given, saved) = (parse(&list)?, parse(saved.as_deref().unwrap_or(DEFAULT_BOOTSTRAP))?);
+        let given = parse(&list)?;
+        let saved = parse(saved.as_deref().unwrap_or(DEFAULT_BOOTSTRAP))?;
         if !given.addresses.iter().all(|address| saved.addresses.contains(address)) {
             if named.is_none() {
                 return Ok((own, None));
@@ -59,7 +60,8 @@ pub fn resolve(options: &ClusterOptions) -> anyhow::Result<(ConnectionSettings, 
         profile.remove_login();
     }
     if crate::commands::password::is_in_environment() {
-        (profile.sasl_password, profile.sasl_password_file) = (None, None);
+        profile.sasl_password = None;
+        profile.sasl_password_file = None;
     }
     profile.properties.retain(|property| !properties.has(&property.key));
     Ok((own.or(profile), Some(name.to_owned())))
@@ -80,7 +82,9 @@ impl ConnectionSettings {
         }
         let is_other_user = self.sasl_user.is_some() && self.sasl_user != lower.sasl_user;
         if is_other_user || self.sasl_password.is_some() || self.sasl_password_file.is_some() {
-            (lower.sasl_password, lower.sasl_password_file, lower.sasl_token_file) = (None, None, None);
+            lower.sasl_password = None;
+            lower.sasl_password_file = None;
+            lower.sasl_token_file = None;
         }
         Self {
             bootstrap_server: self.bootstrap_server.or(lower.bootstrap_server),
@@ -100,7 +104,10 @@ impl ConnectionSettings {
     }
 
     fn remove_login(&mut self) {
-        (self.sasl_user, self.sasl_mechanism, self.sasl_password) = (None, None, None);
-        (self.sasl_password_file, self.sasl_token_file) = (None, None);
+        self.sasl_user = None;
+        self.sasl_mechanism = None;
+        self.sasl_password = None;
+        self.sasl_password_file = None;
+        self.sasl_token_file = None;
     }
 }

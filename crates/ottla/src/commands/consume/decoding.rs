@@ -71,7 +71,8 @@ impl Decoding {
     /// Errors: the registry has failed. Printing the bytes instead would lose the record for a reader of
     /// JSON.
     pub async fn decode(&mut self, record: &ConsumerRecord) -> anyhow::Result<Readable> {
-        let (mut readable, (action, raw)) = (Readable::default(), self.consequence);
+        let mut readable = Readable::default();
+        let (action, raw) = self.consequence;
         let Some(decoder) = &mut self.decoder else { return Ok(readable) };
         for (slot, part) in readable.iter_mut().zip([Part::Key, Part::Value]) {
             let header = record

@@ -49,7 +49,8 @@ pub fn check_range(options: &ConsumeOptions) -> anyhow::Result<()> {
 impl Plan {
     /// Returns the plan for a group member, whose assignment and start offsets come from the group.
     pub fn unbounded() -> Self {
-        let (starts, ends) = (Vec::new(), BTreeMap::new());
+        let starts = Vec::new();
+        let ends = BTreeMap::new();
         Self { starts, is_waiting: true, first_offset: Offset::ZERO, ends, pending_time: None }
     }
 

@@ -158,7 +158,8 @@ impl Member {
                 idle = self.watchdog.idle(self.idle_timeout) => return idle,
             };
             let records = warn_if_not_acknowledged(polled)?;
-            let (count, started) = (records.len(), Instant::now());
+            let count = records.len();
+            let started = Instant::now();
             left -= count as u64;
             self.print(records, format).await?;
             if count > 0 {

@@ -20,7 +20,8 @@ pub struct Signals {
 impl Signals {
     /// Replaces the default action of the signals.
     pub fn install() -> io::Result<Self> {
-        let (interrupt, terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let interrupt = signal(SignalKind::interrupt())?;
+        let terminate = signal(SignalKind::terminate())?;
         Ok(Self { interrupt, terminate, has_received: false })
     }
 

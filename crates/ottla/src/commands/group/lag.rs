@@ -111,7 +111,8 @@ async fn next_offsets(
     if group.group_type != "share" || offsets.is_empty() {
         return offsets;
     }
-    let (cluster, query) = (Cluster::new(admin.client().clone()), GroupQuery { id: group.id.clone() });
+    let cluster = Cluster::new(admin.client().clone());
+    let query = GroupQuery { id: group.id.clone() };
     let report = cluster.query(group.coordinator, &query).await.ok().flatten().unwrap_or_default();
     for sampled in report.partitions {
         let partition = TopicPartition::new(sampled.topic, sampled.partition);

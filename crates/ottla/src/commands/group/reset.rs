@@ -48,7 +48,8 @@ impl Groups {
             return Ok(ExitCode::SUCCESS);
         }
         let offsets: Vec<_> = plan.iter().map(|planned| (planned.partition.clone(), planned.new)).collect();
-        let (confirmation, mode) = (options.confirmation, options.confirmation.mode);
+        let confirmation = options.confirmation;
+        let mode = options.confirmation.mode;
         if confirmation.is_needed() {
             eprintln!("{}", offsets_table(&plan));
             confirmation.confirm(&format!("Reset these offsets of group {}?", options.group))?;
@@ -61,7 +62,8 @@ impl Groups {
 
     /// Begins the reset once the group has no members. Errors: it still has some after `--wait`.
     async fn begin_reset(&self, options: &ResetOptions) -> anyhow::Result<GroupReset> {
-        let (group, started) = (&options.group, std::time::Instant::now());
+        let group = &options.group;
+        let started = std::time::Instant::now();
         let mut has_waited = false;
         loop {
             let error = match self.admin.begin_reset(group).await {
@@ -88,7 +90,8 @@ impl Groups {
     ) -> anyhow::Result<ExitCode> {
         let results = results.iter().map(|(partition, result)| (partition, result)).collect_map();
         let mut exit = ExitCode::SUCCESS;
-        let (mut list, mut done) = (Vec::new(), Vec::new());
+        let mut list = Vec::new();
+        let mut done = Vec::new();
         for planned @ PlannedOffset { partition, old, new: offset, .. } in plan {
             let old = old.map(|offset| offset.0);
             let mut json = json!({
@@ -194,8 +197,9 @@ fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
 /// Parses `topic,partition,offset`.
 pub fn parse_line(line: &str) -> Option<(TopicPartition, Offset)> {
     let mut parts = line.split(',').map(|part| part.trim().trim_matches('"'));
-    let (topic, partition, offset) =
-        (parts.next()?, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+    let topic = parts.next()?;
+    let partition = parts.next()?.parse().ok()?;
+    let offset = parts.next()?.parse().ok()?;
     let is_valid = parts.next().is_none() && !topic.is_empty() && partition >= 0 && offset >= 0;
     is_valid.then(|| (TopicPartition::new(topic, partition), Offset(offset)))
 }

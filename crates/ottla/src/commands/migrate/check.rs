@@ -115,7 +115,8 @@ async fn connect_as(node: &LocalNode, options: &ClusterOptions) -> Option<anyhow
         let mut connection =
             connection.context("the credentials of the inter-broker listener are unusable")?;
         let api_timeout = options.timeout.0;
-        (connection.connect_timeout, connection.request_timeout) = (api_timeout, api_timeout);
+        connection.connect_timeout = api_timeout;
+        connection.request_timeout = api_timeout;
         connection.client_id = options.settings.client_id.clone().unwrap_or_else(|| "ottla-cli".to_owned());
         let client = ClientOptions { api_timeout, connection, ..ClientOptions::default() };
         anyhow::Ok(Client::builder(list).options(client).connect().await?)

@@ -58,7 +58,8 @@ fn check_programs(survey: &Survey) -> anyhow::Result<()> {
 }
 
 async fn finalize(cluster: &ClusterAdmin, options: &FinalizeOptions) -> anyhow::Result<ExitCode> {
-    let (admin, mode) = (&cluster.admin, options.confirmation.mode);
+    let admin = &cluster.admin;
+    let mode = options.confirmation.mode;
     let features = admin.describe_features().await?;
     let current = MetadataVersion::from_level(level_of(&features, METADATA_VERSION))
         .context("the cluster has no metadata.version that this Ottla knows")?;
@@ -120,7 +121,8 @@ async fn finalize(cluster: &ClusterAdmin, options: &FinalizeOptions) -> anyhow::
     let mut rows = Vec::new();
     for &(name, level) in &changes {
         let before = level_of(&features, name);
-        let (done, from) = (mode.select("upgraded", "would upgrade"), level_name(name, before));
+        let done = mode.select("upgraded", "would upgrade");
+        let from = level_name(name, before);
         cluster.print_message(&format!("{done} {name} from {from} to {}", level_name(name, level)))?;
         rows.push(json!({ "name": name, "from": before, "to": level }));
     }

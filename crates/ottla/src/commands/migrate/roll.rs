@@ -152,15 +152,18 @@ fn commands_of(options: &RollOptions, node: &Node) -> anyhow::Result<Vec<String>
 }
 
 fn print_dry_run(options: &RollOptions, plan: &Plan, survey: &Survey) -> anyhow::Result<()> {
-    let (remaining, mut list) = (plan.remaining(survey), Vec::new());
+    let remaining = plan.remaining(survey);
+    let mut list = Vec::new();
     for (index, node) in remaining.iter().enumerate() {
         let action = if node.is_running() { "stop it, and start" } else { "start" };
-        let (position, target) = (index + 1, plan.target.title());
+        let position = index + 1;
+        let target = plan.target.title();
         report(
             options,
             &format!("{position}/{} {}: would {action} {target}", remaining.len(), describe(node)),
         );
-        let (mut json, commands) = (node_json(survey, node), commands_of(options, node)?);
+        let mut json = node_json(survey, node);
+        let commands = commands_of(options, node)?;
         commands.iter().for_each(|command| report(options, &format!("  {command}")));
         json["commands"] = commands.into();
         list.push(json);

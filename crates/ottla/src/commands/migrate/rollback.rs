@@ -66,7 +66,8 @@ fn read_nodes(options: &RollbackOptions) -> anyhow::Result<(EnsembleConfig, Vec<
     if files.is_empty() {
         files.push(None);
     }
-    let (mut ensemble, mut nodes) = (None, Vec::<LocalNode>::new());
+    let mut ensemble = None;
+    let mut nodes = Vec::<LocalNode>::new();
     let mut metadata_dirs = Vec::new();
     for config in files {
         let mistake = match &config {
@@ -123,7 +124,8 @@ fn print_step(step: Step) {
 
 fn describe(node: &NodeReport, report: &Report, mode: Mode) -> Vec<String> {
     let NodeReport { node_id, is_exported, znode_write_count, replica_count, set_aside } = node;
-    let (changes, replicas) = (counted(znode_write_count, "change"), counted(replica_count, "replica"));
+    let changes = counted(znode_write_count, "change");
+    let replicas = counted(replica_count, "replica");
     let source = match (is_exported, &report.kafka_version) {
         (true, Some(version)) => format!("its metadata, for Kafka {version}"),
         _ => "it has no newer metadata".to_owned(),

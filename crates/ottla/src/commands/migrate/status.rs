@@ -133,8 +133,10 @@ fn not_started(survey: &Survey, way_back: &WayBack) -> Vec<BrokerId> {
 fn next_step(survey: &Survey, way_back: &WayBack) -> String {
     let with =
         |is_ottla| survey.ids(|node| node.program.as_ref().is_some_and(|it| it.is_ottla() == is_ottla));
-    let (ottla, kafka) = (with(true), with(false));
-    let (not_started, down) = (not_started(survey, way_back), survey.ids(|node| !node.is_running()));
+    let ottla = with(true);
+    let kafka = with(false);
+    let not_started = not_started(survey, way_back);
+    let down = survey.ids(|node| !node.is_running());
     let unknown = survey.ids(|node| node.program.is_none());
     match () {
         () if survey.is_zookeeper_mode => {
@@ -179,8 +181,8 @@ mod tests {
 
     #[test]
     fn next_step_follows_the_programs_and_the_origin() {
-        let (kraft, zookeeper) =
-            (WayBack::default(), WayBack { is_zookeeper_rollback_enabled: true, ..WayBack::default() });
+        let kraft = WayBack::default();
+        let zookeeper = WayBack { is_zookeeper_rollback_enabled: true, ..WayBack::default() };
         assert!(next_step(&cluster("kkk"), &kraft).contains("migrate check"));
         assert!(next_step(&cluster("okk"), &kraft).starts_with("continue"));
         assert!(next_step(&cluster("ooo"), &kraft).contains("migrate finalize"));

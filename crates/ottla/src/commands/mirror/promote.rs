@@ -29,8 +29,10 @@ struct Ready {
 }
 
 pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bool) -> anyhow::Result<bool> {
-    let (name, pattern) = (&*options.topics.name, options.topics.topic.as_deref());
-    let (control, confirmation) = (super::control(cluster, name)?, options.confirmation);
+    let name = &*options.topics.name;
+    let pattern = options.topics.topic.as_deref();
+    let control = super::control(cluster, name)?;
+    let confirmation = options.confirmation;
     let mut mirror = super::load(cluster, name).await?;
     if mirror.topics.is_empty() && !mirror.selection.topics.is_empty() {
         bail!(
@@ -40,10 +42,13 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
     // An earlier command was interrupted, and only the wait is left.
     let is_planned =
         !options.force && !select(&mirror, pattern)?.iter().all(|it| it.status == Status::Stopping);
-    let (mut ends, mut warnings) = (None, Vec::new());
+    let mut ends = None;
+    let mut warnings = Vec::new();
     if is_planned {
         let ready = await_readiness(&control, mirror, options).await?;
-        (mirror, ends, warnings) = (ready.mirror, Some(ready.ends), sync_warnings(&ready.sync));
+        mirror = ready.mirror;
+        ends = Some(ready.ends);
+        warnings = sync_warnings(&ready.sync);
     } else if options.force {
         warnings = possible_losses(&mirror, &select(&mirror, pattern)?);
     }
@@ -61,9 +66,11 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
     if is_planned && confirmation.is_needed() {
         // The answer may have taken long.
         let ready = await_readiness(&control, mirror, options).await?;
-        (mirror, ends) = (ready.mirror, Some(ready.ends));
+        mirror = ready.mirror;
+        ends = Some(ready.ends);
     }
-    let (topics, mut errors) = (select(&mirror, pattern)?, Vec::new());
+    let topics = select(&mirror, pattern)?;
+    let mut errors = Vec::new();
     if !confirmation.mode.is_dry_run {
         promote(&control, &mirror, pattern, &mut errors).await?;
         if let Some(ends) = ends {
@@ -89,7 +96,9 @@ async fn await_readiness(
     mut mirror: Mirror,
     options: &PromoteOptions,
 ) -> anyhow::Result<Ready> {
-    let (name, pattern, started) = (control.name, options.topics.topic.as_deref(), Instant::now());
+    let name = control.name;
+    let pattern = options.topics.topic.as_deref();
+    let started = Instant::now();
     let lost =
         || format!("cannot verify the source; if it is lost, run `ottla mirror promote {name} --force`");
     let node = control.broker(Some(&mirror)).await?;

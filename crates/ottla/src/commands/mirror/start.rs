@@ -108,7 +108,8 @@ pub(super) async fn start(
     options: &StartOptions,
     is_json: bool,
 ) -> anyhow::Result<bool> {
-    let (name, known) = (control.name, control.find().await?);
+    let name = control.name;
+    let known = control.find().await?;
     let is_new = known.as_ref().is_none_or(|mirror| mirror.selection.topics.is_empty());
     ensure!(
         options.selection.topic.as_ref().map_or(!is_new, |pattern| !pattern.is_empty()),

@@ -55,7 +55,8 @@ pub(super) async fn run(
 
 /// Waits until every partition has the records that the source had when it first responded after this call.
 async fn await_copy(cluster: &Cluster, name: &str, wait: Duration) -> anyhow::Result<bool> {
-    let (started, mut targets) = (Instant::now(), BTreeMap::new());
+    let started = Instant::now();
+    let mut targets = BTreeMap::new();
     let mut notice_at = started + NOTICE_INTERVAL;
     loop {
         // The brokers report a few times a second, and their long polls take up to half a second.

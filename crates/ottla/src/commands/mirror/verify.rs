@@ -26,10 +26,8 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(cluster: &Cluster, options: &MirrorTopics, is_json: bool) -> anyhow::Result<bool> {
     let mirror = super::load(cluster, &options.name).await?;
-    let (topics, node) = (
-        select(&mirror, options.topic.as_deref())?,
-        super::control(cluster, &options.name)?.broker(None).await?,
-    );
+    let topics = select(&mirror, options.topic.as_deref())?;
+    let node = super::control(cluster, &options.name)?.broker(None).await?;
     let ranges = topics.iter().flat_map(|topic| {
         (0..).take(topic.partition_count).map(|partition| VerifyRange {
             topic: topic.name.clone(),
@@ -37,7 +35,9 @@ pub(super) async fn run(cluster: &Cluster, options: &MirrorTopics, is_json: bool
             ..Default::default()
         })
     });
-    let (ranges, done_count, done_size) = (ranges.collect::<Vec<_>>(), Cell::new(0), Cell::new(0));
+    let ranges = ranges.collect::<Vec<_>>();
+    let done_count = Cell::new(0);
+    let done_size = Cell::new(0);
     let verify = async |range: &VerifyRange| {
         // A connection serves one query at a time.
         let own = Cluster::new(cluster.client().with_own_connections());
@@ -78,7 +78,9 @@ async fn verify_partition(
     range: &VerifyRange,
     done_size: &Cell<u64>,
 ) -> anyhow::Result<Verified> {
-    let (mut range, mut sum, mut failure_count) = (range.clone(), None::<Verified>, 0);
+    let mut range = range.clone();
+    let mut sum = None::<Verified>;
+    let mut failure_count = 0;
     loop {
         let step = match control.ask(node, SourceTask::Verify(range.clone())).await {
             Ok(SourceReply::Verified(step)) => step,
@@ -91,7 +93,9 @@ async fn verify_partition(
             }
         };
         done_size.set(done_size.get() + step.equal_bytes);
-        (range.offset, range.end, failure_count) = (step.offset, Some(step.end), 0);
+        range.offset = step.offset;
+        range.end = Some(step.end);
+        failure_count = 0;
         let before = sum.take().unwrap_or(Verified { start: step.start, ..Verified::default() });
         let total = Verified {
             start: before.start,

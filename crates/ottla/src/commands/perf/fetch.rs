@@ -132,7 +132,8 @@ async fn spans(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Resul
     let ends = admin.list_offsets(&queries(OffsetSpec::Latest), IsolationLevel::ReadUncommitted).await;
     let mut spans = Vec::new();
     for ((partition, start), (_, end)) in starts.into_iter().zip(ends) {
-        let (start, end) = (start?.offset.unwrap_or(Offset::ZERO), end?.offset.unwrap_or(Offset::ZERO));
+        let start = start?.offset.unwrap_or(Offset::ZERO);
+        let end = end?.offset.unwrap_or(Offset::ZERO);
         if start < end {
             spans.push(Span { partition: partition.partition, start, end });
         }
@@ -194,7 +195,8 @@ impl Fetch {
         self.state = match &mut self.state {
             State::Idle if *address != self.address => {
                 self.address = address.clone();
-                let (address, options) = (address.clone(), self.connection_options.clone());
+                let address = address.clone();
+                let options = self.connection_options.clone();
                 State::Connecting(Box::pin(async move { Wire::connect(&address, &options).await }))
             }
             State::Idle => {
@@ -210,7 +212,8 @@ impl Fetch {
                 State::Waiting { since: *since, request_size: frame.len() as u64 }
             }
             State::Waiting { since, request_size } => {
-                let (since, bytes_out) = (*since, *request_size);
+                let since = *since;
+                let bytes_out = *request_size;
                 let response = ready!(self.wire.poll_read_frame(context))?;
                 let latency = Some(since.elapsed());
                 let (records, offset) = self.read(&response, self.offset.unwrap_or(span.start))?;

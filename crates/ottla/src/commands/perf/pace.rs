@@ -91,8 +91,10 @@ struct Ticker {
 
 impl Ticker {
     fn start(started: Instant, period: Duration) -> anyhow::Result<Self> {
-        let (tick, is_over) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
-        let (thread_tick, thread_is_over) = (Arc::clone(&tick), Arc::clone(&is_over));
+        let tick = Arc::new(Notify::new());
+        let is_over = Arc::new(AtomicBool::new(false));
+        let thread_tick = Arc::clone(&tick);
+        let thread_is_over = Arc::clone(&is_over);
         let thread = std::thread::Builder::new().name("pace".to_owned()).spawn(move || {
             // If this fails, sleeps end up to 50 microseconds late, which is acceptable.
             let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));

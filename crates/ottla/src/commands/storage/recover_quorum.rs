@@ -25,7 +25,8 @@ const NAMED_PARTITIONS_MAX: usize = 20;
 pub(super) fn run(options: RecoverQuorumOptions) -> anyhow::Result<ExitCode> {
     let RecoverQuorumOptions { config, data_dir, confirmation } = options;
     let configuration = super::load(Options { config, data_dir, ..Options::default() })?;
-    let (static_config, config) = (Arc::new(configuration.static_config()), configuration.resolve()?);
+    let static_config = Arc::new(configuration.static_config());
+    let config = configuration.resolve()?;
     super::reject_directory_of_kafka(&config)?;
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let now = Now { wall: Timestamp(i64::try_from(wall).unwrap_or(i64::MAX)), ..Now::default() };
@@ -43,7 +44,8 @@ pub(super) fn run(options: RecoverQuorumOptions) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     check_configuration(&config)?;
-    let (node, backup) = (recovery.node_id, recovery.backup_path());
+    let node = recovery.node_id;
+    let backup = recovery.backup_path();
     confirmation
         .confirm(&format!("Are all other nodes stopped, and shall node {node} be the only voter?"))?;
     recovery.apply(now.wall)?;

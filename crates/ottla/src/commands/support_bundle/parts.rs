@@ -76,8 +76,8 @@ pub(super) async fn find_nodes(client: &Client) -> anyhow::Result<(ClusterDescri
 /// Returns the parts that any broker can report.
 pub(super) async fn of_cluster(client: &Client, cluster: &ClusterDescription) -> Vec<Part> {
     // Without a quorum, DescribeQuorum blocks the later requests on its connection.
-    let (admin, monitors) =
-        (client.with_own_connections().admin(), Cluster::new(client.with_own_connections()));
+    let admin = client.with_own_connections().admin();
+    let monitors = Cluster::new(client.with_own_connections());
     let quorum = async {
         let timeout = client.options().api_timeout.min(QUORUM_TIMEOUT);
         let described = tokio::time::timeout(timeout, admin.describe_quorum()).await;

@@ -32,7 +32,8 @@ impl Topics {
             "--bandwidth only applies to --replication-factor"
         );
         // Validate everything first, so that a rejection leaves nothing half changed.
-        let (resource, mode) = (ConfigResource::Topic(topic.clone()), moves.mode);
+        let resource = ConfigResource::Topic(topic.clone());
+        let mode = moves.mode;
         let current = lookup::topic(self.admin.client(), topic).await?;
         lookup::config_keys(self.admin.client(), &resource, delete).await?;
         if !changes.is_empty() {
@@ -61,7 +62,8 @@ impl Topics {
             self.check_min_isr(options, factor).await?;
             let cluster = ClusterAdmin { admin: self.admin.clone(), is_json: self.is_json };
             let outcome = cluster.set_replication_factor(topic, factor, *moves).await?;
-            (json["replication_factor"], json["reassignments"]) = (factor.into(), outcome.to_json());
+            json["replication_factor"] = factor.into();
+            json["reassignments"] = outcome.to_json();
             if !outcome.is_complete() {
                 if self.is_json {
                     print_json(&json!({ "topic": topic, "reassignments": outcome.to_json() }))?;
@@ -94,8 +96,8 @@ impl Topics {
         if !topic_name::is_internal(topic) && topic != topic_name::REMOTE_LOG_METADATA {
             return Ok(());
         }
-        let (key, brokers) =
-            (topic_name::replication_factor_key(topic), status::of_cluster(&self.admin).await?);
+        let key = topic_name::replication_factor_key(topic);
+        let brokers = status::of_cluster(&self.admin).await?;
         let automatic = brokers.iter().find_map(|broker| broker.automatic_factor(key, &brokers)).unwrap_or(1);
         ensure!(
             factor >= automatic,

@@ -35,7 +35,8 @@ impl Topics {
         );
         let plan =
             self.plan_deletion(&self.deletable_partitions(&options.topics).await?, &options.bound).await?;
-        let (confirmation, mode) = (options.confirmation, options.confirmation.mode);
+        let confirmation = options.confirmation;
+        let mode = options.confirmation.mode;
         let changed = plan.iter().filter(|it| it.new_start > it.old_start);
         // The offsets are explicit, so that records that arrive after the confirmation are kept.
         let targets: Vec<_> = changed.map(|it| (it.partition.clone(), Some(it.new_start))).collect();
@@ -77,7 +78,8 @@ impl Topics {
     ///
     /// Errors: a topic or a partition does not exist, is offline, or does not allow the deletion of records.
     async fn deletable_partitions(&self, topics: &[TopicPartitions]) -> anyhow::Result<Vec<TopicPartition>> {
-        let (client, mut selected) = (self.admin.client(), BTreeSet::new());
+        let client = self.admin.client();
+        let mut selected = BTreeSet::new();
         for TopicPartitions { topic: name, partitions } in topics {
             let topic = lookup::topic(client, name).await?;
             ensure!(

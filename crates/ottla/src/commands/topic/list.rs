@@ -64,12 +64,14 @@ impl Topics {
 
     /// Sets the sizes with one request to each broker. Returns the failure of a request, if any.
     async fn read_sizes(&self, rows: &mut [Row]) -> Option<String> {
-        let (cluster, wait) = (self.admin.client().cluster(), detail_timeout(self.admin.client()));
+        let cluster = self.admin.client().cluster();
+        let wait = detail_timeout(self.admin.client());
         let requests = cluster.brokers.keys().map(|&broker| async move {
             (broker, timeout(wait, self.admin.describe_log_dirs(broker)).await)
         });
         let responses = join_all(requests).await;
-        let (mut sizes, mut failure) = (BTreeMap::new(), None);
+        let mut sizes = BTreeMap::new();
+        let mut failure = None;
         for (broker, response) in &responses {
             match response {
                 Ok(Ok(dirs)) => {

@@ -36,7 +36,8 @@ impl Topics {
         is_forced: bool,
         confirmation: Confirmation,
     ) -> anyhow::Result<ExitCode> {
-        let (cluster, mode) = (Cluster::new(self.admin.client().clone()), confirmation.mode);
+        let cluster = Cluster::new(self.admin.client().clone());
+        let mode = confirmation.mode;
         let mut selected = BTreeSet::new();
         for TopicPartitions { topic, partitions } in topics {
             selected.extend(lookup::partitions(cluster.client(), topic, partitions).await?);
@@ -65,7 +66,8 @@ impl Topics {
         confirmation.confirm("Give up these records forever?")?;
         if !mode.is_dry_run {
             let names = ranges.iter().map(|(_, range)| name_of(range)).collect_set();
-            let (name, value) = (KEY.to_owned(), Vec::from_iter(names.iter().cloned()).join(","));
+            let name = KEY.to_owned();
+            let value = Vec::from_iter(names.iter().cloned()).join(",");
             let resource = ConfigResource::BrokerDefault;
             let request = ConfigChange::Append { name: name.clone(), value: value.clone() };
             self.admin.alter_configs(&resource, &[request]).await?;
@@ -95,8 +97,8 @@ impl Topics {
     }
 
     async fn check_replicas_are_up(&self, ranges: &Ranges) -> anyhow::Result<()> {
-        let (brokers, topics) =
-            (self.admin.describe_cluster().await?.brokers, self.admin.list_topics().await?);
+        let brokers = self.admin.describe_cluster().await?.brokers;
+        let topics = self.admin.list_topics().await?;
         for (_, range) in ranges {
             let of_topic = topics.iter().filter(|it| *it.name == *range.topic).flat_map(|it| &it.partitions);
             for id in of_topic.filter(|it| it.index == range.partition).flat_map(|it| &it.replicas) {

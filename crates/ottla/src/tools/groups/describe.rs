@@ -50,8 +50,10 @@ async fn print_offsets(admin: &Admin, group: &GroupDescription, is_verbose: bool
     let queries: Vec<_> = partitions.into_iter().map(|it| (it.clone(), OffsetSpec::Latest)).collect();
     let ends = admin.list_offsets(&queries, IsolationLevel::ReadUncommitted).await.into_iter().collect_map();
     let rows = ends.into_iter().map(|(partition, end)| {
-        let (own, owner) = (committed.get(&partition), owners.get(&partition));
-        let (offset, end) = (own.map(|it| it.offset.0), end.ok().and_then(|it| it.offset).map(|it| it.0));
+        let own = committed.get(&partition);
+        let owner = owners.get(&partition);
+        let offset = own.map(|it| it.offset.0);
+        let end = end.ok().and_then(|it| it.offset).map(|it| it.0);
         [
             group.id.clone(),
             partition.topic.to_string(),

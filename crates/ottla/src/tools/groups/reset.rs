@@ -89,7 +89,9 @@ fn read_file(
 }
 
 pub async fn run(admin: &Admin, groups: &[&str], all: &super::Options) -> anyhow::Result<()> {
-    let (topics, options, is_all_groups) = (&all.topic, &all.reset, all.all_groups);
+    let topics = &all.topic;
+    let options = &all.reset;
+    let is_all_groups = all.all_groups;
     let has_scope = options.all_topics || !topics.is_empty() || options.from_file.is_some();
     ensure!(has_scope, "--reset-offsets needs --topic or --all-topics");
     if !options.execute && !options.dry_run {

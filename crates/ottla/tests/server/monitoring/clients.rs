@@ -227,7 +227,8 @@ async fn pushed_metrics_are_shown_without_hidden_topics_and_bombs_are_discarded(
     ];
     let series =
         |topic| json!({ "name": "lag", "labels": { "topic": topic }, "value": 7.0, "is_delta": false });
-    let (mut connections, pointer) = (Vec::new(), "/items/0/telemetry/0/series");
+    let mut connections = Vec::new();
+    let pointer = "/items/0/telemetry/0/series";
     for compression in Compression::ALL {
         let client_id = compression.name();
         connections.push(push(&server, client_id, compression, &lag_message(&["payroll", "orders"])).await);

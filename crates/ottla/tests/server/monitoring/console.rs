@@ -30,7 +30,8 @@ fn node() -> Server {
 /// has the timestamp `base + n`, and `base` is returned.
 async fn start(mut server: Server) -> (Server, Client, i64) {
     server.start().await;
-    let (client, base) = (server.client().await, now());
+    let client = server.client().await;
+    let base = now();
     client.admin().create_topic(&NewTopic::new("orders").partitions(2)).await.unwrap();
     produce(&client, base, 10).await;
     (server, client, base)
@@ -105,7 +106,8 @@ async fn errors_are_json_inside_the_api_and_pages_elsewhere() {
         ("/groups/view", 400, "missing field"),
         ("/groups/view?id=none", 404, "GROUP_ID_NOT_FOUND"),
     ] {
-        let (page, api) = (http.get(path).await, http.get(&format!("/api/v1{path}")).await);
+        let page = http.get(path).await;
+        let api = http.get(&format!("/api/v1{path}")).await;
         assert_eq!((page.status, api.status), (status, status), "{path}");
         assert!(page.body.starts_with("<!DOCTYPE html>") && page.body.contains(text), "{}", page.body);
         assert!(api.json()["error"].as_str().unwrap().contains(text), "{}", api.body);
@@ -118,7 +120,8 @@ async fn errors_are_json_inside_the_api_and_pages_elsewhere() {
 #[tokio::test]
 async fn overview_of_any_node_shows_the_whole_cluster() {
     let nodes = start_cluster().await;
-    let (client, http) = (nodes[0].client().await, nodes[2].http());
+    let client = nodes[0].client().await;
+    let http = nodes[2].http();
     assert!(page(&http, "/").await.contains("Get started"));
     client.admin().create_topic(&NewTopic::new("orders").partitions(2)).await.unwrap();
     produce(&client, now(), 10).await;
@@ -155,7 +158,8 @@ async fn overview_of_any_node_shows_the_whole_cluster() {
 #[tokio::test]
 async fn groups_of_all_coordinators_are_sorted_filtered_and_paged() {
     let nodes = start_cluster().await;
-    let (client, http) = (nodes[0].client().await, nodes[1].http());
+    let client = nodes[0].client().await;
+    let http = nodes[1].http();
     client.admin().create_topic(&NewTopic::new("orders").partitions(2)).await.unwrap();
     produce(&client, now(), 10).await;
     for index in 0..8 {
@@ -180,7 +184,8 @@ async fn groups_of_all_coordinators_are_sorted_filtered_and_paged() {
 #[tokio::test]
 async fn group_with_members_is_described_but_neither_reset_nor_deleted() {
     let (server, client, _) = start(node()).await;
-    let (http, id) = (server.http(), encode(HOSTILE_ID));
+    let http = server.http();
+    let id = encode(HOSTILE_ID);
     commit(&client, HOSTILE_ID, [4, 9]).await;
     let mut consumer = Consumer::builder(&client).build();
     consumer.subscribe(GroupOptions { auto_commit: None, ..GroupOptions::new(HOSTILE_ID) }, ["orders"]).await;
@@ -200,7 +205,8 @@ async fn group_with_members_is_described_but_neither_reset_nor_deleted() {
     }
 
     let body = json!({ "offsets": [{ "topic": "orders", "partition": 0, "new_offset": 0 }] });
-    let (reset, delete) = (format!("/api/v1/groups/reset?id={id}"), format!("/api/v1/groups?id={id}"));
+    let reset = format!("/api/v1/groups/reset?id={id}");
+    let delete = format!("/api/v1/groups?id={id}");
     assert_eq!(http.get(&format!("{reset}&to=earliest")).await.status, 409);
     assert_eq!(http.send("POST", &format!("{reset}&confirm={id}"), body).await.status, 409);
     assert_eq!(http.send("DELETE", &format!("{delete}&confirm={id}"), Value::Null).await.status, 409);
@@ -214,7 +220,8 @@ async fn group_with_members_is_described_but_neither_reset_nor_deleted() {
 #[tokio::test]
 async fn reset_commits_exactly_the_previewed_offsets() {
     let (server, client, base) = start(node()).await;
-    let (http, reset) = (server.http(), "/api/v1/groups/reset?id=billing");
+    let http = server.http();
+    let reset = "/api/v1/groups/reset?id=billing";
     commit(&client, "billing", [4, 9]).await;
     for (query, expected) in [
         ("to=earliest".to_owned(), json!([0, 0])),
@@ -252,7 +259,8 @@ async fn reset_commits_exactly_the_previewed_offsets() {
 #[tokio::test]
 async fn share_group_is_reset_through_its_start_offsets() {
     let (server, client, _) = start(node()).await;
-    let (http, reset) = (server.http(), "/api/v1/groups/reset?id=workers");
+    let http = server.http();
+    let reset = "/api/v1/groups/reset?id=workers";
     let shell = Shell::default().with("OTTLA_BOOTSTRAP", server.address());
     shell.run("consume orders --share-group workers --from beginning --count 20", "").unwrap();
     let preview = poll(&http, &format!("{reset}&to=offset&offset=3&topic=orders"), |_| true).await;

@@ -40,7 +40,8 @@ async fn consume_shared(fixture: &Fixture, group: &str, partition_count: i32, ac
     })
     .await;
     let mut consumer = ShareConsumer::builder(&fixture.client, group).subscribe(["orders"]);
-    let (mut missing, mut held) = (accepted.len() * starts.len(), Vec::new());
+    let mut missing = accepted.len() * starts.len();
+    let mut held = Vec::new();
     eventually("the records are accepted", async || {
         for record in consumer.poll(Duration::from_millis(200)).await.unwrap() {
             if accepted.contains(&record.record.offset.0) {
@@ -233,7 +234,8 @@ async fn records_that_a_share_group_has_accepted_last_are_not_unread() {
     const PARTITION_COUNT: i32 = 12;
     let mut nodes = [(); 3].map(|()| node());
     form_cluster(&mut nodes).await;
-    let (fixture, start) = (Fixture::connect(&nodes[0]).await, now_ms());
+    let fixture = Fixture::connect(&nodes[0]).await;
+    let start = now_ms();
     fixture.client.admin().create_topic(&NewTopic::new("orders").partitions(PARTITION_COUNT)).await.unwrap();
     for index in 0..PARTITION_COUNT {
         fixture.produce_at("orders", index, 2, start - 5 * HOUR_MS).await;
@@ -271,8 +273,11 @@ async fn acls_hide_groups_topics_and_their_lag() {
     fixture.finding("retention_risk", "hidden").await;
     let id = fixture.client.topic("secret").await.unwrap().id.0.to_string();
     let deny = async |resource_type, name: &str, operation| {
-        let (principal, host, permission) = ("User:*".into(), "*".into(), AclPermission::DENY);
-        let (resource_name, pattern_type) = (name.into(), PatternType::LITERAL);
+        let principal = "User:*".into();
+        let host = "*".into();
+        let permission = AclPermission::DENY;
+        let resource_name = name.into();
+        let pattern_type = PatternType::LITERAL;
         let acl = Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission };
         admin.create_acls(&[acl]).await.unwrap();
     };

@@ -84,7 +84,8 @@ async fn secured_node_is_probed_without_login_and_names_no_topic() {
         node.arguments.extend(["--controller-listen".into(), format!("127.0.0.1:{port}"), "--secure".into()]);
         node
     };
-    let ((first, http), port) = (with_http(node()), free_ports());
+    let (first, http) = with_http(node());
+    let port = free_ports();
     let mut first = secure(first, port);
     first.start().await;
     let admin = Shell::default().with("OTTLA_COMMAND_CONFIG", first.path("data/client.properties").display());
@@ -99,7 +100,8 @@ async fn secured_node_is_probed_without_login_and_names_no_topic() {
     // The second node needs its own credentials to describe the quorum.
     let (second, http) = with_http(node());
     let mut second = secure(second, free_ports());
-    let (seed, file) = (format!("localhost:{}", port + 1), first.path("data/ottla-join.pem"));
+    let seed = format!("localhost:{}", port + 1);
+    let file = first.path("data/ottla-join.pem");
     second.arguments.extend(["--join".into(), seed, "--join-file".into(), file.display().to_string()]);
     second.start().await;
     wait_for(&http, "/safe-to-stop", &["quorum_majority"]).await;
@@ -119,7 +121,8 @@ async fn flood_of_probes_sends_few_requests_to_the_controller() {
     };
     let http = second.http();
     wait_for(&http, "/safe-to-stop", &["quorum_majority"]).await;
-    let (started, before) = (Instant::now(), request_count().await);
+    let started = Instant::now();
+    let before = request_count().await;
     while started.elapsed() < Duration::from_secs(1) {
         let probe = || http.get("/safe-to-stop");
         tokio::join!(probe(), probe(), probe(), probe());

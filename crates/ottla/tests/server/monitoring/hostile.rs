@@ -59,8 +59,8 @@ async fn group_page_omits_impossible_topics_and_repeated_partitions_of_an_assign
         ..Default::default()
     };
     join.member_id = client.send_to(coordinator, &join).await.unwrap().member_id;
-    let (generation_id, id) =
-        (client.send_to(coordinator, &join).await.unwrap().generation_id, join.member_id);
+    let generation_id = client.send_to(coordinator, &join).await.unwrap().generation_id;
+    let id = join.member_id;
     let assignment = assignment(&[&"x".repeat(32_000), "orders"]).into();
     let sync = SyncGroupRequest {
         group_id: "g".into(),
@@ -89,7 +89,8 @@ async fn long_group_ids_are_shortened_in_series_and_only_counted_in_the_usage_of
     for group in long.iter().chain(&short) {
         commit(&client, group).await;
     }
-    let (cluster, query) = (Cluster::new(client), TopicUsageQuery { topics: vec!["orders".into()] });
+    let cluster = Cluster::new(client);
+    let query = TopicUsageQuery { topics: vec!["orders".into()] };
     let usage = eventually("the groups are sampled", async || {
         cluster.query_any(&query).await.ok()?.pop().filter(|usage| usage.group_count == 14)
     })

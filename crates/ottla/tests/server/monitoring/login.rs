@@ -65,7 +65,9 @@ async fn wait_for_status(http: &Http, path: &str, status: u16) {
 /// Returns a node with the additional listener `CLIENT`, which has PLAIN with the user alice.
 fn with_client_listener(protocol: &str) -> Server {
     let server = Server::new(2);
-    let (own, controller, client) = (server.address(), server.port + 1, free_ports());
+    let own = server.address();
+    let controller = server.port + 1;
+    let client = free_ports();
     let listeners =
         format!("PLAINTEXT://{own},CONTROLLER://127.0.0.1:{controller},CLIENT://127.0.0.1:{client}");
     let protocols = format!("PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,CLIENT:{protocol}");
@@ -82,7 +84,9 @@ async fn secure_node_serves_only_the_probes_without_tls_or_a_login() {
     let mut node = secure_node().0.set("connection.failed.authentication.delay.ms", "300");
     node.start().await;
     assert!(node.output().contains("console https://") && node.output().contains("To use the console"));
-    let (plain, https, password) = (node.http(), secure_https(&node), admin_password(&node));
+    let plain = node.http();
+    let https = secure_https(&node);
+    let password = admin_password(&node);
     for path in ["/livez", "/readyz"] {
         wait_for_status(&plain, path, 200).await;
         wait_for_status(&https, path, 200).await;
@@ -115,8 +119,10 @@ async fn secure_node_serves_only_the_probes_without_tls_or_a_login() {
 async fn browser_session_ends_with_logout_and_with_a_change_of_its_credential() {
     let (mut node, _) = secure_node();
     node.start().await;
-    let (https, shell) = (secure_https(&node), admin(&node));
-    let (browser, fields) = (browser(&https), "username=alice&password=first");
+    let https = secure_https(&node);
+    let shell = admin(&node);
+    let browser = browser(&https);
+    let fields = "username=alice&password=first";
     shell.run("user create alice", "first\n").unwrap();
     let session = log_in(&https, fields).await;
     assert!(session.get("/topics").await.body.contains("alice"));
@@ -218,7 +224,8 @@ async fn client_certificate_logs_in_with_the_mapping_rules_and_server_certificat
         .set("ottla.http.listener", "127.0.0.1:0");
     server.start().await;
     let with = |identity| https(&server, &fixture("ca.pem"), identity);
-    let (alice, restricted) = (with(Some("alice.pem")), with(Some("v1.pem")));
+    let alice = with(Some("alice.pem"));
+    let restricted = with(Some("v1.pem"));
     let response = with(None).get(TOPICS).await;
     assert!(response.status == 401 && response.body.contains("client certificate"), "{response:?}");
     assert_eq!(restricted.send("POST", TOPICS, json!({"name": "a"})).await.status, 403);
@@ -310,8 +317,8 @@ async fn authorizer_without_logins_gives_the_console_the_rights_of_anonymous() {
     let mut server =
         Server::new(2).set("authorizer.class.name", AUTHORIZER).set("allow.everyone.if.no.acl.found", "true");
     server.start().await;
-    let (http, shell) =
-        (server.http(), crate::command::Shell::default().with("OTTLA_BOOTSTRAP", server.address()));
+    let http = server.http();
+    let shell = crate::command::Shell::default().with("OTTLA_BOOTSTRAP", server.address());
     shell.run("topic create orders", "").unwrap();
     shell.run("topic create payroll", "").unwrap();
     shell.run("acl add alice -o read --topic payroll", "").unwrap();
@@ -329,9 +336,11 @@ async fn password_guesses_of_one_address_are_limited_across_connections() {
     let mut server =
         with_client_listener("SASL_PLAINTEXT").set("connection.failed.authentication.delay.ms", "0");
     server.start().await;
-    let (http, alice) = (server.http(), basic(&server.http(), "alice", "alice-secret"));
+    let http = server.http();
+    let alice = basic(&server.http(), "alice", "alice-secret");
     assert_eq!(alice.get(NO_HANDLER).await.status, 404);
-    let (began, mut checked) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut checked = 0;
     while basic(&http, "alice", "wrong").get(NO_HANDLER).await.status != 429 {
         checked += 1;
         assert!(checked <= 20 + began.elapsed().as_secs());
@@ -350,7 +359,8 @@ async fn console_without_a_login_has_tls_if_all_client_listeners_have_it() {
 #[tokio::test]
 async fn open_controller_does_not_serve_the_cluster_metrics_of_secured_brokers() {
     let controller = Server::new(1).set("process.roles", "controller");
-    let (port, cluster_id) = (controller.port + 1, "MkU3OEVBNTcwNTJENDM2Qg");
+    let port = controller.port + 1;
+    let cluster_id = "MkU3OEVBNTcwNTJENDM2Qg";
     let mut controller = controller.set("listeners", &format!("CONTROLLER://127.0.0.1:{port}"));
     let broker = with_client_listener("SASL_PLAINTEXT").set("process.roles", "broker").set("node.id", "2");
     let listeners = format!("PLAINTEXT://{},CLIENT://127.0.0.1:{}", broker.address(), free_ports());

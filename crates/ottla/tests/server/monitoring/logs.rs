@@ -162,7 +162,8 @@ async fn events_omit_names_that_acls_hide() {
         .set("authorizer.class.name", ottla_metadata::authorizer::STANDARD_AUTHORIZER)
         .set("allow.everyone.if.no.acl.found", "true");
     node.start().await;
-    let (client, shell) = (node.client().await, Shell::default().with("OTTLA_BOOTSTRAP", node.address()));
+    let client = node.client().await;
+    let shell = Shell::default().with("OTTLA_BOOTSTRAP", node.address());
     for topic in ["hidden", "public"] {
         client.admin().create_topic(&NewTopic::new(topic)).await.unwrap();
     }

@@ -30,7 +30,8 @@ impl Scrape {
     async fn of(node: &Server, path: &str) -> Self {
         let response = node.http().get(path).await;
         assert_eq!(response.header("content-type"), Some("text/plain; version=0.0.4; charset=utf-8"));
-        let (mut series, mut metric) = (BTreeMap::new(), "none");
+        let mut series = BTreeMap::new();
+        let mut metric = "none";
         for line in response.body.lines().filter(|line| !line.starts_with("# HELP ")) {
             let (key, value) = line.rsplit_once(' ').unwrap();
             if let Some(name) = key.strip_prefix("# TYPE ") {
@@ -129,10 +130,12 @@ async fn counters_equal_the_traffic_on_one_and_three_shards_and_outlive_the_topi
         node.start().await;
         let client = node.client().await;
         let topic_id = create(&client, 6).await;
-        let (mut sent, mut received) = (0.0, 0.0);
+        let mut sent = 0.0;
+        let mut received = 0.0;
         for partition in (0..6).chain(0..3) {
             let sizes = produce_and_fetch(&client, topic_id, partition).await;
-            (sent, received) = (sent + sizes.0, received + sizes.1);
+            sent = sent + sizes.0;
+            received = received + sizes.1;
         }
         let expected = [
             (format!("{TRAFFIC}_bytesin_total"), sent),
@@ -211,7 +214,8 @@ async fn busy_cluster_emits_exactly_the_documented_metrics_and_each_node_serves_
         }
         scrapes
     };
-    let (documented, mut emitted) = (documented_names(), BTreeSet::new());
+    let documented = documented_names();
+    let mut emitted = BTreeSet::new();
     eventually("every documented metric is emitted", async || {
         emitted.extend(scrape_all().await.iter().flat_map(Scrape::names));
         emitted.extend(Scrape::of(&nodes[0], "/metrics/cluster").await.names());
@@ -253,7 +257,8 @@ async fn frozen_broker_is_missing_from_the_cluster_scrape_and_counts_as_isr_shri
     create(&client, 3).await;
     let controller = client.admin().describe_quorum().await.unwrap().leader.unwrap();
     let index = usize::try_from(controller.0 - 1).unwrap();
-    let (observer, frozen) = (&nodes[index], &nodes[(index + 1) % 3]);
+    let observer = &nodes[index];
+    let frozen = &nodes[(index + 1) % 3];
     let shrinks = "kafka_server_replicamanager_isrshrinks_total";
     let before = Scrape::of(observer, "/metrics").await;
     frozen.signal(Signal::STOP);
@@ -328,7 +333,8 @@ async fn node_reports_its_history_to_users_that_may_describe_the_cluster() {
         .set("allow.everyone.if.no.acl.found", "true");
     node.start().await;
     let client = node.client().await;
-    let (cluster, id) = (Cluster::new(client.clone()), BrokerId(1));
+    let cluster = Cluster::new(client.clone());
+    let id = BrokerId(1);
     produce_and_fetch(&client, create(&client, 1).await, 0).await;
     let sample = eventually("a sample has the produced records", async || {
         let history = cluster.query(id, &HistoryQuery { after: 0 }).await.ok()?;
@@ -347,8 +353,8 @@ async fn node_reports_its_history_to_users_that_may_describe_the_cluster() {
             && report.started_at < sample.at + 5_000
     );
 
-    let (shell, denied) =
-        (Shell::default().with("OTTLA_BOOTSTRAP", node.address()), ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    let shell = Shell::default().with("OTTLA_BOOTSTRAP", node.address());
+    let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
     assert!(cluster.query(id, &MetricsQuery {}).await.is_ok());
     shell.run("acl add * --operation alter --cluster", "").unwrap();
     let is_denied =

@@ -101,7 +101,8 @@ async fn wait_for_series(nodes: &[Server], expected: &[(&str, &[f64])]) {
 #[tokio::test]
 async fn queries_cover_every_page_of_every_shard_and_follow_deletions() {
     let (node, cluster) = start(node()).await;
-    let (admin, producer) = (cluster.admin(), Producer::builder(cluster.client()).start());
+    let admin = cluster.admin();
+    let producer = Producer::builder(cluster.client()).start();
     admin.create_topic(&NewTopic::new("Orders").partitions(600)).await.unwrap();
     admin.create_topic(&NewTopic::new("returns")).await.unwrap();
     produce(&producer, "Orders", [0, 599, 599].into_iter()).await;
@@ -114,8 +115,8 @@ async fn queries_cover_every_page_of_every_shard_and_follow_deletions() {
         (replicas.len() == 600 && total == 3 && replicas.iter().all(is_settled)).then_some(replicas)
     })
     .await;
-    let (size_bytes, total_bytes) =
-        (replicas[599].size_bytes, replicas[599].size_bytes + replicas[0].size_bytes);
+    let size_bytes = replicas[599].size_bytes;
+    let total_bytes = replicas[599].size_bytes + replicas[0].size_bytes;
     let last = ReplicaReport {
         partition: 599,
         is_leader: true,
@@ -208,8 +209,8 @@ async fn queries_and_findings_omit_what_acls_hide() {
 async fn hung_transaction_is_found_and_the_command_in_its_remedy_clears_it() {
     let (node, cluster) = start(node()).await;
     cluster.admin().create_topic(&NewTopic::new("orders").partitions(2)).await.unwrap();
-    let (plain, producer) =
-        (Producer::builder(cluster.client()).start(), Producer::builder(cluster.client()));
+    let plain = Producer::builder(cluster.client()).start();
+    let producer = Producer::builder(cluster.client());
     let mut producer = producer.start_transactional("app", Duration::from_secs(600)).await.unwrap();
     produce(&plain, "orders", [1, 1].into_iter()).await;
     let mut transaction = producer.begin().await.unwrap();
@@ -260,7 +261,8 @@ async fn skewed_partition_is_found_across_nodes_and_clears_when_the_load_spreads
 #[tokio::test]
 async fn offline_directory_is_found_until_a_restart_with_a_working_one() {
     let mut node = node();
-    let (good, bad) = (node.path("data"), node.path("bad"));
+    let good = node.path("data");
+    let bad = node.path("bad");
     node = node.set("log.dirs", &format!("{},{}", good.display(), bad.display()));
     let (mut node, cluster) = start(node).await;
     let topic = NewTopic::new("orders").partitions(4).config("segment.ms", "1");
@@ -419,7 +421,8 @@ async fn healthy_cluster_under_load_has_no_findings() {
     let client = form_cluster(&mut nodes).await;
     let topic = NewTopic::new("orders").partitions(6).config("min.insync.replicas", "2");
     client.admin().create_topic(&topic).await.unwrap();
-    let (cluster, producer) = (Cluster::new(nodes[1].client().await), Producer::builder(&client).start());
+    let cluster = Cluster::new(nodes[1].client().await);
+    let producer = Producer::builder(&client).start();
     let write = async {
         loop {
             let partitions = (0..6).cycle().take(120);
@@ -444,7 +447,8 @@ async fn healthy_cluster_under_load_has_no_findings() {
         })
         .await;
         // This is longer than the window of every rule.
-        let (started, mut ticks) = (Instant::now(), tokio::time::interval(INTERVAL));
+        let started = Instant::now();
+        let mut ticks = tokio::time::interval(INTERVAL);
         while started.elapsed() < INTERVAL * 150 {
             let diagnosis = diagnose(&cluster).await.unwrap();
             assert!(diagnosis.findings.is_empty() && diagnosis.health.is_complete, "{diagnosis:#?}");

@@ -52,7 +52,8 @@ fn topic(partitions: i32) -> NewTopic {
 
 /// Follows the cursor to the end, and returns all pages.
 async fn pages(http: &Http, query: &str) -> Vec<Value> {
-    let (mut pages, mut cursor) = (Vec::new(), String::new());
+    let mut pages = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = http.json(&format!("{RECORDS}?{query}&cursor={cursor}")).await;
         cursor = page["cursor"].as_str().unwrap().to_owned();
@@ -384,7 +385,8 @@ async fn exact_key_is_searched_in_its_partition_or_in_all() {
 
 /// Follows the cursor of an export, and returns its parts.
 async fn export(http: &Http, query: &str) -> Vec<String> {
-    let (mut parts, mut cursor) = (Vec::new(), Some(String::new()));
+    let mut parts = Vec::new();
+    let mut cursor = Some(String::new());
     while let Some(current) = cursor {
         let response = http.get(&format!("{RECORDS}/export?{query}&cursor={current}")).await;
         assert!(response.status == 200 && parts.len() < 50, "{}", response.body);

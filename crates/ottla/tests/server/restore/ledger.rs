@@ -59,7 +59,8 @@ impl Ledger {
         outcome: Outcome,
     ) -> Vec<i64> {
         let mut producer = Producer::builder(client).start_transactional(id, TIMEOUT * 10).await.unwrap();
-        let (mut transaction, mut offsets) = (producer.begin().await.unwrap(), Vec::new());
+        let mut transaction = producer.begin().await.unwrap();
+        let mut offsets = Vec::new();
         for partition in partitions.repeat(3) {
             let record = self.record(partition, 0);
             self.add(transaction.send(record.clone()).await.unwrap(), record, outcome == Outcome::Commit)
@@ -116,7 +117,8 @@ impl Ledger {
     }
 
     async fn write_large(&mut self, client: &Client) -> Vec<i64> {
-        let (producer, mut offsets) = (Producer::builder(client).start(), Vec::new());
+        let producer = Producer::builder(client).start();
+        let mut offsets = Vec::new();
         for partition in 0..self.partitions.len() {
             let record = self.record(partition, LARGE_SIZE);
             offsets.push(self.add(producer.send(record.clone()).await.unwrap(), record, true).await);
@@ -132,7 +134,8 @@ impl Ledger {
     }
 
     async fn add(&mut self, delivery: Delivery, record: Record, is_committed: bool) -> i64 {
-        let (partition, offset) = (record.partition.unwrap(), delivery.await.unwrap().offset.unwrap().0);
+        let partition = record.partition.unwrap();
+        let offset = delivery.await.unwrap().offset.unwrap().0;
         self.partitions[partition as usize].insert(offset, (record.value.unwrap(), is_committed));
         offset
     }

@@ -24,7 +24,8 @@ struct Realm {
 
 impl Realm {
     async fn start(principals: &[&str]) -> Self {
-        let (mut realm, port) = (Self { dir: TempDir::new().unwrap(), kdc: None }, free_ports());
+        let mut realm = Self { dir: TempDir::new().unwrap(), kdc: None };
+        let port = free_ports();
         let config = format!(
             "[libdefaults]\ndefault_realm = TEST.EXAMPLE\nrdns = false\ndns_canonicalize_hostname = false\n\
              qualify_shortname = \"\"\n\

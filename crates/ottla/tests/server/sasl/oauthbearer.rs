@@ -139,7 +139,9 @@ impl Provider {
 
 #[tokio::test]
 async fn only_tokens_with_valid_signature_and_claims_are_accepted() {
-    let (ec, rsa, valid) = (Signer::ec("ec"), Signer::rsa("rsa"), claims(&Value::Null));
+    let ec = Signer::ec("ec");
+    let rsa = Signer::rsa("rsa");
+    let valid = claims(&Value::Null);
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, key_set(&[&ec, &rsa])).unwrap();
     let (server, port) = with_jwks(&format!("file://{}", file.path().display()));
@@ -196,7 +198,9 @@ async fn only_tokens_with_valid_signature_and_claims_are_accepted() {
 
 #[tokio::test]
 async fn unknown_key_ids_fetch_keys_at_limited_rate() {
-    let (old, new, valid) = (Signer::ec("old"), Signer::ec("new"), claims(&Value::Null));
+    let old = Signer::ec("old");
+    let new = Signer::ec("new");
+    let valid = claims(&Value::Null);
     let provider = Provider::start(key_set(&[&old]), None);
     let (mut server, port) = with_jwks(&format!("http://127.0.0.1:{}/keys", provider.port));
     server.start().await;
@@ -219,7 +223,8 @@ async fn https_endpoint_needs_trust_and_is_refreshed_periodically() {
     let tls = ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
     let tls = tls.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let tls = tls.with_single_cert(vec![certified.cert.der().clone()], key.into()).unwrap();
-    let (signer, valid) = (Signer::ec("key"), claims(&Value::Null));
+    let signer = Signer::ec("key");
+    let valid = claims(&Value::Null);
     let provider = Provider::start(key_set(&[&signer]), Some(Arc::new(tls)));
     let url = format!("https://localhost:{}/keys", provider.port);
     check_startup_error(with_jwks(&url).0, &[URL, &url]).await;
@@ -241,7 +246,8 @@ async fn https_endpoint_needs_trust_and_is_refreshed_periodically() {
 async fn numbers_of_keys_may_be_padded_and_unusable_keys_are_reported() {
     use base64::engine::general_purpose::STANDARD;
 
-    let (signers, valid) = ([Signer::rsa("rsa"), Signer::ec("ec")], claims(&Value::Null));
+    let signers = [Signer::rsa("rsa"), Signer::ec("ec")];
+    let valid = claims(&Value::Null);
     let mut set: Value = serde_json::from_str(&key_set(&[&signers[0], &signers[1]])).unwrap();
     for (index, name) in [(0, "n"), (0, "e"), (1, "x")] {
         let digits = URL_SAFE_NO_PAD.decode(set["keys"][index][name].as_str().unwrap()).unwrap();
@@ -266,9 +272,11 @@ async fn trust_store_and_proxies_of_the_jvm_apply_to_the_endpoint() {
     for (scheme, expected) in
         [("http", "GET http://idp.invalid/keys "), ("https", "CONNECT idp.invalid:443 ")]
     {
-        let (proxy, tls) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::clone(&tls));
+        let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+        let tls = Arc::clone(&tls);
         let (mut server, port) = with_jwks(&format!("{scheme}://idp.invalid/keys"));
-        let (trust, proxy_port) = (server.path("trust.pem"), proxy.local_addr().unwrap().port());
+        let trust = server.path("trust.pem");
+        let proxy_port = proxy.local_addr().unwrap().port();
         fs::write(&trust, certified.cert.pem()).unwrap();
         let options = format!(
             "-D{scheme}.proxyHost=localhost -D{scheme}.proxyPort={proxy_port} -Djavax.net.ssl.trustStore={}",
@@ -277,7 +285,8 @@ async fn trust_store_and_proxies_of_the_jvm_apply_to_the_endpoint() {
         server.environment.push(("JAVA_TOOL_OPTIONS".into(), options));
         let provider = Provider { port: 0, keys: key_set(&[&signer]).into(), fetch_count: 0.into() };
         let serving = std::thread::spawn(move || {
-            let (mut stream, mut start) = (proxy.accept().unwrap().0, vec![0; expected.len()]);
+            let mut stream = proxy.accept().unwrap().0;
+            let mut start = vec![0; expected.len()];
             stream.read_exact(&mut start).unwrap();
             if scheme == "http" {
                 provider.respond(stream);

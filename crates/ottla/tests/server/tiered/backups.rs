@@ -72,7 +72,8 @@ async fn restored_node_only_reads_the_bucket_and_adopts_the_newer_segments() {
 async fn clone_changes_nothing_until_it_claims_the_bucket() {
     let store = Store::directory();
     let (original, topic) = with_backup(&store).await;
-    let (node, before) = (broker_at(&store.url()), segments(&store));
+    let node = broker_at(&store.url());
+    let before = segments(&store);
     copy_dir(&original.nodes[0].path("backup"), &node.path("data"));
     let clone = Cluster::start([node]).await;
     remedy(&clone, "foreign_prefix").await;

@@ -174,7 +174,8 @@ fn s3_every_call_is_retried_after_slow_down_and_ends_at_its_deadline() {
     assert_eq!(failures(denied.store()), [Err(RemoteErrorKind::Denied); 7]);
 
     s3.signal(Signal::STOP).unwrap();
-    let (storage, start) = (open(&s3.url(""), Duration::from_millis(100)), Instant::now());
+    let storage = open(&s3.url(""), Duration::from_millis(100));
+    let start = Instant::now();
     assert_eq!(failures(storage.store()), [Err(RemoteErrorKind::Unavailable); 7]);
     assert!(start.elapsed() < TIMEOUT / 2);
 }

@@ -68,7 +68,8 @@ impl Proxy {
 impl State {
     fn serve(&self, mut client: &TcpStream, port: u16) -> io::Result<()> {
         let mut server = TcpStream::connect(("127.0.0.1", port))?;
-        let (mut responses, mut to_client) = (server.try_clone()?, client.try_clone()?);
+        let mut responses = server.try_clone()?;
+        let mut to_client = client.try_clone()?;
         thread::spawn(move || {
             let _ = io::copy(&mut responses, &mut to_client);
             to_client.shutdown(Shutdown::Both)

@@ -70,7 +70,8 @@ async fn unreachable_or_silent_store_only_causes_a_warning() {
 
 #[test]
 fn config_check_reports_invalid_store_without_connecting() {
-    let (dir, listener) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let check = |setting: &str| format!("config check --data-dir {} --set {setting}", dir.path().display());
     let url = format!("ottla.remote.storage.url=s3://b?endpoint=http://{}", listener.local_addr().unwrap());
     let shell = Shell::default();

@@ -132,7 +132,8 @@ async fn unchanged_location_succeeds_only_if_its_file_is_in_use() {
 async fn tls_listener_is_added_with_its_own_stores() {
     let mut server = tls_server(2);
     server.start().await;
-    let (connection, port) = (connect(server.port, None).await.unwrap(), free_ports());
+    let connection = connect(server.port, None).await.unwrap();
+    let port = free_ports();
     let listeners = format!(
         "PLAINTEXT://{},CONTROLLER://127.0.0.1:{},NEW://127.0.0.1:{port}",
         server.address(),

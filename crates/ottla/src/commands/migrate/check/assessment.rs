@@ -49,7 +49,9 @@ pub struct LiveCluster {
 
 /// Returns the report.
 pub fn assess(facts: &Facts) -> Report {
-    let (node, zookeeper, live) = (facts.node(), facts.zookeeper(), facts.cluster());
+    let node = facts.node();
+    let zookeeper = facts.zookeeper();
+    let live = facts.cluster();
     let stage = facts.stage();
     let downtime =
         live.filter(|_| stage == Stage::Kraft).map(|it| health::downtime(&it.survey, &it.inventory));
@@ -196,7 +198,8 @@ impl Facts {
 
     /// Returns what was not checked, and `true` if that is more than the machines of the `others`.
     fn gaps(&self, others: &[i32]) -> (Vec<String>, bool) {
-        let (mut gaps, live) = (Vec::new(), self.cluster());
+        let mut gaps = Vec::new();
+        let live = self.cluster();
         let is_stopped = self.live.is_none() && self.summary().is_some();
         if live.is_none() && !is_stopped {
             gaps.push(
@@ -325,7 +328,8 @@ mod tests {
             let mut facts = facts("kkk", Some("ours"));
             facts.node_options.serve = " --config given".into();
             let node = local(&mut facts);
-            (node.id, node.cluster_id) = (BrokerId(id), None);
+            node.id = BrokerId(id);
+            node.cluster_id = None;
             node.zookeeper = ensemble.and_then(|id| zookeeper(id, &[]));
             let report = assess(&facts);
             let is_planned = report.to_string().contains("--config given");
@@ -338,8 +342,8 @@ mod tests {
         let warnings = |programs, host: &str, registered: &[Address]| {
             let mut facts = facts(programs, Some("ours"));
             let node = local(&mut facts);
-            (node.advertised, node.zookeeper) =
-                (vec![Address::new(host, 9092)], zookeeper("ours", registered));
+            node.advertised = vec![Address::new(host, 9092)];
+            node.zookeeper = zookeeper("ours", registered);
             assess(&facts).warnings.into_iter().map(|it| it.reason).collect::<Vec<_>>()
         };
         assert!(warnings("kkk", "NODE-1", &[]).is_empty() && warnings("okk", "other", &[]).is_empty());

@@ -12,7 +12,8 @@ use super::assessment::LiveCluster;
 
 /// Returns a blocker if Ottla would not start as a node that the running cluster has.
 pub fn mismatch(node: &LocalNode, live: &LiveCluster) -> Option<Problem> {
-    let (is_member, zookeeper) = (live.survey.nodes.contains_key(&node.id), node.zookeeper.as_ref());
+    let is_member = live.survey.nodes.contains_key(&node.id);
+    let zookeeper = node.zookeeper.as_ref();
     let stored = node.cluster_id.as_ref().map(|id| ("meta.properties", id));
     let own = stored.or_else(|| Some(("ZooKeeper", zookeeper?.cluster_id.as_ref()?)));
     let reason = match (own, &live.cluster_id) {

@@ -298,7 +298,8 @@ mod tests {
         };
         let configs = NodeConfigs::from_entries(vec![DescribeConfigsResourceResult { synonyms, ..entry }]);
         let only = |key: &str, value: &str| ReportedValues::from([(key.to_owned(), Some(value.to_owned()))]);
-        let (file, per_broker) = (only("log.roll.hours", "1"), only("log.roll.ms", "5"));
+        let file = only("log.roll.hours", "1");
+        let per_broker = only("log.roll.ms", "5");
         assert_eq!(configs, NodeConfigs { file, per_broker, ..NodeConfigs::default() });
     }
 }

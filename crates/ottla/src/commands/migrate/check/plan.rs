@@ -89,7 +89,8 @@ pub struct Step {
 /// Returns the remaining steps, in their order.
 pub fn steps(situation: &Situation) -> Vec<Step> {
     let Situation { stage, connection_options: cluster, .. } = situation;
-    let (own, example) = (situation.node_options.as_ref(), " --config server.properties");
+    let own = situation.node_options.as_ref();
+    let example = " --config server.properties";
     let node = own.map_or(example, |it| &it.serve);
     let mut steps = Vec::new();
     let mut add = |action, command: &str| {
@@ -110,7 +111,8 @@ pub fn steps(situation: &Situation) -> Vec<Step> {
             "kafka-server-stop.sh",
         );
     }
-    let (serve, status) = (format!("ottla serve{node}"), format!("ottla migrate status{cluster}"));
+    let serve = format!("ottla serve{node}");
+    let status = format!("ottla migrate status{cluster}");
     let rollback = format!("ottla migrate rollback{}", own.map_or(example, |it| &it.rollback));
     let finalize = format!("ottla migrate finalize{cluster}");
     let raise = "Raise the feature levels. Older releases of Kafka can then no longer return.";

@@ -144,8 +144,11 @@ impl Report {
                     .as_ref()
                     .map_or_else(|| name.to_owned(), |version| format!("{name} {version}{note}"))
             });
-            let (id, roles, state) = (node.id.to_string(), node.roles.to_owned(), node.state.to_owned());
-            let (address, protocol) = (node.address.clone(), node.inter_broker_protocol_version.clone());
+            let id = node.id.to_string();
+            let roles = node.roles.to_owned();
+            let state = node.state.to_owned();
+            let address = node.address.clone();
+            let protocol = node.inter_broker_protocol_version.clone();
             table.add_row(
                 &[id, roles, state, or_dash(address), or_dash(program), or_dash(protocol)][..column_count],
             );

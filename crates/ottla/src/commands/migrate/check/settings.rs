@@ -123,7 +123,8 @@ fn can_serve_tiered_topics(file: &ReportedValues) -> bool {
 
 fn node_problems(id: BrokerId, configs: &NodeConfigs, survey: &Survey, known: Known<'_>) -> Vec<Problem> {
     let is_zookeeper_mode = survey.is_zookeeper_mode;
-    let (file, is_local) = (file_of(id, configs, known), known.file.is_some_and(|(local, _)| local == id));
+    let file = file_of(id, configs, known);
+    let is_local = known.file.is_some_and(|(local, _)| local == id);
     let mut problems = if is_local { Vec::new() } else { preflight::review_file(&file) };
     if !known.has_znodes {
         for (values, is_per_broker) in [(&configs.cluster_default, false), (&configs.per_broker, true)] {
@@ -223,7 +224,8 @@ mod tests {
     fn changed_default_of_a_disabled_feature_is_not_reported() {
         let key = "group.share.partition.max.record.locks";
         let node = NodeConfigs { defaults: [(key.into(), "200".into())].into(), ..NodeConfigs::default() };
-        let (mut survey, inventory) = (cluster("k"), inventory(&[node]));
+        let mut survey = cluster("k");
+        let inventory = inventory(&[node]);
         assert!(subjects(&survey, &inventory, Known::default()).is_empty());
         survey.features.insert("share.version".into(), 1);
         assert!(subjects(&survey, &inventory, Known::default()).contains(&format!("? {key} (node 1)")));
@@ -253,7 +255,8 @@ mod tests {
 
     #[test]
     fn tiered_topic_without_remote_storage_and_unknown_feature_are_blockers() {
-        let (mut survey, mut inventory) = (cluster("k"), inventory(&[NodeConfigs::default()]));
+        let mut survey = cluster("k");
+        let mut inventory = inventory(&[NodeConfigs::default()]);
         survey.features.insert("confluent.metadata.version".into(), 120);
         for (name, value) in [("cold", "true"), ("local", "false")] {
             let overrides = [("remote.storage.enable".to_owned(), value.to_owned())].into();

@@ -66,7 +66,8 @@ impl Operator for CommandLine<'_> {
 /// the network, and no quoting is safe in every context, such as the argument of `ssh`.
 pub fn expand(template: &str, node: &Node) -> anyhow::Result<String> {
     let id = node.id;
-    let (mut line, mut rest) = (String::new(), template);
+    let mut line = String::new();
+    let mut rest = template;
     let host = || {
         let host = node.host().with_context(|| {
             format!(

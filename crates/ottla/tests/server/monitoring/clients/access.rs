@@ -25,8 +25,10 @@ fn lines(list: &Value, fields: &[&str]) -> Vec<String> {
 
 #[tokio::test]
 async fn created_user_logs_in_with_its_latest_password_until_it_is_deleted() {
-    let (server, port) = (Server::new(2), free_ports());
-    let (own, controller) = (server.address(), server.port + 1);
+    let server = Server::new(2);
+    let port = free_ports();
+    let own = server.address();
+    let controller = server.port + 1;
     let mut server = server
         .set(
             "listeners",

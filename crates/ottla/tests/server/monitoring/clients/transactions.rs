@@ -20,12 +20,14 @@ async fn open_transaction_is_listed_first_and_only_hanging_one_can_be_aborted() 
     .await;
     let client = server.client().await;
     let producer = async |id| Producer::builder(&client).start_transactional(id, 10 * TIMEOUT).await.unwrap();
-    let (_idle, mut active) = (producer(HOSTILE_ID).await, producer("writer").await);
+    let _idle = producer(HOSTILE_ID).await;
+    let mut active = producer("writer").await;
     let mut transaction = active.begin().await.unwrap();
     transaction.send(Record::new("orders").value("open")).await.unwrap().await.unwrap();
 
     let list = wait_for(&http, "/api/v1/transactions", "/items/0/state", json!("Ongoing")).await;
-    let (first, second) = (&list["items"][0], &list["items"][1]);
+    let first = &list["items"][0];
+    let second = &list["items"][1];
     assert_eq!(
         [&first["transactional_id"], &first["partition_count"], &second["transactional_id"]],
         [&json!("writer"), &json!(1), &json!(HOSTILE_ID)]
@@ -42,7 +44,8 @@ async fn open_transaction_is_listed_first_and_only_hanging_one_can_be_aborted() 
 
     // Without verification, a partition accepts a transaction that no coordinator knows.
     let connection = connect(&server, "hanging").await;
-    let (producer_id, producer_epoch) = (ProducerId(777_777), ProducerEpoch(0));
+    let producer_id = ProducerId(777_777);
+    let producer_epoch = ProducerEpoch(0);
     let options = BatchOptions {
         producer_id,
         producer_epoch,

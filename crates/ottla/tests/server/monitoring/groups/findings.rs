@@ -60,8 +60,8 @@ async fn slow_consumer_is_found_and_cleared_while_a_healthy_group_under_the_same
     for group in ["slow", "healthy"] {
         fixture.commit(group, "orders", &[(0, 0)]).await;
     }
-    let (slow, healthy) =
-        (fixture.join("slow", "app", "m1").await, fixture.join("healthy", "app", "m2").await);
+    let slow = fixture.join("slow", "app", "m1").await;
+    let healthy = fixture.join("healthy", "app", "m2").await;
     let mut end = 0;
     let finding = eventually("the group is slow", async || {
         for partition in 0..2 {
@@ -121,7 +121,8 @@ async fn rolling_start_restart_and_stop_of_members_with_one_client_id_are_not_a_
         fixture.report("billing", |report| report.rebalance_count == rebalance_count).await;
         assert_eq!(fixture.findings().await, []);
     };
-    let (mut first, mut second) = (Vec::new(), Vec::new());
+    let mut first = Vec::new();
+    let mut second = Vec::new();
     for index in 0..8 {
         first.push(fixture.join("billing", "app", &format!("first-{index}")).await);
     }

@@ -52,7 +52,9 @@ pub fn commit_request(group: &str, topic: &Topic, offsets: &[(i32, i64)]) -> Off
     let partitions = offsets.iter().map(|&(partition_index, committed_offset)| {
         OffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() }
     });
-    let (name, topic_id, partitions) = (topic.name.to_string(), topic.id.0, partitions.collect());
+    let name = topic.name.to_string();
+    let topic_id = topic.id.0;
+    let partitions = partitions.collect();
     let topics = vec![OffsetCommitRequestTopic { name, topic_id, partitions }];
     OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() }
 }
