@@ -92,7 +92,8 @@ fn generate(api: ApiKey, message: &Message, seed: u64) -> (Vec<u8>, String) {
     let strings: Vec<_> = fields.filter(|field| matches!(field.shape, Shape::One(Type::String))).collect();
     let large = (!arrays.is_empty()).then(|| *random.choose(&arrays));
     let long = (!strings.is_empty() && random.one_in(3)).then(|| *random.choose(&strings));
-    let (is_distinct, choices) = (random.bool(), random.bits());
+    let is_distinct = random.bool();
+    let choices = random.bits();
     let mut generator = Generator { message, version, large, long, is_distinct, choices, writer };
     generator.structure(&message.structs[0].name, None);
     let [large, long] = [large, long].map(|field| field.map(|field| &field.name));
@@ -122,7 +123,8 @@ struct Generator<'a> {
 impl Generator<'_> {
     /// Writes a struct. `index` is its position if it is, or is nested in, an element of the large array.
     fn structure(&mut self, name: &str, index: Option<usize>) {
-        let (message, version) = (self.message, self.version);
+        let message = self.message;
+        let version = self.version;
         let structure = message.structs.iter().find(|it| it.name == name).expect("the schema is valid");
         for field in structure.fields.iter().filter(|field| is_present(field, version)) {
             let is_nullable = field.nullable.is_some_and(|it| (it.first..=it.last).contains(&version));
@@ -272,7 +274,9 @@ mod tests {
 
     #[test]
     fn no_api_exceeds_its_estimate() {
-        let (mut violations, mut responded, mut sent) = (Vec::new(), 0, 0);
+        let mut violations = Vec::new();
+        let mut responded = 0;
+        let mut sent = 0;
         for (api, message) in REQUESTS.iter() {
             let fields = message.structs.iter().flat_map(|it| &it.fields);
             let arrays = fields.filter(|field| matches!(field.shape, Shape::Array(_))).count();

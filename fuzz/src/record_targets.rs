@@ -152,7 +152,9 @@ fn batch(random: &mut Random, base_offset: Offset) -> Vec<u8> {
     };
     let mut builder = BatchBuilder::new(options);
     for _ in 0..=random.below(8) {
-        let (key, value, name) = (random.bytes(), random.bytes(), random.string());
+        let key = random.bytes();
+        let value = random.bytes();
+        let name = random.string();
         let headers = [RecordHeader { key: name.as_bytes(), value: Some(&value) }];
         let headers = if random.bool() { &headers[..] } else { &[] };
         let timestamp = Timestamp(random.below(1_000_000) as i64);

@@ -48,7 +48,8 @@ fn metadata_record(input: &[u8]) -> bool {
 /// Reads a segment as a restore, a new replica and a consumer do. The input has the manifest, the indexes and
 /// the batches.
 fn objects(input: &[u8]) -> bool {
-    let (store, mut rest) = (SimulatedStore::new(0), input);
+    let store = SimulatedStore::new(0);
+    let mut rest = input;
     for suffix in ["rsm-manifest", "indexes", "log"] {
         let size = rest.windows(SEPARATOR.len()).position(|it| it == SEPARATOR).unwrap_or(rest.len());
         let key = format!("{}{:020}-{SEGMENT_ID}.{suffix}", partition().dir(""), 0);
@@ -63,14 +64,17 @@ fn objects(input: &[u8]) -> bool {
 fn read_segment(storage: &Arc<RemoteStorage>) -> Result<(), RemoteError> {
     let segment = Arc::new(storage.describe(&partition(), &storage.list(&partition())?.segments[0])?);
     storage.start_after(&segment)?;
-    let (log, end) = (Arc::new(remote_log(&segment)), segment.end_offset);
+    let log = Arc::new(remote_log(&segment));
+    let end = segment.end_offset;
     for offset in (0..4).map(Offset).filter(|offset| log.index_of(*offset).is_some()) {
         let request = ReadRequest { offset, upper_bound: end, max_bytes: 200, min_one_batch: true };
-        let (storage, log) = (Arc::clone(storage), Arc::clone(&log));
+        let storage = Arc::clone(storage);
+        let log = Arc::clone(&log);
         let read = RemoteRead { storage, log, request, local_start: end, locally_aborted: Some(Vec::new()) };
         read.run()?.1.into_iter().for_each(ReadAhead::run);
     }
-    let (storage, offsets) = (Arc::clone(storage), Offset::ZERO..end);
+    let storage = Arc::clone(storage);
+    let offsets = Offset::ZERO..end;
     RemoteSearch { storage, log, offsets, target: Timestamp(2) }.run().map(drop)
 }
 
@@ -86,7 +90,8 @@ fn partition() -> RemotePartition {
 }
 
 fn record_seed(random: &mut Random) -> Vec<u8> {
-    let (start, count) = (random.below(1000) as i64, 1 + random.below(4) as i64);
+    let start = random.below(1000) as i64;
+    let count = 1 + random.below(4) as i64;
     let epoch = |at: i64| EpochEntry { epoch: LeaderEpoch(at as i32), start_offset: Offset(start + at) };
     let segment = RemoteSegment {
         partition: partition(),
@@ -106,12 +111,15 @@ fn record_seed(random: &mut Random) -> Vec<u8> {
 /// Generates the objects as Aiven's plug-in writes them: without the checksum that would reject every
 /// mutation of the indexes.
 fn objects_seed(random: &mut Random) -> Vec<u8> {
-    let (last, mut log, mut offsets, mut times) =
-        (1 + random.below(4) as i64, Vec::new(), Vec::new(), Vec::new());
+    let last = 1 + random.below(4) as i64;
+    let mut log = Vec::new();
+    let mut offsets = Vec::new();
+    let mut times = Vec::new();
     for offset in 0..=last {
         offsets.extend([offset as u32, log.len() as u32].map(u32::to_be_bytes).concat());
         times.extend([&offset.to_be_bytes()[..], &(offset as u32).to_be_bytes()].concat());
-        let (base_offset, leader_epoch) = (Offset(offset), LeaderEpoch(1));
+        let base_offset = Offset(offset);
+        let leader_epoch = LeaderEpoch(1);
         let mut batch =
             BatchBuilder::new(BatchOptions { base_offset, leader_epoch, ..BatchOptions::default() });
         batch.append(Timestamp(offset), None, Some(&random.bytes()), &[]).expect("a small record fits");
@@ -119,7 +127,8 @@ fn objects_seed(random: &mut Random) -> Vec<u8> {
     }
     let no_producers = [&[0, 1][..], &crc32c(&[0; 4]).to_be_bytes(), &[0; 4]].concat();
     let aborted = [&[0, 0][..], &[5, 0, last, last + 1].map(i64::to_be_bytes).concat()].concat();
-    let (mut indexes, mut positions) = (Vec::new(), Vec::new());
+    let mut indexes = Vec::new();
+    let mut positions = Vec::new();
     for (name, file) in [
         ("offset", offsets),
         ("timestamp", times),
@@ -130,7 +139,8 @@ fn objects_seed(random: &mut Random) -> Vec<u8> {
         positions.push(format!(r#""{name}":{{"position":{},"size":{}}}"#, indexes.len(), file.len()));
         indexes.extend(file);
     }
-    let (size, positions) = (log.len(), positions.join(","));
+    let size = log.len();
+    let positions = positions.join(",");
     let manifest = format!(
         r#"{{"version":"1","compression":false,"segmentIndexes":{{{positions}}},
 "chunkIndex":{{"type":"fixed","originalChunkSize":{size},"originalFileSize":{size},

@@ -181,7 +181,8 @@ fn descriptor(random: &mut Random) -> Vec<u8> {
 
 /// Each line of `input` is a request. The state must accept every record that the API writes.
 fn run_api(input: &[u8]) -> bool {
-    let (mut state, text) = (State::default(), String::from_utf8_lossy(&input[..input.len().min(4_096)]));
+    let mut state = State::default();
+    let text = String::from_utf8_lossy(&input[..input.len().min(4_096)]);
     let caller =
         Caller { user: "u".into(), is_allowed: &|_, _, _| true, cluster_id: "c", memory_max: 1 << 20 };
     for line in text.lines() {
@@ -201,7 +202,8 @@ fn run_api(input: &[u8]) -> bool {
 
 fn api_seed(random: &mut Random) -> Vec<u8> {
     let line = |random: &mut Random| {
-        let (subject, schema) = (pick(random, "a|b|:.c:a|:.:a|:.c:"), serde_json::json!(avro(random, 1)));
+        let subject = pick(random, "a|b|:.c:a|:.:a|:.c:");
+        let schema = serde_json::json!(avro(random, 1));
         let more = pick(
             random,
             r#"||,"id":3,"version":2|,"metadata":{"properties":{"a":"b"}}|,"references":[{"name":"A","subject":"a","version":1}]"#,

@@ -135,7 +135,8 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     let mut failed = Vec::new();
     for suite in SUITES.iter().filter(is_selected) {
         println!("\n== {}", suite.name);
-        let (mut report, started) = (run.begin(suite)?, Instant::now());
+        let mut report = run.begin(suite)?;
+        let started = Instant::now();
         if let Err(error) = (suite.run)(&bench, &mut report) {
             report.fail("The suite", &error);
         }

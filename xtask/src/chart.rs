@@ -92,7 +92,8 @@ pub fn draw(results: &str) -> anyhow::Result<String> {
         }
         y += 20;
     }
-    let (height, right) = (y - 16, WIDTH - 20);
+    let height = y - 16;
+    let right = WIDTH - 20;
     // The background keeps the chart legible on a page whose colors differ from the browser's preference.
     Ok(format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" role="img">
@@ -128,14 +129,17 @@ fn draw_row(svg: &mut String, row: &Row, [ottla, kafka]: [Median; 2], y: u32) ->
     for (class, Median { value, spread }, y) in [("ottla", ottla, y + 1), ("kafka", kafka, y + 18)] {
         let spread = if spread.is_finite() { format!(" ±{spread}%") } else { String::new() };
         let length = (value / ottla.value.max(kafka.value) * BAR_LENGTH_MAX).max(1.0);
-        let (label_x, label_y) = (BARS_LEFT + length + 6.0, y + 12);
+        let label_x = BARS_LEFT + length + 6.0;
+        let label_y = y + 12;
         writeln!(
             svg,
             r#"<rect x="{BARS_LEFT}" y="{y}" width="{length:.0}" height="15" rx="2" class="{class}"/>"#
         )?;
         writeln!(svg, r#"<text x="{label_x:.0}" y="{label_y}" class="note">{value} {unit}{spread}</text>"#)?;
     }
-    let ((class, text), right, middle) = (verdict(ottla, kafka, unit), WIDTH - 20, y + 22);
+    let (class, text) = verdict(ottla, kafka, unit);
+    let right = WIDTH - 20;
+    let middle = y + 22;
     Ok(writeln!(svg, r#"<text x="{right}" y="{middle}" text-anchor="end" class="{class}">{text}</text>"#)?)
 }
 

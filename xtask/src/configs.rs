@@ -143,7 +143,8 @@ impl Sources {
     fn is_broker_key_read(&self, key: &str) -> bool {
         let fields = self.broker_fields.get(key).map_or(&[][..], Vec::as_slice);
         let is_field_read = |Field { section, section_type, name: field }: &Field| {
-            let (path, end) = (format!("{section}.{field}"), format!(".{field}"));
+            let path = format!("{section}.{field}");
+            let end = format!(".{field}");
             // A file that receives one section names the section or its type.
             let whole = format!("config.{section}");
             let given = |source: &String| {

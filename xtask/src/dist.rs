@@ -93,7 +93,8 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
 
 /// Writes the contents of the archive into `prefix`.
 fn stage(binary: &Path, prefix: &Path) -> anyhow::Result<()> {
-    let (root, packed) = (crate::root(), prefix.join("bin/ottla"));
+    let root = crate::root();
+    let packed = prefix.join("bin/ottla");
     copy(binary, &packed)?;
     // The release build is stripped already, but `--binary` may name any build.
     output_of(Command::new("strip").arg(&packed))?;

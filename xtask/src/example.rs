@@ -240,7 +240,8 @@ impl Broker {
     /// Starts a broker on a free port, with its log in `output_dir`. Returns its address too.
     fn start(example: &Example, binary: Option<&Path>, output_dir: &Path) -> anyhow::Result<(String, Self)> {
         let binary = broker_binary(binary)?;
-        let (data_dir, log) = (tempfile::tempdir_in(output_dir)?, output_dir.join("broker.log"));
+        let data_dir = tempfile::tempdir_in(output_dir)?;
+        let log = output_dir.join("broker.log");
         let process = Command::new(&binary)
             .args(["serve", "--listen", "127.0.0.1:0", "--data-dir"])
             .arg(data_dir.path())

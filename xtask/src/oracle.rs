@@ -44,7 +44,8 @@ fn compare(
     is_complete: bool,
     options: &Options,
 ) -> anyhow::Result<()> {
-    let (seed, samples) = (options.seed.to_string(), options.samples.to_string());
+    let seed = options.seed.to_string();
+    let samples = options.samples.to_string();
     println!("comparing the tables with Kafka {version}:");
     let tables = dir.join(format!("{version}-tables.txt"));
     kafka.run(&["tables", text(&tables)?])?;

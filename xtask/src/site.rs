@@ -36,7 +36,8 @@ pub struct Options {
 ///
 /// Errors: a tool cannot be installed, a page is missing from the summary, or a link is broken.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let (mdbook, lychee) = (conda::install("mdbook", "0.5.2")?, conda::install("lychee", "0.23.0")?);
+    let mdbook = conda::install("mdbook", "0.5.2")?;
+    let lychee = conda::install("lychee", "0.23.0")?;
     let check_links = |dir: &Path, patterns: &[&str]| {
         let mut command = Command::new(&lychee);
         command.args(["--offline", "--include-fragments", "--no-progress"]).args(patterns).current_dir(dir);
@@ -159,7 +160,8 @@ mod tests {
 
     /// Stages a small checkout in which `docs/guide/README.md` has `text`, and returns the staged files.
     fn staged(text: &str, other_file: &str) -> anyhow::Result<tempfile::TempDir> {
-        let (root, staging) = (tempfile::tempdir()?, tempfile::tempdir()?);
+        let root = tempfile::tempdir()?;
+        let staging = tempfile::tempdir()?;
         let summary = "[A](../README.md)\n- [B](guide/README.md)\n- [C](reference/c.md)\n";
         write(&root.path().join(SUMMARY), summary)?;
         write(&root.path().join("docs/guide/README.md"), text)?;

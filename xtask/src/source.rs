@@ -84,7 +84,9 @@ pub struct Token<'a> {
 
 /// Splits Rust source into tokens. Whitespace is dropped.
 pub fn tokenize(text: &str) -> Vec<Token<'_>> {
-    let (mut tokens, mut rest, mut line) = (Vec::new(), text, 1);
+    let mut tokens = Vec::new();
+    let mut rest = text;
+    let mut line = 1;
     while let Some(first) = rest.chars().next() {
         let (kind, length) = next_token(rest, first);
         let (text, after) = rest.split_at(length);
@@ -168,11 +170,13 @@ pub struct Code<'a> {
 pub fn production_code(files: &[SourceFile]) -> Vec<Code<'_>> {
     let is_test_path =
         |path: &str| path.split('/').any(|part| matches!(part, "tests" | "tests.rs" | "examples"));
-    let (mut code, mut test_modules) = (Vec::new(), Vec::new());
+    let mut code = Vec::new();
+    let mut test_modules = Vec::new();
     for file in files.iter().filter(|file| file.is_rust() && !is_test_path(&file.path)) {
         let mut all = tokenize(&file.text);
         all.retain(|token| token.kind != Kind::Comment);
-        let (mut tokens, mut rest) = (Vec::new(), &all[..]);
+        let mut tokens = Vec::new();
+        let mut rest = &all[..];
         while let Some(first) = rest.first() {
             let is_test = starts_with(rest, &["#", "[", "cfg", "(", "test"])
                 || starts_with(rest, &["#", "[", "cfg", "(", "all", "(", "test"]);
@@ -201,7 +205,8 @@ pub fn module_dir(path: &str) -> &str {
 
 /// Returns the number of tokens of the item, statement or field that starts at `tokens[0]`.
 fn item_length(tokens: &[Token<'_>]) -> usize {
-    let (mut at, mut angle_depth) = (0, 0);
+    let mut at = 0;
+    let mut angle_depth = 0;
     while let Some(token) = tokens.get(at) {
         let next = at + group_length(&tokens[at..]);
         match token.text {

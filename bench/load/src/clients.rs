@@ -27,7 +27,8 @@ const WARM_UP: Duration = Duration::from_secs(1);
 
 /// Runs `idle`: reports the growth of the broker's resident memory per connection that has sent one request.
 pub fn idle(arguments: &Arguments) -> Outcome {
-    let (count, pid): (usize, u32) = (arguments.number("connections")?, arguments.number("pid")?);
+    let count: usize = arguments.number("connections")?;
+    let pid: u32 = arguments.number("pid")?;
     let before = resident_kib(pid)?;
     let _open = connect(arguments, count)?;
     let kb = (resident_kib(pid)? - before) * 1.024 / count as f64;
@@ -38,9 +39,12 @@ pub fn idle(arguments: &Arguments) -> Outcome {
 /// flight, and as many consumers. Another `--parked` consumers wait on the next partition, which gets no more
 /// records.
 pub fn run(arguments: &Arguments) -> Outcome {
-    let (topic, pid) = (arguments.text("topic")?, arguments.number("pid")?);
-    let (partitions, each): (usize, usize) = (arguments.number("partitions")?, arguments.number("each")?);
-    let (producers, parked): (_, usize) = (partitions * each, arguments.number_or("parked", 0)?);
+    let topic = arguments.text("topic")?;
+    let pid = arguments.number("pid")?;
+    let partitions: usize = arguments.number("partitions")?;
+    let each: usize = arguments.number("each")?;
+    let producers = partitions * each;
+    let parked: usize = arguments.number_or("parked", 0)?;
     let batch = wire::batch(1, 100);
     let poll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
     let mut connections = Vec::new();
@@ -57,7 +61,8 @@ pub fn run(arguments: &Arguments) -> Outcome {
     }
     let mut clients = Clients { topic, poll, connections, producers };
     clients.warm_up()?;
-    let (started, cpu_before) = (Instant::now(), [pid, std::process::id()].map(cpu_seconds));
+    let started = Instant::now();
+    let cpu_before = [pid, std::process::id()].map(cpu_seconds);
     let counts = clients.run_for(Duration::from_secs_f64(arguments.number("seconds")?))?;
     let seconds = started.elapsed().as_secs_f64();
     let requests = counts.responses.max(1) as f64;
@@ -87,7 +92,8 @@ struct Counts {
 impl Clients<'_> {
     /// Runs until the first requests of all connections, which were sent at once, are long complete.
     fn warm_up(&mut self) -> Result<(), Box<dyn Error>> {
-        let (mut responses, mut last_response) = (0, Instant::now());
+        let mut responses = 0;
+        let mut last_response = Instant::now();
         while responses < 2 * self.connections.len() as u64 {
             let counts = self.run_for(WARM_UP)?;
             responses += counts.responses;
@@ -102,7 +108,8 @@ impl Clients<'_> {
 
     /// Sends the next request on each connection that receives a response.
     fn run_for(&mut self, duration: Duration) -> Result<Counts, Box<dyn Error>> {
-        let (started, mut counts) = (Instant::now(), Counts::default());
+        let started = Instant::now();
+        let mut counts = Counts::default();
         let mut events: Vec<epoll::Event> = Vec::with_capacity(512);
         while started.elapsed() < duration {
             events.clear();
@@ -115,7 +122,8 @@ impl Clients<'_> {
     }
 
     fn receive(&mut self, index: usize, counts: &mut Counts) -> Result<(), Box<dyn Error>> {
-        let (is_producer, connection) = (index < self.producers, &mut self.connections[index]);
+        let is_producer = index < self.producers;
+        let connection = &mut self.connections[index];
         let mut error = Some(0);
         connection.read(|next_offset, response, _| {
             counts.responses += 1;
@@ -134,7 +142,8 @@ impl Clients<'_> {
         }
         if connection.in_flight_count() == 0 {
             if !is_producer {
-                let (partition, offset) = (connection.partition, connection.next_offset);
+                let partition = connection.partition;
+                let offset = connection.next_offset;
                 connection.request = wire::long_poll(self.topic, partition, offset, FETCH_BYTES_MAX, WAIT_MS);
             }
             // A request always fits into the empty send buffer.

@@ -17,7 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Runs `consume` on partition 0, from offset 0 to `--end` (exclusive). With `--seconds`, it starts over at
 /// the end until that time has passed.
 pub fn run(arguments: &Arguments) -> Outcome {
-    let (end, seconds): (i64, f64) = (arguments.number("end")?, arguments.number_or("seconds", 0.0)?);
+    let end: i64 = arguments.number("end")?;
+    let seconds: f64 = arguments.number_or("seconds", 0.0)?;
     let stream = TcpStream::connect(arguments.text("broker")?)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
@@ -32,8 +33,10 @@ pub fn run(arguments: &Arguments) -> Outcome {
         std::thread::sleep(Duration::from_millis(20));
     }
 
-    let (mut report, started) = (Report::start(&arguments.list("pid")?), Instant::now());
-    let (mut offset, mut received_at) = (0, started);
+    let mut report = Report::start(&arguments.list("pid")?);
+    let started = Instant::now();
+    let mut offset = 0;
+    let mut received_at = started;
     while if seconds > 0.0 { started.elapsed().as_secs_f64() < seconds } else { offset < end } {
         if offset >= end {
             offset = 0;

@@ -16,15 +16,18 @@ const LATEST: i64 = -1;
 
 /// Runs `copied`. The rate counts from the first progress, so it does not include the start of the copying.
 pub fn run(arguments: &Arguments) -> Outcome {
-    let (topic, partitions) = (arguments.text("topic")?, arguments.number::<i32>("partitions")?);
+    let topic = arguments.text("topic")?;
+    let partitions = arguments.number::<i32>("partitions")?;
     let mut source = TcpStream::connect(arguments.brokers()?[0])?;
     let mut copy = TcpStream::connect(arguments.text("copy")?)?;
     let end = |stream: &mut TcpStream| -> std::io::Result<Option<i64>> {
         let ends = (0..partitions).map(|index| call(stream, &wire::list_offset(topic, index, LATEST)));
         ends.map(|response| Ok(wire::listed_offset(&response?))).sum()
     };
-    let (wanted, started) = (end(&mut source)?.ok_or("the source lacks the topic")?, Instant::now());
-    let (before, mut first) = (end(&mut copy)?, None);
+    let wanted = end(&mut source)?.ok_or("the source lacks the topic")?;
+    let started = Instant::now();
+    let before = end(&mut copy)?;
+    let mut first = None;
     while started.elapsed() < TIMEOUT {
         if let Some(now) = end(&mut copy)?.filter(|now| Some(*now) != before || *now >= wanted) {
             let (offset, at) = *first.get_or_insert((now, Instant::now()));

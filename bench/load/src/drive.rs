@@ -242,7 +242,9 @@ impl Run {
     }
 
     fn receive(&mut self, connection: &mut Connection, report: &mut Report) -> std::io::Result<()> {
-        let (mode, mut responses, mut at_end) = (self.mode, 0, false);
+        let mode = self.mode;
+        let mut responses = 0;
+        let mut at_end = false;
         let bytes = connection.read(|next_offset, response, due| {
             responses += 1;
             report.record_latency(due.elapsed());
@@ -254,7 +256,8 @@ impl Run {
                     report.records += fetched.records;
                     at_end = fetched.error != 0 || *next_offset >= fetched.high_watermark;
                     if at_end && fetched.error == 0 && self.duration.is_some() {
-                        (*next_offset, at_end) = (0, false);
+                        *next_offset = 0;
+                        at_end = false;
                     }
                     fetched.error
                 }),

@@ -100,7 +100,9 @@ fn serve(streams: &mut [Served], file: &File, shape: Shape) -> io::Result<()> {
     watch(&poll, streams.iter().enumerate().map(|(index, served)| (index, &served.stream)))?;
     let mut buffer = vec![0; READ_BYTES];
     let mut events: Vec<epoll::Event> = Vec::with_capacity(256);
-    let (mut completed, mut written, mut checksum) = (0, 0, 0);
+    let mut completed = 0;
+    let mut written = 0;
+    let mut checksum = 0;
     let file_size = file.metadata()?.len();
     while completed < shape.count || streams.iter().any(|served| served.pending_bytes > 0) {
         events.clear();

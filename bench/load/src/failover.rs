@@ -58,7 +58,9 @@ impl Run<'_> {
     /// Produces until the partition has recovered. Returns the longest gap that ended after the failure.
     fn longest_gap(&self, partition: i32) -> io::Result<Duration> {
         let request = wire::produce(self.topic, partition..partition + 1, &wire::batch(1, 100), -1);
-        let (mut leader, mut acknowledged_at, mut longest) = (None, Instant::now(), Duration::ZERO);
+        let mut leader = None;
+        let mut acknowledged_at = Instant::now();
+        let mut longest = Duration::ZERO;
         let mut recovered_at: Option<Instant> = None;
         while recovered_at.is_none_or(|at| acknowledged_at < at + STEADY_TIME) {
             // The signal needs a moment to reach all threads of the node.
@@ -89,7 +91,8 @@ impl Run<'_> {
 
 /// Returns the index of the node that is the active controller.
 fn active_controller(broker: &str) -> io::Result<usize> {
-    let (mut stream, started) = (TcpStream::connect(broker)?, Instant::now());
+    let mut stream = TcpStream::connect(broker)?;
+    let started = Instant::now();
     while started.elapsed() < TIMEOUT {
         if let Some(id @ 1..) = wire::quorum_leader(&call(&mut stream, &wire::describe_quorum())?) {
             return Ok(id as usize - 1);

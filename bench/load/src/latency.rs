@@ -36,13 +36,17 @@ impl Schedule {
 
 /// Runs `latency` on partition 0. It also reports `produce_p99_ms`, from the due time to the acknowledgment.
 pub fn run(arguments: &Arguments) -> Outcome {
-    let (topic, broker) = (arguments.text("topic")?.to_owned(), arguments.brokers()?[0]);
-    let (rate, size, acks) =
-        (arguments.number("rate")?, arguments.number("size")?, arguments.number("acks")?);
+    let topic = arguments.text("topic")?.to_owned();
+    let broker = arguments.brokers()?[0];
+    let rate = arguments.number("rate")?;
+    let size = arguments.number("size")?;
+    let acks = arguments.number("acks")?;
     let records_in = |name| arguments.number::<f64>(name).map(|seconds| (seconds * rate) as usize);
-    let (lead_in, measured) = (records_in("lead-in")?, records_in("seconds")?);
+    let lead_in = records_in("lead-in")?;
+    let measured = records_in("seconds")?;
     let copy = arguments.text("copy").unwrap_or(broker);
-    let (mut producer, mut consumer) = (TcpStream::connect(broker)?, TcpStream::connect(copy)?);
+    let mut producer = TcpStream::connect(broker)?;
+    let mut consumer = TcpStream::connect(copy)?;
     producer.set_nodelay(true)?;
     consumer.set_nodelay(true)?;
     // After a write with acks=all, the high watermark is the offset of the next record.
@@ -54,11 +58,12 @@ pub fn run(arguments: &Arguments) -> Outcome {
     let schedule = Schedule { started: Instant::now(), rate, count: lead_in + measured, lead_in };
     let own_topic = topic.clone();
     let mut sender = Some(thread::spawn(move || send_all(&mut producer, &own_topic, schedule, size, acks)));
-    let (mut received, mut produce_p99_ms) = (0, 0.0);
+    let mut received = 0;
+    let mut produce_p99_ms = 0.0;
     while received < schedule.count {
         let next_offset = fetch(&mut consumer, &topic, first_offset + received as i64)?.next_offset;
-        let (now, end) =
-            (Instant::now(), next_offset.map_or(received, |next| (next - first_offset) as usize));
+        let now = Instant::now();
+        let end = next_offset.map_or(received, |next| (next - first_offset) as usize);
         (received.max(lead_in)..end).for_each(|index| report.record_latency(now - schedule.due(index)));
         received = end;
         if let Some(sender) = sender.take_if(|sender| sender.is_finished() || received >= schedule.count) {
@@ -80,14 +85,16 @@ fn send_all(
     size: usize,
     acks: i16,
 ) -> io::Result<f64> {
-    let (mut sent, mut report) = (0, Report::start(&[]));
+    let mut sent = 0;
+    let mut report = Report::start(&[]);
     while sent < schedule.count {
         thread::sleep(schedule.due(sent).saturating_duration_since(Instant::now()));
         let now = Instant::now();
         let due = (sent..schedule.count).take_while(|&index| schedule.due(index) <= now).count();
         let count = due.min(BYTES_MAX / size).max(1);
         produce(stream, topic, &wire::batch(count, size), acks)?;
-        let (now, measured) = (Instant::now(), sent.max(schedule.lead_in)..sent + count);
+        let now = Instant::now();
+        let measured = sent.max(schedule.lead_in)..sent + count;
         measured.for_each(|index| report.record_latency(now - schedule.due(index)));
         sent += count;
     }

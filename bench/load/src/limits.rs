@@ -49,8 +49,10 @@ impl Cost {
 
     /// Formats a JSON line for `requests` requests that moved `bytes` bytes in both directions together.
     pub fn of_requests(&self, requests: u64, bytes: u64) -> String {
-        let (seconds, cpu) = (self.started.elapsed().as_secs_f64(), thread_cpu_seconds() - self.cpu_before);
-        let (millions, gb) = (requests as f64 / 1e6, bytes as f64 / 1e9);
+        let seconds = self.started.elapsed().as_secs_f64();
+        let cpu = thread_cpu_seconds() - self.cpu_before;
+        let millions = requests as f64 / 1e6;
+        let gb = bytes as f64 / 1e9;
         format!(
             "{{\"requests_per_s\":{:.0},\"cpu_s_per_million\":{:.3},\"mb_per_s\":{:.0},\"cpu_s_per_gb\":{:.4}}}",
             requests as f64 / seconds,
@@ -68,7 +70,8 @@ impl Cost {
 /// write through the page cache or directly. All overwrite allocated blocks, so that no sync writes metadata.
 /// `sync_ms` is the time for writing and syncing all requests at once.
 pub fn syncs(arguments: &Arguments) -> Outcome {
-    let (in_flight, size): (usize, usize) = (arguments.number("in-flight")?, arguments.number("size")?);
+    let in_flight: usize = arguments.number("in-flight")?;
+    let size: usize = arguments.number("size")?;
     let duration = Duration::from_secs_f64(arguments.number("seconds")?) / (2 * WRITER_COUNTS.len() as u32);
     let file_size = FILE_SIZE.max((in_flight * size).next_multiple_of(BLOCK_SIZE));
     let buffer = vec![b'x'; file_size + BLOCK_SIZE];
@@ -83,7 +86,8 @@ pub fn syncs(arguments: &Arguments) -> Outcome {
             .try_for_each(|at| file.write_all_at(&bytes[..BLOCK_SIZE], at as u64))?;
         file.sync_all()?;
     }
-    let (mut best, mut best_of_one) = (0.0_f64, 0.0_f64);
+    let mut best = 0.0_f64;
+    let mut best_of_one = 0.0_f64;
     for flags in [OFlags::empty(), OFlags::DIRECT] {
         let open = |path| OpenOptions::new().write(true).custom_flags(flags.bits() as i32).open(path);
         let files = match paths.iter().map(open).collect::<io::Result<Vec<_>>>() {
@@ -109,13 +113,15 @@ pub fn syncs(arguments: &Arguments) -> Outcome {
         }
     }
     paths.iter().try_for_each(fs::remove_file)?;
-    let (mb_per_s, sync_ms) = (best * size as f64 / 1e6, 1000.0 / best_of_one);
+    let mb_per_s = best * size as f64 / 1e6;
+    let sync_ms = 1000.0 / best_of_one;
     Ok(format!("{{\"requests_per_s\":{best:.0},\"mb_per_s\":{mb_per_s:.2},\"sync_ms\":{sync_ms:.3}}}"))
 }
 
 /// Writes and syncs `piece` at successive positions of a file, for `duration`. Returns the syncs per second.
 fn overwrite(file: &File, file_size: usize, piece: &[u8], duration: Duration) -> io::Result<f64> {
-    let (started, mut count) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut count = 0;
     while count == 0 || started.elapsed() < duration {
         file.write_all_at(piece, (count % (file_size / piece.len()) * piece.len()) as u64)?;
         file.sync_data()?;

@@ -25,8 +25,10 @@ pub fn run(arguments: &Arguments) -> Outcome {
         streams.push(stream);
     }
     let mut operation = Operation::new(arguments, &mut streams[0])?;
-    let (count, pid): (usize, u32) = (arguments.number("requests")?, arguments.number("pid")?);
-    let (partitions, connections): (usize, _) = (arguments.number_or("partitions", 1)?, streams.len());
+    let count: usize = arguments.number("requests")?;
+    let pid: u32 = arguments.number("pid")?;
+    let partitions: usize = arguments.number_or("partitions", 1)?;
+    let connections = streams.len();
     let mut latencies = Vec::with_capacity(count);
     let before = thread_cpu_ns(pid);
     for number in 0..count {
@@ -106,7 +108,8 @@ impl<'a> Operation<'a> {
     }
 
     fn request(&mut self, number: i64, partitions: Vec<i32>) -> Vec<u8> {
-        let (topic, offset) = (self.topic, self.offset(number));
+        let topic = self.topic;
+        let offset = self.offset(number);
         match &mut self.kind {
             Kind::Produce { batch, step } => {
                 if *step > 0 {

@@ -17,14 +17,16 @@ const VALUE_SIZE: usize = 100;
 /// record at offset `n` has the timestamp `--first-timestamp` + `n`.
 pub fn fill(arguments: &Arguments) -> Outcome {
     let dir = Path::new(arguments.text("dir")?);
-    let (count, first_timestamp): (i64, i64) =
-        (arguments.number("segments")?, arguments.number("first-timestamp")?);
+    let count: i64 = arguments.number("segments")?;
+    let first_timestamp: i64 = arguments.number("first-timestamp")?;
     let path = |offset: i64, suffix: &str| dir.join(format!("{offset:020}.{suffix}"));
     let mut batch = wire::batch(1, VALUE_SIZE);
     // The leader epoch, which a producer leaves at -1.
     batch[12..16].fill(0);
     for base_offset in (0..count).map(|index| index * BATCHES_PER_SEGMENT) {
-        let (mut log, mut offsets, mut times) = (Vec::new(), Vec::new(), Vec::new());
+        let mut log = Vec::new();
+        let mut offsets = Vec::new();
+        let mut times = Vec::new();
         for relative in 0..BATCHES_PER_SEGMENT {
             let offset = base_offset + relative;
             // Index all batches but the first, as a broker does if they exceed `index.interval.bytes`.

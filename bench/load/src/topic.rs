@@ -16,7 +16,8 @@ const PARTITIONS_MAX: i32 = 500;
 /// Reports the seconds until the response, until all partitions have leaders, and until all accepted a
 /// record.
 pub fn create(arguments: &Arguments) -> Outcome {
-    let (topic, partitions) = (arguments.text("topic")?, arguments.number("partitions")?);
+    let topic = arguments.text("topic")?;
+    let partitions = arguments.number("partitions")?;
     let started = Instant::now();
     let brokers = arguments.brokers()?;
     let mut stream = TcpStream::connect(brokers[0])?;
@@ -42,7 +43,8 @@ pub fn create(arguments: &Arguments) -> Outcome {
 
 /// Waits until every partition accepts a record. The broker may still be starting.
 pub fn writable(arguments: &Arguments) -> Outcome {
-    let (topic, partitions) = (arguments.text("topic")?, arguments.number("partitions")?);
+    let topic = arguments.text("topic")?;
+    let partitions = arguments.number("partitions")?;
     let started = Instant::now();
     loop {
         match produce_to_all(&arguments.brokers()?, topic, partitions, started) {
@@ -57,7 +59,8 @@ pub fn writable(arguments: &Arguments) -> Outcome {
 /// Makes `--node` the only replica of partition 0. Reports the milliseconds until that node returns the high
 /// watermark, which only a leader does, and the high watermark.
 pub fn reassign(arguments: &Arguments) -> Outcome {
-    let (topic, node): (_, i32) = (arguments.text("topic")?, arguments.number("node")?);
+    let topic = arguments.text("topic")?;
+    let node: i32 = arguments.number("node")?;
     let brokers = arguments.brokers()?;
     let mut stream = TcpStream::connect(brokers.get((node - 1) as usize).ok_or("no such node")?)?;
     let started = Instant::now();

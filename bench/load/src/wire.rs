@@ -199,7 +199,8 @@ fn decode_fetched(response: &[u8], added: [usize; 3]) -> Option<Fetched> {
     reader.skip(aborted * 16 + added[2])?;
     let size = reader.i32()?.max(0) as usize;
     let mut rest = reader.0.get(..size)?;
-    let (mut next_offset, mut records) = (None, 0);
+    let mut next_offset = None;
+    let mut records = 0;
     while rest.len() >= 61 {
         let mut header = Reader(rest);
         let base_offset = header.i64()?;
@@ -261,7 +262,8 @@ pub fn leaders(response: &[u8]) -> Option<BTreeMap<i32, i32>> {
     let mut found = BTreeMap::new();
     for _ in 0..reader.i32()? {
         reader.skip(2)?;
-        let (partition, leader) = (reader.i32()?, reader.i32()?);
+        let partition = reader.i32()?;
+        let leader = reader.i32()?;
         found.extend((leader >= 0).then_some((partition, leader)));
         for _ in 0..2 {
             let nodes = reader.i32()?.max(0) as usize;

@@ -64,7 +64,8 @@ fn write(seed: u64, samples: usize, path: &Path) -> anyhow::Result<()> {
     let mut file =
         BufWriter::new(File::create(path).with_context(|| format!("creating {}", path.display()))?);
     let mut random = Random::new(seed);
-    let (mut versions, mut count) = (0, 0);
+    let mut versions = 0;
+    let mut count = 0;
     for entry in kafka_messages() {
         for version in entry.versions.clone() {
             versions += 1;
@@ -94,7 +95,8 @@ fn check(path: &Path, complete: bool) -> anyhow::Result<()> {
     let entries: BTreeMap<&str, &Entry> = CATALOG.iter().map(|entry| (entry.name, entry)).collect();
     let mut reader = Reader::new(&file);
     let mut seen = BTreeSet::new();
-    let (mut agreed, mut differed) = (0u64, 0u64);
+    let mut agreed = 0u64;
+    let mut differed = 0u64;
     while reader.remaining() > 0 {
         let (name, version, bytes) = next_record(&mut reader)?;
         let Some(entry) = entries.get(name.as_str()) else { bail!("unknown message {name}") };

@@ -49,7 +49,8 @@ impl SeaweedFs {
             "`cargo xtask test` must not need an S3 server: start the name of this test with `s3_`"
         );
         let mut command = Command::new(install::executable()?);
-        let (dir, port) = (TempDir::new()?, free_ports());
+        let dir = TempDir::new()?;
+        let port = free_ports();
         command.args(["server", "-dir=.", "-ip=127.0.0.1", "-s3", "-s3.port.iceberg=0"]);
         command.args(["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock"]);
         // Volumes grow on demand. By default, their number depends on the free space.
@@ -101,7 +102,8 @@ impl SeaweedFs {
         /// Go's `fs.ModeDir`.
         const DIRECTORY: u64 = 1 << 31;
         let root = format!("/buckets/{BUCKET}/");
-        let (mut dirs, mut keys) = (vec![root.clone()], BTreeSet::new());
+        let mut dirs = vec![root.clone()];
+        let mut keys = BTreeSet::new();
         while let Some(dir) = dirs.pop() {
             let escape = |byte| if byte == b'/' { "/".to_owned() } else { format!("%{byte:02X}") };
             let escaped: String = dir.bytes().map(escape).collect();

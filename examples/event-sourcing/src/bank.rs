@@ -164,7 +164,8 @@ impl Bank {
         is_confirmed: bool,
     ) -> anyhow::Result<Option<Outcome>> {
         let known: Vec<_> = changes.iter().map(|(name, _)| self.account(name)).collect();
-        let (mut transaction, mut written) = (self.producer.begin().await?, Vec::new());
+        let mut transaction = self.producer.begin().await?;
+        let mut written = Vec::new();
         for (&(name, change), (account, since)) in changes.iter().zip(known) {
             let event = account.next_event(change);
             let record =

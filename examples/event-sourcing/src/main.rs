@@ -61,10 +61,9 @@ async fn run(options: &Options) -> anyhow::Result<()> {
     println!("Created {} and {}", topics.events, topics.snapshots);
 
     let orders = generate_orders();
-    let (mut banks, ledger) = (
-        [Bank::open(&client, &topics, "east").await?, Bank::open(&client, &topics, "west").await?],
-        Ledger::of(&orders),
-    );
+    let mut banks =
+        [Bank::open(&client, &topics, "east").await?, Bank::open(&client, &topics, "west").await?];
+    let ledger = Ledger::of(&orders);
     let outcomes = run_banks(&client, &topics, &mut banks, &orders).await?;
     verify(&client, &topics, &ledger, &outcomes, banks.iter().map(|bank| bank.discarded_count).sum()).await?;
     race(banks, ledger.balances["alice"]).await?;
@@ -108,7 +107,8 @@ async fn run_banks(
         }
         if outcomes.len() == RESTART_AFTER {
             let old = std::mem::replace(bank, Bank::open(client, topics, "east").await?);
-            (bank.conflict_count, bank.discarded_count) = (old.conflict_count, old.discarded_count);
+            bank.conflict_count = old.conflict_count;
+            bank.discarded_count = old.discarded_count;
             old.close().await;
             println!("{}; restarted a bank", summarize(&outcomes));
         }

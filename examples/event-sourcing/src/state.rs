@@ -106,12 +106,14 @@ pub async fn read_to_end(
         );
         ends.push((partition, end.offset));
     }
-    let (mut count, mut last_progress) = (0, Instant::now());
+    let mut count = 0;
+    let mut last_progress = Instant::now();
     while ends.iter().any(|(partition, end)| consumer.position(partition) < *end) {
         ensure!(last_progress.elapsed() < READ_TIMEOUT, "timed out reading {topic} after {count} records");
         for record in consumer.poll(Duration::from_millis(50)).await? {
             handle(&record).with_context(|| format!("{topic}-{} at {}", record.partition, record.offset))?;
-            (count, last_progress) = (count + 1, Instant::now());
+            count = count + 1;
+            last_progress = Instant::now();
         }
     }
     positions.extend(ends.iter().filter_map(|(it, _)| Some((it.partition, consumer.position(it)?))));

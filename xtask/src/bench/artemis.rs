@@ -27,7 +27,8 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         "Java producers send 1 KiB messages, and wait for each acknowledgment. Here a cell is Ottla / the broker\n\
          that the row names. Ottla and ActiveMQ Artemis 2.40 sync by default. The *limit* is that of the disk.",
     );
-    let (mut brokers, mut contestants) = (Vec::new(), Vec::new());
+    let mut brokers = Vec::new();
+    let mut contestants = Vec::new();
     let mut add = |name: &str, client: &[&str], jvm_pid: Option<u32>| {
         let client = Java::start(bench, client)?;
         let jvm_pids = jvm_pid.into_iter().chain([client.process.id()]).collect();

@@ -70,7 +70,8 @@ impl Bench<'_> {
             (1..).zip(&ports).map(|(id, port)| format!("{id}@127.0.0.1:{}", port + 1)).collect();
         let mut nodes = Vec::new();
         for (id, port) in (1..).zip(ports) {
-            let (dir, address) = (self.dir.join(format!("node-{port}")), format!("127.0.0.1:{port}"));
+            let dir = self.dir.join(format!("node-{port}"));
+            let address = format!("127.0.0.1:{port}");
             let mut all = vec![
                 "process.roles=broker,controller".to_owned(),
                 format!("node.id={id}"),
@@ -140,7 +141,8 @@ pub struct Broker {
 pub fn start_all(nodes: &mut [Broker]) -> anyhow::Result<()> {
     let stopped = nodes.iter_mut().filter(|node| node.process.is_none());
     let commands: anyhow::Result<Vec<_>> = stopped.map(|node| Ok((node.prepare()?, node))).collect();
-    let (commands, started) = (commands?, Instant::now());
+    let commands = commands?;
+    let started = Instant::now();
     for (mut command, node) in commands {
         node.process = Some(command.spawn().with_context(|| format!("cannot run {command:?}"))?);
     }

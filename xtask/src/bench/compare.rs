@@ -41,7 +41,8 @@ impl<T> Contestant<T> {
     /// of each JVM was busy.
     pub fn watch_jit(&self, load: impl FnOnce() -> anyhow::Result<Figures>) -> anyhow::Result<Figures> {
         let total = || self.jvm_pids.iter().map(|&pid| jit_cpu_seconds(pid)).sum::<anyhow::Result<f64>>();
-        let (before, started) = (total()?, Instant::now());
+        let before = total()?;
+        let started = Instant::now();
         let figures = load()?;
         let share = (total()? - before) / started.elapsed().as_secs_f64() / self.jvm_pids.len().max(1) as f64;
         Ok(figures.with("jit_share", share))

@@ -78,7 +78,8 @@ fn round(bench: &Bench<'_>, clients: &Clients) -> anyhow::Result<Figures> {
     let target = broker::target(slice::from_ref(&broker)) + " --topic clients";
     let partitions = clients.active / 2 / CLIENTS_PER_PARTITION;
     bench.load(&format!("create {target} --partitions {}", partitions + 1))?;
-    let (parked, seconds) = (clients.parked, bench.scaled_seconds(SECONDS));
+    let parked = clients.parked;
+    let seconds = bench.scaled_seconds(SECONDS);
     bench.load(&format!(
         "clients {target} --partitions {partitions} --each {CLIENTS_PER_PARTITION} --parked {parked} --seconds {seconds}"
     ))

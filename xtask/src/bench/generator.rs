@@ -17,7 +17,8 @@ impl Bench<'_> {
     /// Errors: the generator failed, for example because a response had an error.
     pub fn load(&self, arguments: &str) -> anyhow::Result<Figures> {
         let output = self.load_command(arguments).output()?;
-        let (printed, errors) = (String::from_utf8(output.stdout)?, String::from_utf8_lossy(&output.stderr));
+        let printed = String::from_utf8(output.stdout)?;
+        let errors = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "ottla-load {arguments}: {printed}{errors}");
         Figures::parse(&printed)
     }
@@ -35,7 +36,8 @@ impl Bench<'_> {
 /// Checkouts can share the cache, and Cargo's timestamps do not distinguish their sources. The binary is
 /// therefore named by a hash of its sources.
 pub fn build() -> anyhow::Result<PathBuf> {
-    let (dir, target) = (crate::root().join("bench/load"), path::absolute(crate::cache_dir().join("load"))?);
+    let dir = crate::root().join("bench/load");
+    let target = path::absolute(crate::cache_dir().join("load"))?;
     let mut sources = vec![dir.join("Cargo.toml"), dir.join("Cargo.lock")];
     for entry in fs::read_dir(dir.join("src"))? {
         sources.push(entry?.path());

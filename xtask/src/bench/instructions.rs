@@ -30,7 +30,10 @@ pub struct Options {
 /// Errors: a count has risen by [`RISE_MAX`] or is not recorded, or a measurement failed.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let (suites, only, name, resume, publish) = Default::default();
-    let (kinds, repetitions, scale, port) = (vec![Kind::Ottla], REPETITIONS, 1.0, 24_200);
+    let kinds = vec![Kind::Ottla];
+    let repetitions = REPETITIONS;
+    let scale = 1.0;
+    let port = 24_200;
     let bench_options =
         super::Options { suites, kinds, repetitions, scale, only, name, resume, publish, port };
     let bench = Bench::new(&bench_options)?;

@@ -62,10 +62,13 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         bench.case(report, case, |report| {
             let testbed = Testbed::start(bench, delay_ms)?;
             let size = if delay_ms == 0 { 600_000_000 } else { 150_000_000 };
-            let (rates, lags) = (testbed.throughput(report, case, size)?, testbed.lag(report, case)?);
+            let rates = testbed.throughput(report, case, size)?;
+            let lags = testbed.lag(report, case)?;
             let pair = |medians: &Medians, name| [OTTLA, MIRROR_MAKER].map(|it| medians.median(it, name));
-            let (rate, cpu) = (pair(&rates, "mb_per_s"), pair(&rates, "cpu_s_per_gb"));
-            let (p50, p99) = (pair(&lags, "p50_ms"), pair(&lags, "p99_ms"));
+            let rate = pair(&rates, "mb_per_s");
+            let cpu = pair(&rates, "cpu_s_per_gb");
+            let p50 = pair(&lags, "p50_ms");
+            let p99 = pair(&lags, "p99_ms");
             let mut cells = vec![Cell::rates(rate[0], rate[1])];
             cells.extend([cpu, p50, p99].map(|[own, other]| Cell::costs(own, other)));
             cells.push(Goal::AtMost(delay_ms as f64 + 50.0).check(p99[0].value));
@@ -104,7 +107,8 @@ impl<'a> Testbed<'a> {
         let address = proxy.as_ref().map_or(source.address.clone(), |proxy| proxy.address.to_string());
         source.configs.push(format!("advertised.listeners=PLAINTEXT://{address}"));
         source.start()?;
-        let (partition_count, mut contestants) = (if delay_ms == 0 { 6 } else { 1 }, Vec::new());
+        let partition_count = if delay_ms == 0 { 6 } else { 1 };
+        let mut contestants = Vec::new();
         for name in [OTTLA, MIRROR_MAKER] {
             let topics = [("backlog", partition_count), ("live", 1)].map(|(topic, count)| {
                 format!("--broker {} --topic {name}-{topic} --partitions {count}", source.address)
@@ -125,9 +129,12 @@ impl<'a> Testbed<'a> {
 
     /// Measures the copying of a backlog of `size` bytes.
     fn throughput(&self, report: &Report, case: &str, size: u64) -> anyhow::Result<Medians> {
-        let (bench, requests) = (self.bench, self.bench.scaled(size / RECORD_SIZE / BATCH_RECORDS));
+        let bench = self.bench;
+        let requests = self.bench.scaled(size / RECORD_SIZE / BATCH_RECORDS);
         compare::measure(bench, report, case, &self.contestants, |contestant, _| {
-            let (target, name, count) = (&contestant.subject, &contestant.name, self.partition_count);
+            let target = &contestant.subject;
+            let name = &contestant.name;
+            let count = self.partition_count;
             let topic =
                 format!("--broker {} --topic {name}-backlog --partitions {count}", self.source.address);
             machine::quiesce(2 * size);
@@ -148,9 +155,12 @@ impl<'a> Testbed<'a> {
     }
 
     fn lag(&self, report: &Report, case: &str) -> anyhow::Result<Medians> {
-        let (bench, source, seconds) = (self.bench, &self.source.address, self.bench.scaled_seconds(4.0));
+        let bench = self.bench;
+        let source = &self.source.address;
+        let seconds = self.bench.scaled_seconds(4.0);
         compare::measure(bench, report, case, &self.contestants, |contestant, _| {
-            let (name, copy) = (&contestant.name, &contestant.subject.node.address);
+            let name = &contestant.name;
+            let copy = &contestant.subject.node.address;
             machine::quiesce(0);
             contestant.watch_jit(|| {
                 bench.load(&format!(
@@ -174,7 +184,8 @@ impl Target {
     }
 
     fn with_mirror_maker(bench: &Bench<'_>, source: &str, task_count: u64) -> anyhow::Result<Self> {
-        let (node, path) = (bench.broker(Kind::Ottla, &CONFIGS)?, bench.dir.join("mirror-maker.properties"));
+        let node = bench.broker(Kind::Ottla, &CONFIGS)?;
+        let path = bench.dir.join("mirror-maker.properties");
         let topics = ["", "checkpoints.topic.", "heartbeats.topic.", "offset-syncs.topic."];
         let topics = topics.into_iter().chain(["offset.storage.", "status.storage.", "config.storage."]);
         let factors: String = topics.map(|prefix| format!("{prefix}replication.factor=1\n")).collect();
@@ -186,10 +197,8 @@ impl Target {
             node.address
         );
         fs::write(&path, properties)?;
-        let (log, mut command) = (
-            File::create(path.with_extension("log"))?,
-            Command::new(crate::root().join("bench/mirror-maker")),
-        );
+        let log = File::create(path.with_extension("log"))?;
+        let mut command = Command::new(crate::root().join("bench/mirror-maker"));
         command.arg(path).env("OTTLA_CACHE", std::path::absolute(crate::cache_dir())?);
         Ok(Self { node, mirror_maker: Some(command.stdout(log.try_clone()?).stderr(log).spawn()?) })
     }
@@ -232,7 +241,8 @@ impl Drop for Target {
 
 /// Returns the median duration of `ottla mirror promote` for partitions that each have a record.
 fn promotion_seconds(bench: &Bench<'_>) -> anyhow::Result<f64> {
-    let (mut source, mut rounds) = (bench.broker(Kind::Ottla, &CONFIGS)?, Vec::new());
+    let mut source = bench.broker(Kind::Ottla, &CONFIGS)?;
+    let mut rounds = Vec::new();
     source.has_many_files = true;
     let count = bench.scaled(1_000);
     bench.load(&format!("create --broker {} --topic {OTTLA}-wide --partitions {count}", source.address))?;

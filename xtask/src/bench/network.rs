@@ -67,9 +67,11 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
 
 /// Makes the nodes advertise proxies for both of their listeners. The load generator ignores that address.
 fn connect_through_proxies(nodes: &mut [Broker], link: Link) -> anyhow::Result<Vec<Proxy>> {
-    let (mut proxies, mut voters) = (Vec::new(), Vec::new());
+    let mut proxies = Vec::new();
+    let mut voters = Vec::new();
     for (id, node) in (1..).zip(nodes.iter_mut()) {
-        let (data, controller) = (Proxy::start(node.port, link)?, Proxy::start(node.port + 1, link)?);
+        let data = Proxy::start(node.port, link)?;
+        let controller = Proxy::start(node.port + 1, link)?;
         let listeners = format!("PLAINTEXT://{},CONTROLLER://{}", data.address, controller.address);
         node.configs.push(format!("advertised.listeners={listeners}"));
         voters.push(format!("{id}@{}", controller.address));
@@ -93,7 +95,8 @@ fn measure(
     bench.load(&format!("create {target} --config min.insync.replicas=2"))?;
     // Connections fail, and a controller is elected, while the nodes start.
     let earlier: Vec<usize> = nodes.iter().map(|node| timeouts(node).len()).collect();
-    let (seconds, mut rounds) = (bench.scaled_seconds(8.0), Vec::new());
+    let seconds = bench.scaled_seconds(8.0);
+    let mut rounds = Vec::new();
     for _ in 0..bench.options.repetitions {
         // A lead-in would count records that crossed the link before it ended, and were acknowledged after.
         let load = "--acks -1 --connections 16 --depth 4 --records 50 --size 10000";

@@ -51,9 +51,11 @@ fn measure(bench: &Bench<'_>, count: u64) -> anyhow::Result<[f64; 8]> {
     let empty_mb = broker.rss_mb()?;
     let created = all(bench, "create", count, &broker)?;
     thread::sleep(Duration::from_secs_f64(bench.scaled_seconds(SETTLE_SECONDS)));
-    let (before, seconds) = (broker.cpu_seconds()?, bench.scaled_seconds(IDLE_SECONDS));
+    let before = broker.cpu_seconds()?;
+    let seconds = bench.scaled_seconds(IDLE_SECONDS);
     thread::sleep(Duration::from_secs_f64(seconds));
-    let (idle_percent, rss_mb) = ((broker.cpu_seconds()? - before) / seconds * 100.0, broker.rss_mb()?);
+    let idle_percent = (broker.cpu_seconds()? - before) / seconds * 100.0;
+    let rss_mb = broker.rss_mb()?;
     let stopped = broker.stop()?;
     broker.start()?;
     let ready = broker.ready_seconds;
@@ -70,7 +72,8 @@ fn measure(bench: &Bench<'_>, count: u64) -> anyhow::Result<[f64; 8]> {
 fn all(bench: &Bench<'_>, command: &str, count: u64, broker: &Broker) -> anyhow::Result<f64> {
     let mut seconds = 0.0;
     for first in (0..count).step_by(PARTITIONS_PER_TOPIC_MAX as usize) {
-        let (address, partitions) = (&broker.address, PARTITIONS_PER_TOPIC_MAX.min(count - first));
+        let address = &broker.address;
+        let partitions = PARTITIONS_PER_TOPIC_MAX.min(count - first);
         let arguments =
             format!("{command} --broker {address} --topic many-{first} --partitions {partitions}");
         seconds += bench.load(&arguments)?.get("writable_s");

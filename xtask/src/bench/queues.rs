@@ -40,7 +40,8 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
          2.40, with scheduled messages and message groups. Both sync. A delayed message is due after 1 to 2 s, and Ottla's\n\
          consumer reads with `read_committed`. Each of 32 workers takes 10 ms per message, which allows 3,200 messages/s.",
     );
-    let (ottla, port) = (bench.broker(Kind::Ottla, &ONE_REPLICA)?, bench.free_ports()?);
+    let ottla = bench.broker(Kind::Ottla, &ONE_REPLICA)?;
+    let port = bench.free_ports()?;
     let artemis = Java::start(bench, &["serve", "artemis", &port.to_string()])?;
     let mut contestants = Vec::new();
     for (name, program, address, broker_pid) in [
@@ -77,7 +78,8 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
     drop(artemis);
     report.text("Ottla alone, with records that are due in 1 to 7 days. The memory is the process's, without mapped files.");
     report.table(&["case", "memory, MB", "scan after a restart, s"]);
-    let (case, mut ottla) = ("10 million pending records", ottla);
+    let case = "10 million pending records";
+    let mut ottla = ottla;
     bench.case(report, case, |report| {
         let count = bench.scaled(PENDING_COUNT);
         contestants[0].subject.borrow_mut().call(&format!("pending {count}"))?;

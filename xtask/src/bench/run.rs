@@ -308,7 +308,8 @@ mod tests {
 
     #[test]
     fn completed_section_replaces_only_its_own_in_published_page() {
-        let (dir, old) = (tempfile::tempdir().unwrap(), include_str!("../../../bench/RESULTS.md"));
+        let dir = tempfile::tempdir().unwrap();
+        let old = include_str!("../../../bench/RESULTS.md");
         let path = dir.path().join("RESULTS.md");
         fs::write(&path, old).unwrap();
         let run = Run::create(dir.path().join("run"), "", "Today.".to_owned(), "* **Machine:** b\n").unwrap();

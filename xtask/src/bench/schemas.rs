@@ -73,7 +73,8 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
         });
     }
 
-    let (empty_mb, count) = (idle_mb(&broker)?, bench.scaled(VERSION_COUNT));
+    let empty_mb = idle_mb(&broker)?;
+    let count = bench.scaled(VERSION_COUNT);
     write_versions(&rest, count)?;
     let lookup = |id: u64| format!("GET /schemas/ids/{id} HTTP/1.1\r\nHost: localhost\r\n\r\n");
     row(report, "load 100,000 versions after a restart, s", Goal::AtMost(2.0), &mut || {
@@ -125,8 +126,8 @@ fn schema(id: u64) -> String {
 /// Writes the ids 2 to `count` to `_schemas`, as another registry would have.
 fn write_versions(rest: &str, count: u64) -> anyhow::Result<()> {
     let record = |id: &u64| {
-        let (subject, version) =
-            (format!("s{}-value", id / VERSIONS_PER_SUBJECT), id % VERSIONS_PER_SUBJECT + 1);
+        let subject = format!("s{}-value", id / VERSIONS_PER_SUBJECT);
+        let version = id % VERSIONS_PER_SUBJECT + 1;
         json!({
             "key": { "keytype": "SCHEMA", "subject": subject, "version": version, "magic": 1 },
             "value": { "subject": subject, "version": version, "id": id, "schema": schema(*id), "deleted": false },

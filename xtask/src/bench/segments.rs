@@ -143,7 +143,8 @@ impl Node {
 
     /// Measures `count` seeks that are spread over `segments` evenly spaced segments.
     fn seek(&self, bench: &Bench<'_>, by: &str, count: u64, segments: u64) -> anyhow::Result<Figures> {
-        let (distance, first) = (self.segment_count / segments, self.first_timestamp);
+        let distance = self.segment_count / segments;
+        let first = self.first_timestamp;
         self.probe(
             bench,
             count,
@@ -158,7 +159,8 @@ impl Node {
 
     /// Measures the CPU time of the idle node, which is that of its retention passes, per interval.
     fn retention_pass(&self, bench: &Bench<'_>) -> anyhow::Result<Figures> {
-        let (pid, seconds) = (self.broker.borrow().pid(), bench.scaled_seconds(RETENTION_SECONDS));
+        let pid = self.broker.borrow().pid();
+        let seconds = bench.scaled_seconds(RETENTION_SECONDS);
         let cpu_us = bench.load(&format!("cpu --pid {pid} --seconds {seconds}"))?.get("cpu_us");
         let pass_count = seconds * 1000.0 / f64::from(RETENTION_INTERVAL_MS);
         Ok(Figures::default().with("cpu_us", cpu_us / pass_count))

@@ -165,10 +165,12 @@ impl<'a> Node<'a> {
 
 /// Returns the figures of each of [`CASES`] on a node with `shard_count` shards.
 fn measure(bench: &Bench<'_>, report: &Report, shard_count: u32) -> anyhow::Result<Vec<Figures>> {
-    let (mut node, mut all) = (Node::start(bench, shard_count)?, Vec::new());
+    let mut node = Node::start(bench, shard_count)?;
+    let mut all = Vec::new();
     for case in &CASES {
         let before = counters(&node.broker)?;
-        let (figures, after) = (node.probe(case, node.request_count)?, counters(&node.broker)?);
+        let figures = node.probe(case, node.request_count)?;
+        let after = counters(&node.broker)?;
         let [messages, copied_bytes] =
             [0, 1].map(|index| (after[index] - before[index]) / node.request_count as f64);
         all.push(figures.with("messages", messages).with("copied_bytes", copied_bytes));

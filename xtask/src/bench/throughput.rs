@@ -142,7 +142,8 @@ fn cells(case: &Case, medians: &Medians) -> Vec<Cell> {
 /// Measures `cases`, and then the memory.
 fn run(bench: &Bench<'_>, report: &mut Report, setup: Setup, cases: &[Case]) -> anyhow::Result<()> {
     let testbed = Testbed::start(bench, setup)?;
-    let (mut jit_share, mut rising) = (0.0_f64, Vec::new());
+    let mut jit_share = 0.0_f64;
+    let mut rising = Vec::new();
     for group in cases.chunk_by(|one, next| columns(one) == columns(next)) {
         report.table(columns(&group[0]));
         for case in group {

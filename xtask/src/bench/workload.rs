@@ -129,7 +129,8 @@ pub struct Testbed<'a> {
 impl<'a> Testbed<'a> {
     /// Starts the nodes of each selected broker.
     pub fn start(bench: &'a Bench<'a>, setup: Setup) -> anyhow::Result<Self> {
-        let (mut contestants, node_count) = (Vec::new(), if setup == Setup::ThreeNodes { 3 } else { 1 });
+        let mut contestants = Vec::new();
+        let node_count = if setup == Setup::ThreeNodes { 3 } else { 1 };
         for &kind in &bench.options.kinds {
             // By default a topic's files would be deleted a minute later, in the middle of another round.
             let mut configs = vec!["log.segment.delete.delay.ms=100"];
@@ -167,7 +168,8 @@ impl<'a> Testbed<'a> {
         contestant: &Contestant<Vec<Broker>>,
         round: Round,
     ) -> anyhow::Result<Figures> {
-        let (bench, nodes) = (self.bench, &contestant.subject[..]);
+        let bench = self.bench;
+        let nodes = &contestant.subject[..];
         let topic = format!("load{}", self.topic_count.replace(self.topic_count.get() + 1));
         let (partitions, written_size) = match case.load {
             Load::Produce(shape, _) => {
@@ -228,7 +230,8 @@ impl<'a> Testbed<'a> {
     /// Runs ProducerPerformance. Its bytes are those of the values.
     fn java_producer(&self, nodes: &[Broker], topic: &str, acks: Acks) -> anyhow::Result<Figures> {
         let cpu_seconds = || nodes.iter().map(Broker::cpu_seconds).sum::<anyhow::Result<f64>>();
-        let (before, count) = (cpu_seconds()?, self.bench.scaled(JAVA_RECORD_COUNT));
+        let before = cpu_seconds()?;
+        let count = self.bench.scaled(JAVA_RECORD_COUNT);
         let mut command = broker::kafka_tool("org.apache.kafka.tools.ProducerPerformance");
         let load =
             format!("--topic {topic} --num-records {count} --record-size {JAVA_RECORD_SIZE} --throughput -1");
@@ -240,7 +243,8 @@ impl<'a> Testbed<'a> {
             command.arg(format!("ssl.truststore.location={}", self.bench.dir.join("ca.crt").display()));
         }
         let output = command.output()?;
-        let (printed, errors) = (String::from_utf8(output.stdout)?, String::from_utf8_lossy(&output.stderr));
+        let printed = String::from_utf8(output.stdout)?;
+        let errors = String::from_utf8_lossy(&output.stderr);
         let figures = producer_summary(&printed, count)
             .with_context(|| format!("the producer failed: {printed}{errors}"))?;
         Ok(figures
@@ -249,7 +253,8 @@ impl<'a> Testbed<'a> {
 
     /// Measures the machine without a broker. Returns no figures if the case has no simple limit.
     fn limit(&self, case: &Case) -> anyhow::Result<Figures> {
-        let (bench, file) = (self.bench, self.bench.dir.join("limit"));
+        let bench = self.bench;
+        let file = self.bench.dir.join("limit");
         let exchange = |shape: Shape, size: u64, direction: String| {
             let requests = bench.scaled((FETCHED_SIZE / size).min(40_000));
             let connections = shape.connections;
@@ -264,7 +269,8 @@ impl<'a> Testbed<'a> {
                 sync_limit(bench, shape.in_flight(), shape.request_size())
             }
             (Load::Produce(shape, _), Setup::OneNode) => {
-                let (depth, size) = (shape.depth, shape.request_size());
+                let depth = shape.depth;
+                let size = shape.request_size();
                 exchange(shape, size, format!("--depth {depth} --request-bytes {size} --written 1"))
             }
             (Load::Fetch(shape), Setup::OneNode) => {
@@ -310,7 +316,8 @@ fn producer_summary(printed: &str, count: u64) -> Option<Figures> {
 
 /// Waits until no node has a directory of the topic, under its own name or renamed for deletion.
 fn wait_for_deletion(nodes: &[Broker], topic: &str) -> anyhow::Result<()> {
-    let (prefix, started) = (format!("{topic}-"), Instant::now());
+    let prefix = format!("{topic}-");
+    let started = Instant::now();
     for node in nodes {
         let is_of_topic = |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with(&prefix);
         while fs::read_dir(node.dir.join("data"))?.flatten().any(is_of_topic) {

@@ -38,9 +38,11 @@ pub fn requests(messages: &[Message]) -> String {
 /// Generates `messages/response.rs`, the enum of all responses.
 pub fn responses(messages: &[Message]) -> String {
     let responses = of_kind(messages, Kind::Response);
-    let (mut errors, mut throttles) = (String::new(), String::new());
+    let mut errors = String::new();
+    let mut throttles = String::new();
     for message in &responses {
-        let (api, name) = (api_name(message), &message.name);
+        let api = api_name(message);
+        let name = &message.name;
         if let Some(Versions { first, last }) = error_code(message).map(|field| field.versions) {
             let versions = if first == last { first.to_string() } else { format!("{first}..={last}") };
             writeln!(errors, "(ApiKey::{api}, {versions}) => Self::{api}({name}::from_error(error)),")

@@ -219,7 +219,8 @@ fn message_impl(text: &mut String, message: &Message, top: &Struct) {
 }
 
 fn response_impl(text: &mut String, message: &Message, top: &Struct) {
-    let (name, api) = (&message.name, api_name(message));
+    let name = &message.name;
+    let api = api_name(message);
     let setter = match top.fields.iter().any(|field| names::field(&field.name) == "throttle_time_ms") {
         true => "(&mut self, throttle_time_ms: i32) { self.throttle_time_ms = throttle_time_ms; }",
         false => "(&mut self, _: i32) {}",

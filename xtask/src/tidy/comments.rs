@@ -98,8 +98,9 @@ impl Rates {
 
 impl fmt::Display for Rates {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (pronouns, speech, questions) =
-            (self.pronoun_rate(), self.speech_rate(), self.question_percent());
+        let pronouns = self.pronoun_rate();
+        let speech = self.speech_rate();
+        let questions = self.question_percent();
         write!(
             formatter,
             "{} comment words; per 10,000: {pronouns:.1} pronouns for actors (limit {PRONOUN_RATE_LIMIT}), \
@@ -131,7 +132,8 @@ mod tests {
 
     #[test]
     fn comment_wider_than_limit_is_rejected() {
-        let (fits, wide) = ("─".repeat(WIDTH_MAX - 3), "x".repeat(WIDTH_MAX));
+        let fits = "─".repeat(WIDTH_MAX - 3);
+        let wide = "x".repeat(WIDTH_MAX);
         let text = format!("// {fits}\n// {fits}x\nf(\"// {wide}\");\nf(); // {fits}\n");
         assert_eq!(
             check_width(&[SourceFile::new("a.rs", text)]),

@@ -157,7 +157,8 @@ fn reexports<'a>(lib: &Code<'a>) -> Vec<Path<'a>> {
 fn imports<'a>(module: &[&'a str], tokens: &[Token<'a>]) -> Vec<(usize, Path<'a>, Path<'a>)> {
     // The inline modules around the current token: name, and index of the first token after the module.
     let mut inline: Vec<(&str, usize)> = Vec::new();
-    let (mut found, mut at) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut at = 0;
     while at < tokens.len() {
         inline.retain(|(_, end)| at < *end);
         at += match &tokens[at..] {

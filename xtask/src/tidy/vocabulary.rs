@@ -65,7 +65,8 @@ fn is_exempt(path: &str) -> bool {
 /// Returns the line, the phrase and the advice for every match.
 fn find_banned(text: &str) -> Vec<(usize, &'static str, &'static str)> {
     let banned = BANNED.iter().flat_map(|(forms, advice)| forms.iter().map(move |form| (*form, *advice)));
-    let (flat, mut found) = (flatten(text), Vec::new());
+    let flat = flatten(text);
+    let mut found = Vec::new();
     // The two views have equal offsets: one keeps the line breaks, the other lets a phrase span them.
     let joined = flat.replace('\n', " ");
     for (phrase, advice) in banned {
@@ -84,7 +85,8 @@ fn find_banned(text: &str) -> Vec<(usize, &'static str, &'static str)> {
 /// Converts text to lower-case words between spaces, splitting names at `_` and at camel case. Comment
 /// markers and hyphens become spaces; other punctuation becomes a word of its own, so that it ends a phrase.
 fn flatten(text: &str) -> String {
-    let (mut flat, mut previous) = (String::from(" "), ' ');
+    let mut flat = String::from(" ");
+    let mut previous = ' ';
     let mut characters = text.chars().peekable();
     while let Some(character) = characters.next() {
         let is_before_lowercase = characters.peek().is_some_and(char::is_ascii_lowercase);

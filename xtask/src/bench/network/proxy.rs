@@ -37,7 +37,8 @@ impl Proxy {
     /// Starts a proxy for `port`. Errors: no port is free.
     pub fn start(port: u16, link: Link) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let (address, is_closed) = (listener.local_addr()?, Arc::<AtomicBool>::default());
+        let address = listener.local_addr()?;
+        let is_closed = Arc::<AtomicBool>::default();
         let must_end = Arc::clone(&is_closed);
         let acceptor = thread::spawn(move || {
             for client in listener.incoming().take_while(|_| !must_end.load(Ordering::SeqCst)).flatten() {
@@ -70,7 +71,8 @@ fn forward(mut from: TcpStream, mut to: TcpStream, link: Link) -> io::Result<()>
     to.set_nodelay(true)?;
     let (sender, in_transit) = mpsc::sync_channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
     thread::spawn(move || {
-        let (mut buffer, mut idle_at) = (vec![0; CHUNK_SIZE], Instant::now());
+        let mut buffer = vec![0; CHUNK_SIZE];
+        let mut idle_at = Instant::now();
         while let Ok(size @ 1..) = from.read(&mut buffer) {
             idle_at = idle_at.max(Instant::now()) + Duration::from_secs_f64(size as f64 / link.bytes_per_s);
             if sender.send((idle_at + link.delay, buffer[..size].to_vec())).is_err() {
@@ -99,7 +101,8 @@ mod tests {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let link = Link { delay: Duration::from_millis(20), bytes_per_s: 1e6 };
         let proxy = Proxy::start(listener.local_addr().unwrap().port(), link).unwrap();
-        let (sent, started) = ("0123456789".repeat(3_000), Instant::now());
+        let sent = "0123456789".repeat(3_000);
+        let started = Instant::now();
         TcpStream::connect(proxy.address).unwrap().write_all(sent.as_bytes()).unwrap();
         assert_eq!(io::read_to_string(listener.accept().unwrap().0).unwrap(), sent);
         assert!(started.elapsed() >= Duration::from_millis(50));

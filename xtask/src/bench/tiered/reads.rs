@@ -92,7 +92,8 @@ fn report_memory(report: &mut Report, readers: &[Contestant<Reader>], medians: &
     for Contestant { name, subject, .. } in readers {
         let Reader::Consumer(cache_size) = *subject else { continue };
         let [before, peak] = ["before_mb", "peak_mb"].map(|figure| medians.get(name, figure));
-        let (cache, ratio) = (megabytes(cache_size), history_size / cache_size);
+        let cache = megabytes(cache_size);
+        let ratio = history_size / cache_size;
         report
             .row(&short(cache), &[ratio.into(), before.into(), peak.into(), (peak - before - cache).into()]);
     }
