@@ -80,7 +80,7 @@ enum Task {
     Site(site::Options),
     /// Test tier 1: format, tidy, and the Rust tests. It needs only Rust and a C compiler.
     Test(suite::Selection),
-    /// Check crate dependencies, the config table, the module rules, comments and vocabulary.
+    /// Check crate dependencies, the config table, the module rules, tuples, comments and vocabulary.
     Tidy,
     /// Lint GitHub's workflows, and the scripts in .ci/.
     Workflows,

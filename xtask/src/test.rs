@@ -10,7 +10,7 @@ const SUITES: &[Suite] = &[
     Suite::new(
         "tidy",
         5,
-        "dependencies, config table, module rules, comments, vocabulary",
+        "dependencies, config table, module rules, tuples, comments, vocabulary",
         &["cargo xtask tidy"],
     ),
     Suite::new(

@@ -3,6 +3,7 @@
 mod comments;
 mod modules;
 mod test_executables;
+mod tuples;
 mod vocabulary;
 
 use anyhow::ensure;
@@ -20,6 +21,7 @@ pub fn run() -> anyhow::Result<()> {
         ("broker modules", modules::check_broker(&files)),
         ("server modules", modules::check_server(&files)),
         ("test executables", test_executables::check(&files)),
+        ("tuples", tuples::check(&files)),
         ("comment width", comments::check_width(&files)),
         ("vocabulary", vocabulary::check(&files)),
         ("comment style", rates.check()),
