@@ -442,8 +442,8 @@ impl Balancer {
                 if count >= step.config.moves_max.unsigned_abs() as usize || (count > 0 && !has_bandwidth) {
                     continue;
                 }
-                count = count + 1;
-                traffic = traffic + planned.traffic;
+                count += 1;
+                traffic += planned.traffic;
             }
             let Some(state) = find(step.image, &planned.partition) else { continue };
             assert_eq!(planned.from.len(), planned.to.len(), "the balancer keeps the replication factor");

@@ -278,8 +278,8 @@ impl Scheduler {
             let block = self.block_of(rank.offset);
             block.pending_count -= 1;
             block.pending_size -= record.size();
-            self.cache_size = self.cache_size - record.size();
-            size = size + record.size();
+            self.cache_size -= record.size();
+            size += record.size();
             self.checkpoint.released = rank;
             records.push((rank, record));
         }
@@ -389,7 +389,7 @@ impl Scheduler {
         let Some(read) = read else { return Ok(false) };
         let block = self.block_of(first);
         block.end = read.end;
-        block.size = block.size + read.size;
+        block.size += read.size;
         self.position = (read.end, read.leader_epoch);
         Ok(true)
     }

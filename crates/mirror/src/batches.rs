@@ -83,8 +83,8 @@ pub(crate) fn take_chunk(bytes: &mut Bytes, expected: Offset) -> Result<Option<C
     {
         is_compacted |= next.base_offset > last.next_offset() || !is_intact(&next);
         last = next;
-        size = size + next.size_bytes;
-        count = count + 1;
+        size += next.size_bytes;
+        count += 1;
     }
     Ok(Some(Chunk {
         bytes: bytes.split_to(size),

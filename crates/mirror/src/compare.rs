@@ -73,7 +73,7 @@ pub fn compare(
                 && theirs.bytes()[MAGIC_OFFSET..] == own.bytes()[MAGIC_OFFSET..]
             {
                 result.end = own_header.next_offset();
-                result.equal_count = result.equal_count + 1;
+                result.equal_count += 1;
                 result.equal_size += own.bytes().len() as u64;
                 continue;
             }
@@ -87,7 +87,7 @@ pub fn compare(
             break;
         }
         result.end = next;
-        result.compacted_count = result.compacted_count + 1;
+        result.compacted_count += 1;
     }
     result
 }

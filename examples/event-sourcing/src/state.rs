@@ -112,7 +112,7 @@ pub async fn read_to_end(
         ensure!(last_progress.elapsed() < READ_TIMEOUT, "timed out reading {topic} after {count} records");
         for record in consumer.poll(Duration::from_millis(50)).await? {
             handle(&record).with_context(|| format!("{topic}-{} at {}", record.partition, record.offset))?;
-            count = count + 1;
+            count += 1;
             last_progress = Instant::now();
         }
     }

@@ -135,7 +135,7 @@ impl TokenBucket {
             return throttle_time((taken - DEFAULT_BURST).max(0.0) / self.rate).max(NEXT_TOPICS_DELAY);
         }
         self.taken = taken;
-        *topics_left = *topics_left - 1;
+        *topics_left -= 1;
         Duration::ZERO
     }
 

@@ -63,7 +63,7 @@ impl Findings {
             for section in sections(finding).filter(|_| finding.is_problem()) {
                 let (severity, count) = this.by_section.entry(section).or_insert((finding.severity, 0));
                 *severity = finding.severity.max(*severity);
-                *count = *count + 1;
+                *count += 1;
             }
         }
         this

@@ -110,7 +110,7 @@ async fn open_until(
             }
             Ok(Err(Failure::Login(latest))) if login_count < LOGIN_COUNT_MAX => {
                 reason = latest;
-                login_count = login_count + 1;
+                login_count += 1;
                 continue;
             }
             Ok(result) => return result,

@@ -59,7 +59,7 @@ pub(crate) fn apply(tree: &mut Tree, operations: &[Operation]) {
             Operation::Set(path, data) => {
                 let znode = tree.znodes.get_mut(path).unwrap();
                 znode.data = data.clone();
-                znode.version = znode.version + 1;
+                znode.version += 1;
             }
             Operation::Delete(path) => {
                 assert_eq!(tree.children(path).count(), 0, "{operation:?}");

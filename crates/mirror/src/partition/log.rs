@@ -74,7 +74,7 @@ impl Partition {
                 let is_ready = self.has_room();
                 match self.pending.pop_front_if(|_| is_ready) {
                     Some(chunk) => {
-                        self.pending_size = self.pending_size - chunk.bytes.len();
+                        self.pending_size -= chunk.bytes.len();
                         batches = chunk.bytes;
                         let expected_end = position.log_end;
                         let skips_gap = chunk.skips_gap;

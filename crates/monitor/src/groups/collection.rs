@@ -37,8 +37,8 @@ async fn read_shard(sources: &Sources, shard: usize) -> ShardGroups {
             (shard.group_page(cursor, now), started.elapsed())
         });
         let (page, elapsed) = tokio::time::timeout(SHARD_TIMEOUT, page).await.ok()??;
-        page_count = page_count + 1;
-        busy = busy + elapsed;
+        page_count += 1;
+        busy += elapsed;
         for mut part in page.groups {
             match groups.last_mut().filter(|group| group.id == part.id) {
                 Some(group) => {

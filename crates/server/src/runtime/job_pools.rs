@@ -195,8 +195,8 @@ impl Pool {
             let pool = Arc::clone(self);
             match thread::Builder::new().name(self.name.to_owned()).spawn(move || pool.serve()) {
                 Ok(_) => {
-                    state.threads = state.threads + 1;
-                    state.idle = state.idle + 1;
+                    state.threads += 1;
+                    state.idle += 1;
                 }
                 Err(error) => {
                     return assert!(state.threads > 0, "cannot start a {} thread: {error}", self.name);

@@ -88,13 +88,10 @@ impl Supervisor {
             if options.ephemeral { Arc::new(UnsyncedDisk(PosixDisk)) } else { Arc::new(PosixDisk) };
         let mut configuration = load_configuration(options)?;
         let directory = options.ephemeral.then(|| configuration.create_temporary_directory()).transpose()?;
-        configuration.log_warnings();
-        check_startup(&configuration.layers())?;
-        let config = configuration.resolve()?;
-        configuration.check_directories(&config)?;
-        crate::doctor::check_metadata_log(&configuration, &config)?;
+        let config = check_before_start(&configuration)?;
         let remote_owner = remote_storage::check_access(&configuration)?;
         let first_start = FirstStart::prepare(&mut configuration, &config, &*disk)?;
+
         // A first start has added the listeners' configs from ZooKeeper.
         let mut static_config = configuration.static_config();
         let layers = configuration.layers();
@@ -103,6 +100,7 @@ impl Supervisor {
         let security = NodeSecurity::new(&config, &layers, &configuration.jvm_properties)
             .map_err(|error| configuration.explain_security_error(error))?;
         security.warn_about_differences();
+
         let listeners = bind_unless_running(&config, &security, &*disk)?;
         listeners.warn_if_exposed(&security.tls);
         let (http_listener, registry) = bind_http(&configuration, &config, &security, default_http)?;
@@ -110,6 +108,7 @@ impl Supervisor {
         let wait_reason = http_listener.as_ref().map(|it| it.wait_reason.clone()).unwrap_or_default();
         let api_urls = registry.listeners().map(|listener| (listener.name(), listener.url())).collect();
         let monitor_thread = MonitorThread::start(http_listener)?;
+
         let local = join::LocalNode {
             node_id: configuration.is_node_id_set().then_some(config.node.id),
             reserved_ids: BTreeSet::new(),
@@ -130,12 +129,14 @@ impl Supervisor {
         }
         wait_reason.send_replace(None);
         config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
+
         let Configuration { secure_mode, release_version, .. } = &configuration;
         let static_config = Arc::new(static_config);
         let limits = ProcessLimits::read();
         let shard_count = if config.node.roles.broker { threads::shard_count(&config, limits) } else { 0 };
         let descriptors = Descriptors::of_process(&config, shard_count)?;
         disk.files().set_limit(descriptors.log_files);
+
         let admin = secure_mode.as_ref().map(|mode| mode.create_admin(&listeners.advertised(&config)));
         let (credential, instructions) =
             admin.transpose()?.flatten().map(|it| (it.credential, it.instructions)).unzip();
@@ -156,9 +157,11 @@ impl Supervisor {
         }
         let topics = configuration.declared_topics.clone();
         booted.node.set_optional_topics(&topics);
+
         log_start(&config, &booted.cluster_id, &listeners, shard_count);
         limits.log();
         logging::default_level().iter().for_each(|level| booted.log_levels.start_with(level));
+
         let inter_broker = listeners.clients.iter().find(|it| *it.name == config.node.inter_broker_listener);
         let remote_calls = Cancellation::default();
         let resources = Resources {
@@ -173,6 +176,7 @@ impl Supervisor {
         let (threads, inboxes) =
             Threads::start(booted, disk, static_config, config, clock, shard_count, resources, security)?;
         http.iter().for_each(HttpEndpoint::warn_if_closed_or_exposed);
+
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         Ok(Self {
             runtime,
@@ -370,6 +374,17 @@ fn begin_shutdown(threads: &Threads, acceptors: &mut Acceptors, broker_listeners
     }
     // If the control plane has exited, it has already sent its final event.
     let _ = threads.to_node.send(NodeInput::Stop);
+}
+
+/// Logs the warnings of a configuration, checks it against the directories, and returns its typed configs.
+fn check_before_start(configuration: &Configuration) -> anyhow::Result<BrokerConfig> {
+    configuration.log_warnings();
+    check_startup(&configuration.layers())?;
+
+    let config = configuration.resolve()?;
+    configuration.check_directories(&config)?;
+    crate::doctor::check_metadata_log(configuration, &config)?;
+    Ok(config)
 }
 
 /// Binds the listeners.

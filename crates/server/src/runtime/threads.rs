@@ -121,6 +121,14 @@ fn configure(
     Ok(admission)
 }
 
+fn identity_of(booted: &Booted, config: &BrokerConfig) -> Identity {
+    Identity {
+        cluster_id: booted.cluster_id.clone(),
+        node_id: config.node.id,
+        kraft_version: booted.kraft_version.clone(),
+    }
+}
+
 impl Threads {
     /// Starts the control plane and the shards. In cluster mode only the controller shard starts now, and the
     /// data shards start in [`Self::start_shards`].
@@ -141,9 +149,11 @@ impl Threads {
         let total_count = shard_count + u16::from(booted.is_cluster_mode);
         let (to_shards, unstarted): (Vec<_>, Vec<_>) =
             (0..total_count).map(|_| mpsc::unbounded_channel()).unzip();
+
         let config_resolver = ConfigResolver::new(Arc::clone(&static_config), config.node.id);
         let admission = configure(&config_resolver, &booted.image, descriptors.connections, &to_supervisor)?;
         let pools = Arc::new(JobPools::new(&config.node.log_dirs, limits.cpu_count)?);
+
         let (to_monitor, queries) = queue::channel();
         let (stop_monitor, stop) = oneshot::channel();
         let images = watch::Sender::new(Arc::clone(&booted.image));
@@ -182,6 +192,8 @@ impl Threads {
             events: to_supervisor.clone(),
             stop,
         })?;
+
+        let identity = identity_of(&booted, &config);
         let node = node_thread::NodeSetup {
             images,
             image_count: Arc::default(),
@@ -201,6 +213,7 @@ impl Threads {
             events: to_supervisor.clone(),
             to_peers: node_to_peers,
         };
+
         let mut threads = Self {
             registry,
             connection_memory: connection_memory(&budgets, budgets.connection_bytes.clone(), &config),
@@ -221,11 +234,7 @@ impl Threads {
             unstarted,
             image_count: Arc::clone(&node.image_count),
             shard_count,
-            identity: Identity {
-                cluster_id: booted.cluster_id,
-                node_id: config.node.id,
-                kraft_version: booted.kraft_version,
-            },
+            identity,
             disk,
             static_config,
             config,
@@ -233,6 +242,7 @@ impl Threads {
             budgets,
             clock,
         };
+
         let start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
         threads.start_planes(node, start, booted.local_scram_credentials)?;
         Ok((threads, Inboxes { events, to_peers }))

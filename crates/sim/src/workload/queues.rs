@@ -119,7 +119,7 @@ impl Writer {
                 }
                 Ok((error, _)) if !error.is_retriable() => {
                     // As in Kafka's clients, a new epoch fences the late requests of the rejected batch.
-                    sender.producer_epoch = sender.producer_epoch + 1;
+                    sender.producer_epoch += 1;
                     sender.base_sequence = 0;
                     return Err(error);
                 }

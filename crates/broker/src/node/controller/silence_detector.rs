@@ -131,7 +131,7 @@ impl SilenceDetector {
         {
             if fence.silence + now.since(fence.at) < self.config.session_timeout {
                 fence.returned_at = Some(now);
-                fence.false_count = fence.false_count + 1;
+                fence.false_count += 1;
                 self.false_fence_count += 1;
             } else {
                 // Its session would have expired too, so a higher threshold would only have delayed that.

@@ -123,7 +123,7 @@ fn read_targets(
             Err(_) if replicas.await_deferred_work(cx, id, now) => watch(share, replicas, &request, id),
             Err(error) => request.add_result(failed(id, error)),
         }
-        request.next_target = request.next_target + 1;
+        request.next_target += 1;
         request.remote = None;
     }
     cx.rpc.reply(reply_to, SubResponse::ShareRead(request.results));

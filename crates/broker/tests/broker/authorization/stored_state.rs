@@ -149,9 +149,11 @@ impl Command {
                 self.send(cluster, &request);
             }
             10 => {
-                let mut request = CreateDelegationTokenRequest::default();
-                request.owner_principal_type = Some("User".into());
-                request.owner_principal_name = Some(id);
+                let mut request = CreateDelegationTokenRequest {
+                    owner_principal_type: Some("User".into()),
+                    owner_principal_name: Some(id),
+                    ..Default::default()
+                };
                 let renewer = add(&mut request.renewers);
                 renewer.principal_type = "User".into();
                 renewer.principal_name = name;

@@ -134,8 +134,8 @@ async fn counters_equal_the_traffic_on_one_and_three_shards_and_outlive_the_topi
         let mut received = 0.0;
         for partition in (0..6).chain(0..3) {
             let sizes = produce_and_fetch(&client, topic_id, partition).await;
-            sent = sent + sizes.0;
-            received = received + sizes.1;
+            sent += sizes.0;
+            received += sizes.1;
         }
         let expected = [
             (format!("{TRAFFIC}_bytesin_total"), sent),

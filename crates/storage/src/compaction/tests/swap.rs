@@ -28,8 +28,8 @@ fn each_slice_resumes_after_previous_slice() {
     let mut bytes = 0;
     loop {
         let (done, step) = cleaning.run(1);
-        slices = slices + 1;
-        bytes = bytes + done;
+        slices += 1;
+        bytes += done;
         match step.unwrap() {
             CleaningStep::More(more) => cleaning = more,
             CleaningStep::Ready(ready) => {

@@ -25,7 +25,7 @@ fn random_log(seed: u64) -> Tiered {
             is_open[at] = false;
         } else {
             log.local.append(&transactional(at as i64, 0, sequences[at], count));
-            sequences[at] = sequences[at] + count as i32;
+            sequences[at] += count as i32;
             is_open[at] = true;
         }
     }
