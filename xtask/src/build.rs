@@ -7,10 +7,10 @@ use anyhow::ensure;
 
 use crate::optimized::{self, Build};
 
-/// Builds the tests and [`Build::BROKERS`]. Errors: a build failed.
+/// Builds the tests, [`Build::BROKER`] and [`Build::SIMULATOR`]. Errors: a build failed.
 pub fn run() -> anyhow::Result<()> {
     // The packages and features of `cargo xtask test`.
     let tests = ["test", "--no-run", "--workspace", "--features", "ottla-replication/planted-bugs"];
     ensure!(optimized::cargo().args(tests).status()?.success(), "failed to build the tests");
-    Build::BROKERS.build().map(drop)
+    Build::BROKER.build_with(&[Build::SIMULATOR]).map(drop)
 }

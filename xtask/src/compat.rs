@@ -249,7 +249,7 @@ impl BrokerOptions {
     pub fn run(&self, build: Build, suites: &[&Suite], jobs: usize) -> anyhow::Result<()> {
         let binary = match &self.binary {
             Some(path) => path::absolute(path).context("invalid --binary")?,
-            None => build.build()?.join("ottla"),
+            None => build.build()?,
         };
         let venv_bin = python::install("pytest", &crate::root().join("compat/requirements.txt"))?;
         let inherited = env::var_os("PATH").unwrap_or_default();
@@ -273,5 +273,5 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     options
         .selection
         .of(SUITES)?
-        .map_or(Ok(()), |suites| options.broker.run(Build::BROKERS, &suites, options.jobs))
+        .map_or(Ok(()), |suites| options.broker.run(Build::BROKER, &suites, options.jobs))
 }

@@ -10,8 +10,8 @@ use anyhow::ensure;
 #[derive(Clone, Copy)]
 pub struct Build {
     profile: Profile,
-    /// The packages. The last one has the binary that [`Self::run`] starts.
-    packages: &'static [&'static str],
+    /// The name of the program. Only the crates that it needs are compiled.
+    binary: &'static str,
     features: &'static str,
 }
 
@@ -24,46 +24,64 @@ enum Profile {
     Checked,
 }
 
-impl Build {
-    /// The broker and the simulator of `check` and `compat`. They share most of their dependencies.
-    pub const BROKERS: Self =
-        Self { profile: Profile::Core, packages: &["ottla", "ottla-sim"], features: "" };
-    /// The simulator with the planted bugs.
-    pub const PLANTED_BUGS: Self =
-        Self { packages: &["ottla-sim"], features: "ottla-sim/planted-bugs", ..Self::BROKERS };
-    /// The broker of the third test tier.
-    pub const FULL_BROKER: Self = Self { profile: Profile::Checked, packages: &["ottla"], features: "" };
-    /// The fuzz targets.
-    pub const FUZZ: Self = Self { packages: &["ottla-fuzz"], ..Self::FULL_BROKER };
+/// Arguments that give a dependency the same features in every build of [`Profile::Core`] as in the tests.
+/// With other features, Cargo would compile it again, and every crate above it. For example, only tests need
+/// `tokio/test-util`, but the whole HTTP stack depends on Tokio.
+const SHARED_FEATURES: [&str; 4] = [
+    "--package=ottla",
+    "--package=ottla-sim",
+    "--package=ottla-security",
+    "--features=tokio/test-util,zeroize/derive",
+];
 
-    /// Builds the packages, and returns the directory of their binaries. Errors: the build failed.
+impl Build {
+    /// The simulator, which needs only the core.
+    pub const SIMULATOR: Self = Self { profile: Profile::Core, binary: "ottla-sim", features: "" };
+    /// The simulator with the planted bugs.
+    pub const PLANTED_BUGS: Self = Self { features: "ottla-sim/planted-bugs", ..Self::SIMULATOR };
+    /// The broker of `compat`. It shares the core with [`Self::SIMULATOR`].
+    pub const BROKER: Self = Self { binary: "ottla", ..Self::SIMULATOR };
+    /// The broker of the third test tier.
+    pub const FULL_BROKER: Self = Self { profile: Profile::Checked, ..Self::BROKER };
+    /// The fuzz targets.
+    pub const FUZZ: Self = Self { binary: "ottla-fuzz", ..Self::FULL_BROKER };
+
+    /// Builds the program, and returns its path. Errors: the build failed.
     pub fn build(self) -> anyhow::Result<PathBuf> {
+        self.build_with(&[])
+    }
+
+    /// Like [`Self::build`], and builds the programs of `others` at the same time. They must have the same
+    /// profile and features.
+    pub fn build_with(self, others: &[Self]) -> anyhow::Result<PathBuf> {
         let mut command = cargo();
-        command.args(["build", "--quiet", "--features", self.features]);
-        command.args(self.packages.iter().flat_map(|package| ["--package", package]));
+        command.args(["build", "--bin", self.binary, "--features", self.features]);
+        command.args(others.iter().flat_map(|other| ["--bin", other.binary]));
+
         let directory = match self.profile {
             Profile::Core => {
                 // Only the intermediate files are shared: running tests use `debug/ottla`.
                 let binaries = target_dir().join("optimized");
                 command.args(["--config", ".cargo/optimized.toml", "--target-dir"]).arg(&binaries);
+                command.args(SHARED_FEATURES);
                 command.env("CARGO_BUILD_BUILD_DIR", target_dir());
                 binaries.join("debug")
             }
             Profile::Checked => {
-                command.args(["--profile", "checked"]);
+                command.args(["--profile", "checked", "--package", self.binary]);
                 target_dir().join("checked")
             }
         };
-        ensure!(command.status()?.success(), "failed to build {}", self.packages.join(" and "));
-        Ok(directory)
+
+        ensure!(command.status()?.success(), "failed to build {}", self.binary);
+        Ok(directory.join(self.binary))
     }
 
-    /// Builds the packages and runs the binary of the last one. Errors: the build or the program failed.
+    /// Builds the program and runs it. Errors: the build or the program failed.
     pub fn run(self, arguments: &[String]) -> anyhow::Result<()> {
-        let program = self.packages.last().copied().unwrap_or_default();
-        let path = self.build()?.join(program);
+        let path = self.build()?;
         let status = Command::new(path).args(arguments).current_dir(crate::root()).status()?;
-        ensure!(status.success(), "{program} failed");
+        ensure!(status.success(), "{} failed", self.binary);
         Ok(())
     }
 }

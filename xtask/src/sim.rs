@@ -16,6 +16,6 @@ pub struct Options {
 /// Runs the seeds; `--plant` compiles the planted bugs in. Errors: a seed violated an invariant.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let has_bugs = options.arguments.iter().any(|argument| argument.starts_with("--plant"));
-    let build = if has_bugs { Build::PLANTED_BUGS } else { Build::BROKERS };
+    let build = if has_bugs { Build::PLANTED_BUGS } else { Build::SIMULATOR };
     build.run(&options.arguments)
 }
