@@ -42,5 +42,6 @@ const SUITES: &[Suite] = &[
 
 /// Runs the selected suites. Errors: one of them failed.
 pub fn run(selection: &Selection) -> anyhow::Result<()> {
-    selection.of(SUITES)?.map_or(Ok(()), |suites| suite::run(&suites, 1, &|_, _| {}))
+    let Some(suites) = selection.of(SUITES)? else { return Ok(()) };
+    suite::run(&suites, 1, &|_, command| crate::test::set_test_threads(command))
 }

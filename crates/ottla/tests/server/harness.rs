@@ -171,13 +171,17 @@ impl Drop for Server {
 
 /// Polls `probe` until it returns a value. Panics with `condition` after [`TIMEOUT`].
 pub async fn eventually<T>(condition: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
+    let started = Instant::now();
     loop {
         if let Some(value) = probe().await {
             return value;
         }
-        assert!(Instant::now() < deadline, "timed out waiting until {condition}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        let waited = started.elapsed();
+        assert!(waited < TIMEOUT, "timed out waiting until {condition}");
+
+        // Many probes start a process. During a long wait, they would take the CPU from the other tests.
+        let pause = (waited / 10).clamp(Duration::from_millis(20), Duration::from_millis(250));
+        tokio::time::sleep(pause).await;
     }
 }
 
