@@ -127,7 +127,7 @@ impl Sources {
             .lines()
             .find_map(|line| line.strip_prefix("pub const ")?.strip_suffix(&format!(": &str = {literal};")));
         let is_named = |source: &String| constant.is_some_and(|name| has_word(source, name));
-        self.readers.iter().any(|source| source.contains(&literal) || is_named(source))
+        self.readers.iter().any(|source| has_text(source, &literal) || is_named(source))
     }
 
     fn is_topic_key_read(&self, key: &str) -> bool {
@@ -137,7 +137,7 @@ impl Sources {
         self.is_literal(key)
             || self.readers.iter().any(|source| read.iter().any(|read| has_word(source, read)))
             || (key == "ack.durability"
-                && self.readers.iter().any(|source| source.contains("ack_needs_sync()")))
+                && self.readers.iter().any(|source| has_text(source, "ack_needs_sync()")))
     }
 
     fn is_broker_key_read(&self, key: &str) -> bool {
@@ -148,11 +148,11 @@ impl Sources {
             // A file that receives one section names the section or its type.
             let whole = format!("config.{section}");
             let given = |source: &String| {
-                (source.contains(section_type) || has_word(source, &whole)) && has_word(source, &end)
+                (has_text(source, section_type) || has_word(source, &whole)) && has_word(source, &end)
             };
             // The field may also be read through a type that stores the section.
             let kept = format!("self.config.{field}");
-            let keeps = |source: &String| source.contains(&format!("config: {section_type},"));
+            let keeps = |source: &String| has_text(source, &format!("config: {section_type},"));
             self.readers.iter().any(|source| has_path(source, &path) || given(source))
                 || (self.readers.iter().any(keeps)
                     && self.readers.iter().any(|source| has_word(source, &kept)))
@@ -242,9 +242,20 @@ fn synonyms(source: &str) -> BTreeMap<String, String> {
     synonyms
 }
 
+/// Returns the byte positions of `pattern` in `text`.
+fn positions<'a>(text: &'a str, pattern: &'a str) -> impl Iterator<Item = usize> + 'a {
+    // Every key is searched in megabytes of code. The search of `str` is generic, so it would be compiled
+    // here, without optimization, and take a quarter of a minute.
+    memchr::memmem::find_iter(text.as_bytes(), pattern)
+}
+
+fn has_text(text: &str, pattern: &str) -> bool {
+    positions(text, pattern).next().is_some()
+}
+
 /// Returns `true` if `text` contains `word` and no identifier character follows it.
 fn has_word(text: &str, word: &str) -> bool {
-    text.match_indices(word).any(|(at, _)| {
+    positions(text, word).any(|at| {
         let next = text[at + word.len()..].chars().next();
         next.is_none_or(|next| !(next.is_alphanumeric() || next == '_'))
     })
@@ -253,9 +264,8 @@ fn has_word(text: &str, word: &str) -> bool {
 /// Like [`has_word`], but `path` must also start an identifier: `share_groups.x` does not contain `groups.x`.
 fn has_path(text: &str, path: &str) -> bool {
     let is_identifier = |character: char| character.is_alphanumeric() || character == '_';
-    text.match_indices(path).any(|(at, _)| {
-        !text[..at].ends_with(is_identifier) && !text[at + path.len()..].starts_with(is_identifier)
-    })
+    positions(text, path)
+        .any(|at| !text[..at].ends_with(is_identifier) && !text[at + path.len()..].starts_with(is_identifier))
 }
 
 fn collect(path: &Path, sources: &mut Vec<String>) -> anyhow::Result<()> {
