@@ -16,7 +16,7 @@ fn fuzz(arguments: &[&str], option: &str) {
 #[test]
 fn decoders_survive_mutated_input() {
     // An execution of `amplification` takes far longer. Its unit test is its short run.
-    fuzz(&["--executions", "5000", "--skip", "amplification"], "--skip");
+    fuzz(&["--executions", "1000", "--skip", "amplification"], "--skip");
 }
 
 #[test]

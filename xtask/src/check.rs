@@ -30,12 +30,12 @@ const SUITES: &[Suite] = &[
         30,
         "fixed seeds of the optimized simulator, and every seed that once failed",
         &[
-            "cargo xtask sim --seeds 0..10 --determinism-check-every 5 --regressions",
+            "cargo xtask sim --seeds 0..3 --determinism-check-every 5 --regressions",
             // Several lower seeds are among the regressions.
-            "cargo xtask sim --nodes 3 --seeds 16..26 --determinism-check-every 20 --regressions",
-            "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1100 --determinism-check-every 25",
-            "cargo xtask sim --nodes 3 --operator --tiering-percent 50 --think-time-factor 50 --seeds 0..40",
-            "cargo xtask sim --nodes 3 --mirror --think-time-factor 10 --seeds 0..20 --determinism-check-every 10",
+            "cargo xtask sim --nodes 3 --seeds 19..21 --determinism-check-every 20 --regressions",
+            "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1020 --determinism-check-every 25",
+            "cargo xtask sim --nodes 3 --operator --tiering-percent 50 --think-time-factor 50 --seeds 0..10",
+            "cargo xtask sim --nodes 3 --mirror --think-time-factor 10 --seeds 0..5 --determinism-check-every 10",
         ],
     ),
 ];

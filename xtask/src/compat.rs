@@ -19,7 +19,7 @@ const SUITES: &[Suite] = &[
     Suite::new(
         "cluster",
         15,
-        "three nodes: failover under load, expansion, rolling restart",
+        "three nodes: failover under load",
         &["pytest compat/ottla_compat/cluster -m compat"],
     )
     .exclusive(),
@@ -63,7 +63,7 @@ const SUITES: &[Suite] = &[
     Suite::new(
         "mirror",
         15,
-        "mirrors of Apache Kafka 2.8 and 4.3, and their promotion",
+        "a mirror of Apache Kafka 4.3, and its promotion",
         &["pytest compat/ottla_compat/mirror -m compat"],
     ),
     Suite::new(
@@ -97,13 +97,13 @@ const SUITES: &[Suite] = &[
         "Kafka Connect under kill -9",
         &["pytest compat/ottla_compat/connect -m compat"],
     ),
-    Suite::new("oracle", 15, "the codec against Kafka's message classes", &["cargo xtask oracle"]),
     Suite::new(
-        "examples",
-        25,
-        "the messaging and event-sourcing examples",
-        &["cargo xtask example messaging", "cargo xtask example event-sourcing"],
+        "oracle",
+        15,
+        "the codec against Kafka's message classes",
+        &["cargo xtask oracle --samples 10"],
     ),
+    Suite::new("examples", 25, "the messaging example", &["cargo xtask example messaging"]),
     Suite::new(
         "metadata",
         25,

@@ -19,10 +19,11 @@ const fn long(name: &'static str, description: &'static str, commands: &'static 
 pub const SUITES: &[Suite] = &[
     long(
         "sim",
-        "simulator: 500 seeds of one node and 3,000 of three",
+        "simulator: 500 seeds of one node and 3,100 of three",
         &[
             "cargo xtask sim --seeds 0..500 --regressions",
             "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 3000000..3003000 --regressions",
+            "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1100",
         ],
     ),
     long(
@@ -113,6 +114,16 @@ pub const SUITES: &[Suite] = &[
         "power losses of ext4, XFS and btrfs under load (needs root)",
         &["pytest compat/ottla_compat/power_loss -m full"],
     ),
+    long(
+        "oracle",
+        "the codec against Kafka's message classes, with 100 values each",
+        &["cargo xtask oracle"],
+    ),
+    long(
+        "groups",
+        "a consumer group whose broker is swapped for Apache Kafka",
+        &["pytest compat/ottla_compat/groups -m full"],
+    ),
     long("share", "share consumers under kill -9", &["pytest compat/ottla_compat/share -m full"]),
     long("transactions", "exactly once under kill -9", &["pytest compat/ottla_compat/transactions -m full"]),
     long(
@@ -137,7 +148,7 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/tiered -m full"],
     ),
     long("metadata", "metadata logs of Kafka 4.3 and 4.4", &["pytest compat/ottla_compat/metadata -m full"]),
-    long("mirror", "a mirror of Kafka 2.4", &["pytest compat/ottla_compat/mirror -m full"]),
+    long("mirror", "mirrors of Kafka 2.4 and 2.8", &["pytest compat/ottla_compat/mirror -m full"]),
     long("schemas", "10,000 pairs of Avro schemas", &["pytest compat/ottla_compat/schemas -m full"]),
     long("acls", "ACL requests in mixed clusters", &["pytest compat/ottla_compat/acls -m full"]),
     long(
@@ -165,7 +176,7 @@ pub const SUITES: &[Suite] = &[
     ),
     long(
         "cluster",
-        "three nodes: admin tools, failover, expansion",
+        "three nodes: admin tools, failover, hangs, expansion, balancing and repair",
         &["pytest compat/ottla_compat/cluster -m full"],
     ),
     long(

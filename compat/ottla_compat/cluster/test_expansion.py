@@ -17,7 +17,7 @@ import time
 import pytest
 
 from ottla_compat.lib import broker, cluster, history, javatools, paths
-from ottla_compat.tiers import compat_tier, full_tier
+from ottla_compat.tiers import full_tier
 
 TOPIC, PARTITIONS = "steady", 12
 RECORDS_PER_SECOND = 500
@@ -363,7 +363,7 @@ def lose_quorum(run):
     run.members[0].kill()
 
 
-@pytest.mark.parametrize("quick", [compat_tier(True, id="quick"), full_tier(False, id="full")])
+@pytest.mark.parametrize("quick", [full_tier(True, id="quick"), full_tier(False, id="full")])
 def test_cluster_changes_under_load_lose_no_record(quick, checks, work_dir):
     settings = {"leader.imbalance.check.interval.seconds": BALANCE_S, "ottla.balancer.enable": "false"}
     run = Run(work_dir, checks, settings)

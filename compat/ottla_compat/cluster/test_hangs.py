@@ -8,7 +8,6 @@ import time
 import pytest
 
 from ottla_compat.lib import broker, clients, cluster, hangs, history
-from ottla_compat.tiers import compat_tier, full_tier
 
 CONFIGS = {"min.insync.replicas": "2"}
 # Far below the session timeout, with a margin for a busy machine. The benchmark has the exact figures.
@@ -27,7 +26,8 @@ def output(members):
     return "".join(node.output() for node in members.nodes.values())
 
 
-@pytest.mark.parametrize("role", [compat_tier("controller"), full_tier("other")])
+@pytest.mark.full
+@pytest.mark.parametrize("role", ["controller", "other"])
 def test_idempotent_librdkafka_producer_recovers_at_once_and_loses_nothing(role, checks, work_dir):
     with cluster.Cluster(work_dir, [("ottla", cluster.BOTH_ROLES)] * 3, CONFIGS) as members:
         members.start()

@@ -15,7 +15,7 @@ import pytest
 from ottla_compat.cluster.test_expansion import PARTITIONS, TOPIC, Run, three_nodes
 from ottla_compat.lib import cluster, history, paths
 
-pytestmark = pytest.mark.compat
+pytestmark = pytest.mark.full
 
 RECORDS_PER_SECOND = 1500
 # The largest distance of a broker from its share.

@@ -80,7 +80,7 @@ class Handover:
         return problems
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_group_survives_broker_handover(options, tools, checks, work_dir):
     port = options.port or broker.free_port()
     with harness.consumers(f"127.0.0.1:{port}", "handover") as driver:

@@ -53,7 +53,7 @@ CASES = {
         KAFKA,
     ],
 }
-SHORT_FORM = {"kafka-first-standalone", "recovered-quorum", "snapshots", "killed"}
+SHORT_FORM = {"recovered-quorum", "killed"}
 
 
 class Case:

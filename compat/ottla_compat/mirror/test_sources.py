@@ -157,7 +157,7 @@ def fill(source):
     ("open_source", "version", "node_count"),
     [
         pytest.param(secured_source, "4.3", 1, id="4.3-scram-tls", marks=pytest.mark.compat),
-        pytest.param(zookeeper_source, "2.8.2", 3, id="2.8", marks=pytest.mark.compat),
+        pytest.param(zookeeper_source, "2.8.2", 3, id="2.8", marks=pytest.mark.full),
         pytest.param(zookeeper_source, "2.4.1", 1, id="2.4", marks=pytest.mark.full),
     ],
 )

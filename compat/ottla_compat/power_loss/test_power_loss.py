@@ -135,7 +135,7 @@ def test_records_acknowledged_without_sync_are_lost(node):
 
 @pytest.mark.parametrize(
     ("file_system", "cycle_count"),
-    [compat_tier("ext4", 12), *(full_tier(name, 50) for name in FILE_SYSTEMS)],
+    [compat_tier("ext4", 20), *(full_tier(name, 50) for name in FILE_SYSTEMS)],
 )
 def test_acknowledged_writes_survive_power_losses(node, checks, cycle_count):
     # Each client runs in a thread, so it needs its own generator.

@@ -7,6 +7,7 @@ import pytest
 
 from ottla_compat.lib import broker, recording
 from ottla_compat.share import harness
+from ottla_compat.tiers import compat_tier, full_tier
 
 EXPECTED = os.path.join(harness.HERE, "dead_letters.json")
 KAFKA_4_4 = {"version": "4.4.0", "release": "4.4"}
@@ -173,8 +174,7 @@ def test_matches_kafka(case, env, expected, options):
     assert observed == expected[case.__name__]
 
 
-@pytest.mark.compat
-@pytest.mark.parametrize("successor", ["ottla", "kafka"])
+@pytest.mark.parametrize("successor", [compat_tier("ottla"), full_tier("kafka")])
 def test_pending_dead_letters_survive_kill(successor, work_dir, tools):
     """Ottla keeps records in Kafka's ARCHIVING state while their topic is missing. Kafka would drop them."""
     port = broker.free_port()

@@ -55,7 +55,7 @@ def wait_for_counts(address, app):
             time.sleep(0.2)
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_described_topology_equals_that_of_application(options, work_dir):
     configs = {**apps.BROKER_CONFIGS, **PLUGIN}
     port = options.port or broker.free_port()

@@ -131,7 +131,7 @@ def test_cluster_that_kafka_protected_is_taken_over_and_rolled_back(
     assert sample.read_values(target.node.address, 0) == sample.VALUES
 
 
-@pytest.mark.compat
+@pytest.mark.full
 def test_cluster_on_zookeeper_3_4_is_taken_over_and_rolled_back(sample_cluster, tmp_path):
     with zookeeper.Server(str(tmp_path), version=zookeeper.OLD_RELEASE) as server:
         chroot = server.chroot()

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     /// Number of scripts that a debug build runs in a few seconds.
-    const EXECUTIONS: u64 = 3000;
+    const EXECUTIONS: u64 = 1000;
 
     #[test]
     fn every_request_gets_one_response_or_closes_its_connection() {

@@ -15,14 +15,14 @@ const SIMULATIONS: &str = "sim sim-tiering sim-operator sim-mirror";
 ///
 /// A file in the directory of a suite of `compat/` also selects that suite, and needs no row.
 const COVERAGE: &[(&str, &str)] = &[
-    ("crates/protocol/", "fuzz bad-input text-matrix instructions"),
+    ("crates/protocol/", "oracle fuzz bad-input text-matrix instructions"),
     ("crates/storage/", "SIMULATIONS crashes kill9 power-loss compaction directories tiered instructions"),
     ("crates/replication/", "SIMULATIONS sim-load planted-bugs quorum mixed cluster-faults"),
     ("crates/metadata/", "SIMULATIONS metadata quorum acls cluster"),
-    ("crates/coordinator/", "sim transactions share streams connect"),
+    ("crates/coordinator/", "sim groups transactions share streams connect"),
     (
         "crates/broker/",
-        "SIMULATIONS fuzz isolation power-loss mixed cluster-faults upgrade instructions soak",
+        "SIMULATIONS fuzz isolation power-loss mixed cluster cluster-faults upgrade instructions soak",
     ),
     ("crates/balancer/", "sim sim-operator cluster remedies"),
     ("crates/mirror/", "sim-mirror planted-bugs mirror"),
@@ -44,6 +44,8 @@ const COVERAGE: &[(&str, &str)] = &[
     ("compat/requirements.txt", "PYTEST"),
     ("compat/ottla_compat/lib/", "PYTEST"),
     ("compat/clients/", "PYTEST"),
+    ("compat/kafka/", "PYTEST"),
+    ("compat/oracle/", "oracle"),
     ("Cargo.", "instructions dist"),
     (".cargo/", "instructions dist"),
     ("rust-toolchain.toml", "instructions dist image"),
