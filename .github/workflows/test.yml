@@ -1,4 +1,4 @@
-# Runs `.ci/run`: the first two test tiers, and the checks.
+# Runs the parts of `.ci/run` as parallel jobs: the first two test tiers, and the checks.
 name: test
 
 on:
@@ -17,8 +17,13 @@ concurrency:
 
 jobs:
   test:
+    strategy:
+      # One run reports every failure.
+      fail-fast: false
+      matrix:
+        part: [test, check, sim, compat]
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 90
     container:
       # The suites expect root on Debian 12.
       image: rust:1-bookworm
@@ -37,4 +42,4 @@ jobs:
           init-shell: none
           generate-run-shell: false
       - run: rustup toolchain install
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.part }}

@@ -223,8 +223,8 @@ pub struct Options {
     selection: Selection,
     #[command(flatten)]
     broker: BrokerOptions,
-    /// Maximum number of suites that run at the same time. They often wait, so three fit on two cores.
-    #[arg(long, default_value_t = 3)]
+    /// Maximum number of suites that run at the same time. They often wait, so four fit on two cores.
+    #[arg(long, default_value_t = 4)]
     jobs: usize,
 }
 
