@@ -10,6 +10,7 @@
 //!     any of these with .deleted (to unlink), .cleaned (compaction in progress), .swap (finished)
 //!     <20-digit offset>.truncated .gapless.deleted (Ottla's own, short-lived)
 //!     <20-digit offset>.start (Ottla's own, after DeleteRecords)
+//!     .ottla_compacted (Ottla's own, from the first compaction on)
 //!     <20-digit base offset>.unreadable .unreplayed (Ottla's own, while the segment has a corrupt range)
 //!   <topic>-<partition>.<32 hex>-delete | -stray | -future/      being deleted | unassigned | being copied
 //! ```
@@ -64,6 +65,9 @@ pub const PARTITION_METADATA: &str = "partition.metadata";
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 /// An empty file in the directory of a replica that may lack records. Apache Kafka ignores it.
 pub const LOSS_MARKER: &str = ".ottla_may_lack_records";
+/// An empty file in the directory of a replica whose segments the cleaner has replaced at least once. Apache
+/// Kafka ignores it.
+pub const COMPACTION_MARKER: &str = ".ottla_compacted";
 
 /// Suffix of a temporary file that will replace another.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";

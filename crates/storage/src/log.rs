@@ -113,6 +113,8 @@ pub struct Log {
     hole_from: Option<Offset>,
     /// Offset of the roll marker in the directory; see [`roll_marker`].
     gapless_from: Option<Offset>,
+    /// `true` if the directory has the [`COMPACTION_MARKER`](crate::layout::COMPACTION_MARKER).
+    has_compaction_marker: bool,
     /// Offsets of the truncations that the recovery point checkpoint may not reflect.
     truncation_markers: TruncationMarkers,
     /// The known corrupt ranges.

@@ -25,8 +25,8 @@ use crate::error::{Operation, StorageError};
 use crate::io::{Disk, Entry, OpenMode};
 use crate::journal::JournaledBatches;
 use crate::layout::{
-    DELETED_SUFFIX, FileKind, FileName, FileState, LEADER_EPOCH_CHECKPOINT, LOSS_MARKER, PARTITION_METADATA,
-    parse_roll_marker,
+    COMPACTION_MARKER, DELETED_SUFFIX, FileKind, FileName, FileState, LEADER_EPOCH_CHECKPOINT, LOSS_MARKER,
+    PARTITION_METADATA, parse_roll_marker,
 };
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_metadata::{self, PartitionMetadata};
@@ -163,8 +163,7 @@ impl Log {
         let files = clean_up_dir(&*disk, dir, &entries)?;
         report.files_removed = files.removed;
         let mut log = Self::empty(disk, dir, config, SyncState::new(Offset::ZERO, false), context.seed);
-        log.gapless_from = entries.iter().find_map(|entry| parse_roll_marker(&entry.name));
-        log.corrupt = KeptRanges::load(&entries);
+        log.load_markers(&entries);
         log.load_topic_id(context.topic_id)?;
         let has_lost_indexes = log.load_segments(files, context.now.wall)?;
         let epochs_are_known = log.load_epochs()?;
@@ -249,6 +248,13 @@ impl Log {
         Ok((log, report))
     }
 
+    /// Reads the markers that explain gaps and corrupt ranges from the `entries` of the log's directory.
+    fn load_markers(&mut self, entries: &[Entry]) {
+        self.gapless_from = entries.iter().find_map(|entry| parse_roll_marker(&entry.name));
+        self.corrupt = KeptRanges::load(entries);
+        self.has_compaction_marker = entries.iter().any(|entry| entry.name == COMPACTION_MARKER);
+    }
+
     /// Brings the leader epochs, the producer state and the transaction indexes in line with the recovered
     /// log.
     fn complete_derived_state(
@@ -290,6 +296,7 @@ impl Log {
             log_end_offset: Offset::ZERO,
             hole_from: None,
             gapless_from: None,
+            has_compaction_marker: false,
             truncation_markers: TruncationMarkers::default(),
             corrupt: KeptRanges::default(),
             epochs: LeaderEpochs::default(),

@@ -69,7 +69,7 @@ impl Log {
     pub fn extend_patch(&self, patch: &mut Patch, records: &[u8]) -> bool {
         let before = patch.next_offset;
         let end = patch.range.offsets.end;
-        let is_compacted = self.config.cleanup_policy.compact || self.cleaned_up_to.is_some();
+        let is_compacted = self.may_be_compacted();
         for batch in batches(records).map_while(Result::ok) {
             let header = batch.header();
             if header.base_offset > patch.next_offset.max(self.log_start_offset) && !is_compacted {

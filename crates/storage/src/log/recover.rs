@@ -434,9 +434,9 @@ impl Log {
         Some(context.recovery_point)
     }
 
-    /// Returns `true` if compaction may have removed offsets from the log.
+    /// Returns `true` if compaction may have removed offsets from a log that is being opened.
     pub(super) fn may_have_gaps(&self, context: &OpenContext) -> bool {
-        self.config.cleanup_policy.compact || context.was_compacted
+        self.may_be_compacted() || context.was_compacted
     }
 
     /// Applies a scanned batch to the leader epochs and the producer state.

@@ -26,7 +26,7 @@ impl Log {
             return self.set_gapless_from(None);
         }
         let closing = self.active().base_offset;
-        let may_have_gaps = self.config.cleanup_policy.compact || self.cleaned_up_to.is_some();
+        let may_have_gaps = self.may_be_compacted();
         if may_have_gaps && self.sync.segments_synced_to() < next_base && !self.is_marked_gapless(closing) {
             self.set_gapless_from(Some(closing))?;
         }

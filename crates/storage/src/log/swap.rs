@@ -17,13 +17,14 @@ use std::sync::Arc;
 use super::{Log, Unlink};
 use crate::compaction::{Cleaning, ReadyGroup, cleaned};
 use crate::error::StorageError;
-use crate::layout::{FileName, FileState};
+use crate::io::OpenMode;
+use crate::layout::{COMPACTION_MARKER, FileName, FileState};
 
 /// Failure to swap in a cleaned segment.
 #[derive(Debug, thiserror::Error)]
 pub enum SwapError {
-    /// The log was truncated or renamed, or segments were deleted, since the round was planned. The round
-    /// must be abandoned.
+    /// The log was truncated or renamed, or segments were deleted, since the round was planned; or the
+    /// compaction marker cannot be created. The round must be abandoned.
     #[error("the log has changed since the round was planned")]
     Stale,
     /// A timestamp lookup is opening the segments by name. Retry later.
@@ -38,7 +39,7 @@ impl Log {
     /// Replaces the ready group's source segments with the cleaned segment, and returns the job that unlinks
     /// their files. Does nothing if no group is ready.
     ///
-    /// Only renames files and does not block. The round's next step syncs the directory.
+    /// Only creates and renames files, and does not block. The round's next step syncs the directory.
     ///
     /// Errors: [`SwapError::Busy`] while a lookup uses the segments. A failed replacement marks the log as
     /// failed.
@@ -47,11 +48,36 @@ impl Log {
         if Arc::strong_count(&self.lookups) > 1 {
             return Err(SwapError::Busy);
         }
+
+        // Nothing has changed yet, so a lack of space or of descriptors must not fail the log.
+        if let Err(error) = self.mark_compacted() {
+            tracing::warn!(%error, "failed to mark a log as compacted; its compaction will be repeated");
+            return Err(SwapError::Stale);
+        }
+
         let ready = cleaning.take_ready().expect("a group is ready");
         self.replace(first, ready).map_err(|error| {
             self.has_failed = true;
             error.into()
         })
+    }
+
+    /// Returns `true` if compaction may have removed offsets from the log, regardless of its current policy.
+    pub(super) fn may_be_compacted(&self) -> bool {
+        self.config.cleanup_policy.compact || self.cleaned_up_to.is_some() || self.has_compaction_marker
+    }
+
+    /// Creates the compaction marker, which must precede the first gap.
+    ///
+    /// Without compaction, a gap between two segments means that a crash has lost the end of the first, so
+    /// recovery deletes the second. No other sign of a compaction is reliable: the policy may change back to
+    /// `delete`, and the cleaner's checkpoint is written only some time after the whole round.
+    fn mark_compacted(&mut self) -> Result<(), StorageError> {
+        if !self.has_compaction_marker {
+            self.disk.open(&self.dir.join(COMPACTION_MARKER), OpenMode::Create)?;
+            self.has_compaction_marker = true;
+        }
+        Ok(())
     }
 
     /// Returns the index of the ready group's first segment, after checking that its sources are unchanged.

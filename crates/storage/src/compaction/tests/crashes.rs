@@ -252,7 +252,7 @@ fn gap_around_an_old_recovery_point_is_not_corruption() {
     check_old_recovery_points(compacted_with_gaps);
 }
 
-/// The crash also loses the cleaner's checkpoint, so nothing shows that the log was ever compacted.
+/// The crash also loses the cleaner's checkpoint.
 #[test]
 fn gap_is_not_corruption_after_the_policy_has_changed() {
     check_old_recovery_points(|unique_keys| {
@@ -272,4 +272,35 @@ fn gap_in_the_last_segment_is_not_corruption() {
         copy.flush();
         copy
     });
+}
+
+/// The first segment loses its last batch or all its batches, which resembles the loss of an unsynced tail.
+#[test]
+fn gap_between_segments_is_no_torn_tail_after_the_policy_has_changed() {
+    for first_segment in [["a", "b"], ["c", "b"]] {
+        let mut log = log_of(compacted(160), &[&first_segment, &["c", "b"], &["d"]]);
+        log.flush();
+        log.disk.record_forks();
+        log.clean(5000);
+        let survivors = log.survivors();
+        set_config(&mut log, |config| config.cleanup_policy.compact = false);
+
+        for fork in log.disk.take_forks() {
+            for (torn, crash_mode, seed) in crashes(&fork) {
+                let disk = fork.crash(torn, crash_mode, seed);
+                let open = OpenContext {
+                    recovery_point: Offset::ZERO,
+                    had_clean_shutdown: false,
+                    ..log.open.clone()
+                };
+                let mut crashed =
+                    Fixture { disk, config: Arc::clone(&log.config), log: None, open, epoch: 9 };
+                crashed.reopen().unwrap();
+
+                let found = crashed.survivors();
+                let case = format!("{first_segment:?}, operation {}, {crash_mode:?}", fork.operation);
+                assert!(survivors.iter().all(|record| found.contains(record)), "{case}: {found:?}");
+            }
+        }
+    }
 }
