@@ -81,7 +81,7 @@ pub struct Configuration {
 
 impl Configuration {
     /// Merges the layers, resolves the placeholders and validates each value. Nothing is written or logged.
-    /// A node also has settings from its takeover, which `load_configuration` of `ottla_migration` adds.
+    /// To run or check a node, use `ottla_server::load_configuration`, which completes the result.
     ///
     /// Errors: a file cannot be read or parsed, a placeholder cannot be resolved, a value is invalid or
     /// unsupported, or the options contradict each other.

@@ -30,11 +30,11 @@ pub type StoreCheck = fn(&ConfigLayers) -> bool;
 ///
 /// Errors: those of [`Configuration::parse`], a `zookeeper.*` key is invalid, or an imported password cannot
 /// be decrypted.
-pub fn load_configuration(options: &Options) -> anyhow::Result<Configuration> {
+pub fn load(options: &Options) -> anyhow::Result<Configuration> {
     complete(Configuration::parse(options)?)
 }
 
-/// Like [`load_configuration`], but moves each setting that is invalid by itself to `rejected`.
+/// Like [`load`], but moves each setting that is invalid by itself to `rejected`.
 pub fn load_without_rejected(
     options: &Options,
     rejected: &mut Vec<Rejected>,

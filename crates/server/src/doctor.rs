@@ -12,7 +12,7 @@ use std::sync::Arc;
 use ottla_broker::doctor::{Diagnosis, Finding, Severity, examine};
 use ottla_broker::node::NodeSetup;
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
-use ottla_migration::configuration::{check_first_start, load_configuration};
+use ottla_migration::configuration::check_first_start;
 use ottla_storage::io::overlay::OverlayDisk;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::layout::CLUSTER_METADATA_DIR;
@@ -21,6 +21,7 @@ use ottla_storage::log::ScanDepth;
 pub use self::config_check::check_configuration;
 pub(crate) use self::config_check::check_storage;
 pub(crate) use self::obstacles::check_metadata_log;
+use crate::configuration::load_configuration;
 use ottla_config::{Configuration, Options};
 
 use crate::clock::Clock;

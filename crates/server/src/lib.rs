@@ -20,6 +20,7 @@
 //! The modules form the layers that ARCHITECTURE.md lists, and `cargo xtask tidy` checks them.
 
 mod clock;
+mod configuration;
 mod doctor;
 mod embedded;
 mod http;
@@ -35,6 +36,7 @@ mod security;
 mod seed;
 mod service_manager;
 
+pub use configuration::load_configuration;
 pub use doctor::{check_configuration, diagnose_directories};
 pub use embedded::EmbeddedBroker;
 pub use inter_broker::join::is_joining;

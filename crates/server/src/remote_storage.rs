@@ -35,7 +35,7 @@ pub(crate) use self::plugin::check_class;
 pub(crate) use self::start_check::{check_access, check_owner};
 pub use self::start_check::{check_readable, check_url_readable};
 use self::store::Store;
-pub use self::url::check_url;
+pub(crate) use self::url::check_url;
 use self::url::parse_url;
 use crate::limits::ProcessLimits;
 

@@ -17,7 +17,7 @@ const SERVER_ROOT: &str = "crates/server/src";
 const SERVER_LAYERS: [&[&str]; 8] = [
     &["clock", "limits", "logging", "seed"],
     &["security", "remote_storage", "service_manager"],
-    &["network"],
+    &["network", "configuration"],
     &["inter_broker"],
     &["http"],
     &["doctor"],

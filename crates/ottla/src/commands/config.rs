@@ -4,9 +4,8 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use ottla_config::{EffectiveValue, Source, Warning};
-use ottla_migration::configuration::load_configuration;
+use ottla_server::load_configuration;
 use ottla_server::logging::{self, LogFormat};
-use ottla_server::remote_storage::check_url;
 use serde_json::json;
 
 use super::output::{or_broken_pipe, print_json};
@@ -23,9 +22,6 @@ pub fn run(args: ConfigArgs) -> anyhow::Result<ExitCode> {
     logging::init(Some("warn"), LogFormat::Text)?;
     let log_format = options.serve.log_format(&options.serve.environment());
     let loaded = log_format.and_then(|_| load_configuration(&options.serve.into_options()));
-    // An invalid URL may contain a secret, so it must not be printed with the values.
-    let loaded = loaded.and_then(|configuration| check_url(&configuration).map(|()| configuration));
-
     let (values, warnings, result) = match loaded {
         Ok(configuration) => {
             let values = if options.all { configuration.all_values() } else { configuration.values() };

@@ -6,7 +6,6 @@ use std::time::Duration;
 use axum::Extension;
 use axum::response::{IntoResponse, Response};
 use ottla_metadata::config::{BrokerConfig, ConfigLayers};
-use ottla_migration::configuration::load_configuration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
@@ -17,6 +16,7 @@ use super::limits::Slots;
 use super::policy::{Access, LoginMethods, Policy};
 use super::*;
 use crate::Options;
+use crate::configuration::load_configuration;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -3,7 +3,7 @@
 use std::fs;
 
 use ottla_config::Options;
-use ottla_migration::configuration::load_configuration;
+use ottla_server::load_configuration;
 
 /// Variables of a combined node that is a Kafka configuration.
 const KRAFT: &str = "
@@ -521,4 +521,11 @@ fn kraft_configuration_ignores_zookeeper_unless_kafkas_migration_is_enabled() {
         &format!("{kraft}\nKAFKA_ZOOKEEPER_METADATA_MIGRATION_ENABLE=true"),
         "error: KAFKA_ZOOKEEPER_CONNECT: Ottla cannot take part",
     );
+}
+
+#[test]
+fn url_of_the_object_store_with_a_secret_is_rejected_by_the_loading() {
+    let set = vec!["ottla.remote.storage.url=s3://b/p?secret_access_key=hunter2".to_owned()];
+    let error = load_configuration(&Options { set, ..Options::default() }).err().unwrap().to_string();
+    assert!(error.contains("must not contain credentials") && !error.contains("hunter2"), "{error}");
 }

@@ -6,10 +6,11 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use ottla_config::{Environment, Options};
-use ottla_migration::configuration::{ensemble_of, load_configuration};
+use ottla_migration::configuration::ensemble_of;
 use ottla_migration::ensemble::{Ensemble, EnsembleConfig};
 use ottla_migration::rollback::{self, LocalNode, NodeConfig, NodeReport, Report, Rollback, Step};
 use ottla_reports::format::counted;
+use ottla_server::load_configuration;
 use ottla_storage::io::posix::PosixDisk;
 
 use crate::cli::Mode;
