@@ -258,8 +258,9 @@ pub const SUITES: &[Suite] = &[
 pub struct Options {
     #[command(flatten)]
     selection: Selection,
-    /// Run only the suites that cover the changes since this Git revision, such as `main` or `HEAD~3`.
-    /// Uncommitted changes count too. With --list, print each suite with a file that selects it.
+    /// Instead of named suites, run those that cover the changes since the checkout branched from this Git
+    /// revision, such as `main` or `HEAD~3`. Uncommitted changes count too. With --list, print each suite
+    /// with a file that selects it.
     #[arg(long, value_name = "REV", conflicts_with = "suites")]
     changed: Option<String>,
     #[command(flatten)]

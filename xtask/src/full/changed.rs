@@ -7,27 +7,33 @@ use anyhow::{Context, ensure};
 
 use super::SUITES;
 
-/// The suites that use the simulator and find most of its faults.
-const SIMULATIONS: &str = "sim sim-tiering sim-operator sim-mirror";
+/// The suites of the simulator, without those that only add seeds.
+const SIMULATIONS: &str = "sim sim-tiering sim-operator sim-mirror sim-load planted-bugs";
 
 /// The beginning of a path, and the suites that cover such files. Every matching row applies. `SIMULATIONS`
 /// stands for [`SIMULATIONS`], and `PYTEST` for all suites of `compat/`.
 ///
-/// A file in the directory of a suite of `compat/` also selects that suite, and needs no row.
+/// A file in the directory of a suite of `compat/` also selects that suite. Such a directory has a row only
+/// for the other suites that import from it.
 const COVERAGE: &[(&str, &str)] = &[
     ("crates/protocol/", "oracle fuzz bad-input text-matrix instructions"),
-    ("crates/storage/", "SIMULATIONS crashes kill9 power-loss compaction directories tiered instructions"),
-    ("crates/replication/", "SIMULATIONS sim-load planted-bugs quorum mixed cluster-faults"),
+    (
+        "crates/storage/",
+        "SIMULATIONS crashes kill9 power-loss compaction directories tiered instructions fuzz",
+    ),
+    ("crates/replication/", "SIMULATIONS quorum mixed cluster-faults"),
     ("crates/metadata/", "SIMULATIONS metadata quorum acls cluster"),
-    ("crates/coordinator/", "sim groups transactions share streams connect"),
+    ("crates/coordinator/", "sim groups transactions share streams connect planted-bugs"),
     (
         "crates/broker/",
         "SIMULATIONS fuzz isolation power-loss mixed cluster cluster-faults upgrade instructions soak",
     ),
+    ("crates/broker/src/shard", "groups transactions share streams tiered"),
+    ("crates/broker/src/node", "metadata quorum"),
     ("crates/balancer/", "sim sim-operator cluster remedies"),
     ("crates/mirror/", "sim-mirror planted-bugs mirror"),
     ("crates/security/", "security kerberos fuzz"),
-    ("crates/client/", "first-programs examples kerberos"),
+    ("crates/client/", "first-programs examples kerberos mirror"),
     ("crates/reports/", "remedies console helm roll"),
     ("crates/config/", "image helm zookeeper"),
     ("crates/migration/", "zookeeper"),
@@ -35,24 +41,39 @@ const COVERAGE: &[(&str, &str)] = &[
     ("crates/operations/", "roll zookeeper cluster mirror"),
     ("crates/registry/", "schemas fuzz"),
     ("crates/console/", "console"),
-    ("crates/services/", "remedies console mirror schemas"),
+    ("crates/services/", "remedies console mirror schemas cluster"),
     ("crates/server/", "bad-input isolation security cluster-faults tiered dist instructions soak"),
-    ("crates/ottla/", "remedies cluster guide zookeeper dist"),
-    ("crates/sim/", "SIMULATIONS planted-bugs"),
+    ("crates/server/src/runtime", "kill9 power-loss"),
+    ("crates/server/src/security", "kerberos"),
+    ("crates/ottla/", "remedies cluster guide zookeeper dist roll mirror kerberos"),
+    ("crates/sim/", "SIMULATIONS"),
     ("fuzz/", "fuzz"),
     ("compat/conftest.py", "PYTEST"),
     ("compat/requirements.txt", "PYTEST"),
     ("compat/ottla_compat/lib/", "PYTEST"),
     ("compat/clients/", "PYTEST"),
     ("compat/kafka/", "PYTEST"),
+    ("compat/pyproject.toml", "PYTEST"),
+    ("compat/ottla_compat/tiers.py", "PYTEST"),
+    ("compat/ottla_compat/bad_input/", "isolation"),
+    ("compat/ottla_compat/cluster_faults/", "upgrade"),
+    ("compat/ottla_compat/disk_faults/", "remedies"),
+    ("compat/ottla_compat/packaging/", "guide"),
     ("compat/oracle/", "oracle"),
     ("Cargo.", "instructions dist"),
-    (".cargo/", "instructions dist"),
+    (".cargo/config.toml", "instructions dist"),
     ("rust-toolchain.toml", "instructions dist image"),
     ("bench/instructions.tsv", "instructions"),
+    (".cargo/optimized.toml", "sim"),
+    ("xtask/src/bench", "instructions"),
+    ("xtask/src/crashes.rs", "crashes"),
+    ("xtask/src/fuzz.rs", "fuzz"),
+    ("xtask/src/optimized.rs", "fuzz planted-bugs"),
+    ("xtask/src/sim.rs", "planted-bugs"),
     ("xtask/src/dist", "dist"),
     ("xtask/src/example", "examples engines"),
     ("Dockerfile", "image helm dist"),
+    (".dockerignore", "image"),
     ("deploy/", "image helm dist"),
     (".ci/release", "image helm dist"),
     ("docs/guide/", "guide first-programs"),
@@ -64,6 +85,8 @@ const COVERAGE: &[(&str, &str)] = &[
 ///
 /// Errors: Git is missing, or does not know `revision`.
 pub fn suites_since(revision: &str) -> anyhow::Result<BTreeMap<&'static str, String>> {
+    ensure!(!revision.contains(".."), "--changed takes one revision, such as `main`, and not a range");
+
     // The merge base leaves out what others have added to `revision` since this branch began. Without the
     // detection of renames, a file that has moved counts at both of its paths.
     let diff =
@@ -131,7 +154,7 @@ mod tests {
     #[test]
     fn file_selects_the_suites_of_its_row_or_of_its_directory() {
         assert_eq!(suites_of("crates/migration/src/lib.rs"), ["zookeeper"]);
-        assert_eq!(suites_of("compat/ottla_compat/cluster_faults/a.py"), ["cluster-faults"]);
+        assert_eq!(suites_of("compat/ottla_compat/cluster_faults/a.py"), ["upgrade", "cluster-faults"]);
         assert_eq!(suites_of("STYLE.md"), [""; 0]);
         assert!(suites_of("crates/storage/src/log.rs").contains(&"sim-operator"));
         assert!(suites_of("compat/ottla_compat/lib/wire.py").contains(&"kill9"));
