@@ -13,6 +13,8 @@ const SUITES: &[Suite] = &[
             "cargo test --workspace --tests --quiet --no-fail-fast --features ottla-replication/planted-bugs ::s3_",
         ],
     ),
+    Suite::new("site", 10, "the website, and the links of all documents", &["cargo xtask site"]),
+    Suite::new("workflows", 10, "actionlint and ShellCheck", &["cargo xtask workflows"]),
     Suite::new(
         "lints",
         20,
@@ -23,8 +25,6 @@ const SUITES: &[Suite] = &[
             "cargo clippy --workspace --all-targets --features ottla-replication/planted-bugs,ottla-sim/planted-bugs -- -D warnings",
         ],
     ),
-    Suite::new("site", 10, "the website, and the links of all documents", &["cargo xtask site"]),
-    Suite::new("workflows", 10, "actionlint and ShellCheck", &["cargo xtask workflows"]),
     Suite::new(
         "sim",
         30,
