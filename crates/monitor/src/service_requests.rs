@@ -78,7 +78,7 @@ impl Sources {
 
 impl ShardChannel<'_> {
     /// Returns the result of [`Shard::readable_range`] for each partition, in order. The shard serves no
-    /// client meanwhile, so many partitions need several calls.
+    /// client meanwhile, so split a long list into several calls.
     pub async fn readable_ranges(self, partitions: Vec<PartitionId>) -> Option<Vec<Option<ReadableRange>>> {
         self.call(|reply| ServiceRequest::ReadableRanges(partitions, reply)).await
     }
