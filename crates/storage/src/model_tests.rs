@@ -264,3 +264,17 @@ fn log_truncated_to_start_offset_reopens_cleanly() {
     }
     model.run(&Work::RestartCleanly);
 }
+
+/// Regression test: without an epoch, recovery lowered the log start offset to that of an earlier truncation.
+#[test]
+fn log_truncated_to_start_offset_keeps_it_after_kill() {
+    let mut model = Model::new(900, 1);
+    let append = |values| Work::Append { values, size: 0, timestamp: 0, codec: 0, new_epoch: true };
+    let earlier_truncation = [append(4), Work::Flush, Work::Truncate(0)];
+    let truncation_to_start = [append(1), append(1), Work::DeleteBefore(128), Work::Truncate(0)];
+
+    for work in earlier_truncation.iter().chain(&truncation_to_start) {
+        model.run(work);
+    }
+    model.run(&Work::RestartUncleanly);
+}

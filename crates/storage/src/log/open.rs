@@ -438,7 +438,7 @@ impl Log {
     /// exposes deleted records that still exist.
     fn validated_log_start_offset(&self, checkpoint: Offset, report: &mut RecoveryReport) -> Offset {
         let Some(first) = self.epochs.entries().first() else {
-            // A truncation below the log start offset leaves no epochs, and the checkpoint may predate it.
+            // A truncation below the log start offset may leave no epochs, and the checkpoint may predate it.
             return self.truncation_markers.first().map_or(checkpoint, |offset| offset.min(checkpoint));
         };
         let confirmed = first.start_offset.max(self.implied_log_start());
@@ -450,8 +450,8 @@ impl Log {
 
     /// Returns the offset up to which the stored leader epochs confirm a log start marker.
     ///
-    /// A truncation to or below the log start offset leaves no epoch. The marker may then be stale, and must
-    /// not hide local records, but it still shows that the remote records of a tiered log are deleted.
+    /// A truncation to or below the log start offset may leave no epoch. The marker may then be stale, and
+    /// must not hide local records, but it still shows that a tiered log's remote records are deleted.
     fn marked_start_max(&self) -> Option<Offset> {
         let first_epoch = self.epochs.entries().first().map(|entry| entry.start_offset);
         first_epoch.or_else(|| self.is_tiered().then(|| self.segments[0].base_offset))

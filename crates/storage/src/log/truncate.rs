@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::nonblocking::DeferredWork;
 use super::{Log, Unlink, log_start};
@@ -40,6 +40,7 @@ impl Log {
         }
         let offset = self.batch_boundary_at(offset)?;
         debug_assert!(offset < self.log_end_offset, "a batch boundary is within the log");
+        let epoch_at_start = self.epoch_of_emptied_log(offset)?;
         self.begin_truncation(offset)?;
         let mut unlink = Unlink::default();
         while self.active().base_offset > offset {
@@ -60,8 +61,27 @@ impl Log {
         self.is_start_lowered = offset < self.log_start_offset;
         self.log_start_offset = self.log_start_offset.min(offset);
         self.epochs.truncate_from_end(offset);
+        if let Some(epoch) = epoch_at_start {
+            self.epochs.assign(epoch, offset);
+        }
         self.lacks_producers = true;
         self.complete_truncation(now).map(|()| unlink)
+    }
+
+    /// Returns the epoch of the last record, if a truncation to `offset` leaves only deleted records.
+    ///
+    /// Recovery needs an epoch at the log start offset to confirm that offset. With this one, the log is in
+    /// the same state as after a DeleteRecords up to its end.
+    fn epoch_of_emptied_log(&mut self, offset: Offset) -> Result<Option<LeaderEpoch>, StorageError> {
+        if offset > self.log_start_offset || offset <= self.segments[0].base_offset {
+            return Ok(None);
+        }
+
+        match self.epoch_of_batch(offset.plus(-1)) {
+            Ok(entry) => Ok(entry.map(|entry| entry.epoch)),
+            Err(error) if error.is_corruption() => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Runs the last steps of a truncation. Every write retries them if they have failed, for example for
