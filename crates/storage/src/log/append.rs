@@ -258,9 +258,26 @@ impl Log {
                 break Stop::Reset;
             }
         };
+
+        let is_first_group = self.has_no_batches();
         self.write_follower_group(&bytes[..group.size as usize])?;
+        if is_first_group && self.active().base_offset < self.log_start_offset {
+            self.on_partly_deleted_batch_written();
+        }
+
         appended.size += group.size;
         Ok((group.size as usize, stop))
+    }
+
+    /// Keeps the records of the first batch that are below the log start offset deleted across a crash.
+    ///
+    /// Until now, the name of the empty segment has recorded that offset. The next flush stores it like a
+    /// DeleteRecords.
+    #[cold]
+    fn on_partly_deleted_batch_written(&mut self) {
+        self.epochs.truncate_from_start(self.log_start_offset);
+        self.sync.on_first_segment_lowered(self.active().base_offset);
+        self.sync.on_deletion(self.log_start_offset);
     }
 
     /// Verifies the first batch in `bytes` and returns its header. Returns `None` if it is partial or has a

@@ -71,11 +71,6 @@ impl Log {
         self.producers = original.producers.clone();
         self.epochs = original.epochs.clone();
         self.cleaned_up_to = original.cleaned_up_to;
-
-        // Recovery accepts a log start offset only if the stored epochs confirm it. If that offset is inside
-        // a batch, the epochs that the copy has stored begin before it. So it is not durable until a flush
-        // has written the inherited epochs, and the original must be kept that long.
-        self.sync.set_log_start_offset(self.log_start_checkpoint().min(self.segments[0].base_offset));
         self.delete_records_before(original.log_start_offset);
 
         if self.active().size == 0 {

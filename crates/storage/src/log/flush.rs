@@ -187,6 +187,13 @@ impl SyncState {
         self.log_start_offset = self.log_start_offset.min(offset);
     }
 
+    /// Records that the first segment now begins at `base_offset`, and no longer confirms a higher log start
+    /// offset. Neither does a ticket that is still running.
+    pub(super) fn on_first_segment_lowered(&mut self, base_offset: Offset) {
+        self.begin_generation();
+        self.log_start_offset = self.log_start_offset.min(base_offset);
+    }
+
     pub(super) const fn has_unsynced_truncation(&self) -> bool {
         self.has_unsynced_truncation
     }

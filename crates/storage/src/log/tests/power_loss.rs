@@ -285,3 +285,21 @@ fn log_below_its_recovery_point_is_incomplete_unless_it_was_truncated() {
         log.log.take().unwrap().close_incomplete().unwrap();
     }
 }
+
+/// A new follower and a copy on another disk both start at the log start offset of their original.
+#[test]
+fn log_start_offset_inside_first_fetched_batch_is_durable() {
+    let mut original = Fixture::new(small_segments(10_000));
+    original.append(&batch(0, &["deleted", "deleted", "kept"]));
+
+    let mut log = Fixture::new(small_segments(10_000));
+    let unlink = log.log().truncate_fully_and_start_at(Offset(2), None, at(0).wall).unwrap();
+    unlink.run(&*log.disk.shared()).unwrap();
+    log.flush();
+    log.append_as_follower(&original.read_up_to(0, 3, u32::MAX)).unwrap();
+    log.flush();
+
+    log.disk.crash(CrashMode::LoseUnsynced);
+    log.reopen().unwrap();
+    assert_eq!(log.log().log_start_offset(), Offset(2));
+}
