@@ -105,7 +105,7 @@ impl Kafka {
         let class_path: Vec<&Path> = jars.iter().map(PathBuf::as_path).chain([classes]).collect();
         let class_path = env::join_paths(class_path)?.into_string().ok().context("a path is not UTF-8")?;
         let status = Command::new("javac")
-            .args(["-encoding", "UTF-8", "-cp", &class_path, "-d"])
+            .args(["-J-XX:TieredStopAtLevel=1", "-encoding", "UTF-8", "-cp", &class_path, "-d"])
             .arg(classes)
             .arg(crate::root().join("compat/oracle/java/Oracle.java"))
             .status()
@@ -116,7 +116,7 @@ impl Kafka {
 
     fn run(&self, arguments: &[&str]) -> anyhow::Result<()> {
         let status = Command::new("java")
-            .args(["-Xmx1g", "-cp", &self.class_path, "Oracle"])
+            .args(["-Xmx1g", "-XX:TieredStopAtLevel=1", "-cp", &self.class_path, "Oracle"])
             .args(arguments)
             .args(self.jars.iter().filter(|jar| !text(jar).is_ok_and(|jar| jar.contains("slf4j"))))
             .status()

@@ -24,7 +24,7 @@ pub fn install(name: &str, requirements: &Path) -> anyhow::Result<PathBuf> {
         let status = Command::new("python3").args(["-m", "venv", "--clear"]).arg(&venv).status();
         ensure!(status.context("cannot run python3")?.success(), "cannot create {}", venv.display());
         let status = Command::new(venv.join("bin/pip"))
-            .args(["install", "--quiet", "--disable-pip-version-check", "--requirement"])
+            .args(["install", "--quiet", "--no-compile", "--disable-pip-version-check", "--requirement"])
             .arg(requirements)
             .status();
         ensure!(status.context("cannot run pip")?.success(), "cannot install {}", requirements.display());

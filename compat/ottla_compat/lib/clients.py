@@ -45,6 +45,12 @@ def run(*command, **options):
     subprocess.run(command, check=True, stdout=sys.stderr, **options)
 
 
+def javac(class_path, directory, *sources):
+    """Compiles `sources` into `directory`. The compiler ends before its own optimization would pay off."""
+    jvm_options = ["-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC"]
+    run(paths.need("javac"), *jvm_options, "-proc:none", "-cp", class_path, "-d", directory, *sources)
+
+
 def java_classes():
     """Compiles the shared Java programs. Returns the class directory."""
     sources = [
@@ -58,7 +64,7 @@ def java_classes():
     return once(
         "java-classes",
         sources,
-        lambda directory: run(paths.need("javac"), "-cp", f"{libs}/*", "-d", directory, *sources),
+        lambda directory: javac(f"{libs}/*", directory, *sources),
     )
 
 
@@ -72,6 +78,7 @@ def python():
             os.path.join(directory, "bin", "pip"),
             "install",
             "--quiet",
+            "--no-compile",
             "--disable-pip-version-check",
             "-r",
             requirements,

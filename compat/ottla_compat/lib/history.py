@@ -21,7 +21,7 @@ def classes():
     return clients.once(
         "cluster-clients",
         SOURCES,
-        lambda directory: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", directory, *SOURCES),
+        lambda directory: clients.javac(f"{libs}/*", directory, *SOURCES),
     )
 
 

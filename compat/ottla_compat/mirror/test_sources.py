@@ -71,7 +71,7 @@ def java():
     classes = clients.once(
         "mirror-client",
         [source],
-        lambda directory: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", directory, source),
+        lambda directory: clients.javac(f"{libs}/*", directory, source),
     )
     line = javatools.jvm()
     line[line.index("-cp") + 1] += f":{classes}"

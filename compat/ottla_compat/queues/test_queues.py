@@ -35,7 +35,7 @@ def programs():
     classes = clients.once(
         "queue-client",
         [source],
-        lambda directory: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", directory, source),
+        lambda directory: clients.javac(f"{libs}/*", directory, source),
     )
     java = javatools.jvm()
     java[java.index("-cp") + 1] += f":{classes}"

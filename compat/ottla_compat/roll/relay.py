@@ -25,9 +25,7 @@ class Relay:
             configs = {"bootstrap.servers": members.addresses, **members.client_configs}
             file.writelines(f"{name}={value}\n" for name, value in configs.items())
         libs = f"{paths.kafka_libs()}/*"
-        classes = clients.once(
-            "roll-relay", [SOURCE], lambda to: clients.run(paths.need("javac"), "-cp", libs, "-d", to, SOURCE)
-        )
+        classes = clients.once("roll-relay", [SOURCE], lambda to: clients.javac(libs, to, SOURCE))
         line = [
             *(paths.java(), "-Xmx128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"),
             f"-Dlog4j2.configurationFile={paths.COMPAT}/kafka/log4j2-tools.properties",

@@ -98,7 +98,7 @@ def java_verdicts(pairs):
     def build(directory):
         goal = ["dependency:copy-dependencies", f"-DoutputDirectory={directory}"]
         clients.run(paths.need("mvn"), "--quiet", "--batch-mode", "--file", pom, *goal)
-        clients.run(paths.need("javac"), "-cp", f"{directory}/*", "-d", directory, source)
+        clients.javac(f"{directory}/*", directory, source)
 
     directory = clients.once("avro", [pom, source], build)
     command = [paths.java(), "-cp", f"{directory}:{directory}/*", "AvroVerdicts"]

@@ -59,7 +59,7 @@ def _command(name):
     classes = clients.once(
         "security-driver",
         [JAVA_SOURCE],
-        lambda directory: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", directory, JAVA_SOURCE),
+        lambda directory: clients.javac(f"{libs}/*", directory, JAVA_SOURCE),
     )
     *options, class_path = javatools.jvm("-Xmx256m")
     return [*options, f"{classes}:{class_path}", "SecurityDriver"]

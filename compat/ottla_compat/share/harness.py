@@ -35,7 +35,7 @@ def driver_classes():
     return clients.once(
         "share-driver",
         [source],
-        lambda directory: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", directory, source),
+        lambda directory: clients.javac(f"{libs}/*", directory, source),
     )
 
 

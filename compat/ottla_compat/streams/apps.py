@@ -39,7 +39,7 @@ def class_path(version=None):
             f"-DoutputDirectory={libs}",
             *([f"-Dkafka.version={version}"] if version else []),
         )
-        clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", directory, *SOURCES[1:])
+        clients.javac(f"{libs}/*", directory, *SOURCES[1:])
 
     directory = clients.once(f"streams-{version}" if version else "streams", SOURCES, build)
     return f"{directory}:{directory}/libs/*"

@@ -30,7 +30,7 @@ def plugin_classes():
     return clients.once(
         "tiered-plugin",
         [source],
-        lambda directory: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", directory, source),
+        lambda directory: clients.javac(f"{libs}/*", directory, source),
     )
 
 

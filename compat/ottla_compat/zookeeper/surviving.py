@@ -16,7 +16,7 @@ class Clients:
         classes = clients.once(
             "surviving-clients",
             [source],
-            lambda target: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", target, source),
+            lambda target: clients.javac(f"{libs}/*", target, source),
         )
         *jvm, class_path = javatools.jvm("-Xmx128m")
         command = [*jvm, f"{classes}:{class_path}", "SurvivingClients", addresses, LIVE, str(PARTITIONS)]
