@@ -12,5 +12,8 @@ pub fn run() -> anyhow::Result<()> {
     // The packages and features of `cargo xtask test`.
     let tests = ["test", "--no-run", "--workspace", "--features", "ottla-replication/planted-bugs"];
     ensure!(optimized::cargo().args(tests).status()?.success(), "failed to build the tests");
-    Build::BROKER.build_with(&[Build::SIMULATOR]).map(drop)
+
+    Build::BROKER.build()?;
+    Build::SIMULATOR.build()?;
+    Ok(())
 }

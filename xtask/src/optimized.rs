@@ -18,11 +18,14 @@ pub struct Build {
 /// The crates that a [`Build`] optimizes.
 #[derive(Clone, Copy)]
 enum Profile {
-    /// Those of `.cargo/optimized.toml`. Most dependencies are shared with `cargo xtask test`.
+    /// Those of [`CORE_OPTIMIZER`]. Most dependencies are shared with `cargo xtask test`.
     Core,
     /// All, with the profile `checked`.
     Checked,
 }
+
+/// The wrapper of rustc that optimizes the core, relative to the root of the checkout.
+const CORE_OPTIMIZER: &str = ".ci/optimize-core";
 
 /// Arguments that give a dependency the same features in every build of [`Profile::Core`] as in the tests.
 /// With other features, Cargo would compile it again, and every crate above it. For example, only tests need
@@ -48,23 +51,24 @@ impl Build {
 
     /// Builds the program, and returns its path. Errors: the build failed.
     pub fn build(self) -> anyhow::Result<PathBuf> {
-        self.build_with(&[])
-    }
+        // CI builds the tests with the optimized core, so that it compiles no crate twice.
+        let wrapper = env::var_os("RUSTC_WORKSPACE_WRAPPER").map(PathBuf::from);
+        let are_tests_optimized = wrapper.is_some_and(|wrapper| wrapper.ends_with(CORE_OPTIMIZER));
+        if are_tests_optimized && matches!(self.profile, Profile::Core) && self.features.is_empty() {
+            return build_debug(self.binary);
+        }
 
-    /// Like [`Self::build`], and builds the programs of `others` at the same time. They must have the same
-    /// profile and features.
-    pub fn build_with(self, others: &[Self]) -> anyhow::Result<PathBuf> {
         let mut command = cargo();
         command.args(["build", "--bin", self.binary, "--features", self.features]);
-        command.args(others.iter().flat_map(|other| ["--bin", other.binary]));
 
         let directory = match self.profile {
             Profile::Core => {
                 // Only the intermediate files are shared: running tests use `debug/ottla`.
                 let binaries = target_dir().join("optimized");
-                command.args(["--config", ".cargo/optimized.toml", "--target-dir"]).arg(&binaries);
+                command.arg("--target-dir").arg(&binaries);
                 command.args(SHARED_FEATURES);
                 command.env("CARGO_BUILD_BUILD_DIR", target_dir());
+                command.env("RUSTC_WORKSPACE_WRAPPER", crate::root().join(CORE_OPTIMIZER));
                 binaries.join("debug")
             }
             Profile::Checked => {
@@ -86,12 +90,15 @@ impl Build {
     }
 }
 
-/// Builds the binary `name` without optimization, and returns its path. Errors: the build failed.
+/// Builds the binary `name` as for the Rust tests, and returns its path. Errors: the build failed.
 pub fn build_debug(name: &str) -> anyhow::Result<PathBuf> {
     // The workspace and any example select the features of `cargo test --workspace`. With other features,
     // most dependencies would be compiled a second time.
-    let arguments = ["build", "--quiet", "--workspace", "--example", "exactly_once", "--bin", name];
-    ensure!(cargo().args(arguments).status()?.success(), "failed to build {name}");
+    let mut command = cargo();
+    command.args(["build", "--quiet", "--workspace", "--example", "exactly_once", "--bin", name]);
+    command.args(["--features", "ottla-replication/planted-bugs"]);
+
+    ensure!(command.status()?.success(), "failed to build {name}");
     Ok(target_dir().join("debug").join(name))
 }
 

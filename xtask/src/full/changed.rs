@@ -64,7 +64,7 @@ const COVERAGE: &[(&str, &str)] = &[
     (".cargo/config.toml", "instructions dist"),
     ("rust-toolchain.toml", "instructions dist image"),
     ("bench/instructions.tsv", "instructions"),
-    (".cargo/optimized.toml", "sim"),
+    (".ci/optimize-core", "sim"),
     ("xtask/src/bench", "instructions"),
     ("xtask/src/crashes.rs", "crashes"),
     ("xtask/src/fuzz.rs", "fuzz"),
