@@ -10,7 +10,7 @@
 //!     any of these with .deleted (to unlink), .cleaned (compaction in progress), .swap (finished)
 //!     <20-digit offset>.truncated .gapless.deleted (Ottla's own, short-lived)
 //!     <20-digit offset>.start (Ottla's own, after DeleteRecords)
-//!     .ottla_compacted (Ottla's own, from the first compaction on)
+//!     .ottla_compacted (Ottla's own, from the first gap on)
 //!     <20-digit base offset>.unreadable .unreplayed (Ottla's own, while the segment has a corrupt range)
 //!   <topic>-<partition>.<32 hex>-delete | -stray | -future/      being deleted | unassigned | being copied
 //! ```

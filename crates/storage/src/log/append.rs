@@ -237,6 +237,12 @@ impl Log {
             let size = header.size_bytes();
             let last_offset = header.last_offset();
             let base_offset = base_offset_of(&header, next_offset);
+            if base_offset > next_offset && !self.has_compaction_marker {
+                if group.count > 0 {
+                    break Stop::Full;
+                }
+                self.mark_fetched_gap()?;
+            }
             if base_offset < self.active().base_offset
                 || self.must_roll(&group, size, header.max_timestamp(), last_offset, context.now)?
             {
@@ -455,7 +461,7 @@ fn base_offset_of(header: &AnyHeader, next_offset: Offset) -> Offset {
 
 /// Reason that a group of fetched batches ends.
 enum Stop {
-    /// The next batch needs a new segment.
+    /// The next batch needs a new segment, or the compaction marker.
     Full,
     /// The last batch resets the producer state.
     Reset,

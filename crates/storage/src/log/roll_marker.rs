@@ -33,6 +33,20 @@ impl Log {
         Ok(())
     }
 
+    /// Marks the log as compacted before it gets its first gap from a leader or from the source of a mirror.
+    #[cold]
+    pub(super) fn mark_fetched_gap(&mut self) -> Result<(), StorageError> {
+        // The earlier rolls needed no marker, because any gap would have shown a lost tail.
+        let synced_to = self.sync.segments_synced_to();
+        if !self.may_be_compacted() && synced_to < self.active().base_offset {
+            let first_unsynced = self.segments[self.segment_of(synced_to)].base_offset;
+            self.set_gapless_from(Some(first_unsynced))?;
+        }
+
+        self.sync.mark_dir_changed();
+        self.mark_compacted()
+    }
+
     /// Updates the marker before compaction replaces the segments below `end`.
     pub(super) fn mark_swap(&mut self, end: Offset) -> Result<(), StorageError> {
         let from = self.gapless_from.map(|from| from.max(end));

@@ -4,6 +4,7 @@
 use std::io::IoSlice;
 use std::path::Path;
 
+use ottla_protocol::record::BatchMut;
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
@@ -302,4 +303,20 @@ fn log_start_offset_inside_first_fetched_batch_is_durable() {
     log.disk.crash(CrashMode::LoseUnsynced);
     log.reopen().unwrap();
     assert_eq!(log.log().log_start_offset(), Offset(2));
+}
+
+/// A mirror of a source with high offsets has such a gap, which is too wide for one segment.
+#[test]
+fn fetched_gap_between_segments_is_no_lost_tail() {
+    let mut log = Fixture::new(small_segments(10_000));
+    for offset in [0, 3_000_000_000] {
+        let mut bytes = batch(0, &["kept"]);
+        BatchMut::first_of(&mut bytes).unwrap().set_base_offset(Offset(offset));
+        log.append_as_follower(&bytes).unwrap();
+    }
+    log.flush();
+
+    log.disk.crash(CrashMode::LoseUnsynced);
+    log.reopen().unwrap();
+    assert_eq!(log.log().log_end_offset(), Offset(3_000_000_001));
 }
