@@ -28,7 +28,7 @@ impl Log {
     }
 
     /// Returns the offset up to which this log and `other` have the same records: the end of their last
-    /// common leader epoch. Returns the log start offset if they share no epoch.
+    /// common leader epoch. Returns the lower log start offset if they share no epoch.
     ///
     /// Source: Kafka `ReplicaAlterLogDirsThread`, which runs OffsetForLeaderEpoch against the current
     /// replica.
@@ -44,7 +44,7 @@ impl Log {
             let own = self.end_offset_for_epoch(entry.epoch)?;
             Some(own.end_offset.min(theirs.end_offset))
         });
-        shared.unwrap_or(self.log_start_offset)
+        shared.unwrap_or(self.log_start_offset.min(other.log_start_offset))
     }
 
     /// Returns `true` if this log is more recent than `other`, a log of the same replica: it has a later
