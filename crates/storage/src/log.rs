@@ -125,6 +125,9 @@ pub struct Log {
     lacks_producers: bool,
     /// A truncation has lowered the log start offset. The epochs must be stored before the next write.
     is_start_lowered: bool,
+    /// The first leader epoch before the last truncation to the log end offset. If all records are deleted,
+    /// it stays in the epoch checkpoint, where it confirms the log start offset.
+    former_first_epoch: Option<EpochEntry>,
     /// End offsets of the producer snapshots on disk.
     snapshots: BTreeSet<Offset>,
     /// Snapshots left by a crash that must not be loaded.

@@ -476,7 +476,10 @@ impl Log {
     /// leader. If all records are deleted, the epoch at the log start offset is included, because it confirms
     /// that offset.
     fn epochs_with_records(&self) -> &[EpochEntry] {
-        let entries = self.epochs.entries();
+        let entries = match self.epochs.entries() {
+            [] if self.log_start_offset == self.log_end_offset => self.former_first_epoch.as_slice(),
+            entries => entries,
+        };
         let end = self.epochs_end();
         let count = entries.partition_point(|entry| entry.start_offset < end);
         &entries[..count]
@@ -561,8 +564,8 @@ impl Log {
         if !self.untrusted_snapshots.is_empty() || self.has_unsynced_deletion() {
             self.sync.mark_dir_changed();
         }
-        let with_records = self.epochs_with_records().len();
-        self.sync.update_epochs(&self.epochs.entries()[..with_records]);
+        let with_records = self.epochs_with_records().to_vec();
+        self.sync.update_epochs(&with_records);
         let sync = &self.sync;
         let epochs = (sync.epochs_version > sync.epochs_written).then(|| EpochsWrite {
             text: format_epochs(self.epochs_with_records()),

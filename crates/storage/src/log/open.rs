@@ -303,6 +303,7 @@ impl Log {
             producers: ProducerStates::default(),
             lacks_producers: false,
             is_start_lowered: false,
+            former_first_epoch: None,
             snapshots: BTreeSet::new(),
             untrusted_snapshots: UntrustedSnapshots::default(),
             recent: RecentBatches::default(),

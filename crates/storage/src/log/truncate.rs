@@ -25,6 +25,9 @@ impl Log {
         self.check_usable()?;
         self.complete_truncation(now)?;
         if offset >= self.log_end_offset {
+            if let Some(first) = self.epochs.entries().first() {
+                self.former_first_epoch = Some(*first);
+            }
             self.epochs.truncate_from_end(self.log_end_offset);
             return Ok(Unlink::default());
         }
@@ -239,6 +242,7 @@ impl Log {
             self.truncation_markers.add(&*self.disk, &self.dir, offset, recovery_point)?;
         }
         self.sync.on_truncation(offset);
+        self.former_first_epoch = None;
         self.cleaned_up_to = self.cleaned_up_to.map(|cleaned| cleaned.min(offset));
         self.clear_position_caches();
         Ok(())

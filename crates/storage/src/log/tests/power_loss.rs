@@ -320,3 +320,17 @@ fn fetched_gap_between_segments_is_no_lost_tail() {
     log.reopen().unwrap();
     assert_eq!(log.log().log_end_offset(), Offset(3_000_000_001));
 }
+
+/// A former leader truncates like this if its last epoch has no records.
+#[test]
+fn deletion_of_all_records_is_durable_after_truncation_to_log_end() {
+    let mut log = Fixture::new(small_segments(10_000));
+    log.append(&batch(0, &["deleted", "deleted"]));
+    log.log().delete_records_before(Offset(2));
+    assert!(log.log().truncate_to(Offset(2), at(0).wall).unwrap().is_empty());
+    log.flush();
+
+    log.disk.crash(CrashMode::LoseUnsynced);
+    log.reopen().unwrap();
+    assert_eq!(log.log().log_start_offset(), Offset(2));
+}
