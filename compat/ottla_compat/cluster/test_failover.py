@@ -56,8 +56,14 @@ class Run:
         self.check(what, "too long" if self.kind == "ottla" and gap > GAP_MAX_S else None)
 
 
-@pytest.mark.parametrize("security", [None, secured.MUTUAL_TLS], ids=["plaintext", secured.MUTUAL_TLS])
-@pytest.mark.parametrize("quick", [compat_tier(True, id="quick"), full_tier(False, id="full")])
+@pytest.mark.parametrize(
+    ("quick", "security"),
+    [
+        compat_tier(True, secured.MUTUAL_TLS, id=f"quick-{secured.MUTUAL_TLS}"),
+        full_tier(False, None, id="full-plaintext"),
+        full_tier(False, secured.MUTUAL_TLS, id=f"full-{secured.MUTUAL_TLS}"),
+    ],
+)
 def test_failover_is_fast_and_loses_no_record(quick, security, options, checks, work_dir):
     configs = {"min.insync.replicas": "2"}
     with secured.cluster_with(
