@@ -10,7 +10,8 @@
 //!     any of these with .deleted (to unlink), .cleaned (compaction in progress), .swap (finished)
 //!     <20-digit offset>.truncated .gapless.deleted (Ottla's own, short-lived)
 //!     <20-digit offset>.start (Ottla's own, after DeleteRecords)
-//!     .ottla_compacted (Ottla's own, from the first gap on)
+//!     .ottla_compacted (Ottla's own, from the first compaction on)
+//!     <20-digit offset>.gaps (Ottla's own, from the first fetched gap on)
 //!     <20-digit base offset>.unreadable .unreplayed (Ottla's own, while the segment has a corrupt range)
 //!   <topic>-<partition>.<32 hex>-delete | -stray | -future/      being deleted | unassigned | being copied
 //! ```
@@ -83,6 +84,9 @@ pub const LOG_START_SUFFIX: &str = ".start";
 /// between them. Apache Kafka's cleaner would invalidate the marker, so the name ends in `.deleted`, which
 /// makes Kafka remove it at startup.
 pub const ROLL_MARKER_SUFFIX: &str = ".gapless.deleted";
+/// Suffix of a gap marker, an empty file named after the end of the last gap that the log has fetched. Apache
+/// Kafka ignores it.
+pub const GAP_MARKER_SUFFIX: &str = ".gaps";
 /// Suffix of compaction output that is still being written.
 pub const CLEANED_SUFFIX: &str = ".cleaned";
 /// Suffix of complete compaction output that is about to replace its source segments.
@@ -157,6 +161,18 @@ pub fn roll_marker_name(offset: Offset) -> String {
 #[must_use]
 pub fn parse_roll_marker(name: &str) -> Option<Offset> {
     offset_of(name.strip_suffix(ROLL_MARKER_SUFFIX)?)
+}
+
+/// Returns the file name of the gap marker for the gaps that end at or below `offset`.
+#[must_use]
+pub fn gap_marker_name(offset: Offset) -> String {
+    format!("{:020}{GAP_MARKER_SUFFIX}", offset.0)
+}
+
+/// Returns the offset in the name of a gap marker, or `None` for any other file.
+#[must_use]
+pub fn parse_gap_marker(name: &str) -> Option<Offset> {
+    offset_of(name.strip_suffix(GAP_MARKER_SUFFIX)?)
 }
 
 /// A corruption marker: an empty file that is named after a segment with a corrupt range. Apache Kafka

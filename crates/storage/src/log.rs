@@ -20,6 +20,7 @@ mod copy;
 mod corruption;
 mod fence;
 mod flush;
+mod gap_marker;
 mod inspect;
 mod journal;
 mod log_start;
@@ -115,6 +116,8 @@ pub struct Log {
     gapless_from: Option<Offset>,
     /// `true` if the directory has the [`COMPACTION_MARKER`](crate::layout::COMPACTION_MARKER).
     has_compaction_marker: bool,
+    /// The offset of the [gap marker](gap_marker), if there is one.
+    fetched_gaps_end: Option<Offset>,
     /// Offsets of the truncations that the recovery point checkpoint may not reflect.
     truncation_markers: TruncationMarkers,
     /// The known corrupt ranges.

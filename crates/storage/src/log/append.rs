@@ -237,11 +237,11 @@ impl Log {
             let size = header.size_bytes();
             let last_offset = header.last_offset();
             let base_offset = base_offset_of(&header, next_offset);
-            if base_offset > next_offset && !self.has_compaction_marker {
+            if base_offset > next_offset && !self.may_have_fetched_gap(base_offset) {
                 if group.count > 0 {
                     break Stop::Full;
                 }
-                self.mark_fetched_gap()?;
+                self.mark_fetched_gaps(base_offset, rest)?;
             }
             if base_offset < self.active().base_offset
                 || self.must_roll(&group, size, header.max_timestamp(), last_offset, context.now)?
@@ -461,7 +461,7 @@ fn base_offset_of(header: &AnyHeader, next_offset: Offset) -> Offset {
 
 /// Reason that a group of fetched batches ends.
 enum Stop {
-    /// The next batch needs a new segment, or the compaction marker.
+    /// The next batch needs a new segment, or an update of the gap marker.
     Full,
     /// The last batch resets the producer state.
     Reset,

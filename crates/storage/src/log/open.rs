@@ -26,7 +26,7 @@ use crate::io::{Disk, Entry, OpenMode};
 use crate::journal::JournaledBatches;
 use crate::layout::{
     COMPACTION_MARKER, DELETED_SUFFIX, FileKind, FileName, FileState, LEADER_EPOCH_CHECKPOINT, LOSS_MARKER,
-    PARTITION_METADATA, parse_roll_marker,
+    PARTITION_METADATA, parse_gap_marker, parse_roll_marker,
 };
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_metadata::{self, PartitionMetadata};
@@ -251,6 +251,7 @@ impl Log {
     /// Reads the markers that explain gaps and corrupt ranges from the `entries` of the log's directory.
     fn load_markers(&mut self, entries: &[Entry]) {
         self.gapless_from = entries.iter().find_map(|entry| parse_roll_marker(&entry.name));
+        self.fetched_gaps_end = entries.iter().filter_map(|entry| parse_gap_marker(&entry.name)).max();
         self.corrupt = KeptRanges::load(entries);
         self.has_compaction_marker = entries.iter().any(|entry| entry.name == COMPACTION_MARKER);
     }
@@ -297,6 +298,7 @@ impl Log {
             hole_from: None,
             gapless_from: None,
             has_compaction_marker: false,
+            fetched_gaps_end: None,
             truncation_markers: TruncationMarkers::default(),
             corrupt: KeptRanges::default(),
             epochs: LeaderEpochs::default(),

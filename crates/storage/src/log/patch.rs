@@ -72,7 +72,8 @@ impl Log {
         let is_compacted = self.may_be_compacted();
         for batch in batches(records).map_while(Result::ok) {
             let header = batch.header();
-            if header.base_offset > patch.next_offset.max(self.log_start_offset) && !is_compacted {
+            let may_follow_gap = is_compacted || self.may_have_fetched_gap(header.base_offset);
+            if header.base_offset > patch.next_offset.max(self.log_start_offset) && !may_follow_gap {
                 return false;
             }
             if header.base_offset >= end {

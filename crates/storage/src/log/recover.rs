@@ -316,8 +316,10 @@ impl Log {
     /// previous segment was lost. A compacted log may have such gaps, unless a [roll
     /// marker](super::roll_marker) excludes them.
     fn check_gap(&self, index: usize, first: usize, context: &OpenContext) -> Option<BadBatch> {
+        let may_be_intact =
+            self.may_have_gaps(context) || self.may_have_fetched_gap(self.segments[index].base_offset);
         let is_gap = index > first
-            && (!self.may_have_gaps(context) || self.is_marked_gapless(self.segments[index - 1].base_offset))
+            && (!may_be_intact || self.is_marked_gapless(self.segments[index - 1].base_offset))
             && self.segments[index].base_offset > self.log_end_offset
             && self.log_end_offset >= context.recovery_point;
         let expected = self.log_end_offset;
@@ -409,7 +411,7 @@ impl Log {
         // In any other segment, the base offset of the next one limits the offsets.
         let is_last_segment = index + 1 == self.segments.len() || has_bug(Bug::TakeGapForCorruption);
         let is_last_batch = position + header.size_bytes() as u32 == self.segments[index].size;
-        if !is_last_segment || !is_last_batch {
+        if !is_last_segment || !is_last_batch || self.may_have_fetched_gap(base_offset) {
             return None;
         }
 

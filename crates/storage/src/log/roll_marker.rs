@@ -26,25 +26,27 @@ impl Log {
             return self.set_gapless_from(None);
         }
         let closing = self.active().base_offset;
-        let may_have_gaps = self.may_be_compacted();
+        let may_have_gaps = self.marks_rolls();
         if may_have_gaps && self.sync.segments_synced_to() < next_base && !self.is_marked_gapless(closing) {
             self.set_gapless_from(Some(closing))?;
         }
         Ok(())
     }
 
-    /// Marks the log as compacted before it gets its first gap from a leader or from the source of a mirror.
-    #[cold]
-    pub(super) fn mark_fetched_gap(&mut self) -> Result<(), StorageError> {
-        // The earlier rolls needed no marker, because any gap would have shown a lost tail.
+    /// Updates the marker before the log fetches a gap. The earlier rolls may have needed no marker, because
+    /// any gap would have shown a lost tail.
+    pub(super) fn mark_earlier_rolls(&mut self) -> Result<(), StorageError> {
         let synced_to = self.sync.segments_synced_to();
-        if !self.may_be_compacted() && synced_to < self.active().base_offset {
+        if !self.marks_rolls() && synced_to < self.active().base_offset {
             let first_unsynced = self.segments[self.segment_of(synced_to)].base_offset;
             self.set_gapless_from(Some(first_unsynced))?;
         }
+        Ok(())
+    }
 
-        self.sync.mark_dir_changed();
-        self.mark_compacted()
+    /// Returns `true` if recovery may accept a gap between two segments.
+    fn marks_rolls(&self) -> bool {
+        self.may_be_compacted() || self.fetched_gaps_end.is_some()
     }
 
     /// Updates the marker before compaction replaces the segments below `end`.

@@ -334,3 +334,20 @@ fn deletion_of_all_records_is_durable_after_truncation_to_log_end() {
     log.reopen().unwrap();
     assert_eq!(log.log().log_start_offset(), Offset(2));
 }
+
+#[test]
+fn fetched_gap_does_not_excuse_missing_oldest_segment() {
+    let mut log = Fixture::new(small_segments(10_000));
+    for offset in [0, 5] {
+        let mut bytes = batch(0, &["kept"]);
+        let mut fetched = BatchMut::first_of(&mut bytes).unwrap();
+        fetched.set_base_offset(Offset(offset));
+        fetched.set_leader_epoch(LeaderEpoch(0));
+        log.append_as_follower(&bytes).unwrap();
+        log.log().roll(at(0).wall).unwrap();
+    }
+    log.flush();
+
+    log.disk.remove_file(&log.path("00000000000000000000.log")).unwrap();
+    assert!(log.restart_uncleanly().unwrap().lacks_oldest_segments);
+}
