@@ -122,15 +122,30 @@ impl InvariantChecker {
 
     /// Checks the replicas of a node, at most once per [`INTERVAL`].
     pub fn check_partitions(&mut self, index: usize, process: &Process, now: u64, history: &mut History) {
-        let checked_at = self.checked_at.entry(index).or_default();
-        if now < *checked_at + INTERVAL {
+        if !self.begin_check(index, now) {
             return;
         }
-        *checked_at = now;
         for status in process.replica_statuses().filter(|status| status.is_leader) {
             self.check_leader(index, process.incarnation(), &status, history);
         }
         self.check_corrupt_ranges(index, process, history);
+    }
+
+    /// Checks the logs of the only node of a cluster, at most once per [`INTERVAL`].
+    pub fn check_sole_replicas(&mut self, process: &Process, now: u64, history: &mut History) {
+        if self.begin_check(0, now) {
+            self.check_corrupt_ranges(0, process, history);
+        }
+    }
+
+    /// Returns `true` if the replicas of a node are due for a check, and then starts the next interval.
+    fn begin_check(&mut self, index: usize, now: u64) -> bool {
+        let checked_at = self.checked_at.entry(index).or_default();
+        let is_due = now >= *checked_at + INTERVAL;
+        if is_due {
+            *checked_at = now;
+        }
+        is_due
     }
 
     /// Records that a fault has damaged the batch at `offset` on the node `index`.

@@ -541,6 +541,11 @@ impl World {
         if self.is_twin(index, incarnation) {
             return self.after_twin_work();
         }
+        if let [machine] = &self.machines[..]
+            && let Some(process) = &machine.process
+        {
+            self.checker.check_sole_replicas(process, sim.now(), &mut self.context.history());
+        }
         if self.machines.len() > 1
             && !self.operator.has_forked_cluster()
             && let Some(process) = &self.machines[index].process
