@@ -11,7 +11,7 @@ use axum::{Json, Router};
 use ottla_client::AutoCreate;
 use ottla_protocol::collect::CollectTree;
 use ottla_registry::schema::SchemaType;
-use ottla_registry::{Entry, Registry, RegistryError, encode_segment, subject};
+use ottla_registry::{Entry, Registry, RegistryError, RequestPath, config_path, subject};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -100,7 +100,7 @@ async fn load(
     Selection { subject, version, base }: &Selection,
 ) -> Result<Detail, HttpError> {
     let registry = session.registry();
-    let versions: Vec<i32> = registry.get(&format!("/subjects/{}/versions", encode_segment(subject))).await?;
+    let versions: Vec<i32> = registry.get(&RequestPath::new(&["subjects", subject, "versions"])).await?;
     let entry = registry.version(subject, &version.map_or("latest".to_owned(), |it| it.to_string())).await?;
     let base = match base.or_else(|| versions.iter().copied().rfind(|it| *it < entry.version)) {
         Some(number) => Some(registry.version(subject, &number.to_string()).await?),
@@ -121,13 +121,13 @@ async fn referrers(registry: &Registry, entry: &Entry) -> Result<BTreeSet<String
     let mut subjects = BTreeSet::new();
     let mut ids = BTreeSet::new();
     while let Some(Entry { subject, version, .. }) = pending.pop() {
-        let subject = encode_segment(&subject);
-        for id in
-            registry.get::<Vec<i32>>(&format!("/subjects/{subject}/versions/{version}/referencedby")).await?
-        {
+        let referrers =
+            RequestPath::new(&["subjects", &subject, "versions", &version.to_string(), "referencedby"]);
+        for id in registry.get::<Vec<i32>>(&referrers).await? {
             if ids.len() < REFERRER_COUNT_MAX && ids.insert(id) {
+                let path = RequestPath::new(&["schemas", "ids", &id.to_string(), "versions"]);
                 let users: Vec<Entry> =
-                    registry.get(&format!("/schemas/ids/{id}/versions?subject={subject}&limit=5")).await?;
+                    registry.get(&path.with("subject", &subject).with("limit", 5)).await?;
                 subjects.extend(users.iter().map(|it| it.subject.clone()));
                 pending.extend(users);
             }
@@ -143,7 +143,7 @@ async fn register(session: Session, Json(new): Json<NewSchema>) -> Result<Json<V
     let latest = registry.version(subject, "latest").await.unwrap_or_default();
     let body =
         json!({ "schemaType": new.schema_type, "schema": new.schema, "references": latest.references });
-    Ok(Json(registry.call("POST", &format!("/subjects/{}/versions", encode_segment(subject)), &body).await?))
+    Ok(Json(registry.call("POST", &RequestPath::new(&["subjects", subject, "versions"]), &body).await?))
 }
 
 async fn set_level(
@@ -153,7 +153,7 @@ async fn set_level(
 ) -> Result<Json<Value>, HttpError> {
     // Without a subject, this would be the global level.
     session.registry().version(&it.subject, "latest").await?;
-    let path = format!("/config/{}", encode_segment(&it.subject));
+    let path = config_path(&it.subject);
     let body = json!({ "compatibility": new.compatibility });
     Ok(Json(session.registry().call("PUT", &path, &body).await?))
 }
@@ -166,7 +166,7 @@ async fn delete(
     confirmation.require(&it.subject)?;
     let versions: Value = session
         .registry()
-        .call("DELETE", &format!("/subjects/{}", encode_segment(&it.subject)), &Value::Null)
+        .call("DELETE", &RequestPath::new(&["subjects", &it.subject]), &Value::Null)
         .await?;
     Ok(Json(json!({ "subject": it.subject, "deleted_versions": versions })))
 }

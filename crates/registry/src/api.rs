@@ -6,6 +6,7 @@
 
 mod delete;
 mod error;
+pub mod external;
 mod read;
 mod register;
 mod settings;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 
 use ottla_metadata::authorizer::{AclOperation, CLUSTER_NAME, ResourceType};
 pub use ottla_reports::report::{RegistryQuery as Request, RegistryResponse as Response};
-use percent_encoding::percent_decode_str;
+use ottla_security::http::RequestPath;
 use serde_json::{Value, json};
 
 pub use self::error::{ApiError, Code};
@@ -97,32 +98,12 @@ pub fn decide(state: &State, request: &Request, caller: &Caller<'_>) -> Decision
     }
 }
 
-/// Checks a request that the node passes on to an external registry with its own credentials.
-///
-/// Errors: it is not a `GET`, or the user may not see its subject, or all subjects if it names none.
-pub fn check_forwarding(request: &Request, caller: &Caller<'_>) -> Result<(), ApiError> {
-    let target = Target::parse(&request.path);
-    if request.method != "GET" {
-        let message =
-            "the cluster uses an external registry (ottla.registry.external.url): send changes to it";
-        return Err(Code::NotPermitted.error(message));
-    }
-    let segments = target.segments();
-    let is_plain = segments.iter().all(|it| !it.contains("..") && !it.contains(';'));
-    match (&*segments, target.parameter("subject")) {
-        (["subjects" | "config" | "mode", subject, ..], _) if is_plain => {
-            caller.check(AclOperation::Describe, subject)
-        }
-        (["schemas", "ids" | "guids", _], Some(subject))
-            if is_plain && subject::topic_of(subject).is_some() =>
-        {
-            caller.check(AclOperation::Describe, subject)
-        }
-        _ => caller.check_cluster(AclOperation::Describe),
-    }
-}
-
 impl Caller<'_> {
+    /// Checks a read of a subject. Errors: the user may not describe its topic.
+    pub fn check_read(&self, subject: &str) -> Result<(), ApiError> {
+        self.check(AclOperation::Describe, subject)
+    }
+
     /// Returns `true` if the ACLs of the subject's topic allow `operation`. Everyone may see a shared
     /// subject, and its other operations follow the ACLs for a topic of its own name.
     fn may(&self, operation: AclOperation, subject: &str) -> bool {
@@ -168,20 +149,13 @@ struct Target {
 
 impl Target {
     fn parse(path: &str) -> Self {
-        let (path, query) = path.split_once('?').unwrap_or((path, ""));
-        let decode = |segment| percent_decode_str(segment).decode_utf8_lossy().into_owned();
-        let mut segments: Vec<_> =
-            path.trim_matches('/').split_terminator('/').take(16).map(decode).collect();
+        let RequestPath { mut segments, parameters } = RequestPath::parse(path);
         let mut context = DEFAULT_CONTEXT.to_owned();
         if segments.len() > 2 && segments[0] == "contexts" {
             context += segments[1].trim_matches(':').trim_start_matches('.');
             segments.drain(..2);
         }
-        Self {
-            context,
-            segments,
-            parameters: url::form_urlencoded::parse(query.as_bytes()).into_owned().take(100).collect(),
-        }
+        Self { context, segments, parameters }
     }
 
     fn segments(&self) -> Vec<&str> {

@@ -9,8 +9,8 @@ use base64::engine::general_purpose::STANDARD;
 use ottla_client::BoxFuture;
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::{Cluster, QueryError};
-use ottla_security::http::Endpoint;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use ottla_security::http::{Endpoint, HttpError, RequestPath};
+use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -25,7 +25,14 @@ use crate::subject;
 /// The error of a request. A registry that cannot be reached has the code [`Code::Forwarding`].
 pub type RegistryError = ApiError;
 
-type Transport = dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync;
+type Transport = dyn Fn(Outbound) -> BoxFuture<'static, Response> + Send + Sync;
+
+/// A request whose path is not escaped yet.
+struct Outbound {
+    method: String,
+    path: RequestPath,
+    body: String,
+}
 
 /// A schema registry. Clones share their connections.
 #[derive(Clone)]
@@ -60,6 +67,14 @@ pub struct Entry {
 impl Registry {
     /// Creates a client that passes its requests to `send`.
     pub fn new(send: impl Fn(Request) -> BoxFuture<'static, Response> + Send + Sync + 'static) -> Self {
+        Self::with_transport(move |Outbound { method, path, body }| {
+            send(Request { method, path: path.to_string(), body })
+        })
+    }
+
+    fn with_transport(
+        send: impl Fn(Outbound) -> BoxFuture<'static, Response> + Send + Sync + 'static,
+    ) -> Self {
         Self(Arc::new(send))
     }
 
@@ -107,7 +122,7 @@ impl Registry {
         let trust = trust.map(|(key, value)| (key.to_owned(), value)).collect_map();
         let url = url.as_str().trim_end_matches('/').to_owned();
         let remote = Arc::new((Endpoint::new(&url, &trust).map_err(|error| error.to_string())?, url, login));
-        Ok(Self::new(move |request| {
+        Ok(Self::with_transport(move |request| {
             let remote = Arc::clone(&remote);
             let sending = tokio::task::spawn_blocking(move || {
                 let (endpoint, url, login) = &*remote;
@@ -123,6 +138,9 @@ impl Registry {
                     Ok((status, body)) => {
                         Response { status, body: String::from_utf8_lossy(&body).into_owned() }
                     }
+                    Err(error @ HttpError::AmbiguousPath) => {
+                        Code::InvalidSubject.error(error.to_string()).into()
+                    }
                     Err(error) => Code::Forwarding
                         .error(format!("cannot reach the schema registry {url}: {error}"))
                         .into(),
@@ -137,8 +155,8 @@ impl Registry {
     /// Returns the same registry, whose requests fail after `deadline`.
     #[must_use]
     pub fn with_deadline(self, deadline: Instant) -> Self {
-        Self::new(move |request| {
-            let sending = self.forward(request);
+        Self::with_transport(move |request| {
+            let sending = (self.0)(request);
             Box::pin(async move {
                 let late = |_| Code::Forwarding.error("the schema registry did not respond in time").into();
                 timeout_at(deadline, sending).await.unwrap_or_else(late)
@@ -146,23 +164,17 @@ impl Registry {
         })
     }
 
-    /// Sends a request as it is.
-    #[must_use]
-    pub fn forward(&self, request: Request) -> BoxFuture<'static, Response> {
-        (self.0)(request)
-    }
-
     /// Sends a request, whose `body` may be null, and parses the response.
     pub async fn call<T: DeserializeOwned>(
         &self,
         method: &str,
-        path: &str,
+        path: &RequestPath,
         body: &Value,
     ) -> Result<T, RegistryError> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        let request = Request { method: method.to_owned(), path: path.to_owned(), body };
+        let request = Outbound { method: method.to_owned(), path: path.clone(), body };
         // Jobs block on this future, and a timer that they polled would panic at shutdown.
-        let sending = tokio::spawn(self.forward(request));
+        let sending = tokio::spawn((self.0)(request));
         let Response { status, body } =
             sending.await.map_err(|error| Code::Forwarding.error(error.to_string()))?;
         if status == 200 {
@@ -182,29 +194,27 @@ impl Registry {
     }
 
     /// Sends a `GET` request.
-    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, RegistryError> {
+    pub async fn get<T: DeserializeOwned>(&self, path: &RequestPath) -> Result<T, RegistryError> {
         self.call("GET", path, &Value::Null).await
     }
 
     /// Returns the latest version of each subject that starts with `prefix`. Their texts may be missing.
     pub async fn subjects(&self, prefix: &str) -> Result<Vec<Entry>, RegistryError> {
-        let filter = if prefix.is_empty() {
-            String::new()
-        } else {
-            format!("&subjectPrefix={}", encode_segment(prefix))
-        };
-        self.get(&format!("/schemas?latestOnly=true&brief=true{filter}")).await
+        let mut path = RequestPath::new(&["schemas"]).with("latestOnly", true).with("brief", true);
+        if !prefix.is_empty() {
+            path = path.with("subjectPrefix", prefix);
+        }
+        self.get(&path).await
     }
 
     /// Returns a version of a subject: a number, or `latest`.
     pub async fn version(&self, subject: &str, version: &str) -> Result<Entry, RegistryError> {
-        self.get(&format!("/subjects/{}/versions/{}", encode_segment(subject), encode_segment(version))).await
+        self.get(&RequestPath::new(&["subjects", subject, "versions", version])).await
     }
 
     /// Returns the compatibility level that applies to a subject.
     pub async fn level(&self, subject: &str) -> Result<String, RegistryError> {
-        let config: Value =
-            self.get(&format!("/config/{}?defaultToGlobal=true", encode_segment(subject))).await?;
+        let config: Value = self.get(&config_path(subject).with("defaultToGlobal", true)).await?;
         Ok(config["compatibilityLevel"].as_str().unwrap_or_default().to_owned())
     }
 
@@ -212,7 +222,7 @@ impl Registry {
     pub async fn schema(&self, id: SchemaId, subject: &str) -> Result<Entry, RegistryError> {
         let (kind, number) = if let SchemaId::Number(number) = id { ("ids", number) } else { ("guids", 0) };
         let entry: Entry =
-            self.get(&format!("/schemas/{kind}/{id}?subject={}", encode_segment(subject))).await?;
+            self.get(&RequestPath::new(&["schemas", kind, &id.to_string()]).with("subject", subject)).await?;
         Ok(Entry { subject: subject.to_owned(), id: number, ..entry })
     }
 
@@ -237,9 +247,9 @@ impl Registry {
                 if names.len() > IMPORT_COUNT_MAX || source.size() > LIST_SIZE_MAX {
                     return Err(Code::TooLarge.error("the schema has too many references"));
                 }
-                let subject = encode_segment(&subject::qualify(subject::split(&entry.subject).0, subject));
-                let import: Entry =
-                    self.get(&format!("/subjects/{subject}/versions/{version}?deleted=true")).await?;
+                let subject = subject::qualify(subject::split(&entry.subject).0, subject);
+                let path = RequestPath::new(&["subjects", &subject, "versions", &version.to_string()]);
+                let import: Entry = self.get(&path.with("deleted", true)).await?;
                 self.add_imports(&import, names, source).await?;
                 source.imports.push((name.clone(), import.schema.into()));
             }
@@ -260,11 +270,10 @@ impl Entry {
     }
 }
 
-/// Escapes a subject for a path or a query.
+/// Returns the path of the config of a subject, or of the global config if `subject` is empty.
 #[must_use]
-pub fn encode_segment(text: &str) -> String {
-    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
-    utf8_percent_encode(text, ESCAPED).to_string()
+pub fn config_path(subject: &str) -> RequestPath {
+    if subject.is_empty() { RequestPath::new(&["config"]) } else { RequestPath::new(&["config", subject]) }
 }
 
 fn or_default<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<Reference>, D::Error> {

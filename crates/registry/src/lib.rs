@@ -23,5 +23,7 @@ pub mod validation;
 /// The registry's topic.
 pub const SCHEMAS: &str = ottla_metadata::topic_name::SCHEMAS;
 
-pub use self::client::{Entry, Registry, RegistryError, encode_segment};
+pub use ottla_security::http::RequestPath;
+
+pub use self::client::{Entry, Registry, RegistryError, config_path};
 pub use self::readable::{Decoded, Decoder, Encoder, Guessing, RecordFields};

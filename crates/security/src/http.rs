@@ -1,7 +1,9 @@
-//! Blocking HTTP requests to identity providers and health probes, with TLS configured like Kafka's.
+//! Blocking HTTP requests to identity providers, schema registries and health probes, with TLS configured
+//! like Kafka's.
 //!
 //! The HTTP client's own TLS support is off, because it cannot use Java's trust stores.
 
+mod path;
 mod proxy;
 
 use std::io::{Read, Write};
@@ -9,13 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::{ClientConnection, StreamOwned};
-use ureq::http::Response;
+use ureq::http::{Response, Uri};
 use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, TcpConnector, Transport,
     TransportAdapter,
 };
 use ureq::{Agent, Body};
 
+pub use self::path::RequestPath;
 use self::proxy::Proxy;
 use crate::tls::{ClientTls, TlsConfigError};
 use crate::{Configs, jvm};
@@ -31,6 +34,9 @@ pub enum HttpError {
     /// The URL has an unsupported scheme.
     #[error("the URL must start with https://, http:// or file:")]
     Scheme,
+    /// The server could read the path as another one.
+    #[error("a name in the path is empty, or has `.` or `..` as a part")]
+    AmbiguousPath,
     /// The TLS options are invalid.
     #[error("invalid TLS option in the JAAS entry: {0}")]
     Tls(TlsConfigError),
@@ -93,19 +99,25 @@ impl Endpoint {
         Ok((status, read_body(response)?))
     }
 
-    /// Sends a request for `path` below the URL, and returns the status and the body of the response.
+    /// Sends a request for `path` below the URL, and returns the status and the body of the response. It
+    /// follows no redirect, so `headers` reach only the URL's host.
     ///
-    /// Errors: there is no response, or its body has more than `size_max` bytes.
+    /// Errors: the path is ambiguous, there is no response, or its body has more than `size_max` bytes.
     pub fn send(
         &self,
         method: &str,
-        path: &str,
+        path: &RequestPath,
         headers: &[(&str, &str)],
         body: &str,
         size_max: u64,
     ) -> Result<(u16, Vec<u8>), HttpError> {
         let failed = |error: &dyn std::fmt::Display| HttpError::Transport(error.to_string());
-        let request = ureq::http::Request::builder().method(method).uri(format!("{}{path}", self.url));
+        if path.is_ambiguous() {
+            return Err(HttpError::AmbiguousPath);
+        }
+
+        let uri = self.uri_of(path).map_err(|error| failed(&error))?;
+        let request = ureq::http::Request::builder().method(method).uri(uri);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
         let (request, body) = match body {
             "" => (request, ureq::SendBody::none()),
@@ -125,6 +137,16 @@ impl Endpoint {
     pub fn post_form(&self, authorization: &str, form: &[(&str, &str)]) -> Result<Vec<u8>, HttpError> {
         let request = self.agent.post(&self.url).header("authorization", authorization);
         read_body(request.header("accept", "application/json").send_form(form.iter().copied()))
+    }
+
+    /// Returns the URL with `path` appended to its own path. The scheme and the host stay as they are.
+    fn uri_of(&self, path: &RequestPath) -> Result<Uri, ureq::http::Error> {
+        let base: Uri = self.url.parse()?;
+        let path_and_query = format!("{}{path}", base.path().trim_end_matches('/'));
+
+        let mut parts = base.into_parts();
+        parts.path_and_query = Some(path_and_query.parse()?);
+        Ok(Uri::from_parts(parts)?)
     }
 }
 

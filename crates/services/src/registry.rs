@@ -304,9 +304,9 @@ impl Service {
     async fn respond(self: &Arc<Self>, call: Arc<(Request, Requester)>) -> Result<Response, ApiError> {
         let (request, requester) = &*call;
         if let Some(external) = &self.shared.external {
-            self.as_caller(requester, |caller| api::check_forwarding(request, caller))?;
+            let check_read = |subject: &str| self.as_caller(requester, |caller| caller.check_read(subject));
             let _turn = self.jobs.take(&requester.tenant).await;
-            return Ok(external.forward(request.clone()).await);
+            return api::external::read(external, request, &check_read).await;
         }
         let needs = api::needs(request);
         let job = |snapshot: &Arc<Snapshot>| {

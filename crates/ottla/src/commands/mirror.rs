@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use anyhow::Context;
 use ottla_metadata::config::mirrors::validate_name;
 use ottla_operations::mirror::{Control, select};
-use ottla_registry::Registry;
+use ottla_registry::{Registry, RequestPath};
 use ottla_reports::Cluster;
 use ottla_reports::format::counted;
 use ottla_reports::mirrors::{Mirror, Status};
@@ -125,7 +125,7 @@ async fn end_import(cluster: &Cluster, mirror: &Mirror) -> anyhow::Result<()> {
     if mirror.imports_schemas {
         let registry = Registry::of_cluster(cluster);
         let mode = json!({ "mode": "READWRITE" });
-        let result = registry.call::<Value>("PUT", "/mode", &mode).await;
+        let result = registry.call::<Value>("PUT", &RequestPath::new(&["mode"]), &mode).await;
         result.context("the registry is still in the mode IMPORT, so set READWRITE with PUT /mode")?;
     }
     Ok(())

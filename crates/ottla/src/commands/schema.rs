@@ -8,7 +8,7 @@ use ottla_client::Client;
 use ottla_registry::api::Code;
 use ottla_registry::framing::SchemaId;
 use ottla_registry::schema::SchemaType;
-use ottla_registry::{Entry, Registry, RegistryError, encode_segment};
+use ottla_registry::{Entry, Registry, RegistryError, RequestPath, config_path};
 use ottla_reports::Cluster;
 use ottla_reports::format::counted;
 use serde_json::{Value, json};
@@ -61,7 +61,7 @@ pub(super) fn open(options: &RegistryOptions, client: &Client) -> anyhow::Result
 pub(super) async fn find(registry: &Registry, subject: &str, version: &str) -> anyhow::Result<Entry> {
     match registry.version(subject, version).await {
         Err(error) if has_code(&error, Code::SubjectNotFound) => {
-            let known: Vec<String> = registry.get("/subjects").await.unwrap_or_default();
+            let known: Vec<String> = registry.get(&RequestPath::new(&["subjects"])).await.unwrap_or_default();
             let of_topic = Some(format!("{subject}-value")).filter(|it| known.contains(it));
             let hint = of_topic
                 .map(|it| format!("Did you mean `{it}`?"))
@@ -98,10 +98,8 @@ impl Command {
         let mut entries = Vec::new();
         if let Some(subject) = subject {
             find(&self.registry, subject, "latest").await?;
-            for number in self
-                .registry
-                .get::<Vec<i32>>(&format!("/subjects/{}/versions", encode_segment(subject)))
-                .await?
+            for number in
+                self.registry.get::<Vec<i32>>(&RequestPath::new(&["subjects", subject, "versions"])).await?
             {
                 entries.push(self.registry.version(subject, &number.to_string()).await?);
             }
@@ -144,14 +142,15 @@ impl Command {
 
     async fn register(&self, file: &SchemaFile) -> anyhow::Result<ExitCode> {
         let body = self.body(file).await?;
-        let subject = encode_segment(&file.subject);
-        let look_up = format!("/subjects/{subject}?normalize={}", file.normalize);
+        let subject = file.subject.as_str();
+        let look_up = RequestPath::new(&["subjects", subject]).with("normalize", file.normalize);
         let known = self.registry.call::<Entry>("POST", &look_up, &body).await.ok();
         let is_new = known.is_none();
         let entry = match known {
             Some(entry) => entry,
             None => {
-                let path = format!("/subjects/{subject}/versions?normalize={}", file.normalize);
+                let path =
+                    RequestPath::new(&["subjects", subject, "versions"]).with("normalize", file.normalize);
                 match self.registry.call::<Value>("POST", &path, &body).await {
                     Err(error) if error.status() == 409 => {
                         return self.report(file, &body).await.map(|_| ExitCode::FAILURE);
@@ -184,11 +183,9 @@ impl Command {
     async fn report(&self, file: &SchemaFile, body: &Value) -> anyhow::Result<ExitCode> {
         let subject = &file.subject;
         let level = self.registry.level(&file.subject).await?;
-        let path = format!(
-            "/compatibility/subjects/{}/versions?verbose=true&normalize={}",
-            encode_segment(subject),
-            file.normalize
-        );
+        let path = RequestPath::new(&["compatibility", "subjects", subject, "versions"])
+            .with("verbose", true)
+            .with("normalize", file.normalize);
         let result: Value = self.registry.call("POST", &path, body).await?;
         let is_compatible = result["is_compatible"] == true;
         let messages = result["messages"].as_array();
@@ -214,8 +211,7 @@ impl Command {
     async fn compatibility(&self, subject: &str, new: Option<&str>) -> anyhow::Result<()> {
         if let Some(level) = new {
             let body = json!({ "compatibility": level.to_uppercase().replace('-', "_") });
-            let path = format!("/config/{}", encode_segment(subject));
-            self.registry.call::<Value>("PUT", path.trim_end_matches('/'), &body).await?;
+            self.registry.call::<Value>("PUT", &config_path(subject), &body).await?;
         }
         let level = self.registry.level(subject).await?;
         let subject = Some(subject).filter(|it| !it.is_empty());
@@ -242,13 +238,19 @@ impl Command {
         is_permanent: bool,
         confirmation: Confirmation,
     ) -> anyhow::Result<()> {
-        let base = format!("/subjects/{}", encode_segment(subject));
-        let path = version.map_or(base.clone(), |number| format!("{base}/versions/{number}"));
+        let path = match version {
+            Some(number) => RequestPath::new(&["subjects", subject, "versions", &number.to_string()]),
+            None => RequestPath::new(&["subjects", subject]),
+        };
         let numbers = match version {
             Some(_) => {
-                vec![self.registry.get::<Entry>(&format!("{path}?deleted={is_permanent}")).await?.version]
+                vec![self.registry.get::<Entry>(&path.clone().with("deleted", is_permanent)).await?.version]
             }
-            None => self.registry.get(&format!("{base}/versions?deleted={is_permanent}")).await?,
+            None => {
+                self.registry
+                    .get(&RequestPath::new(&["subjects", subject, "versions"]).with("deleted", is_permanent))
+                    .await?
+            }
         };
         let what = version
             .map_or_else(|| counted(numbers.len() as u64, "version"), |number| format!("version {number}"));
@@ -264,7 +266,7 @@ impl Command {
                 Err(error) if !(is_permanent && error.status() == 404) => return Err(error.into()),
                 _ if is_permanent => drop(
                     self.registry
-                        .call::<Value>("DELETE", &format!("{path}?permanent=true"), &Value::Null)
+                        .call::<Value>("DELETE", &path.clone().with("permanent", true), &Value::Null)
                         .await?,
                 ),
                 _ => {}

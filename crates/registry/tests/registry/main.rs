@@ -1,6 +1,7 @@
 //! Tests of the registry's state machine and formats.
 
 mod api;
+mod external;
 mod hostile;
 mod json_rules;
 mod log;

@@ -13,6 +13,7 @@ use ottla_metadata::topic_name::SCHEMAS;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use ottla_registry::RequestPath;
 use ottla_reports::format::{counted, list_partitions};
 use ottla_reports::report::{CheckedTopic, MirrorSelection, PartitionEnd, SourceCheck};
 
@@ -152,7 +153,7 @@ async fn check_access(
         (_, false) => {}
     }
     if let Some(registry) = &mirror.definition()?.registry
-        && let Err(error) = registry.get::<serde_json::Value>("/config").await
+        && let Err(error) = registry.get::<serde_json::Value>(&RequestPath::new(&["config"])).await
     {
         problems.push(describe(&error.into()));
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, ensure};
 use ottla_metadata::config::mirrors::MirrorSettings;
 use ottla_metadata::topic_name::SCHEMAS;
-use ottla_registry::{Entry, Registry, encode_segment};
+use ottla_registry::{Entry, Registry, RequestPath, config_path};
 use ottla_reports::Cluster;
 use serde_json::{Value, json};
 
@@ -30,24 +30,26 @@ pub(super) async fn import(round: &Round<'_>, source: &Registry) -> anyhow::Resu
     );
     let local = Registry::of_cluster(&Cluster::new(round.local.with_own_connections()));
     // Records can still have the id of a version that was deleted softly.
-    let all = list(source, "&deleted=true").await?;
-    let live = list(source, "").await?;
-    let known = list(&local, "&deleted=true&brief=true").await?;
-    let known_live = list(&local, "&brief=true").await?;
-    if local.get::<Value>("/mode").await?["mode"] != "IMPORT" {
+    let all = list(source, &["deleted"]).await?;
+    let live = list(source, &[]).await?;
+    let known = list(&local, &["deleted", "brief"]).await?;
+    let known_live = list(&local, &["brief"]).await?;
+    if local.get::<Value>(&RequestPath::new(&["mode"])).await?["mode"] != "IMPORT" {
         // A promotion may have ended the mode since this round began.
         let settings = MirrorSettings::of(&round.mirror.node.sources().image().configs, &round.mirror.name);
         ensure!(!settings.topics.is_empty(), "the mirror is promoted");
-        local.call::<Value>("PUT", "/mode?force=true", &json!({ "mode": "IMPORT" })).await?;
+        let path = RequestPath::new(&["mode"]).with("force", true);
+        local.call::<Value>("PUT", &path, &json!({ "mode": "IMPORT" })).await?;
     }
-    let mut configs = BTreeSet::from(["/config".to_owned()]);
+    // The empty subject stands for the global config.
+    let mut configured_subjects = BTreeSet::from([""]);
     let mut first_error = None;
     for (key @ (_, subject, number), entry) in &all {
-        let path = format!("/subjects/{}/versions", encode_segment(subject));
+        let path = RequestPath::new(&["subjects", subject, "versions"]);
         let importing = async {
             if !known.contains_key(key) {
                 local.call::<Value>("POST", &path, &serde_json::to_value(entry)?).await?;
-                configs.insert(format!("/config/{}", encode_segment(subject)));
+                configured_subjects.insert(subject.as_str());
             }
             anyhow::Ok(())
         };
@@ -56,7 +58,7 @@ pub(super) async fn import(round: &Round<'_>, source: &Registry) -> anyhow::Resu
     }
     for key @ (_, subject, number) in all.keys().rev().filter(|key| !live.contains_key(key)) {
         if known_live.contains_key(key) || !known.contains_key(key) {
-            let path = format!("/subjects/{}/versions/{number}", encode_segment(subject));
+            let path = RequestPath::new(&["subjects", subject, "versions", &number.to_string()]);
             first_error = first_error.or(local
                 .call::<Value>("DELETE", &path, &Value::Null)
                 .await
@@ -64,7 +66,7 @@ pub(super) async fn import(round: &Round<'_>, source: &Registry) -> anyhow::Resu
                 .map(Into::into));
         }
     }
-    for path in configs {
+    for path in configured_subjects.into_iter().map(config_path) {
         // A subject without a level of its own has no config.
         let level = async |registry: &Registry| {
             Some(registry.get::<Value>(&path).await.ok()?["compatibilityLevel"].take())
@@ -78,13 +80,15 @@ pub(super) async fn import(round: &Round<'_>, source: &Registry) -> anyhow::Resu
     first_error.map_or(Ok(all.len()), Err)
 }
 
-async fn list(registry: &Registry, options: &str) -> anyhow::Result<Versions> {
+/// Returns all versions. `flags` are the parameters that are set to `true`.
+async fn list(registry: &Registry, flags: &[&str]) -> anyhow::Result<Versions> {
     let mut versions = Versions::new();
     let mut size = 0;
     loop {
         let known_count = versions.len();
-        let page: Vec<Entry> =
-            registry.get(&format!("/schemas?offset={known_count}&limit={PAGE_SIZE}{options}")).await?;
+        let path = RequestPath::new(&["schemas"]).with("offset", known_count).with("limit", PAGE_SIZE);
+        let path = flags.iter().fold(path, |path, flag| path.with(flag, true));
+        let page: Vec<Entry> = registry.get(&path).await?;
         for entry in page {
             size += 200 + serde_json::to_string(&entry)?.len();
             versions.insert((entry.id, entry.subject.clone(), entry.version), entry);

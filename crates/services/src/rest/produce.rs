@@ -11,7 +11,7 @@ use ottla_client::{Header, Record, Timestamp, Topic};
 use ottla_registry::api::{ApiError, Code, Response};
 use ottla_registry::framing::{Part, SchemaId};
 use ottla_registry::schema::{Fuel, JsonStyle, SchemaType, compact_json};
-use ottla_registry::{Encoder, Entry, encode_segment};
+use ottla_registry::{Encoder, Entry, RequestPath};
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -215,7 +215,7 @@ impl Call<'_> {
             self.encode(&topic, encoders.clone(), drafts.clone(), size_max).await?;
             for ((_, encoder), encoding) in encoders.iter_mut().zip(encodings) {
                 if let Some(encoder) = encoder.as_mut().filter(|it| is_new(it)) {
-                    let registered = self.send_schema(encoding, "/versions").await;
+                    let registered = self.send_schema(encoding, Some("versions")).await;
                     encoder.id = registered.map_err(|error| encoding.explain(&error))?.id;
                 }
             }
@@ -248,9 +248,10 @@ impl Call<'_> {
         encoding.await
     }
 
-    /// Looks up the schema text of `encoding`, or with the `suffix` `/versions` registers it.
-    async fn send_schema(&self, encoding: &Encoding, suffix: &str) -> Result<Entry, ApiError> {
-        let path = format!("/subjects/{}{suffix}", encode_segment(&encoding.subject));
+    /// Looks up the schema text of `encoding`, or with the `suffix` `versions` registers it.
+    async fn send_schema(&self, encoding: &Encoding, suffix: Option<&str>) -> Result<Entry, ApiError> {
+        let mut path = RequestPath::new(&["subjects", &encoding.subject]);
+        path.segments.extend(suffix.map(str::to_owned));
         let body =
             json!({ "schemaType": encoding.schema_type().unwrap_or_default(), "schema": encoding.text });
         self.registry().call("POST", &path, &body).await
@@ -266,7 +267,7 @@ impl Call<'_> {
             let entry = match (id, text) {
                 (Some(id), _) => registry.schema(SchemaId::Number(*id), subject).await?,
                 (None, Some(text)) => Entry {
-                    id: match self.send_schema(encoding, "").await {
+                    id: match self.send_schema(encoding, None).await {
                         Err(error) if error.status() == 404 => UNREGISTERED,
                         found => found?.id,
                     },
