@@ -2,13 +2,14 @@
 //!
 //! The first rule that applies decides: a super user is allowed; any matching DENY denies; any matching ALLOW
 //! allows; `allow.everyone.if.no.acl.found` allows if no ACL of any principal covers the resource; everything
-//! else is denied.
+//! else is denied. Unlike in Kafka, the resources that `reserved.rs` lists need more than a wildcard.
 //!
 //! Source: KIP-801; Kafka `StandardAuthorizerData`.
 
 mod action;
 mod host;
 pub(crate) mod index;
+mod reserved;
 #[cfg(test)]
 mod tests;
 
@@ -18,11 +19,12 @@ use std::net::IpAddr;
 use ottla_protocol::types::Uuid;
 
 use crate::config::AuthorizerConfig;
-use crate::config::is_service_id;
-use crate::config::mirrors::MIRROR_ID_PREFIX;
 use crate::image::{AclsImage, StandardAcl};
+use crate::topic_name::SCHEMAS;
 pub use action::{AclOperation, CLUSTER_NAME, ResourceType};
 use index::{ALL_OPERATIONS, Grantee, Pattern, Section};
+use reserved::Requirement;
+pub use reserved::{TRUSTED_OPERATIONS, is_reserved_topic};
 
 /// The only supported value of `authorizer.class.name`.
 pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -49,6 +51,8 @@ pub enum Rule<'a> {
     DefaultAllow,
     /// Denied: no ACL allows the operation.
     DefaultDeny,
+    /// Denied: the resource is reserved, and only a wildcard, a prefix or the default allows the operation.
+    Reserved,
 }
 
 impl Rule<'_> {
@@ -66,6 +70,7 @@ impl fmt::Display for Rule<'_> {
             Self::Deny(acl) | Self::Allow(acl) => write!(f, "MatchingAcl({acl})"),
             Self::DefaultAllow => f.write_str("DefaultAllow"),
             Self::DefaultDeny => f.write_str("DefaultDeny"),
+            Self::Reserved => f.write_str("ReservedResource"),
         }
     }
 }
@@ -92,16 +97,54 @@ pub fn decide<'a>(
     if config.is_super_user(requester.user) {
         return Rule::SuperUser;
     }
-    // These ids hold the progress of other users' delay topics and of mirrors, which a wildcard ACL must not
-    // expose to changes. The configs of a mirror's group are its settings.
-    if matches!(resource_type, ResourceType::Group | ResourceType::TransactionalId) && is_service_id(name) {
-        let operation = match operation {
-            AclOperation::AlterConfigs if name.starts_with(MIRROR_ID_PREFIX) => AclOperation::Alter,
-            AclOperation::DescribeConfigs if name.starts_with(MIRROR_ID_PREFIX) => AclOperation::Describe,
-            _ => AclOperation::ClusterAction,
-        };
-        return decide(config, acls, requester, operation, ResourceType::Cluster, CLUSTER_NAME);
+
+    let on_cluster =
+        |operation| match_acls(config, acls, requester, operation, ResourceType::Cluster, CLUSTER_NAME);
+    let requirement = reserved::requirement(config, operation, resource_type, name);
+    if let Some(Requirement::OnCluster(operation)) = requirement {
+        return on_cluster(operation);
     }
+
+    let rule = match_acls(config, acls, requester, operation, resource_type, name);
+    if requirement.is_none() || !rule.is_allowed() {
+        return rule;
+    }
+
+    if let Some(acl) = exact_grant(acls, requester, operation, resource_type, name) {
+        return Rule::Allow(acl);
+    }
+    let is_trusted = TRUSTED_OPERATIONS.into_iter().any(|operation| on_cluster(operation).is_allowed());
+    // Only the registry's group gets here. A user who may write all schemas gains nothing by joining it.
+    let is_other_registry = resource_type == ResourceType::Group
+        && decide(config, acls, requester, AclOperation::Write, ResourceType::Topic, SCHEMAS).is_allowed();
+    if is_trusted || is_other_registry { rule } else { Rule::Reserved }
+}
+
+/// Returns an ACL that allows the operation on exactly the resource `name`.
+fn exact_grant<'a>(
+    acls: &'a AclsImage,
+    requester: Requester<'_>,
+    operation: AclOperation,
+    resource_type: ResourceType,
+    name: &str,
+) -> Option<&'a StandardAcl> {
+    let index = acls.index();
+    let sections = index.grantees(resource_type, requester).flat_map(|grantee| grants(grantee, operation));
+
+    // The index returns the most specific match of a section, so a wildcard cannot hide the exact name.
+    let mut matches = sections.filter_map(|section| index.find(section, Pattern::literal(name)));
+    matches.find(|acl| acl.resource_name == name)
+}
+
+/// Returns the rule that decides in Kafka, for a principal that is no super user.
+fn match_acls<'a>(
+    config: &AuthorizerConfig,
+    acls: &'a AclsImage,
+    requester: Requester<'_>,
+    operation: AclOperation,
+    resource_type: ResourceType,
+    name: &str,
+) -> Rule<'a> {
     let index = acls.index();
     let resource = Pattern::literal(name);
     let mut allow = None;

@@ -75,6 +75,46 @@ fn super_user_ignores_deny_and_default_applies_only_to_uncovered_resource() {
     );
 }
 
+/// Returns `true` if a user with all rights on `*`, and with `more`, may perform the operation.
+fn wildcard_allows(more: &[StandardAcl], operation: AclOperation, kind: ResourceType, name: &str) -> bool {
+    let config = AuthorizerConfig { registry_group_id: Some("registry".to_owned()), ..Default::default() };
+    let acls: AclsImage = more.iter().cloned().chain([acl_on(kind, "ALLOW User:a * ALL *")]).collect();
+    decide(&config, &acls, user_a("::1"), operation, kind, name).is_allowed()
+}
+
+fn acl_on(kind: ResourceType, text: &str) -> StandardAcl {
+    StandardAcl { resource_type: kind as i8, ..acl(text) }
+}
+
+#[test]
+fn reserved_resource_is_changed_only_with_its_exact_name_or_by_an_operator() {
+    for (operation, kind, name) in [
+        (Read, ResourceType::Group, "registry"),
+        (Write, Topic, "_schemas"),
+        (Create, Topic, ".schemas"),
+        (AlterConfigs, Topic, "__consumer_offsets"),
+        (AclOperation::Delete, Topic, "__transaction_state"),
+        (Create, Topic, "__share_group_state"),
+        (AlterConfigs, Topic, "__remote_log_metadata"),
+    ] {
+        let allows = |more: &[StandardAcl]| wildcard_allows(more, operation, kind, name);
+        assert!(!allows(&[]), "{name}");
+        assert!(!allows(&[acl_on(kind, &format!("ALLOW User:a * ALL {}...", &name[..2]))]), "{name}");
+        assert!(allows(&[acl_on(kind, &format!("ALLOW User:a * ALL {name}"))]), "{name}");
+        assert!(wildcard_allows(&[], Describe, kind, name), "{name}");
+
+        let operator = || acl_on(ResourceType::Cluster, "ALLOW User:a * ALTER kafka-cluster");
+        assert!(allows(&[operator()]), "{name}");
+        assert!(!allows(&[operator(), acl_on(kind, "DENY User:a * ALL *")]), "{name}");
+    }
+}
+
+#[test]
+fn other_registry_keeps_its_wildcards_if_it_may_write_schemas_or_the_built_in_one_is_off() {
+    assert!(wildcard_allows(&[acl("ALLOW User:a * WRITE _schemas")], Read, ResourceType::Group, "registry"));
+    assert!(is_allowed(&["ALLOW User:a * WRITE *"], Write, "_schemas"));
+}
+
 /// Hosts of ACLs, each with the entries of [`ADDRESSES`] that it matches.
 const HOSTS: [(&str, &[usize]); 12] = [
     ("*", &[0, 1, 2, 3]),

@@ -342,6 +342,10 @@ section! {
         };
         allows_if_no_acl_found: bool = internal("allow.everyone.if.no.acl.found", Boolean, Text("false"), Any, ReadOnly, "allow every operation on a resource that no ACL covers", Implemented);
         has_node_acls: bool = key("ottla.authorizer.node.acls.enable", Boolean, Text("false"), Any, ReadOnly, "a principal with ClusterAction on the cluster can run a node without being a super user: it may change the voters and the broker configs, and elections are authorized with the ACLs of the local metadata log; the default with zookeeper.connect", Implemented);
+        /// `ottla.registry.group.id`, or `None` if the schema registry is off on this node.
+        registry_group_id: Option<String> {
+            => resolve::registry_group_id(RegistryConfig::read(keys.0)?)
+        };
     }
 }
 

@@ -268,6 +268,28 @@ async fn secure_node_requires_a_login_and_applies_the_acls_of_topics() {
 }
 
 #[tokio::test]
+async fn tenant_with_wildcards_cannot_stop_the_registry() {
+    let mut node = with_listeners(secure_node().0);
+    node.start().await;
+    let admin = admin(&node);
+    admin.run("user create eve", "s3cret\n").unwrap();
+    admin.run("acl add eve --operation all --topic * --group *", "").unwrap();
+    admin.run("acl add eve --operation create --cluster", "").unwrap();
+    let eve = admin.with("OTTLA_SASL_USER", "eve").with("OTTLA_SASL_PASSWORD", "s3cret");
+
+    eve.run("topic create orders", "").unwrap();
+    for topic in ["_schemas", ".schemas", "__consumer_offsets"] {
+        eve.fails(&format!("topic create {topic}"), "TOPIC_AUTHORIZATION_FAILED");
+    }
+
+    eve.run(REGISTER, ORDER).unwrap();
+    eve.fails("consume orders --group schema-registry --count 1", "GROUP_AUTHORIZATION_FAILED");
+    eve.fails("topic alter _schemas --set max.message.bytes=100", "TOPIC_AUTHORIZATION_FAILED");
+    eve.fails("topic delete _schemas --yes", "TOPIC_AUTHORIZATION_FAILED");
+    assert!(admin.run("acl explain eve --group schema-registry", "").unwrap().contains("is reserved"));
+}
+
+#[tokio::test]
 async fn node_passes_reads_to_an_external_registry() {
     let other = Cluster::start([with_listeners(node())]).await;
     other.shell.run(REGISTER, ORDER).unwrap();

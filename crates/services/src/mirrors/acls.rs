@@ -9,6 +9,7 @@ use anyhow::ensure;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_client::{Acl, AclFilter, AclPermission, ConfigChange, ConfigResource, PatternType, ResourceType};
+use ottla_metadata::authorizer::is_reserved_topic;
 use ottla_metadata::config::mirrors::{CREATED_ACLS, group_id};
 use ottla_protocol::collect::CollectTree;
 use sha2::{Digest, Sha256};
@@ -36,14 +37,18 @@ pub(super) async fn synchronize(round: &mut Round<'_>, groups: &[String]) -> any
     let resources: Vec<_> = topics.chain(groups).collect();
     let principals = round.definition.principals.clone();
     ensure!(theirs.len().saturating_mul(resources.len()) <= MATCHES_MAX, "the source has too many");
+    let registry_group = round.mirror.node.sources().config.registry.group_id.clone();
     let narrowing = tokio::task::spawn_blocking(move || {
         let copies = resources.iter().flat_map(|resource| {
-            theirs.iter().filter(|acl| applies(acl, resource)).map(|acl| Acl {
-                resource_name: resource.1.clone(),
-                pattern_type: PatternType::LITERAL,
-                principal: principals.get(&acl.principal).unwrap_or(&acl.principal).clone(),
-                ..acl.clone()
-            })
+            theirs
+                .iter()
+                .filter(|acl| applies(acl, resource) && !would_gain(acl, resource, &registry_group))
+                .map(|acl| Acl {
+                    resource_name: resource.1.clone(),
+                    pattern_type: PatternType::LITERAL,
+                    principal: principals.get(&acl.principal).unwrap_or(&acl.principal).clone(),
+                    ..acl.clone()
+                })
         });
         (copies.take(4 * ACLS_MAX).collect::<Vec<_>>(), resources)
     });
@@ -91,6 +96,14 @@ fn applies(acl: &Acl, (kind, name): &(ResourceType, String)) -> bool {
             PatternType::PREFIXED => name.starts_with(&acl.resource_name),
             _ => acl.resource_name == *name || acl.resource_name == "*",
         }
+}
+
+/// Returns `true` if `acl` allows a reserved resource through a wildcard or a prefix. Its copy would have the
+/// exact name, and so could let a tenant change that resource.
+fn would_gain(acl: &Acl, (kind, name): &(ResourceType, String), registry_group: &str) -> bool {
+    let is_reserved =
+        if *kind == ResourceType::TOPIC { is_reserved_topic(name) } else { name == registry_group };
+    is_reserved && acl.permission == AclPermission::ALLOW && acl.resource_name != *name
 }
 
 fn fingerprint(acl: &Acl) -> String {

@@ -20,6 +20,7 @@ use crate::message::NodeRequest;
 use crate::node::{Node, NodeEffect};
 use crate::request::RequestContext;
 use crate::request::route::route;
+use crate::security::access::Access;
 use crate::security::authorizer::{Authorizer, CLUSTER_NAME, Permission, ResourceType};
 use crate::security::operations::AclOperation;
 
@@ -107,6 +108,10 @@ impl ClientAccess {
         self.authorizer.authorize(&self.context, operation, ResourceType::Topic, topic)
     }
 
+    fn cluster_rights_cover(&self, topic: &str) -> bool {
+        Access::new(&self.authorizer, &self.context).cluster_rights_cover(topic)
+    }
+
     /// Checks a permission that topic ACLs can replace, so only a grant is an entry of the audit log.
     fn on_cluster(&self, operation: AclOperation, cache: &OnceCell<bool>) -> bool {
         let Self { authorizer, context, .. } = self;
@@ -119,7 +124,7 @@ impl ClientAccess {
 
 impl TopicAccess for ClientAccess {
     fn may_create(&self, topic: &str) -> bool {
-        self.on_cluster(AclOperation::Create, &self.may_create_any)
+        (self.cluster_rights_cover(topic) && self.on_cluster(AclOperation::Create, &self.may_create_any))
             || self.on_topic(AclOperation::Create, topic)
     }
 
@@ -133,7 +138,7 @@ impl TopicAccess for ClientAccess {
     }
 
     fn may_delete(&self, topic: &str) -> bool {
-        self.on_cluster(AclOperation::Delete, &self.may_delete_any)
+        (self.cluster_rights_cover(topic) && self.on_cluster(AclOperation::Delete, &self.may_delete_any))
             || self.on_topic(AclOperation::Delete, topic)
     }
 

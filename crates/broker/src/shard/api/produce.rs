@@ -444,8 +444,8 @@ fn check_write(cx: &ShardContext, access: Access<'_>, topic: &str) -> Result<(),
     {
         access.check_topic(AclOperation::Write, target)?;
     }
-    // Their records decide about the groups, transactions and remote segments of all users, which a wildcard
-    // ACL must not allow. Any other client gets Kafka's error for an internal topic.
+    // Their records decide about the groups, transactions and remote segments of all users, which no ACL
+    // on a topic may allow. Any other client gets Kafka's error for an internal topic.
     if topic == topic_name::REMOTE_LOG_METADATA
         || (topic_name::is_internal(topic) && access.context.client_id.as_deref() == Some(ADMIN_CLIENT))
     {

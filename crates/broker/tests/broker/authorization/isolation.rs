@@ -228,11 +228,11 @@ fn new_producers_of_the_largest_user_are_refused_and_no_producer_is_forgotten() 
 }
 
 #[test]
-fn wildcard_writer_cannot_produce_to_a_coordinator_topic() {
+fn writer_cannot_produce_to_a_coordinator_topic_even_with_its_exact_name() {
     let mut cluster = start(&[]);
-    cluster.grant(HOSTILE, &[Right(Write, ResourceType::Topic, "*")]);
-    cluster.connect(BROKER, HOSTILE);
     for topic in ottla_metadata::topic_name::INTERNAL_TOPICS {
+        cluster.grant(HOSTILE, &[Right(Write, ResourceType::Topic, topic)]);
+        cluster.connect(BROKER, HOSTILE);
         let frame = cluster.exchange(&wire::encode("__admin_client", 9, &cluster.produce(&[topic]))).unwrap();
         let errors = error_codes(&wire::decode::<ProduceRequest>(&frame, 9));
         assert_eq!(errors, [ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0; 3], "{topic}");

@@ -258,7 +258,7 @@ fn authorized_operations_list_granted_and_implied_operations() {
 fn write_permission_alone_cannot_forge_the_states_of_remote_segments() {
     use ottla_metadata::authorizer::ResourceType;
     const METADATA: &str = ottla_metadata::topic_name::REMOTE_LOG_METADATA;
-    check(&[Right(Write, Topic, "*")], |cluster, user| {
+    check(&[Right(Write, Topic, METADATA)], |cluster, user| {
         let mut request = cluster.produce(&[TOPIC]);
         request.topic_data[0].name = METADATA.into();
         // From version 13 on, a request has only topic ids.

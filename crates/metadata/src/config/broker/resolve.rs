@@ -254,6 +254,11 @@ pub(super) fn inter_broker_listener(
     Ok(found.map_or(protocol, |listener| listener.name.clone()))
 }
 
+/// Returns the group whose members make the registry read-only, or `None` if the registry is off.
+pub(super) fn registry_group_id(registry: RegistryConfig) -> Option<String> {
+    registry.listener.is_some().then_some(registry.group_id)
+}
+
 pub(super) fn super_users(listed: &str) -> Result<BTreeSet<String>, StaticConfigError> {
     let mut names = BTreeSet::new();
     for principal in listed.split(';').map(str::trim).filter(|principal| !principal.is_empty()) {

@@ -4,10 +4,11 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
-use ottla_client::{Acl, AclFilter, AclOperation, ConfigResource, ConfigSource};
+use ottla_client::{Acl, AclFilter, AclOperation, ConfigResource, ConfigSource, ResourceType};
 use ottla_metadata::authorizer::{self, Requester, Rule};
 use ottla_metadata::config::AuthorizerConfig;
 use ottla_metadata::image::{AclsImage, StandardAcl};
+use ottla_metadata::topic_name::SCHEMAS;
 use ottla_protocol::collect::CollectTree;
 use serde_json::{Value, json};
 
@@ -42,11 +43,20 @@ impl Acls {
         let mut list = Vec::new();
         let mut is_any_denied = false;
         let mut depends_on_host = false;
+
+        // These ACLs also decide about reserved resources.
+        let mut related = Vec::new();
+        for (kind, name) in
+            [(ResourceType::CLUSTER, authorizer::CLUSTER_NAME), (ResourceType::TOPIC, SCHEMAS)]
+        {
+            related.extend(self.admin.describe_acls(&covering(kind, name, AclFilter::default())).await?);
+        }
+
         for (kind, name) in resources {
             let acls = self.admin.describe_acls(&covering(kind, name, AclFilter::default())).await?;
             depends_on_host |=
                 acls.iter().any(|it| it.host != "*" && [principal, "User:*"].contains(&&*it.principal));
-            let image: AclsImage = acls.into_iter().map(to_standard).collect();
+            let image: AclsImage = acls.into_iter().chain(related.iter().cloned()).map(to_standard).collect();
             let mut operations = operations_of(kind);
             if is_selective {
                 let selected = selected_operations(access, kind)?;
@@ -109,6 +119,9 @@ impl Acls {
             principals.filter_map(|it| it.trim().strip_prefix("User:")).map(Into::into).collect_set();
         config.allows_if_no_acl_found =
             value(ALLOW_EVERYONE).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+        if value("ottla.registry.listener").is_some_and(|address| !address.is_empty()) {
+            config.registry_group_id = value("ottla.registry.group.id").map(str::to_owned);
+        }
         (config, unknown)
     }
 }
@@ -122,6 +135,7 @@ fn reason(rule: Rule<'_>, operation: AclOperation) -> String {
         Rule::Allow(acl) | Rule::Deny(acl) => acl.to_string(),
         Rule::DefaultAllow => format!("the resource has no ACL, and {ALLOW_EVERYONE} is true"),
         Rule::DefaultDeny => "no ACL allows it".to_owned(),
+        Rule::Reserved => "the resource is reserved, and needs an ACL with its exact name".to_owned(),
     }
 }
 

@@ -1,0 +1,62 @@
+//! The *reserved resources*: the topics, groups and transactional ids on which all users depend.
+//!
+//! ACLs on `*` are common, so there is one rule: no wildcard, prefix or default lets a tenant change a
+//! reserved resource. A feature that keeps state in a topic, a group or a transactional id must list it here.
+
+use super::AclOperation::{self, Alter, AlterConfigs, ClusterAction, Describe, DescribeConfigs, Read, Write};
+use super::ResourceType::{self, Group, Topic, TransactionalId};
+use crate::config::mirrors::MIRROR_ID_PREFIX;
+use crate::config::{AuthorizerConfig, is_service_id};
+use crate::topic_name::{
+    CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE,
+};
+
+/// The operations on the cluster that distinguish an operator or a node from a tenant. Each of them can be
+/// used to gain every other right.
+pub const TRUSTED_OPERATIONS: [AclOperation; 2] = [Alter, ClusterAction];
+
+const TOPICS: [&str; 5] =
+    [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE, REMOTE_LOG_METADATA, SCHEMAS];
+
+/// The requirement for an operation on a reserved resource.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Requirement {
+    /// This operation on the cluster, whatever the resource's ACLs are. Only the nodes use the resource.
+    OnCluster(AclOperation),
+    /// An ACL with the exact name, unless the user is trusted. Other programs use the resource too.
+    ExactName,
+}
+
+/// Returns `true` for a reserved topic, and for a name that collides with one. For example, a topic
+/// `.schemas` would prevent the creation of `_schemas`.
+#[must_use]
+pub fn is_reserved_topic(name: &str) -> bool {
+    let unified = || name.bytes().map(|byte| if byte == b'.' { b'_' } else { byte });
+    TOPICS.iter().any(|topic| topic.len() == name.len() && topic.bytes().eq(unified()))
+}
+
+/// Returns the requirement for an operation, or `None` if the ACLs apply as in Kafka.
+pub(super) fn requirement(
+    config: &AuthorizerConfig,
+    operation: AclOperation,
+    resource_type: ResourceType,
+    name: &str,
+) -> Option<Requirement> {
+    match (resource_type, operation) {
+        // The configs of a mirror's group are its settings.
+        (Group, AlterConfigs) if name.starts_with(MIRROR_ID_PREFIX) => Some(Requirement::OnCluster(Alter)),
+        (Group, DescribeConfigs) if name.starts_with(MIRROR_ID_PREFIX) => {
+            Some(Requirement::OnCluster(Describe))
+        }
+        // These ids hold the progress of delay topics and mirrors, and their names reveal those of topics.
+        (Group | TransactionalId, _) if is_service_id(name) => Some(Requirement::OnCluster(ClusterAction)),
+
+        (_, Describe | DescribeConfigs) | (Topic, Read) => None,
+        // While the built-in registry is off, another one keeps working with the ACLs that it had on Kafka.
+        (Topic, Write) if name == SCHEMAS && config.registry_group_id.is_none() => None,
+        (Topic, _) if is_reserved_topic(name) => Some(Requirement::ExactName),
+        // A member of this group makes the built-in registry read-only.
+        (Group, _) if config.registry_group_id.as_deref() == Some(name) => Some(Requirement::ExactName),
+        _ => None,
+    }
+}
