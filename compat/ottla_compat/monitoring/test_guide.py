@@ -17,6 +17,7 @@ TESTED_IN_RUST = {
     "hung_transaction": "monitoring/partitions.rs",
     "mirror_failed": "mirrors.rs",
     "missing_log_dir": "backups.rs",
+    "safe_mode": "schemas.rs",
     "unreadable_record": "isolation.rs",
 }
 # The findings whose remedy has no `ottla` command that changes something.

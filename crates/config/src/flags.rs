@@ -13,7 +13,7 @@ use super::settings::Source;
 use super::{Environment, Options, discovery};
 
 /// The variables that stand for flags, or that change the defaults.
-pub(super) const VARIABLES: [&str; 22] = [
+pub(super) const VARIABLES: [&str; 23] = [
     "OTTLA_ADVERTISE",
     "OTTLA_CLUSTER_ID",
     "OTTLA_CONFIG",
@@ -34,6 +34,7 @@ pub(super) const VARIABLES: [&str; 22] = [
     "OTTLA_NODE_ID",
     "OTTLA_READY_MESSAGE",
     "OTTLA_RELEASE_VERSION",
+    "OTTLA_SAFE_MODE",
     "OTTLA_SECURE",
     "OTTLA_ZOOKEEPER",
 ];
@@ -93,10 +94,12 @@ impl Flags {
             let name = "OTTLA_HTTP_LISTEN";
             Some(Given { value: environment.raw(name)?.to_owned(), source: Source::Variable(name.into()) })
         });
+        let safe_mode = given("--safe-mode", options.safe_mode.then(|| "true".to_owned()));
         let keys = [
             ("log.dirs", given("--data-dir", options.data_dir.as_ref().map(|dir| dir.display().to_string()))),
             ("node.id", given("--node-id", options.node_id.map(|id| id.to_string()))),
             ("ottla.http.listener", http_listen),
+            ("ottla.safe.mode.enable", safe_mode.map(boolean).transpose()?),
             ("zookeeper.connect", given("--zookeeper", options.zookeeper.clone())),
         ];
         let secure = environment.get("OTTLA_SECURE").map_or(Some(false), parse_boolean);
@@ -155,6 +158,12 @@ pub(super) fn check_cluster_id(Given { value, source }: &Given<String>) -> anyho
          `ottla storage random-uuid` prints one"
     );
     Ok(())
+}
+
+/// Converts any spelling of a boolean variable to that of a config. Errors: it is no boolean.
+fn boolean(Given { value, source }: Given<String>) -> anyhow::Result<Given<String>> {
+    let is_set = parse_boolean(&value).with_context(|| format!("{source} must be true or false"))?;
+    Ok(Given { value: is_set.to_string(), source })
 }
 
 fn parsed<T: FromStr>(given: Option<Given<String>>) -> anyhow::Result<Option<Given<T>>>

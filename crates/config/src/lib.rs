@@ -107,6 +107,8 @@ pub struct Options {
     pub release_version: Option<String>,
     /// Additional configs, as `key=value`.
     pub set: Vec<String>,
+    /// Whether the node runs without its background services. It sets `ottla.safe.mode.enable`.
+    pub safe_mode: bool,
     /// Whether the node is a broker for tests: it uses free ports and a temporary directory, never syncs, and
     /// ignores `environment`. It excludes `config`, `data_dir`, `join` and the secure mode.
     pub ephemeral: bool,

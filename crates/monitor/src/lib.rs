@@ -34,6 +34,7 @@ pub mod recent_lines;
 mod registry;
 mod result_size;
 mod route;
+pub mod safe_mode;
 mod service_requests;
 mod sources;
 mod traffic;

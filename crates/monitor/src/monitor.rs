@@ -18,7 +18,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::ottla_query_response::OttlaQueryResponse;
 use ottla_reports::report::{
     AnyQuery, BalancerReport, ClientsQuery, EventsQuery, FILTER_SIZE_MAX, GroupsQuery, InternalTopics, Query,
-    TopicsQuery,
+    SourceReply, TopicsQuery,
 };
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -30,7 +30,7 @@ use crate::sources::Sources;
 use crate::viewer::Viewer;
 use crate::{
     balancer, budgets, clients, events, fences, groups, logged_errors, mirror_state, partitions, probes,
-    queue_state, traffic,
+    queue_state, safe_mode, traffic,
 };
 
 type Encoder = Box<dyn FnOnce() -> Result<Vec<u8>, ErrorCode> + Send>;
@@ -154,6 +154,10 @@ impl Monitor {
             AnyQuery::Registry(query) => Box::pin(
                 self.sources.host.call_registry(query, context).map(|response| encoder(Ok(response))),
             ),
+            AnyQuery::MirrorSource(_) if self.sources.config.node.is_in_safe_mode => {
+                let reply = Err::<SourceReply, _>(safe_mode::rejection(self.sources.config.node.id));
+                Box::pin(std::future::ready(encoder(Ok(reply))))
+            }
             AnyQuery::MirrorSource(query) => {
                 Box::pin(self.mirrors.call(&Viewer::new(&self.sources, context), query).map(encoder))
             }
@@ -232,6 +236,7 @@ impl Monitor {
                     budgets::findings(&self.sources, viewer),
                     balancer::findings(self, viewer),
                     crate::registry::findings(self, viewer),
+                    safe_mode::findings(&self.sources, viewer),
                     fences::findings(&self.sources, viewer),
                     logged_errors::findings(self.sources.config.node.id, viewer, &partitions.latest()),
                 ];

@@ -85,7 +85,7 @@ impl Registry {
         Self::new(move |request| {
             let cluster = cluster.clone();
             Box::pin(async move {
-                cluster.query_any(&request).await.unwrap_or_else(|error| match error {
+                query_cluster(&cluster, &request).await.unwrap_or_else(|error| match error {
                     QueryError::Unsupported => {
                         Code::NotFound.error("Apache Kafka has no built-in schema registry").into()
                     }
@@ -274,6 +274,28 @@ impl Entry {
 #[must_use]
 pub fn config_path(subject: &str) -> RequestPath {
     if subject.is_empty() { RequestPath::new(&["config"]) } else { RequestPath::new(&["config", subject]) }
+}
+
+/// Sends a request to any broker. If that one is in safe mode, it tries the others.
+async fn query_cluster(cluster: &Cluster, request: &Request) -> Result<Response, QueryError> {
+    let first = cluster.query_any(request).await?;
+    if !is_from_safe_mode(&first) {
+        return Ok(first);
+    }
+
+    for broker in cluster.brokers().await? {
+        if let Ok(response) = cluster.query(broker, request).await
+            && !is_from_safe_mode(&response)
+        {
+            return Ok(response);
+        }
+    }
+    Ok(first)
+}
+
+fn is_from_safe_mode(response: &Response) -> bool {
+    let has_code = |error: Value| error["error_code"] == Code::SafeMode as u32;
+    response.status == 503 && serde_json::from_str(&response.body).is_ok_and(has_code)
 }
 
 fn or_default<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<Reference>, D::Error> {

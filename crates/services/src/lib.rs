@@ -10,6 +10,7 @@ pub mod http;
 mod mirrors;
 mod registry;
 mod rest;
+mod safe_mode;
 mod turns;
 
 use std::sync::Arc;
@@ -54,10 +55,15 @@ const SERVICES: [Definition; 5] =
     [balancer::SERVICE, delays::SERVICE, mirrors::SERVICE, registry::SERVICE, rest::SERVICE];
 
 /// Starts and stops the services with their roles, until the future is dropped, which stops them all.
+/// In safe mode it starts none.
 pub fn run(context: &Context) -> LocalBoxFuture<'_, ()> {
     Box::pin(async move {
         while !context.monitor.sources.has_started.load(Ordering::Relaxed) {
             tokio::time::sleep(START_INTERVAL).await;
+        }
+
+        if context.monitor.sources.config.node.is_in_safe_mode {
+            return safe_mode::run(context).await;
         }
         join_all(SERVICES.iter().map(|service| supervise(service, context))).await;
     })

@@ -67,10 +67,11 @@ pub struct SharedRegistry {
     memory: RequestMemory,
     /// The registry of `ottla.registry.external.url`.
     external: Option<Registry>,
-    is_broker: bool,
+    /// The error for every request, if this node never runs the service.
+    rejection: Option<ApiError>,
     report: Mutex<RegistryReport>,
     pub(super) produced_count: AtomicU64,
-    listener: Option<Arc<dyn Listener>>,
+    pub(super) listener: Option<Arc<dyn Listener>>,
     pub(super) rest_listener: Option<Arc<dyn Listener>>,
 }
 
@@ -111,6 +112,11 @@ impl SharedRegistry {
         let ca_file = own.external_ca_file.as_ref().map(std::path::Path::new);
         let external = own.external_url.as_ref().map(|url| Registry::at_url(&url.0, ca_file)).transpose();
         let external = external.map_err(|error| anyhow::anyhow!("ottla.registry.external.url: {error}"))?;
+        let rejection = if is_broker {
+            config.node.is_in_safe_mode.then(|| crate::safe_mode::rejection(config))
+        } else {
+            Some(Code::Forwarding.error("this node is only a controller; use a broker"))
+        };
         let (sender, receiver) = mpsc::unbounded_channel();
         Ok(Arc::new(Self {
             snapshot: ArcSwapOption::empty(),
@@ -118,7 +124,7 @@ impl SharedRegistry {
             finished: watch::Sender::default(),
             calls: (sender, receiver.into()),
             memory: RequestMemory::new(config),
-            is_broker,
+            rejection,
             report: Mutex::default(),
             produced_count: AtomicU64::new(0),
             listener: if external.is_some() && is_default {
@@ -139,9 +145,9 @@ impl SharedRegistry {
     /// Passes a request to the registry's thread.
     pub fn call(&self, request: Request, requester: Requester) -> BoxFuture<'static, Response> {
         let (reply, response) = oneshot::channel();
-        let admitted = match self.is_broker {
-            true => self.memory.admit(&requester, request.path.len() + request.body.len()),
-            false => Err(Code::Forwarding.error("this node is only a controller; use a broker")),
+        let admitted = match &self.rejection {
+            None => self.memory.admit(&requester, request.path.len() + request.body.len()),
+            Some(error) => Err(error.clone()),
         };
         let sent = admitted.map(|reserved| drop(self.calls.0.send((request, requester, reserved, reply))));
         Box::pin(async move {

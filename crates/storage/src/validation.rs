@@ -71,7 +71,9 @@ pub enum BatchRejection {
     #[error("{}", .0.message)]
     Schema(RejectedRecord),
     /// The schemas cannot be read now: REQUEST_TIMED_OUT (7), on which clients retry.
-    #[error("the topic validates schemas, but this broker cannot read the topic _schemas")]
+    #[error(
+        "the topic validates schemas, but this broker cannot read the topic _schemas, or is in safe mode"
+    )]
     SchemasUnavailable,
     /// A compressed batch whose offset deltas do not count up from 0: INVALID_RECORD (87). Kafka 4.3.1 fails
     /// on it.

@@ -182,7 +182,8 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities: { drop: [ALL] }
 
-# Further arguments of `ottla serve`, such as [--release-version, "4.4"].
+# Further arguments of `ottla serve`, such as [--release-version, "4.4"], or [--safe-mode] for nodes that
+# keep crashing (docs/guide/troubleshooting.md).
 extraArgs: []
 extraEnv: []
 extraEnvFrom: []

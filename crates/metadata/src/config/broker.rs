@@ -173,6 +173,7 @@ section! {
             => resolve::roles(names)?
         };
         rack: Option<String> = key("broker.rack", String, Null, Any, ReadOnly, "rack name", Implemented);
+        is_in_safe_mode: bool = key("ottla.safe.mode.enable", Boolean, Text("false"), Any, ReadOnly, "run no background service on this node: no balancer, release of delayed records, mirror, schema registry or HTTP producer; --safe-mode sets it", Implemented);
         /// `controller.listener.names`, in upper case.
         controller_listener_names: Vec<String> {
             let controller_names: Vec<String> = key("controller.listener.names", List, Required, ListOf(NotEmpty, &[]), ReadOnly, "names of the controller listeners; first is used by brokers", Implemented);

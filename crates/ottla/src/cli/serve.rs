@@ -79,6 +79,10 @@ pub struct ServeOptions {
     /// Set a config, such as log.retention.ms=2d; repeatable
     #[arg(long = "set", short = 's', value_name = "KEY=VALUE", value_parser = super::values::node_config)]
     pub set: Vec<String>,
+    /// For a node that keeps crashing: run no background service, so no balancer, release of delayed records,
+    /// mirror, schema registry or HTTP producer. Topics that validate schemas accept no records on this node
+    #[arg(long)]
+    pub safe_mode: bool,
     /// Run a broker for tests: free ports, a temporary directory that is removed on exit, no syncs and no
     /// rebalance delay. KAFKA_* variables and those of these options are ignored
     #[arg(long)]
@@ -117,6 +121,7 @@ impl ServeOptions {
             join_file: self.join_file,
             release_version: self.release_version,
             set: self.set,
+            safe_mode: self.safe_mode,
             ephemeral: self.ephemeral,
             topics: self.topics,
             address_file: self.address_file,

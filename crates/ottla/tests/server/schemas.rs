@@ -3,6 +3,10 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ottla_client::{Consumer, OffsetReset, Producer, Record, StartOffset};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use ottla_protocol::record::{BatchBuilder, BatchOptions};
+use ottla_protocol::time::Timestamp;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -298,4 +302,62 @@ async fn node_passes_reads_to_an_external_registry() {
     cluster.shell.run("produce orders --schema", "{\"id\":5}\n").unwrap();
     assert!(cluster.nodes[0].http().get("/topics/orders/rows").await.body.contains("{&quot;id&quot;:5}"));
     assert!(cluster.shell.run(REGISTER, "\"int\"").unwrap_err().contains("uses an external registry"));
+}
+
+#[tokio::test]
+async fn node_in_safe_mode_runs_no_service_and_stores_nothing_unvalidated() {
+    let mut cluster = Cluster::start([with_listeners(node())]).await;
+    cluster.shell.run(REGISTER, ORDER).unwrap();
+    cluster.create("orders", "--partitions 1 -c ottla.value.schema.validation=payload").await;
+    cluster.create("jobs", "--partitions 1 -c ottla.delay.source=later").await;
+    cluster.create("later", "--partitions 1 -c ottla.delay.target=jobs").await;
+
+    cluster.nodes[0].stop(Signal::KILL).await;
+    cluster.nodes[0].arguments.push("--safe-mode".to_owned());
+    cluster.nodes[0].start().await;
+    let node = &cluster.nodes[0];
+    cluster.shell.run("produce later", "job\n").unwrap();
+    wait_for_finding(node, "safe_mode").await;
+
+    cluster.shell.fails("schema list", "node 1 is in safe mode");
+    for name in ["registry", "rest"] {
+        let response = listener(node, name).get("/").await;
+        assert_eq!((response.status, response.body.contains("safe mode")), (503, true), "{name}");
+    }
+
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    batch.append(Timestamp(0), None, Some(b"invalid"), &[]).unwrap();
+    let topic = TopicProduceData {
+        name: "orders".to_owned(),
+        topic_id: node.client().await.topic("orders").await.unwrap().id.0,
+        partition_data: vec![PartitionProduceData { index: 0, records: Some(batch.build().into()) }],
+    };
+    let request =
+        ProduceRequest { transactional_id: None, acks: -1, timeout_ms: 30_000, topic_data: vec![topic] };
+    let response = node.connection().await.send(&request).await.unwrap();
+    let result = &response.responses[0].partition_responses[0];
+    assert_eq!(ErrorCode(result.error_code), ErrorCode::REQUEST_TIMED_OUT);
+    assert!(result.error_message.as_ref().unwrap().contains("safe mode"), "{result:?}");
+
+    let threads = std::fs::read_dir(format!("/proc/{}/task", node.pid().as_raw_nonzero())).unwrap();
+    for name in threads.filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("comm")).ok()) {
+        assert!(!["delays", "registry", "rest"].contains(&name.trim()), "{name}");
+    }
+    assert_eq!([cluster.run("consume orders"), cluster.run("consume jobs")], ["", ""]);
+
+    cluster.nodes[0].stop(Signal::TERM).await;
+    cluster.nodes[0].arguments.pop();
+    cluster.nodes[0].start().await;
+    eventually("the job is released", async || (cluster.run("consume jobs") == "job\n").then_some(())).await;
+    assert!(!cluster.nodes[0].http().get("/api/v1/diagnosis").await.body.contains("safe_mode"));
+}
+
+#[tokio::test]
+async fn commands_use_the_registry_of_a_broker_that_is_not_in_safe_mode() {
+    let mut first = with_listeners(node());
+    first.environment.push(("OTTLA_SAFE_MODE".to_owned(), "true".to_owned()));
+    let cluster = Cluster::start([first, with_listeners(node())]).await;
+
+    wait_for_finding(&cluster.nodes[1], "safe_mode").await;
+    cluster.shell.run(REGISTER, ORDER).unwrap();
 }

@@ -37,6 +37,7 @@ pub enum Code {
     Store = 50001,
     Timeout = 50002,
     Forwarding = 50003,
+    SafeMode = 50390,
 }
 
 impl Code {

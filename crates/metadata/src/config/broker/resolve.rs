@@ -455,6 +455,7 @@ mod tests {
                 id: BrokerId(1),
                 roles: ProcessRoles { broker: true, controller: true },
                 rack: None,
+                is_in_safe_mode: false,
                 listeners: vec![listener("PLAINTEXT", 9092), listener("CONTROLLER", 9093)],
                 advertised_listeners: vec![listener("PLAINTEXT", 9092)],
                 advertised_controller_listeners: vec![Listener {
