@@ -11,6 +11,7 @@
 mod broker;
 mod definition;
 pub mod describe;
+pub mod flows;
 mod layers;
 mod listeners;
 pub mod markdown;
@@ -49,6 +50,8 @@ pub use value::{ConfigValue, InvalidConfig, double_text};
 
 /// The group config that names a share group's dead-letter topic. Source: KIP-1191.
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// The group config with which a dead letter has the contents of its record. Source: KIP-1191.
+pub const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
 
 /// Runs the startup checks that go beyond the validation of individual values.
 ///

@@ -17,6 +17,7 @@ mod delegation_tokens;
 mod directories;
 mod elections;
 mod features;
+mod flows;
 mod heartbeats;
 mod invariants;
 mod leadership;

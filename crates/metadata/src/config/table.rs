@@ -318,13 +318,14 @@ static OTHER_TOPIC_KEYS: &[ConfigDef] = &[
 
 /// Kafka's group keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static GROUP_CONFIGS: [ConfigDef; 41] = [
+pub(super) static GROUP_CONFIGS: [ConfigDef; 42] = [
     key("consumer.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), OnResource, "minimum time between assignments", Implemented),
     internal("consumer.assignor.offload.enable", Boolean, Text("true"), Any, OnResource, "compute the assignments of consumer groups on a background thread", NotApplicable(SHARDS)),
     key("consumer.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), OnResource, "heartbeat interval", Implemented),
     key("consumer.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), OnResource, "session timeout", Implemented),
     key("errors.deadletterqueue.copy.record.enable", Boolean, Text("false"), Any, OnResource, "copy the key and value of a record into its dead letter", Implemented),
     key("errors.deadletterqueue.topic.name", String, Text(""), Any, OnResource, "dead-letter topic of a share group; needs share.version 2", Implemented),
+    internal("ottla.flow.user", String, Text(""), Any, OnResource, "the user whose rights and quota the dead letters use; set by the controller", Implemented),
     key("ottla.mirror.acls.created", String, Text(""), Any, OnResource, "for the group of a mirror: fingerprints of the ACLs that it has created; set by the nodes", Implemented),
     key("ottla.mirror.acls.enable", Boolean, Text("false"), Any, OnResource, "for the group of a mirror: copy the source's ACLs on its topics and groups", Implemented),
     key("ottla.mirror.bytes.per.second", Long, Text("0"), AtLeast(0.0), OnResource, "for the group of a mirror: maximum rate at which each broker fetches; 0 = unlimited", Implemented),

@@ -47,7 +47,7 @@ impl ThrottledReplicas {
 /// Declares [`TopicConfig`]: each field with its row in the config table, on one line. The types implement
 /// [`FromValue`].
 macro_rules! topic_config {
-    ($($(#[$doc:meta])* $field:ident: $type:ty = key($key:literal $($column:tt)*);)*) => {
+    ($($(#[$doc:meta])* $field:ident: $type:ty = $row:ident($key:literal $($column:tt)*);)*) => {
         /// The resolved configs of one topic. Fields are named after their keys; sizes are in bytes.
         #[derive(Clone, Debug, PartialEq)]
         pub struct TopicConfig {$(
@@ -59,7 +59,7 @@ macro_rules! topic_config {
         impl TopicConfig {
             pub(super) const KEYS: &[ConfigDef] = {
                 use super::table::*;
-                &[$(key($key $($column)*)),*]
+                &[$($row($key $($column)*)),*]
             };
 
             /// Resolves the configs of a topic without overrides on this broker.
@@ -116,6 +116,7 @@ topic_config! {
     delay_source: Vec<String> = key("ottla.delay.source", List, Text(""), ListOf(AllowEmpty, &[]), OnResource, "delay topics whose records this topic accepts", Implemented);
     /// It is empty unless this is a delay topic.
     delay_target: String = key("ottla.delay.target", String, Text(""), Any, OnResource, "makes this a delay topic, whose records are moved to the named topic when they are due", Implemented);
+    flow_user: String = internal("ottla.flow.user", String, Text(""), Any, OnResource, "the user whose rights and quota the releases of a delay topic use; set by the controller", Implemented);
     key_schema_validation: ValidationLevel = key("ottla.key.schema.validation", String, Text("none"), OneOf(&["none", "id", "payload"]), OnResource, "id = reject keys that name no registered schema of their subject; payload = also those that do not match it", Implemented);
     mirror_attempt: i64 = key("ottla.mirror.attempt", Long, Text("0"), AtLeast(0.0), OnResource, "changed by `ottla mirror resume`, so that failed partitions try again", Implemented);
     /// It is empty unless this is a mirror topic.

@@ -1,5 +1,8 @@
 //! Authorization and quota hooks. The caller implements them for the principal of each request.
 
+use crate::authorizer::{AclOperation, ResourceType};
+use crate::config::flows::FlowUser;
+
 /// A principal's permissions on topics. The default methods allow everything, as if there were no authorizer.
 pub trait TopicAccess {
     /// Returns `true` if the principal may create the topic.
@@ -27,14 +30,18 @@ pub trait TopicAccess {
         true
     }
 
-    /// Returns `true` if the principal may read the topic `source` and write to the topic `target`.
-    fn may_copy(&self, _source: &str, _target: &str) -> bool {
+    /// Returns `true` if the principal may perform the operation on the named resource.
+    fn is_allowed(&self, _operation: AclOperation, _resource_type: ResourceType, _name: &str) -> bool {
         true
     }
 
-    /// Returns `true` if the principal may create topics with the identities that they had in another
-    /// cluster.
-    fn may_restore(&self) -> bool {
+    /// Returns the user to store for a flow that the request configures, or `None` without an authorizer.
+    fn flow_user(&self) -> Option<FlowUser> {
+        None
+    }
+
+    /// Returns `true` if no ACL can restrict the principal.
+    fn is_super_user(&self) -> bool {
         true
     }
 

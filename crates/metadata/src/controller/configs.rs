@@ -25,6 +25,7 @@ use ottla_protocol::types::BrokerId;
 
 use super::{Controller, Outcome, RequestContext};
 use crate::api_error::{ApiError, code_and_message};
+use crate::config::flows::{self, FLOW_USER};
 use crate::config::{ConfigLayers, describe, mirrors, queues, validate};
 use crate::features::MetadataVersion;
 use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
@@ -33,7 +34,7 @@ use crate::topic_name::REMOTE_LOG_METADATA;
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 /// Maximum length of a config value in bytes. A `ConfigRecord` cannot hold more.
-const VALUE_LENGTH_MAX: usize = 32_767;
+pub(super) const VALUE_LENGTH_MAX: usize = 32_767;
 /// Maximum number of leaderless partitions whose ELR survives a change of `min.insync.replicas`. All records
 /// of the change must fit one batch of the metadata log, so any further partitions lose their ELR.
 const KEPT_ELRS_MAX: usize = 8_000;
@@ -162,7 +163,7 @@ impl Controller {
     ) -> Result<Vec<MetadataRecord>, ApiError> {
         let existing = ConfigMap::new();
         let values = new_values(resource, changes, &existing)?;
-        self.check(resource, &existing, &values, context, layers)?;
+        let values = self.accept(resource, &existing, values, context, layers)?;
         Ok(to_records(resource, values))
     }
 
@@ -194,7 +195,7 @@ impl Controller {
         if let Some(deletions) = self.end_promotion(&resource, &existing, &values, context)? {
             return Ok(to_records(&resource, deletions));
         }
-        self.check(&resource, &existing, &values, context, layers)?;
+        let values = self.accept(&resource, &existing, values, context, layers)?;
         self.check_exists(&resource)?;
         Ok(self.change_records(&resource, &existing, values))
     }
@@ -217,14 +218,15 @@ impl Controller {
             resource.kind != ConfigResourceType::Broker
                 && existing.get(name.as_str()).map(|text| &**text) == value.as_deref()
         };
-        // Only an explicit deletion gives up the rollback.
+        // Only an explicit deletion gives up the rollback, or the user of a flow that continues.
+        let is_kept = |name: &str| [ZOOKEEPER_ROLLBACK_ENABLE, FLOW_USER].contains(&name);
         let deleted = existing
             .keys()
-            .filter(|name| !requested.contains_key(&***name) && ***name != *ZOOKEEPER_ROLLBACK_ENABLE)
+            .filter(|name| !requested.contains_key(&***name) && !is_kept(name))
             .map(|name| (name.to_string(), None));
         let mut values: NewValues = deleted.collect_map();
         values.extend(requested.into_iter().filter(|(name, value)| !unchanged(name, value)));
-        self.check(resource, &existing, &values, context, layers)?;
+        let values = self.accept(resource, &existing, values, context, layers)?;
         self.check_exists(resource)?;
         Ok(self.change_records(resource, &existing, values))
     }
@@ -263,6 +265,20 @@ impl Controller {
         records
     }
 
+    /// Validates and authorizes a change from any API, and returns the values to store.
+    fn accept(
+        &self,
+        resource: &ConfigResource,
+        existing: &ConfigMap,
+        mut values: NewValues,
+        context: &RequestContext<'_>,
+        layers: &ConfigLayers,
+    ) -> Result<NewValues, ApiError> {
+        self.check(resource, existing, &values, context, layers)?;
+        self.authorize_flows(resource, existing, &mut values, context.access)?;
+        Ok(values)
+    }
+
     /// Validates the configs that the resource will have once `values` are applied.
     fn check(
         &self,
@@ -283,8 +299,8 @@ impl Controller {
             validated.map(|(name, value)| (name.to_string(), value.to_string())).collect_map();
         for (name, value) in values {
             self.check_value(resource, existing, name, value.as_deref(), context.is_forwarded)?;
-            if let Some(value) = value.as_deref().filter(|it| queues::needs_ottla(resource.kind, name, it)) {
-                self.check_queue_config(resource, existing, (name, value), context)?;
+            if value.as_deref().is_some_and(|value| queues::needs_ottla(resource.kind, name, value)) {
+                self.check_all_brokers_run_ottla(name)?;
             }
             match value {
                 Some(value) => all.insert(name.clone(), value.clone()),
@@ -327,36 +343,14 @@ impl Controller {
         }
     }
 
-    /// Checks a changed config that turns a queue feature on.
-    fn check_queue_config(
-        &self,
-        resource: &ConfigResource,
-        existing: &ConfigMap,
-        (key, value): (&str, &str),
-        context: &RequestContext<'_>,
-    ) -> Result<(), ApiError> {
+    /// Checks that no broker would ignore the config `key`.
+    fn check_all_brokers_run_ottla(&self, key: &str) -> Result<(), ApiError> {
         if let Some(broker) = self.latest.cluster.brokers.values().find(|broker| !broker.is_ottla()) {
             return Err(ApiError::invalid_config(format!(
                 "{key} needs the feature ottla.version on all brokers, but broker {} runs Apache Kafka, which would \
                  ignore it. Migrate or unregister that broker first.",
                 broker.id
             )));
-        }
-        // The nodes copy delayed records with their own rights.
-        let known =
-            |other: &&str| existing.get(key).is_some_and(|it| queues::topic_names(it).any(|it| it == *other));
-        for other in queues::topic_names(value).filter(|other| !known(other)) {
-            let (source, target) = match key {
-                queues::DELAY_TARGET => (&*resource.name, other),
-                queues::DELAY_SOURCE => (other, &*resource.name),
-                _ => break,
-            };
-            if !context.access.may_copy(source, target) {
-                let reason = format!(
-                    "To set {key}, the user must be allowed to read {source} and to write to {target}."
-                );
-                return Err(ApiError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, reason));
-            }
         }
         Ok(())
     }
@@ -566,7 +560,8 @@ fn resource_of(resource_type: i8, name: &str) -> Result<ConfigResource, ApiError
 }
 
 /// Returns the values that change. Broker configs are included even if they are unchanged, because rewriting
-/// them makes brokers reload files.
+/// them makes brokers reload files. So is the target of a flow, because naming it again replaces the flow's
+/// user, and so is a user that the same request names instead.
 fn new_values(
     resource: &ConfigResource,
     changes: &[ConfigChange],
@@ -583,7 +578,10 @@ fn new_values(
                 Some(altered_list(resource, change, current.as_deref(), requested)?)
             }
         };
-        if new != current || resource.kind == ConfigResourceType::Broker {
+        let key = change.name.as_str();
+        let decides_user =
+            new.is_some() && (key == FLOW_USER || flows::key_with_user(resource.kind) == Some(key));
+        if new != current || decides_user || resource.kind == ConfigResourceType::Broker {
             values.insert(change.name.clone(), new);
         }
     }

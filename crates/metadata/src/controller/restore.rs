@@ -24,7 +24,8 @@ impl Controller {
         let Some(config) = topic.configs.iter().find(|config| config.name == RestoredTopic::KEY) else {
             return Ok(None);
         };
-        if !access.may_restore() {
+        // A restore creates the old cluster's ACLs first, which could lock any other principal out.
+        if !access.is_super_user() {
             let reason = "Only a super user may restore a cluster.";
             return Err(ApiError::new(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, reason));
         }

@@ -58,7 +58,7 @@ fn restored_topic_gets_its_id_and_epoch_and_keeps_configs_that_no_request_could_
 fn restore_needs_flag_remote_storage_and_permission() {
     struct Creator;
     impl TopicAccess for Creator {
-        fn may_restore(&self) -> bool {
+        fn is_super_user(&self) -> bool {
             false
         }
     }

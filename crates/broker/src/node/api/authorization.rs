@@ -9,6 +9,7 @@ use std::cell::OnceCell;
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_metadata::config::flows::FlowUser;
 use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
 use ottla_metadata::controller::TopicAccess;
 use ottla_metadata::delta::MetadataChanges;
@@ -20,6 +21,7 @@ use crate::message::NodeRequest;
 use crate::node::{Node, NodeEffect};
 use crate::request::RequestContext;
 use crate::request::route::route;
+use crate::security::Principal;
 use crate::security::access::Access;
 use crate::security::authorizer::{Authorizer, CLUSTER_NAME, Permission, ResourceType};
 use crate::security::operations::AclOperation;
@@ -146,12 +148,17 @@ impl TopicAccess for ClientAccess {
         self.on_topic(AclOperation::Alter, topic)
     }
 
-    fn may_copy(&self, source: &str, target: &str) -> bool {
-        self.on_topic(AclOperation::Read, source) && self.on_topic(AclOperation::Write, target)
+    fn is_allowed(&self, operation: AclOperation, resource_type: ResourceType, name: &str) -> bool {
+        self.authorizer.authorize(&self.context, operation, resource_type, name)
     }
 
-    /// A restore creates the old cluster's ACLs first, which could lock any other principal out.
-    fn may_restore(&self) -> bool {
+    fn flow_user(&self) -> Option<FlowUser> {
+        let RequestContext { principal, client_address, .. } = &self.context;
+        let is_checked = self.authorizer.is_enabled() && *principal != Principal::Internal;
+        is_checked.then(|| FlowUser { name: principal.name().into(), address: *client_address })
+    }
+
+    fn is_super_user(&self) -> bool {
         self.authorizer.is_super_user(&self.context)
     }
 
