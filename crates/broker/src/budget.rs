@@ -11,6 +11,7 @@ use ottla_protocol::budget::Budget;
 use crate::budget::cleaner_threads::CleanerThreads;
 use crate::quota::client::ClientQuotaUsage;
 use crate::quota::replication::{ReplicationQuota, ReplicationQuotas};
+use crate::quota::service::ServiceWrites;
 use crate::telemetry::instances::ClientInstances;
 
 pub(crate) mod cleaner_threads;
@@ -23,6 +24,8 @@ pub struct BrokerBudgets {
     pub replication: ReplicationQuotas,
     /// Usage of the quotas of users and client ids.
     pub(crate) client_quotas: ClientQuotaUsage,
+    /// Bytes that the services have written for each user.
+    pub service_writes: ServiceWrites,
     /// The clients that send telemetry.
     pub(crate) client_instances: ClientInstances,
     /// Bytes of client telemetry that waits for the monitor.

@@ -8,3 +8,4 @@ pub mod connection_rate;
 pub(crate) mod mutation;
 mod rate;
 pub mod replication;
+pub mod service;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use ottla_coordinator::share_partition::{Backoff, Expiry, Limits};
-use ottla_metadata::config::Bounded;
 use ottla_metadata::config::queues::{BACKOFF_MODE, SHARE_EXPIRED, SHARE_ORDERING};
+use ottla_metadata::config::{Bounded, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 use ottla_metadata::features::SHARE_VERSION;
 use ottla_metadata::image::ConfigResource;
 
@@ -83,15 +83,13 @@ impl ShardContext {
 
     /// Returns the name of the group's dead-letter topic, if it has one and the cluster supports that.
     pub(crate) fn dead_letter_topic(&self, group: &str) -> Option<String> {
-        let topic = self
-            .has_dead_letter_queues()
-            .then(|| self.share_group_config(group, "errors.deadletterqueue.topic.name"));
+        let topic = self.has_dead_letter_queues().then(|| self.share_group_config(group, DEAD_LETTER_TOPIC));
         topic.flatten().filter(|topic| !topic.is_empty())
     }
 
     /// Returns the group's `errors.deadletterqueue.copy.record.enable`.
     pub(crate) fn copies_dead_letters(&self, group: &str) -> bool {
-        let value = self.share_group_config(group, "errors.deadletterqueue.copy.record.enable");
+        let value = self.share_group_config(group, DEAD_LETTER_COPY);
         value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 

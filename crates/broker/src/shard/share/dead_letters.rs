@@ -10,6 +10,8 @@
 //! retries until the write succeeds or the group has no dead-letter topic any more (decision 0038).
 //! Source: KIP-1191; Kafka `ShareGroupDLQStateManager`.
 
+mod user;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +27,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, Offset, PartitionId};
 use ottla_storage::log::{CachedRead, ReadError, ReadRequest, Region};
 
+use self::user::DeadLetterUser;
 use super::{Delayed, SharePartitionManager, partitions};
 use crate::config::source::EffectiveTopicConfig;
 use crate::peer::{PeerBody, PeerChannel};
@@ -67,6 +70,7 @@ pub(super) struct DeadLetterWriter {
     next_number: u64,
     failure_warnings: WarningTimes,
     copy_warnings: WarningTimes,
+    denial_warnings: WarningTimes,
 }
 
 /// The consecutive failures of a share partition's writes.
@@ -97,6 +101,7 @@ impl WarningTimes {
 struct DeadLetterWrite {
     key: SharePartitionId,
     failures: Failures,
+    user: DeadLetterUser,
     destination: Destination,
     /// The source records of the batch, once it is built.
     ranges: Vec<DeadLetterRange>,
@@ -173,7 +178,22 @@ fn start_write(
         partitions::archive_dead_letters(share, cx, key, pending.make_contiguous());
         return Ok(());
     };
-    let destination = find_destination(cx, topic, key.id.partition)?;
+
+    let user = DeadLetterUser::of(cx, &key.group);
+    let may_copy = user.may_copy(cx, partition.topic(), &topic)?;
+    let wants_copy = cx.copies_dead_letters(&key.group);
+    if wants_copy && !may_copy && share.dead_letters.denial_warnings.is_due(&key.group, now) {
+        tracing::warn!(
+            group = &*key.group,
+            topic = &**partition.topic(),
+            "dead letters have no copies: the user who has named the dead-letter topic may not read the records"
+        );
+    }
+
+    // The size is not known yet. This check only saves the read of a batch that could not be sent.
+    user.charge(cx, 0, now.mono)?;
+
+    let destination = find_destination(cx, &user, topic, key.id.partition)?;
     let source = DeadLetterSource {
         group: Arc::clone(&key.group),
         topic: partition.topic().to_string(),
@@ -184,7 +204,7 @@ fn start_write(
     let mut builder = DeadLetterBuilder::new(source, pending);
     let mut read = None;
     let decompressed_max = partition.topic_config().rules.decompressed_bytes_max;
-    if cx.copies_dead_letters(&key.group) {
+    if wants_copy && may_copy {
         let log = partition.get_or_open_log(cx, now).map_err(|error| error.message().to_owned())?;
         // The records are committed, but the high watermark of a new leader may still be below them.
         let upper_bound = log.log_end_offset();
@@ -213,9 +233,10 @@ fn start_write(
     let writer = &mut share.dead_letters;
     let number = writer.next_number;
     writer.next_number += 1;
-    writer
-        .in_flight
-        .insert(number, DeadLetterWrite { key: key.clone(), failures, destination, ranges: Vec::new() });
+    writer.in_flight.insert(
+        number,
+        DeadLetterWrite { key: key.clone(), failures, user, destination, ranges: Vec::new() },
+    );
     match read {
         Some(read) => {
             let copy = Box::new(CopyRecords { builder, read, decompressed_max });
@@ -230,6 +251,7 @@ fn start_write(
 /// enabled. Errors: the reason why there is none, with its remedy.
 fn find_destination(
     cx: &mut ShardContext,
+    user: &DeadLetterUser,
     name: String,
     source_partition: i32,
 ) -> Result<Destination, String> {
@@ -239,7 +261,7 @@ fn find_destination(
             "its name must start with `{prefix}` (errors.deadletterqueue.topic.name.prefix)"
         ));
     }
-    let Some(topic) = cx.image.topics.by_name(&name) else { return Err(create_topic(cx, name)) };
+    let Some(topic) = cx.image.topics.by_name(&name) else { return Err(create_topic(cx, user, name)) };
     let config = EffectiveTopicConfig::of_topic(&name, &cx.image, &cx.config).topic;
     if !config.errors_deadletterqueue_group_enable {
         return Err(format!("set {TOPIC_ENABLE}=true on the topic"));
@@ -253,7 +275,7 @@ fn find_destination(
 }
 
 /// Requests the creation of a dead-letter topic if that is enabled. Returns the reason why it is missing.
-fn create_topic(cx: &mut ShardContext, name: String) -> String {
+fn create_topic(cx: &mut ShardContext, user: &DeadLetterUser, name: String) -> String {
     if !cx.config.dead_letters.creates_topics {
         return format!(
             "the topic does not exist: create it with {TOPIC_ENABLE}=true, or set \
@@ -272,7 +294,7 @@ fn create_topic(cx: &mut ShardContext, name: String) -> String {
         configs: configs.into(),
         ..CreatableTopic::default()
     };
-    cx.create_topic(None, topic, Some(BACKOFF_MAX * 2));
+    cx.create_topic(user.as_creator().as_ref(), topic, Some(BACKOFF_MAX * 2));
     "the topic is being created".to_owned()
 }
 
@@ -292,6 +314,10 @@ pub(super) fn on_batch(
         Ok(None) => return writer.enqueue(write.key, write.failures),
         Err(error) => return retry(share, cx, write.key, write.failures, &error, now),
     };
+    if let Err(reason) = write.user.charge(cx, batch.bytes.len(), now.mono) {
+        return retry(share, cx, write.key, write.failures, &reason, now);
+    }
+
     let Destination { topic, partition, leader, .. } = &write.destination;
     if batch.uncopied_count > 0 && writer.copy_warnings.is_due(&write.key.group, now) {
         tracing::warn!(
