@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_broker::shard::SharePartitionStatus;
+use ottla_metadata::config::flows::{self, FlowUser};
 use ottla_metadata::config::queues;
-use ottla_metadata::image::{ConfigResourceType, MetadataImage};
+use ottla_metadata::image::{ConfigMap, ConfigResource, ConfigResourceType, MetadataImage};
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::{duration, plural};
 use ottla_reports::report::{
@@ -112,6 +113,7 @@ impl QueueState {
         dead_letters
             .take(FINDINGS_MAX)
             .chain(delays.take(FINDINGS_MAX))
+            .chain(flows_without_user(monitor, viewer))
             .chain(ignored_by_kafka(viewer))
             .collect()
     }
@@ -188,6 +190,18 @@ fn delay_finding(partitions: &[DelayReport], now: i64) -> Option<Finding> {
                 .to_owned(),
         );
     }
+    if partitions.iter().any(|partition| partition.is_throttled) {
+        return finding(
+            "delay_throttled",
+            format!("The delay topic {topic} releases its records late, because of a quota."),
+            vec!["Its copies, without compression, exceed the produce quota of the user who has linked the topics.".to_owned()],
+            format!(
+                "Raise that quota, or give the releases their own with `ottla quota set --user USER --client {} \
+                 --produce RATE`.",
+                queues::DELAY_CLIENT_ID
+            ),
+        );
+    }
     if partitions.iter().any(|it| it.has_refused_records) {
         return finding(
             "delay_refused",
@@ -206,6 +220,48 @@ fn delay_finding(partitions: &[DelayReport], now: i64) -> Option<Finding> {
          `ottla.delay.cache.bytes`."
             .to_owned(),
     )
+}
+
+/// Finds the dead-letter topics and delay targets that are written with the rights of the nodes, although the
+/// cluster has an authorizer.
+fn flows_without_user(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
+    if !monitor.sources.config.authorizer.is_enabled {
+        return Vec::new();
+    }
+    let resources = viewer.image.configs.iter();
+    let findings = resources.filter_map(|(resource, configs)| flow_without_user(resource, configs, viewer));
+    findings.take(FINDINGS_MAX).collect()
+}
+
+fn flow_without_user(resource: &ConfigResource, configs: &ConfigMap, viewer: &Viewer<'_>) -> Option<Finding> {
+    let key = flows::key_with_user(resource.kind)?;
+    let target = configs.get(key)?.trim();
+    if target.is_empty() || FlowUser::in_configs(configs).is_some() || !viewer.sees_topic(target) {
+        return None;
+    }
+
+    let name = &*resource.name;
+    let (kind, subject) = match resource.kind {
+        ConfigResourceType::Topic if viewer.sees_topic(name) => ("topic", Subject::Topic(name.to_owned())),
+        ConfigResourceType::Group if viewer.sees_group(name) => ("group", Subject::Group(name.to_owned())),
+        _ => return None,
+    };
+    Some(Finding::new(
+        "flow_without_user",
+        Severity::Warning,
+        subject,
+        format!(
+            "The records of {kind} {} are copied to {} without the ACLs and the quota of any user.",
+            crate::groups::quote(name),
+            crate::groups::quote(target)
+        ),
+        vec![format!("Its {key} was set without an authorizer, by Apache Kafka, or by an older version.")],
+        format!(
+            "If that topic is the right one, name it again as the user whose rights should apply: `ottla {kind} \
+             alter {} --set {key}=TOPIC`.",
+            crate::groups::group_word(name)
+        ),
+    ))
 }
 
 /// Finds a broker that runs Apache Kafka, and has joined after a queue feature was turned on.

@@ -17,7 +17,8 @@ use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_client::Client;
 use ottla_coordinator::delay::{Settings, Target};
 use ottla_metadata::config::BrokerConfig;
-use ottla_metadata::config::queues::{DELAY_CLIENT_ID, DELAY_SOURCE};
+use ottla_metadata::config::flows::{Flow, FlowUser};
+use ottla_metadata::config::queues::{DELAY_CLIENT_ID, DELAY_SOURCE, DELAY_TARGET};
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_monitor::{Monitor, Sources};
 use ottla_protocol::types::{LeaderEpoch, PartitionId, TopicPartition};
@@ -57,6 +58,8 @@ struct Assignment {
     name: TopicPartition,
     leader_epoch: LeaderEpoch,
     target: Arc<str>,
+    /// The user whose quota the releases use.
+    user: Option<FlowUser>,
     default_ms: i64,
     /// `ottla.delay.retention.ms`
     retention: Duration,
@@ -127,7 +130,8 @@ fn assign(led: &mut BTreeMap<PartitionId, Led>, image: &MetadataImage, config: &
         usize::try_from(config.delays.cache_bytes_max).unwrap_or(usize::MAX) / topics.len().max(1);
     for (topic, target_name, own) in topics {
         let topic_config = EffectiveTopicConfig::of_topic(&topic.name, image, config).topic;
-        let target = find_target(topic, target_name, image, config);
+        let user = FlowUser::parse(&topic_config.flow_user);
+        let target = find_target(topic, target_name, user.as_ref(), image, config);
         let cache_size_max = topic_share / own.len();
         for (index, state) in own {
             let id = PartitionId { topic_id: topic.id, partition: *index };
@@ -135,6 +139,7 @@ fn assign(led: &mut BTreeMap<PartitionId, Led>, image: &MetadataImage, config: &
                 name: TopicPartition::new(Arc::clone(&topic.name), *index),
                 leader_epoch: state.leader_epoch,
                 target: Arc::clone(target_name),
+                user: user.clone(),
                 default_ms: topic_config.delay_default_ms,
                 retention: Duration::from_millis(topic_config.delay_retention_ms.unsigned_abs()),
             };
@@ -167,10 +172,22 @@ fn assign(led: &mut BTreeMap<PartitionId, Led>, image: &MetadataImage, config: &
 fn find_target(
     source: &TopicImage,
     name: &str,
+    user: Option<&FlowUser>,
     image: &MetadataImage,
     config: &BrokerConfig,
 ) -> Result<Target, String> {
     let source_name = &source.name;
+    let flow = Flow::Topic { source: source_name, target: name };
+    if let Some(user) = user
+        && let Err(missing) = user.authorize(flow, &config.authorizer, image)
+    {
+        return Err(format!(
+            "User:{}, who has linked the topics, may not {missing}: allow that, or run `ottla topic alter \
+             {source_name} --set {DELAY_TARGET}={name}` as another user",
+            user.name
+        ));
+    }
+
     let Some(topic) = image.topics.by_name(name).filter(|topic| !topic.partitions.is_empty()) else {
         return Err(format!(
             "the target does not exist: run `ottla topic create {name} --config {DELAY_SOURCE}={source_name}`"
@@ -287,7 +304,8 @@ async fn connect(sources: &Sources) -> anyhow::Result<Connection> {
 }
 
 fn report(partition: &Led) -> DelayReport {
-    let Progress { backlog, released_count, refused_at, failure, .. } = &*partition.shared.progress.borrow();
+    let Progress { backlog, released_count, refused_at, is_throttled, failure, .. } =
+        &*partition.shared.progress.borrow();
     let failure = failure.as_ref().filter(|(since, _)| since.elapsed() >= partition::FAILURE_TIME_MIN);
     DelayReport {
         topic: partition.assignment.name.topic.to_string(),
@@ -297,6 +315,7 @@ fn report(partition: &Led) -> DelayReport {
         next_due_at: backlog.and_then(|it| it.next_due).map(|due| due.0),
         released_count: *released_count,
         has_refused_records: refused_at.is_some_and(|at| at.elapsed() < partition::REFUSAL_REPORT_TIME),
+        is_throttled: *is_throttled,
         error: partition.obstacle.clone().or_else(|| failure.map(|(_, error)| error.clone())),
     }
 }

@@ -8,6 +8,7 @@ mod balancer;
 mod delays;
 pub mod http;
 mod mirrors;
+mod quota;
 mod registry;
 mod rest;
 mod safe_mode;

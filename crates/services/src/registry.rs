@@ -47,6 +47,8 @@ pub(super) const SERVICE: Definition = Definition {
     run: |context| Box::pin(run(context)),
 };
 
+/// The client id of the registry's connections, and of the quota of its writes for a user.
+const CLIENT_ID: &str = "ottla-registry";
 /// Maximum time for one request. It is below the timeout of a query.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time after which a read uses the schemas that the node has, although there may be newer ones.
@@ -352,6 +354,7 @@ impl Service {
             return Ok(decision.response);
         }
         let turn = Arc::new(self.writes.take(&requester.tenant).await);
+        self.charge(requester, &decision.records)?;
         loop {
             let latest = self.shared.snapshot.load_full().unwrap_or_else(|| Arc::clone(&snapshot));
             if !Arc::ptr_eq(&latest, &snapshot) {
@@ -415,7 +418,7 @@ impl Service {
             return Ok(clients.clone());
         }
         let connecting = sources.connect(|options| {
-            "ottla-registry".clone_into(&mut options.connection.client_id);
+            CLIENT_ID.clone_into(&mut options.connection.client_id);
             options.connection.connect_timeout = Duration::from_secs(2);
             options.api_timeout = CALL_TIMEOUT / 2;
         });

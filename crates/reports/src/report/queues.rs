@@ -52,6 +52,9 @@ pub struct DelayReport {
     pub released_count: u64,
     /// `true` if the target would reject some records that are due.
     pub has_refused_records: bool,
+    /// `true` if records that are due wait for the produce quota of the user who has linked the topics.
+    #[serde(default)]
+    pub is_throttled: bool,
     /// The reason why no records are released, with the remedy if there is one.
     pub error: Option<String>,
 }

@@ -19,7 +19,7 @@ use ottla_client::{
     TransactionalProducer,
 };
 use ottla_coordinator::delay::{Backlog, Checkpoint, RecordCopy, Release, Scheduler, Settings};
-use ottla_metadata::config::queues::DELAY_ID_PREFIX;
+use ottla_metadata::config::queues::{DELAY_CLIENT_ID, DELAY_ID_PREFIX};
 use ottla_monitor::{Deletion, Monitor};
 use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
@@ -33,6 +33,7 @@ use tokio::sync::{Mutex, Notify, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Assignment;
+use crate::quota;
 
 /// Timeout of each request, with its retries.
 pub(super) const API_TIMEOUT: Duration = Duration::from_secs(20);
@@ -47,6 +48,8 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Minimum time between two deletions of released records.
 const DELETION_INTERVAL: Duration = Duration::from_secs(2);
+/// Time between two checks of a quota that is exceeded.
+const QUOTA_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum time to sleep. The wall clock may jump meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
@@ -73,6 +76,8 @@ pub(super) struct Progress {
     pub backlog: Option<Backlog>,
     pub released_count: u64,
     pub refused_at: Option<Instant>,
+    /// `true` while the user's quota allows no release.
+    pub is_throttled: bool,
     /// `true` from the start of a transaction until one is committed.
     pub is_committing: bool,
     /// The start of the current series of failures, and its last error.
@@ -335,7 +340,11 @@ impl Task {
             let limits = |it: &Settings| (it.batch_size_max, it.target.batch_size_max);
             let is_current = self.shared.settings.get().is_some_and(|it| limits(&it) == limits(started_with));
             ensure!(is_current, "the max.message.bytes of a topic has changed");
-            let release = attempt.scheduler.lock().await.take_release(self.now());
+            let release = self.take_release(&mut *attempt.scheduler.lock().await);
+            if self.shared.progress.borrow().is_throttled {
+                sleep(QUOTA_INTERVAL).await;
+                continue;
+            }
             let Some(release) = release else {
                 let next = attempt.scheduler.lock().await.next_release();
                 let _ = timeout(self.time_until(next), attempt.has_read.notified()).await;
@@ -357,6 +366,28 @@ impl Task {
             progress.released_count += count as u64;
             progress.refused_at = is_refused.then(Instant::now).or(progress.refused_at);
         }
+    }
+
+    /// Returns the next release, and charges it to the user's quota. While that is exceeded, the records stay
+    /// in the scheduler. The function does not yield, so the user's other partitions see the charge.
+    fn take_release(&self, scheduler: &mut Scheduler) -> Option<Release> {
+        let sources = &self.monitor.sources;
+        let now = sources.host.now();
+        let user = self.assignment.user.as_ref();
+        let quota = user.and_then(|user| quota::find(sources, &user.name, DELAY_CLIENT_ID));
+
+        let is_due = scheduler.next_release().is_some_and(|at| at <= now.wall);
+        let is_throttled = is_due && quota.as_ref().is_some_and(|quota| quota.is_exceeded(now.mono));
+        self.shared.progress.borrow_mut().is_throttled = is_throttled;
+        if is_throttled {
+            return None;
+        }
+
+        let release = scheduler.take_release(now.wall)?;
+        if let Some(quota) = quota {
+            quota.record(release.size, now.mono);
+        }
+        Some(release)
     }
 
     async fn commit(&self, producer: &mut TransactionalProducer, release: Release) -> anyhow::Result<()> {

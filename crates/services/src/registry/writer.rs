@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_client::{AutoCreate, Client, NewTopic};
+use ottla_metadata::authorizer::{AclOperation, CLUSTER_NAME, ResourceType};
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::topic_name::{CONSUMER_OFFSETS, SCHEMAS};
 use ottla_protocol::api::ApiKey;
@@ -20,7 +21,9 @@ use ottla_registry::record::{Record, USER_HEADER};
 use tokio::time::sleep;
 
 use super::reader::leadership;
-use super::{CALL_TIMEOUT, Service, Snapshot};
+use super::{CALL_TIMEOUT, CLIENT_ID, Service, Snapshot};
+use crate::http::Requester;
+use crate::quota;
 
 /// Size in bytes from which a batch is compressed, so that the tombstones of a large subject fit one.
 const COMPRESSED_SIZE_MIN: usize = 512 << 10;
@@ -35,6 +38,34 @@ pub(super) struct Producer {
 }
 
 impl Service {
+    /// Charges `records` to the produce quota of their user. The registry's memory limit does not bound
+    /// its topic, because a user can register and delete the same schema again and again.
+    ///
+    /// Errors: earlier changes have used up the quota. Nothing is charged in that case.
+    pub(super) fn charge(&self, requester: &Requester, records: &[Record]) -> Result<(), ApiError> {
+        let sources = &self.monitor.sources;
+        let user = &*requester.user;
+        let Some(quota) = quota::find(sources, user, CLIENT_ID) else { return Ok(()) };
+
+        // A default quota must not interrupt a node that imports the schemas of a mirror.
+        let is_node = self.as_caller(requester, |caller| {
+            (caller.is_allowed)(AclOperation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)
+        });
+        if is_node {
+            return Ok(());
+        }
+
+        let now = sources.host.now().mono;
+        if quota.is_exceeded(now) {
+            let reason = format!("The changes of User:{user} exceed its produce quota: try again later");
+            return Err(Code::TooManyRequests.error(reason));
+        }
+
+        let size = |record: &Record| record.key.len() + record.value.as_deref().map_or(0, <[u8]>::len);
+        quota.record(records.iter().map(size).sum(), now);
+        Ok(())
+    }
+
     /// Appends `records` if the topic still ends where `snapshot` does, and waits until they are replayed.
     /// Returns `false` if the request must be decided again.
     ///
