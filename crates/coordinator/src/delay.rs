@@ -17,13 +17,16 @@
 mod checkpoint;
 mod committed;
 mod record;
+mod refusals;
 
 use std::collections::BTreeMap;
 
 use ottla_protocol::key_hash::partition_for_key;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::planted::{Bug, has_bug};
-use ottla_protocol::record::queue_headers::{DELAY_FORWARDED, DELAY_ORIGIN, DELIVER_AT, batch_size};
+use ottla_protocol::record::queue_headers::{
+    DELAY_FORWARDED, DELAY_ORIGIN, DELAY_REFUSALS, DELIVER_AT, batch_size,
+};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
@@ -33,9 +36,8 @@ pub use committed::CorruptBatch;
 use committed::visit_committed;
 use record::PendingRecord;
 pub use record::RecordCopy;
+use refusals::Refusals;
 
-/// Time for which a record that its target would reject waits for the next attempt, in milliseconds.
-const REFUSAL_DELAY_MS: i64 = 10_000;
 /// Minimum time between two checkpoints that release nothing, in milliseconds.
 const IDLE_CHECKPOINT_INTERVAL_MS: i64 = 10_000;
 
@@ -97,6 +99,8 @@ pub struct Backlog {
     pub count: u64,
     /// The first due time.
     pub next_due: Option<Timestamp>,
+    /// `true` if one of them waits for another attempt, because the target would have rejected it.
+    pub has_refused_records: bool,
 }
 
 /// A range of records, which begins at its key in [`Scheduler::blocks`].
@@ -138,6 +142,8 @@ pub struct Scheduler {
     forwarded: Vec<(Rank, PendingRecord)>,
     /// The size of `overdue` and `forwarded`.
     held_size: usize,
+    /// The highest rank of a scanned record that was refused before.
+    last_refused: Option<Rank>,
 }
 
 impl Scheduler {
@@ -165,6 +171,7 @@ impl Scheduler {
             overdue: Vec::new(),
             forwarded: Vec::new(),
             held_size: 0,
+            last_refused: None,
         }
     }
 
@@ -201,7 +208,8 @@ impl Scheduler {
             self.blocks.values().map(|block| block.pending_count).sum::<u64>() + held.clone().count() as u64;
         let firsts =
             held.chain(self.cache.keys().next().copied()).chain(self.first_uncached().map(|it| it.0));
-        Backlog { count, next_due: firsts.min().map(|rank| rank.due) }
+        let has_refused_records = self.last_refused.is_some_and(|rank| !self.checkpoint.has_passed(rank));
+        Backlog { count, next_due: firsts.min().map(|rank| rank.due), has_refused_records }
     }
 
     /// Returns the offset to fetch from next, if a read is useful now.
@@ -295,7 +303,7 @@ impl Scheduler {
             checkpoint: self.checkpoint.clone(),
         };
         for (rank, record) in std::mem::take(&mut self.forwarded) {
-            release.forwarded.push(self.forward(rank, &record));
+            release.forwarded.push(self.forward(rank, &record, record.refusals));
         }
         for (rank, record) in records {
             self.add_due(&mut release, rank, &record, now);
@@ -304,19 +312,20 @@ impl Scheduler {
     }
 
     fn add_due(&self, release: &mut Release, rank: Rank, record: &PendingRecord, now: Timestamp) {
-        let Settings { partition, target, max_ms, .. } = self.settings;
+        let Settings { partition, target, .. } = self.settings;
         let copy = record.copy(DELAY_ORIGIN, (partition, rank.offset), rank.due);
         let size = batch_size(record.copy_size());
         let is_refused = size > target.batch_size_max || (target.needs_keys && copy.key.is_none());
         let fits = size <= self.settings.batch_size_max;
         if rank.due > now && fits {
             // The clock has gone back since this record was found overdue.
-            return release.forwarded.push(self.forward(rank, record));
+            return release.forwarded.push(self.forward(rank, record, record.refusals));
         }
         if is_refused && fits {
             // It must not hold up the records after it.
-            let due = Timestamp(now.0.max(rank.due.0) + REFUSAL_DELAY_MS.min(max_ms));
-            release.forwarded.push(self.forward(Rank { due, ..rank }, record));
+            let refusals = record.refusals.next();
+            let due = Timestamp(now.0 + refusals.backoff_ms());
+            release.forwarded.push(self.forward(Rank { due, ..rank }, record, refusals));
             release.refused_count += 1;
             return;
         }
@@ -327,9 +336,14 @@ impl Scheduler {
         release.due.push((index, copy));
     }
 
-    fn forward(&self, rank: Rank, record: &PendingRecord) -> RecordCopy {
+    /// Returns a copy for the delay topic, whose rank will have the due time of `rank`.
+    fn forward(&self, rank: Rank, record: &PendingRecord, refusals: Refusals) -> RecordCopy {
         let mut copy = record.copy(DELAY_FORWARDED, (self.settings.partition, rank.offset), rank.due);
-        copy.headers.push((DELIVER_AT.into(), Some(rank.due.0.to_string().into())));
+        let deliver_at = rank.due.0 - refusals.backoff_ms();
+        copy.headers.push((DELIVER_AT.into(), Some(deliver_at.to_string().into())));
+        if refusals.count() > 0 {
+            copy.headers.push((DELAY_REFUSALS.into(), Some(refusals.count().to_string().into())));
+        }
         copy
     }
 
@@ -447,6 +461,10 @@ impl Scheduler {
 
     /// Counts a pending record in its block, and caches it if it is among the first.
     fn add_pending(&mut self, rank: Rank, record: PendingRecord, now: Timestamp) {
+        if record.refusals.count() > 0 {
+            self.last_refused = self.last_refused.max(Some(rank));
+        }
+
         let block = self.block_of(rank.offset);
         let size = record.size();
         block.pending_count += 1;

@@ -207,7 +207,7 @@ fn delay_finding(partitions: &[DelayReport], now: i64) -> Option<Finding> {
             "delay_refused",
             format!("The topic {target} would reject records of its delay topic {topic} that are due."),
             vec!["They exceed its max.message.bytes, or have no key although it is compacted. Other records are released.".to_owned()],
-            format!("Change that with `ottla topic alter {target} --set KEY=VALUE`. They are tried again every 10 seconds."),
+            format!("Change that with `ottla topic alter {target} --set KEY=VALUE`. They are tried again after 10 seconds, and then after twice as long each time, up to 43 minutes."),
         );
     }
     let late_ms = late_ms(partitions, now);

@@ -314,7 +314,8 @@ fn report(partition: &Led) -> DelayReport {
         pending_count: backlog.map(|it| it.count),
         next_due_at: backlog.and_then(|it| it.next_due).map(|due| due.0),
         released_count: *released_count,
-        has_refused_records: refused_at.is_some_and(|at| at.elapsed() < partition::REFUSAL_REPORT_TIME),
+        has_refused_records: backlog.is_some_and(|backlog| backlog.has_refused_records)
+            || refused_at.is_some_and(|at| at.elapsed() < partition::REFUSAL_REPORT_TIME),
         is_throttled: *is_throttled,
         error: partition.obstacle.clone().or_else(|| failure.map(|(_, error)| error.clone())),
     }

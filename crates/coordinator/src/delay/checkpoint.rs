@@ -7,6 +7,8 @@ use ottla_protocol::record::visit::StoredRecord;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
+use super::refusals::Refusals;
+
 /// The first word of the metadata.
 const VERSION: &str = "delay1";
 /// Maximum number of default delays, so that the metadata stays small. A further change applies once the
@@ -118,7 +120,9 @@ impl Checkpoint {
         let default = self.defaults.iter().rfind(|(from, _)| *from <= record.offset);
         let due =
             due_time(record.headers, record.timestamp, default.map_or(0, |(_, default_ms)| *default_ms));
-        Rank { due: due.unwrap_or(Timestamp(0)), offset: record.offset }
+        let due = due.unwrap_or(Timestamp(0));
+        let backoff_ms = Refusals::of(record).backoff_ms();
+        Rank { due: Timestamp(due.0.saturating_add(backoff_ms)), offset: record.offset }
     }
 
     /// Limits the checkpoint to the records that the log still has.

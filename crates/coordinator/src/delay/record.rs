@@ -6,6 +6,8 @@ use ottla_protocol::record::visit::StoredRecord;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
+use super::refusals::Refusals;
+
 /// Estimated bytes of a cached record beyond its contents: its entry in the tree, and the allocator's.
 const OVERHEAD: usize = 112;
 /// The length of a null field in [`PendingRecord`].
@@ -34,6 +36,7 @@ pub(super) struct PendingRecord {
     fields: Box<[u8]>,
     /// The result of [`queue_headers::delayed_size`].
     copy_size: usize,
+    pub refusals: Refusals,
 }
 
 /// Returns the [`PendingRecord::size`] that `record` would have.
@@ -55,7 +58,7 @@ impl PendingRecord {
             fields.extend(field.map_or(NULL, |bytes| bytes.len() as u32).to_le_bytes());
             fields.extend_from_slice(field.unwrap_or_default());
         }
-        Self { fields: fields.into(), copy_size }
+        Self { fields: fields.into(), copy_size, refusals: Refusals::of(record) }
     }
 
     /// Returns the estimated memory in bytes.

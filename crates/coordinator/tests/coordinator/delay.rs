@@ -211,6 +211,31 @@ fn record_that_the_target_would_reject_waits_without_blocking_others() {
 }
 
 #[test]
+fn refused_record_is_appended_ever_more_rarely_also_across_restarts() {
+    let target = Target { needs_keys: true, ..SETTINGS.target };
+    let mut world = World::new(Settings { target, max_ms: 1_000, ..SETTINGS });
+    world.send("no key", 0);
+
+    let mut append_seconds = Vec::new();
+    for second in (0..8_000).step_by(5) {
+        let end = world.end;
+        world.run(second * 1_000);
+        if world.end > end {
+            append_seconds.push(second);
+        }
+        assert!(world.scheduler.backlog().has_refused_records);
+        world.restart();
+    }
+    assert_eq!(append_seconds, [0, 10, 30, 70, 150, 310, 630, 1_270, 2_550, 5_110, 7_670]);
+
+    world.scheduler.set_settings(SETTINGS, Timestamp(world.now));
+    world.run(WEEK);
+    assert_eq!(world.values(), [(WEEK, "no key")]);
+    assert_eq!(world.released[0].1.headers, [(DELAY_ORIGIN.to_owned(), Some("3:0".into()))]);
+    assert!(!world.scheduler.backlog().has_refused_records);
+}
+
+#[test]
 fn new_records_at_the_offsets_of_lost_ones_are_released() {
     let mut world = World::new(SETTINGS);
     (0..3).for_each(|value| world.send(value, 10));
@@ -253,7 +278,7 @@ fn large_batch_and_large_record_stay_within_the_budget() {
 proptest! {
     #[test]
     fn every_record_is_released_once_and_never_early(
-        steps in prop::collection::vec((0..12_u8, -50..400_i64), 0..400),
+        steps in prop::collection::vec((0..13_u8, -50..400_i64), 0..400),
         cache_size_max in prop::sample::select(&[1, 700, 5_000, 100_000][..]),
         block_size in prop::sample::select(&[1, 600, 5_000][..]),
     ) {
@@ -272,10 +297,15 @@ proptest! {
                 // The clock of a new leader may be behind.
                 9 => world.now = (world.now + number / 10).max(100),
                 10 => world.fetch_length = 1 + number.unsigned_abs() as usize % 20,
+                11 => {
+                    world.settings.target.needs_keys = number < 50;
+                    world.scheduler.set_settings(world.settings, Timestamp(world.now));
+                }
                 _ if number < 50 => world.restart(),
                 _ => world.run(world.now),
             }
         }
+        world.scheduler.set_settings(settings, Timestamp(world.now));
         world.run(100_000);
         let mut released: Vec<(usize, i64)> = world.values().iter().map(|(at, it)| (it.parse().unwrap(), *at)).collect();
         released.sort_unstable();

@@ -14,6 +14,8 @@ pub const DELAY_MS: &str = "ottla-delay-ms";
 pub const DELAY_ORIGIN: &str = "ottla-delay-origin";
 /// The first `PARTITION:OFFSET` of a pending record that was copied forward within its delay topic.
 pub const DELAY_FORWARDED: &str = "ottla-delay-forwarded";
+/// The number of times that the target would have rejected a record that was copied forward.
+pub const DELAY_REFUSALS: &str = "ottla-delay-refusals";
 /// The Unix time in milliseconds from which a share group may treat a record as expired.
 pub const EXPIRES_AT: &str = "ottla-expires-at";
 /// The offset that a record must get.
@@ -91,9 +93,17 @@ pub fn due_time<'a>(
 /// record therefore omits.
 #[must_use]
 pub fn is_omitted_from_copy(name: &[u8]) -> bool {
-    [DELIVER_AT, DELAY_MS, DELAY_ORIGIN, DELAY_FORWARDED, EXPECTED_OFFSET, KEY_UNCHANGED_SINCE]
-        .iter()
-        .any(|own| own.as_bytes() == name)
+    [
+        DELIVER_AT,
+        DELAY_MS,
+        DELAY_ORIGIN,
+        DELAY_FORWARDED,
+        DELAY_REFUSALS,
+        EXPECTED_OFFSET,
+        KEY_UNCHANGED_SINCE,
+    ]
+    .iter()
+    .any(|own| own.as_bytes() == name)
 }
 
 /// Returns an upper bound of the bytes that a copy of a delayed record takes from the original.

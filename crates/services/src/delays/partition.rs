@@ -39,8 +39,8 @@ use crate::quota;
 pub(super) const API_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time for which a task fails before that is reported. A change of leaders causes a few failures.
 pub(super) const FAILURE_TIME_MIN: Duration = Duration::from_secs(10);
-/// Time for which a record that its target would reject is reported. It is tried again before that.
-pub(super) const REFUSAL_REPORT_TIME: Duration = Duration::from_secs(25);
+/// Time for which a refusal is reported. The backlog has the record's copy before that.
+pub(super) const REFUSAL_REPORT_TIME: Duration = Duration::from_secs(5);
 /// Time after which an abandoned transaction is aborted, if no successor does that.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(45);
 /// Time after a failure until the next start. It doubles up to [`BACKOFF_MAX`].
