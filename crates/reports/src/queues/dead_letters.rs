@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use ottla_client::{
-    AutoCreate, Client, ConfigResource, Consumer, ConsumerRecord, Error, IsolationLevel, Offset, OffsetSpec,
-    Producer, Record, StartOffset, TopicPartition,
+    AutoCreate, Client, ConfigResource, ConsumeError, Consumer, ConsumerRecord, Error, IsolationLevel,
+    Offset, OffsetSpec, Producer, Record, StartOffset, TopicPartition,
 };
 use ottla_metadata::config::DEAD_LETTER_TOPIC;
 use ottla_protocol::collect::CollectTree;
@@ -187,7 +187,16 @@ impl DeadLetters {
                     }
                     true
                 };
-                read_range(&mut consumer, &source, run[0]..run[run.len() - 1].next(), &mut attach).await?;
+                let range = run[0]..run[run.len() - 1].next();
+                match read_range(&mut consumer, &source, range, &mut attach).await {
+                    Ok(_) => {}
+                    // The user may describe the topic, and so has got its offsets, but may not read it.
+                    Err(DeadLetterError::Client(error)) if error.code().is_some_and(is_missing_or_denied) => {
+                        consumer.unassign(&source);
+                        break;
+                    }
+                    Err(error) => return Err(error),
+                }
             }
         }
         consumer.close().await;
@@ -347,6 +356,18 @@ fn is_missing_or_denied(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::TOPIC_AUTHORIZATION_FAILED)
 }
 
+/// Keeps the code of a denial, which the caller may expect.
+fn read_error(error: ConsumeError) -> DeadLetterError {
+    match error {
+        ConsumeError::Partition { partition, error }
+            if error.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED =>
+        {
+            DeadLetterError::Client(Error::Api { what: format!("read {partition}"), error })
+        }
+        error => transfer_error(error),
+    }
+}
+
 fn transfer_error(error: impl std::fmt::Display) -> DeadLetterError {
     DeadLetterError::Transfer(format!("{error}"))
 }
@@ -385,7 +406,7 @@ async fn read_range(
     let mut end = None;
     let mut moved_at = tokio::time::Instant::now();
     while end.is_none() {
-        for record in consumer.poll(Duration::from_millis(200)).await.map_err(transfer_error)? {
+        for record in consumer.poll(Duration::from_millis(200)).await.map_err(read_error)? {
             let next = record.offset.next();
             moved_at = tokio::time::Instant::now();
             if end.is_none() && record.offset < range.end && !visit(record) {
