@@ -1,7 +1,10 @@
 //! Tests of IncrementalAlterConfigs, AlterConfigs and DescribeConfigs for each resource type.
 
+use ottla_metadata::authorizer::{AclOperation, ResourceType};
 use ottla_metadata::config::describe::{self, DescribeOptions};
-use ottla_metadata::config::{ConfigLayers, StaticConfig, TopicConfig};
+use ottla_metadata::config::flows::{FLOW_USER, FlowUser};
+use ottla_metadata::config::{ConfigLayers, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, StaticConfig, TopicConfig};
+use ottla_metadata::controller::{TopicAccess, Unlimited};
 use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::{ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
 use ottla_metadata::testkit::{Scenario, assigned, topic};
@@ -20,6 +23,7 @@ const SUBTRACT: i8 = 3;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
+const GROUP: i8 = 32;
 
 type Change<'a> = (&'a str, i8, Option<&'a str>);
 
@@ -371,4 +375,91 @@ fn append_is_rejected_if_value_exceeds_record_limit() {
     let [first, second] = ["é", "ü"].map(|letter| letter.repeat(10_000));
     assert_eq!(alter(&mut scenario, CLIENT_METRICS, "m", &[("metrics", APPEND, Some(&first))]).0, 0);
     assert_eq!(alter(&mut scenario, CLIENT_METRICS, "m", &[("metrics", APPEND, Some(&second))]).0, 40);
+}
+
+/// A user with all rights on the names that contain its own. `admin` is a super user.
+struct User(&'static str);
+
+impl TopicAccess for User {
+    fn is_allowed(&self, _: AclOperation, _: ResourceType, name: &str) -> bool {
+        self.is_super_user() || name.contains(self.0)
+    }
+
+    fn flow_user(&self) -> Option<FlowUser> {
+        Some(FlowUser { name: self.0.into(), address: [10, 0, 0, 1].into() })
+    }
+
+    fn is_super_user(&self) -> bool {
+        self.0 == "admin"
+    }
+}
+
+fn stored_user(scenario: &Scenario) -> String {
+    let user = FlowUser::of(&scenario.image().configs, &ConfigResource::group("g"));
+    user.map(|user| user.name.to_string()).unwrap_or_default()
+}
+
+#[test]
+fn dead_letter_topic_needs_write_and_stores_a_user_that_cannot_be_forged() {
+    let mut scenario = scenario();
+    scenario.store_config(&ConfigResource::topic("dlq.eve.later"), "ottla.delay.target", Some("secret"));
+    let name = |topic| (DEAD_LETTER_TOPIC, SET, Some(topic));
+    let copy = |value| (DEAD_LETTER_COPY, SET, Some(value));
+    let as_bob = (FLOW_USER, SET, Some("User:bob from 10.0.0.1"));
+
+    // The sender, its changes, their error code, and the stored user afterwards.
+    let steps = [
+        ("eve", vec![name("dlq.bob")], 29, ""),
+        ("eve", vec![name("dlq.eve.later")], 29, ""),
+        ("admin", vec![as_bob], 40, ""),
+        ("bob", vec![name("dlq.bob")], 0, "bob"),
+        ("eve", vec![copy("true")], 29, "bob"),
+        ("eve", vec![name("dlq.eve"), as_bob], 44, "bob"),
+        ("eve", vec![(FLOW_USER, DELETE, None)], 44, "bob"),
+        ("eve", vec![("share.delivery.count.limit", SET, Some("3"))], 0, "bob"),
+        ("admin", vec![copy("false")], 0, "bob"),
+        ("admin", vec![name("dlq.bob"), as_bob], 0, "bob"),
+        ("admin", vec![(FLOW_USER, SET, Some("bob"))], 40, "bob"),
+        ("admin", vec![name("dlq.bob")], 0, "admin"),
+        ("bob", vec![copy("true")], 0, "bob"),
+        ("eve", vec![name("")], 0, ""),
+    ];
+    for (sender, changes, code, user) in steps {
+        let resources = vec![resource(GROUP, "g", &changes)];
+        let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+        let response = scenario.run_as(&User(sender), &mut Unlimited, |controller, context| {
+            controller.incremental_alter_configs(&request, context)
+        });
+        assert_eq!(response.responses[0].error_code, code, "{sender}: {changes:?}");
+        assert_eq!(stored_user(&scenario), user, "{sender}: {changes:?}");
+    }
+}
+
+#[test]
+fn legacy_alter_configs_neither_drops_nor_borrows_the_user_of_a_flow() {
+    let mut scenario = scenario();
+    let steps = [
+        ("eve", vec![(DEAD_LETTER_TOPIC, "dlq.bob")], 29, ""),
+        ("bob", vec![(DEAD_LETTER_TOPIC, "dlq.bob")], 0, "bob"),
+        ("eve", vec![(DEAD_LETTER_TOPIC, "dlq.bob")], 0, "bob"),
+        ("eve", vec![(DEAD_LETTER_TOPIC, "dlq.eve"), (FLOW_USER, "User:bob from 10.0.0.1")], 0, "eve"),
+        ("bob", vec![], 0, ""),
+    ];
+    for (sender, values, code, user) in steps {
+        let configs = values.iter().map(|&(name, value)| alter_configs_request::AlterableConfig {
+            name: name.into(),
+            value: Some(value.into()),
+        });
+        let resource = alter_configs_request::AlterConfigsResource {
+            resource_type: GROUP,
+            resource_name: "g".into(),
+            configs: configs.collect(),
+        };
+        let request = AlterConfigsRequest { resources: vec![resource], validate_only: false };
+        let response = scenario.run_as(&User(sender), &mut Unlimited, |controller, context| {
+            controller.alter_configs(&request, context)
+        });
+        assert_eq!(response.responses[0].error_code, code, "{sender}: {values:?}");
+        assert_eq!(stored_user(&scenario), user, "{sender}: {values:?}");
+    }
 }

@@ -6,7 +6,8 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::admin::{Cluster, column, node};
-use crate::harness::{TIMEOUT, eventually};
+use crate::command::Shell;
+use crate::harness::{Server, TIMEOUT, eventually};
 use crate::secure_mode::{admin, secure_node};
 
 const WORK: &str = "consume jobs --share-group workers --count 1";
@@ -270,4 +271,94 @@ async fn delay_topic_gives_no_access_that_acls_deny() {
     admin.run("produce jobs.later", "due\n").unwrap();
     admin.prints("consume jobs --from beginning --read-committed", "", "due").await;
     eve.fails("group delete __ottla.delay.jobs.later --yes", "GROUP_AUTHORIZATION_FAILED");
+}
+
+/// Starts a secure node. Returns it with the shells of a super user and of `eve`, who gets `rights`.
+async fn start_with_eve(rights: &[&str]) -> (Server, Shell, Shell) {
+    let mut node = secure_node()
+        .0
+        .set("ottla.monitor.interval.ms", "200")
+        .set("transaction.state.log.num.partitions", "1")
+        .set("share.coordinator.state.topic.num.partitions", "1");
+    node.start().await;
+
+    let admin = admin(&node);
+    admin.run("user create eve", "s3cret\n").unwrap();
+    for rights in rights {
+        admin.run(&format!("acl add eve {rights}"), "").unwrap();
+    }
+    let eve = admin.with("OTTLA_SASL_USER", "eve").with("OTTLA_SASL_PASSWORD", "s3cret");
+    (node, admin, eve)
+}
+
+/// Waits until the diagnosis contains `text`, or until it does not.
+async fn wait_for_diagnosis(shell: &Shell, text: &str, is_expected: bool) {
+    let check = async || {
+        let (Ok(output) | Err(output)) = shell.run("diagnose --json", "");
+        (output.contains(text) == is_expected).then_some(())
+    };
+    eventually(&format!("`{text}` is in the diagnosis: {is_expected}"), check).await;
+}
+
+#[tokio::test]
+async fn dead_letters_have_the_current_rights_of_the_user_who_named_their_topic() {
+    let rights = ["--topic dlq.eve --group * --operation all", "--topic jobs --operation write"];
+    let (_node, admin, eve) = start_with_eve(&rights).await;
+    let run = |line: &str| admin.run(line, "").unwrap();
+    let reject = |value: &str| {
+        admin.run("produce jobs", value).unwrap();
+        run(&format!("{WORK} --reject"));
+    };
+    run("cluster upgrade --release-version 4.4");
+    run("topic create jobs dlq.eve --partitions 1 -c errors.deadletterqueue.group.enable=true");
+    run(
+        "group alter workers -s share.auto.offset.reset=earliest -s errors.deadletterqueue.copy.record.enable=true",
+    );
+    let name_topic = "group alter workers --set errors.deadletterqueue.topic.name=dlq.eve";
+    eve.prints(name_topic, "", "altered").await;
+
+    // Only a user who may read the record can send a letter without a copy back.
+    reject("private\n");
+    eve.prints("queue dead-letters workers", "", "rejected").await;
+    assert!(!run("consume dlq.eve").contains("private"));
+    eve.fails("queue redrive workers", "not readable");
+    assert!(run("queue redrive workers").contains("sent 1 record back"));
+    assert_eq!(run(WORK), "private\n");
+
+    run("acl add eve --topic jobs --operation read");
+    reject("shared\n");
+    eve.prints("consume dlq.eve", "", "shared").await;
+
+    run("acl add eve --topic dlq.eve --operation write --deny");
+    reject("waiting\n");
+    wait_for_diagnosis(&admin, "may not write to dlq.eve", true).await;
+
+    run("group alter workers --delete ottla.flow.user");
+    admin.prints("consume dlq.eve", "", "waiting").await;
+    wait_for_diagnosis(&admin, "flow_without_user", true).await;
+    run(name_topic);
+    wait_for_diagnosis(&admin, "flow_without_user", false).await;
+}
+
+#[tokio::test]
+async fn releases_have_the_quota_and_the_current_rights_of_the_user_who_linked_the_topics() {
+    let (_node, admin, eve) = start_with_eve(&["--topic jobs --topic jobs.later --operation all"]).await;
+    let run = |line: &str| admin.run(line, "").unwrap();
+    let read = "consume jobs --read-committed";
+    eve.prints("queue delay jobs", "", "created").await;
+
+    run("quota set --user eve --produce 1");
+    admin.run("produce jobs.later", "first\n").unwrap();
+    admin.prints(read, "", "first").await;
+    admin.run("produce jobs.later", "second\n").unwrap();
+    wait_for_diagnosis(&admin, "delay_throttled", true).await;
+    assert_eq!(run(read), "first\n");
+    run("quota set --user eve --client ottla-delay --produce 1MiB");
+    admin.prints(read, "", "second").await;
+
+    run("acl add eve --topic jobs.later --operation read --deny");
+    wait_for_diagnosis(&admin, "may not read jobs.later", true).await;
+    admin.run("produce jobs.later", "third\n").unwrap();
+    run("topic alter jobs.later --set ottla.delay.target=jobs");
+    admin.prints(read, "", "third").await;
 }

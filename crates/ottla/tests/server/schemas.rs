@@ -269,6 +269,11 @@ async fn secure_node_requires_a_login_and_applies_the_acls_of_topics() {
         [200, 403]
     );
     assert_eq!(rest.get("/topics/own/partitions/0/records?offset=0").await.status, 403);
+
+    admin.run("quota set --user eve --produce 1", "").unwrap();
+    eve.run("schema register own-key - --type avro", "\"int\"").unwrap();
+    let error = eve.run("schema register own-key - --type avro", "\"long\"").unwrap_err();
+    assert!(error.contains("exceed its produce quota"), "{error}");
 }
 
 #[tokio::test]

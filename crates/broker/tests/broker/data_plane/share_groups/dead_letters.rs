@@ -265,3 +265,36 @@ fn record_in_remote_storage_is_copied_to_its_dead_letter() {
     deliver(&mut host, &[(0, 1, REJECT)]);
     assert_eq!(summary(&mut host), ["0=value", "1=value"]);
 }
+
+#[test]
+fn dead_letters_wait_for_the_produce_quota_of_their_user() {
+    let mut host = start_without_topic();
+    create_queue(&mut host);
+    let quota = |rate| metadata::quota(&[("user", Some("eve"))], "producer_byte_rate", rate);
+    host.publish(&[group_config(GROUP, "ottla.flow.user", "User:eve from 10.0.0.1"), quota(1.0)]);
+
+    for offset in 0..2 {
+        write(&mut host, 1);
+        deliver(&mut host, &[(offset, offset, REJECT)]);
+        assert_eq!(summary(&mut host), ["0=value"]);
+    }
+
+    host.publish(&[quota(100.0)]);
+    assert_eq!(summary(&mut host), ["0=value", "1=value"]);
+}
+
+#[test]
+fn missing_topic_is_created_as_the_stored_user() {
+    let mut host = start_without_topic();
+    host.publish(&[
+        group_config(GROUP, "ottla.flow.user", "User:eve from 10.0.0.1"),
+        broker_config("errors.deadletterqueue.auto.create.topics.enable", Some("true")),
+    ]);
+    write(&mut host, 1);
+    deliver(&mut host, &[(0, 0, REJECT)]);
+    wait_for_retries(&mut host);
+
+    let requests = host.take_node_requests();
+    let creation = requests.iter().find(|request| request.context.api_key == ApiKey::CreateTopics).unwrap();
+    assert_eq!(creation.context.principal.name(), "eve");
+}
