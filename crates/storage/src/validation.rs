@@ -34,6 +34,8 @@ pub struct BatchRules {
     pub keys_required: bool,
     /// Maximum decompressed size of one batch in bytes.
     pub decompressed_bytes_max: usize,
+    /// Maximum size in bytes of one record of a compressed batch (`max.decompressed.message.bytes`).
+    pub record_bytes_max: i32,
     /// The record headers that have a meaning in this topic.
     pub headers: HeaderRules,
 }
@@ -61,7 +63,7 @@ pub enum BatchRejection {
     /// Some records have timestamps out of bounds: INVALID_TIMESTAMP (32).
     #[error("{} records have an invalid timestamp", .0.len())]
     Timestamps(Vec<RejectedRecord>),
-    /// Some records lack a key: INVALID_RECORD (87).
+    /// Some records lack a key, or are too large: INVALID_RECORD (87).
     #[error("{} records are invalid", .0.len())]
     Records(Vec<RejectedRecord>),
     /// A record has an invalid queue header: INVALID_RECORD (87).
@@ -226,6 +228,7 @@ fn policy(rules: &BatchRules) -> ValidationPolicy {
         compacted: rules.keys_required,
         batch_size_max: rules.batch_bytes_max as usize,
         decompressed_size_max: rules.decompressed_bytes_max,
+        record_size_max: rules.record_bytes_max,
     }
 }
 
@@ -245,6 +248,7 @@ mod tests {
             timestamp_after_max: Some(Duration::from_secs(3600)),
             keys_required: false,
             decompressed_bytes_max: 1 << 20,
+            record_bytes_max: i32::MAX,
             headers: HeaderRules::None,
         }
     }

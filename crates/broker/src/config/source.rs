@@ -221,6 +221,7 @@ fn batch_rules(topic: &TopicConfig) -> BatchRules {
         timestamp_after_max: bound(topic.message_timestamp_after_max_ms),
         keys_required: topic.cleanup_policy.compact,
         decompressed_bytes_max,
+        record_bytes_max: topic.max_decompressed_message_bytes,
         headers,
     }
 }

@@ -27,7 +27,6 @@ pub(super) use super::definition::Validator::{
 use super::definition::{ConfigDef, ConfigType, DefaultValue, Status, UpdateMode, Validator};
 
 const CLIENT_TAGS: &str = "the task assignor does not use client tags yet";
-const LIMITS: &str = "this limit is not enforced yet";
 pub(super) const PREALLOCATE: &str = "segment files grow as they are written";
 const SASL: &str = "this option for the node's own SASL logins is not supported yet";
 const UNSTABLE: &str = "unstable versions are not supported yet";
@@ -185,7 +184,7 @@ static OTHER_BROKER_KEYS: &[ConfigDef] = &[
     key("log.segment.delete.delay.ms", Long, Text("60000"), AtLeast(0.0), ClusterWide, "default file.delete.delay.ms", Implemented),
     key("max.connection.creation.rate", Int, Text("2147483647"), AtLeast(0.0), ClusterWide, "maximum new connections per second (also with listener prefix)", Implemented),
     key("max.connections.per.ip.overrides", String, Text(""), Any, ClusterWide, "comma-separated host:count overrides of max.connections.per.ip", Implemented),
-    key("max.decompressed.message.bytes", Int, Text("2147483639"), Between(1.0, 2147483639.0), ClusterWide, "maximum size of one record after decompression", NotYet(LIMITS)),
+    key("max.decompressed.message.bytes", Int, Text("2147483639"), Between(1.0, 2147483639.0), ClusterWide, "maximum size of one record of a compressed batch that is produced", Implemented),
     key("message.max.bytes", Int, Text("1048588"), AtLeast(0.0), ClusterWide, "maximum batch size after compression; default max.message.bytes", Implemented),
     key("metric.reporters", List, Text("org.apache.kafka.common.metrics.JmxReporter"), ListOf(AllowEmpty, &[]), ClusterWide, "reporter classes", NotApplicable(METRICS)),
     key("metrics.num.samples", Int, Text("2"), AtLeast(1.0), ReadOnly, "samples kept", NotApplicable(METRICS)),
@@ -313,7 +312,6 @@ static OTHER_BROKER_KEYS: &[ConfigDef] = &[
 #[rustfmt::skip]
 static OTHER_TOPIC_KEYS: &[ConfigDef] = &[
     internal("internal.segment.bytes", Int, Null, Any, OnResource, "test override", NotApplicable(JVM)),
-    key("max.decompressed.message.bytes", Int, Text("2147483639"), Between(1.0, 2147483639.0), OnResource, "maximum size of one record after decompression", NotYet(LIMITS)),
 ];
 
 /// Kafka's group keys, sorted by name.

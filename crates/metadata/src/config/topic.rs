@@ -101,6 +101,7 @@ topic_config! {
     local_retention_bytes: i64 = key("local.retention.bytes", Long, Text("-2"), AtLeast(-2.0), OnResource, "maximum local size when tiered; -2 = use retention.bytes", Implemented);
     local_retention_ms: i64 = key("local.retention.ms", Long, Text("-2"), AtLeast(-2.0), OnResource, "local retention time when tiered; -2 = use retention.ms", Implemented);
     max_compaction_lag_ms: i64 = key("max.compaction.lag.ms", Long, Text("9223372036854775807"), AtLeast(1.0), OnResource, "roll the active segment and compact it once its first record is this old", Implemented);
+    max_decompressed_message_bytes: i32 = key("max.decompressed.message.bytes", Int, Text("2147483639"), Between(1.0, 2147483639.0), OnResource, "maximum size of one record of a compressed batch that is produced", Implemented);
     max_message_bytes: i32 = key("max.message.bytes", Int, Text("1048588"), AtLeast(0.0), OnResource, "maximum batch size", Implemented);
     message_timestamp_after_max_ms: i64 = key("message.timestamp.after.max.ms", Long, Text("3600000"), AtLeast(0.0), OnResource, "maximum time by which a record's timestamp may be later than the broker's clock", Implemented);
     message_timestamp_before_max_ms: i64 = key("message.timestamp.before.max.ms", Long, Text("9223372036854775807"), AtLeast(0.0), OnResource, "maximum time by which a record's timestamp may be earlier than the broker's clock", Implemented);

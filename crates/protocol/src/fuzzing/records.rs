@@ -104,6 +104,7 @@ pub fn fuzz_validate(data: &[u8]) {
         compacted: flag(6),
         batch_size_max: if flag(7) { 1 << 20 } else { 1 << 10 },
         decompressed_size_max: LIMIT,
+        record_size_max: i32::MAX,
     };
     let Ok(batch) = single_batch(&bytes, i16::from(*codec)) else { return };
     let Ok(valid) = validate(batch, &policy, Timestamp(1_700_000_000_000)) else { return };

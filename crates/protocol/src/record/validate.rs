@@ -106,6 +106,9 @@ pub struct ValidationPolicy {
     pub batch_size_max: usize,
     /// Maximum decompressed size of a batch's records, in bytes. Kafka has no such limit.
     pub decompressed_size_max: usize,
+    /// Maximum size in bytes of one record of a compressed batch, without its length prefix
+    /// (`max.decompressed.message.bytes`).
+    pub record_size_max: i32,
 }
 
 impl Default for ValidationPolicy {
@@ -120,6 +123,7 @@ impl Default for ValidationPolicy {
             compacted: false,
             batch_size_max: 1_048_588,
             decompressed_size_max: 1 << 30,
+            record_size_max: i32::MAX,
         }
     }
 }

@@ -72,6 +72,7 @@ fn run_case(fields: &[&str], bytes: &[u8]) -> Result<(Vec<u8>, bool), Validation
         compacted: fields[5] == "1",
         batch_size_max: fields[6].parse().unwrap(),
         decompressed_size_max: 1 << 20,
+        record_size_max: i32::MAX,
     };
     let produce_version = if policy.origin == BatchOrigin::Client { fields[0].parse().unwrap() } else { 12 };
     let mut valid = validate(single_batch(bytes, produce_version)?, &policy, NOW)?;

@@ -1,10 +1,11 @@
-//! Per-record validation: keys on compacted topics, and timestamp ranges.
+//! Per-record validation: sizes, keys on compacted topics, and timestamp ranges.
 
 use super::{RejectedRecord, ValidationError, ValidationPolicy};
 use crate::error::ErrorCode;
 use crate::record::batch::BatchView;
 use crate::record::header::{BatchHeader, TimestampType};
 use crate::record::scan::{RecordShape, scan_records};
+use crate::record::varint::size_of_varint;
 use crate::time::Timestamp;
 use std::ops::RangeInclusive;
 
@@ -32,6 +33,7 @@ pub(super) fn check_records(
     let shared_timestamp = header.log_append_time();
     let base_timestamp = header.base_timestamp.0;
     let fast_range = certainly_valid_timestamps(header, policy, now);
+    let size_max = encoded_size_max(header, policy);
     let mut max_timestamp = Timestamp::NONE;
     let mut offset_delta_of_max_timestamp = header.last_offset_delta;
     let mut offsets_are_sequential = true;
@@ -40,7 +42,9 @@ pub(super) fn check_records(
         let own_timestamp = Timestamp(base_timestamp.wrapping_add(record.timestamp_delta));
         let timestamp = shared_timestamp.unwrap_or(own_timestamp);
         let is_certainly_valid = fast_range.contains(&timestamp.0) && (record.has_key || !policy.compacted);
-        if !is_certainly_valid
+        if record.size_bytes > size_max {
+            rejections.add(index, RecordViolation::TooLarge, timestamp, policy, now);
+        } else if !is_certainly_valid
             && let Some(violation) = find_violation(header, &record, timestamp, policy, now)
         {
             rejections.add(index, violation, timestamp, policy, now);
@@ -53,6 +57,16 @@ pub(super) fn check_records(
     })?;
     rejections.into_result()?;
     Ok(RecordsSummary { max_timestamp, offset_delta_of_max_timestamp, offsets_are_sequential })
+}
+
+/// Returns the maximum size in bytes of a record of this batch, with its length prefix. As in Kafka, only
+/// `max.message.bytes` limits an uncompressed batch. Source: Kafka `DefaultRecord.readFrom`.
+fn encoded_size_max(header: &BatchHeader, policy: &ValidationPolicy) -> usize {
+    if !header.attributes.is_compressed() {
+        return usize::MAX;
+    }
+
+    size_of_varint(policy.record_size_max) + usize::try_from(policy.record_size_max).unwrap_or(0)
 }
 
 /// Returns `true` if a `CreateTime` is too old or too new. Differences wrap, as in Kafka.
@@ -86,6 +100,7 @@ fn certainly_valid_timestamps(
 /// A violation of the topic's config by one record.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RecordViolation {
+    TooLarge,
     NoKey,
     TimestampOutOfRange,
     LogAppendTime,
@@ -113,6 +128,10 @@ fn find_violation(
 impl RecordViolation {
     fn message(self, timestamp: Timestamp, policy: &ValidationPolicy, now: Timestamp) -> String {
         match self {
+            Self::TooLarge => format!(
+                "the record decompresses to more than the topic's max.decompressed.message.bytes, {}",
+                policy.record_size_max
+            ),
             Self::NoKey => "a record of a compacted topic must have a key".to_owned(),
             Self::TimestampOutOfRange => format!(
                 "timestamp {timestamp} is not within [{}, {}]",
@@ -143,7 +162,8 @@ impl Rejections {
         now: Timestamp,
     ) {
         self.count += 1;
-        self.any_timestamp |= violation != RecordViolation::NoKey;
+        self.any_timestamp |=
+            matches!(violation, RecordViolation::TimestampOutOfRange | RecordViolation::LogAppendTime);
         if self.first.len() < REJECTED_RECORDS_MAX {
             let message = violation.message(timestamp, policy, now);
             self.first.push(RejectedRecord { batch_index: index, message });

@@ -32,6 +32,7 @@ const POLICY: ValidationPolicy = ValidationPolicy {
     compacted: false,
     batch_size_max: 1_048_588,
     decompressed_size_max: 1 << 20,
+    record_size_max: i32::MAX,
 };
 
 fn batch_at(options: BatchOptions, timestamps: &[i64]) -> Vec<u8> {
@@ -291,6 +292,26 @@ fn offset_gaps_in_compressed_batch_require_rebuild() {
             .unwrap();
             assert_eq!(deltas, [0, 1]);
             assert_eq!(rebuilt.header.attributes.compression(), Ok(compression));
+        }
+    }
+}
+
+#[test]
+fn compressed_record_above_record_limit_is_rejected() {
+    for compression in Compression::ALL {
+        let mut builder = BatchBuilder::new(BatchOptions { compression, ..PRODUCER });
+        for _ in 0..2 {
+            // Its other fields take 7 bytes.
+            builder.append(NOW, None, Some(&[0; 993]), &[]).unwrap();
+        }
+        let bytes = builder.build();
+        assert!(check(&bytes, &ValidationPolicy { record_size_max: 1_000, ..POLICY }).is_ok());
+
+        let lower = ValidationPolicy { record_size_max: 999, ..POLICY };
+        if compression == Compression::None {
+            assert!(check(&bytes, &lower).is_ok());
+        } else {
+            rejected(&bytes, &lower, ErrorCode::INVALID_RECORD);
         }
     }
 }

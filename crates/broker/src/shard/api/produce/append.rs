@@ -346,6 +346,12 @@ impl Rejection {
             Self::Batch(BatchRejection::Timestamps(records)) => {
                 reject_records(&mut response, records, |record| record.message.clone())
             }
+            Self::Batch(BatchRejection::Records(records))
+                if replicas.partition(id).is_some_and(limits_record_size) =>
+            {
+                reject_records(&mut response, records, |record| record.message.clone())
+            }
+            // The only other reason is a missing key, for which Kafka's tools print this text.
             Self::Batch(BatchRejection::Records(records)) => {
                 let name = replicas.partition(id).map(Partition::name).unwrap_or_default();
                 reject_records(&mut response, records, |_| {
@@ -364,6 +370,12 @@ impl Rejection {
         }
         response
     }
+}
+
+/// Returns `true` if `max.decompressed.message.bytes` is low enough to reject a record of a valid batch.
+fn limits_record_size(partition: &Partition) -> bool {
+    let rules = &partition.topic_config().rules;
+    usize::try_from(rules.record_bytes_max).is_ok_and(|size| size < rules.decompressed_bytes_max)
 }
 
 /// Lists every rejected record, and the first three in the error message, which has Kafka's text.
