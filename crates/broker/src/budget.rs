@@ -6,7 +6,8 @@
 //! each [`Budget`] (docs/decisions/0057).
 
 use ottla_metadata::config::BrokerConfig;
-use ottla_protocol::budget::Budget;
+use ottla_protocol::budget::{Budget, Tenant};
+use ottla_protocol::record::reader::RecordReader;
 
 use crate::budget::cleaner_threads::CleanerThreads;
 use crate::quota::client::ClientQuotaUsage;
@@ -47,7 +48,8 @@ pub struct BrokerBudgets {
     pub share_sessions: Budget,
     /// Memory available to the process. The default limits of the memory budgets derive from it.
     pub process_memory: ProcessMemory,
-    /// Estimated bytes of memory that requests in progress need (docs/decisions/0032).
+    /// Estimated bytes of memory that requests in progress and readers of records need (docs/decisions/0032
+    /// and 0068).
     pub request_bytes: Budget,
     /// Number of clients' requests that the control plane or the monitor has not completed.
     pub(crate) control_requests: Budget,
@@ -79,6 +81,12 @@ impl BrokerBudgets {
     #[must_use]
     pub fn new(process_memory: ProcessMemory) -> Self {
         Self { process_memory, ..Self::default() }
+    }
+
+    /// Returns a reader of batches of up to `size_max` decompressed bytes, which charges `tenant`.
+    #[must_use]
+    pub fn record_reader(&self, tenant: &Tenant, size_max: usize) -> RecordReader {
+        RecordReader::new(self.request_bytes.of(tenant), self.process_memory.for_requests(), size_max)
     }
 
     /// Returns the budgets that clients can fill, with their limits under `config`.

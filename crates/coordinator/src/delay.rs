@@ -27,13 +27,14 @@ use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::record::queue_headers::{
     DELAY_FORWARDED, DELAY_ORIGIN, DELAY_REFUSALS, DELIVER_AT, batch_size,
 };
+use ottla_protocol::record::reader::RecordReader;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 pub use checkpoint::Checkpoint;
 use checkpoint::Rank;
-pub use committed::CorruptBatch;
 use committed::visit_committed;
+pub use committed::{Stranded, UnreadableBatch};
 use record::PendingRecord;
 pub use record::RecordCopy;
 use refusals::Refusals;
@@ -99,6 +100,8 @@ pub struct Backlog {
     pub count: u64,
     /// The first due time.
     pub next_due: Option<Timestamp>,
+    /// The stranded ones, which `count` includes. They have no due time.
+    pub stranded: Option<Stranded>,
     /// `true` if one of them waits for another attempt, because the target would have rejected it.
     pub has_refused_records: bool,
 }
@@ -142,6 +145,8 @@ pub struct Scheduler {
     forwarded: Vec<(Rank, PendingRecord)>,
     /// The size of `overdue` and `forwarded`.
     held_size: usize,
+    /// The stranded records before `position`. Invariant: no checkpoint starts after the first.
+    stranded: Option<Stranded>,
     /// The highest rank of a scanned record that was refused before.
     last_refused: Option<Rank>,
 }
@@ -171,6 +176,7 @@ impl Scheduler {
             overdue: Vec::new(),
             forwarded: Vec::new(),
             held_size: 0,
+            stranded: None,
             last_refused: None,
         }
     }
@@ -197,7 +203,8 @@ impl Scheduler {
     /// must take over.
     #[must_use]
     pub fn first_needed(&self) -> Offset {
-        self.blocks.keys().next().copied().unwrap_or(self.position.0)
+        let first = self.blocks.keys().next().copied().unwrap_or(self.position.0);
+        self.stranded.map_or(first, |stranded| stranded.first.min(first))
     }
 
     /// Counts the pending records. O(blocks).
@@ -209,7 +216,12 @@ impl Scheduler {
         let firsts =
             held.chain(self.cache.keys().next().copied()).chain(self.first_uncached().map(|it| it.0));
         let has_refused_records = self.last_refused.is_some_and(|rank| !self.checkpoint.has_passed(rank));
-        Backlog { count, next_due: firsts.min().map(|rank| rank.due), has_refused_records }
+        Backlog {
+            count: count + self.stranded.map_or(0, |stranded| stranded.count),
+            next_due: firsts.min().map(|rank| rank.due),
+            stranded: self.stranded,
+            has_refused_records,
+        }
     }
 
     /// Returns the offset to fetch from next, if a read is useful now.
@@ -232,18 +244,19 @@ impl Scheduler {
 
     /// Handles the response to a `read_committed` fetch from `offset`, which [`Self::next_read`] has
     /// returned. Releases may have been taken since, but no other response. Returns `false` if it had no
-    /// batch.
+    /// batch, or `reader` is busy. The reader's bound must be at most `DELAYED_BATCH_SIZE_MAX`.
     ///
-    /// Errors: a batch is corrupt. The scheduler must then be dropped.
+    /// Errors: a batch cannot be read. The scheduler must then be dropped.
     pub fn on_read(
         &mut self,
         offset: Offset,
         data: &PartitionData,
+        reader: &RecordReader,
         now: Timestamp,
-    ) -> Result<bool, CorruptBatch> {
+    ) -> Result<bool, UnreadableBatch> {
         let has_read = match self.blocks.get(&offset) {
-            _ if offset == self.position.0 => self.scan(data, now)?,
-            Some(block) => self.reread(offset, *block, data, now)?,
+            _ if offset == self.position.0 => self.scan(data, reader, now)?,
+            Some(block) => self.reread(offset, *block, data, reader, now)?,
             // A release has dropped the block.
             None => true,
         };
@@ -373,6 +386,13 @@ impl Scheduler {
     fn block_to_forward(&self, now: Timestamp) -> Option<Offset> {
         let Settings { slack_size, forward_after_ms, max_ms, .. } = self.settings;
         let (first, block) = self.blocks.first_key_value()?;
+
+        // Only the checkpoint's start shows that a record was copied forward, and it cannot pass a stranded
+        // record. A new leader would release both the record and its copy.
+        if self.stranded.is_some_and(|stranded| stranded.first < block.end) {
+            return None;
+        }
+
         let sizes = self.blocks.values().map(|block| (block.size, block.pending_size));
         let (size, pending_size) = sizes.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
         // The topic rejects a copy that is due after its `ottla.delay.max.ms`, which may have been lowered.
@@ -381,30 +401,39 @@ impl Scheduler {
     }
 
     /// Adds the batches at the position to the last block, or to a new one.
-    fn scan(&mut self, data: &PartitionData, now: Timestamp) -> Result<bool, CorruptBatch> {
+    fn scan(
+        &mut self,
+        data: &PartitionData,
+        reader: &RecordReader,
+        now: Timestamp,
+    ) -> Result<bool, UnreadableBatch> {
         let from = self.position.0;
         let open = self.blocks.last_key_value().filter(|(_, block)| block.size < self.settings.block_size);
         let first = open.map_or(from, |(first, _)| *first);
         self.blocks.entry(first).or_insert(Block { end: from, ..Block::default() });
-        let read = visit_committed(data, from..Offset(i64::MAX), self.settings.block_size, &mut |record| {
-            let rank = self.checkpoint.rank_of(&record);
-            let is_new = rank.offset >= self.checkpoint.scanned_end && !has_bug(Bug::SkipOverdueRecords);
-            if is_new && rank.due > now && self.checkpoint.has_passed(rank) {
-                self.checkpoint.go_back(rank.offset, now);
-            }
-            if !self.checkpoint.has_passed(rank) {
-                self.add_pending(rank, PendingRecord::new(&record), now);
-            } else if is_new {
-                let record = PendingRecord::new(&record);
-                self.held_size += record.size();
-                self.overdue.push((rank, record));
-            }
-        })?;
+        let read =
+            visit_committed(data, reader, from..Offset(i64::MAX), self.settings.block_size, &mut |record| {
+                let rank = self.checkpoint.rank_of(&record);
+                let is_new = rank.offset >= self.checkpoint.scanned_end && !has_bug(Bug::SkipOverdueRecords);
+                if is_new && rank.due > now && self.checkpoint.has_passed(rank) {
+                    self.checkpoint.go_back(rank.offset, now);
+                }
+                if !self.checkpoint.has_passed(rank) {
+                    self.add_pending(rank, PendingRecord::new(&record), now);
+                } else if is_new {
+                    let record = PendingRecord::new(&record);
+                    self.held_size += record.size();
+                    self.overdue.push((rank, record));
+                }
+            })?;
         let Some(read) = read else { return Ok(false) };
         let block = self.block_of(first);
         block.end = read.end;
         block.size += read.size;
         self.position = (read.end, read.leader_epoch);
+        if let Some(stranded) = read.stranded {
+            stranded.add_to(&mut self.stranded);
+        }
         Ok(true)
     }
 
@@ -414,12 +443,13 @@ impl Scheduler {
         first: Offset,
         old: Block,
         data: &PartitionData,
+        reader: &RecordReader,
         now: Timestamp,
-    ) -> Result<bool, CorruptBatch> {
+    ) -> Result<bool, UnreadableBatch> {
         let is_forwarded =
             self.block_to_forward(now) == Some(first) && self.held_size < self.settings.block_size;
         let mut records = Vec::new();
-        let read = visit_committed(data, first..old.end, usize::MAX, &mut |record| {
+        let read = visit_committed(data, reader, first..old.end, usize::MAX, &mut |record| {
             let rank = self.checkpoint.rank_of(&record);
             // The checkpoint has passed the overdue records too.
             if !self.checkpoint.has_passed(rank) {

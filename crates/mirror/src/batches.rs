@@ -3,6 +3,8 @@
 //! The fetcher only reads their headers, to cut a response into [`Chunk`]s. Its host validates the records,
 //! in [`Operation::prepare`], because that takes long.
 
+use std::sync::{Mutex, PoisonError};
+
 use bytes::Bytes;
 use ottla_protocol::mirror::{MirrorAction, MirrorRequest};
 use ottla_protocol::record::control::EndTransactionMarker;
@@ -22,6 +24,11 @@ const CHUNK_BATCHES_MAX: usize = 128;
 const DECOMPRESSED_SIZE_MAX: usize = 1 << 30;
 /// The highest offset that is accepted, which leaves room for all later ones.
 pub(crate) const OFFSET_MAX: Offset = Offset(1 << 62);
+/// Maximum decompressed size in bytes of a batch that any number of jobs may validate concurrently.
+const SMALL_BATCH_SIZE_MAX: usize = 8 << 20;
+
+/// The turn to validate a larger batch, whose decoder can take a window of 128 MiB.
+static LARGE_BATCH: Mutex<()> = Mutex::new(());
 
 /// Consecutive batches of one source epoch.
 #[derive(Clone, Debug)]
@@ -163,8 +170,14 @@ impl Operation {
 /// The log verifies the checksum when it appends the batch.
 fn validate(batch: BatchView<'_>) -> Result<(), String> {
     let header = batch.header();
-    scan_records(header, batch.records_bytes(), DECOMPRESSED_SIZE_MAX, |_, _| {})
-        .map_err(|it| it.to_string())?;
+    let scan = |size_max| scan_records(header, batch.records_bytes(), size_max, |_, _| {});
+    let mut scanned = scan(SMALL_BATCH_SIZE_MAX);
+    if scanned.is_err() && header.attributes.is_compressed() {
+        let _exclusive = LARGE_BATCH.lock().unwrap_or_else(PoisonError::into_inner);
+        scanned = scan(DECOMPRESSED_SIZE_MAX);
+    }
+    scanned.map_err(|error| error.to_string())?;
+
     if header.attributes.is_control() {
         if header.attributes.is_compressed() {
             return Err("it is a compressed control batch".to_owned());

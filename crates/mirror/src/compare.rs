@@ -1,16 +1,11 @@
 //! The comparison of a copy with its source, batch by batch, for `ottla mirror verify`.
 
-use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
-
 use ottla_protocol::record::header::MAGIC_OFFSET;
-use ottla_protocol::record::{BatchView, batches, records};
+use ottla_protocol::record::reader::{ReadError, RecordReader};
+use ottla_protocol::record::{BatchView, batches};
 use ottla_protocol::types::Offset;
 
 use crate::batches::{OFFSET_MAX, is_same_batch};
-
-/// Maximum decompressed size in bytes of a batch whose records are compared.
-const DECOMPRESSED_SIZE_MAX: usize = 128 << 20;
 
 /// The result of comparing two ranges of batches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,6 +21,8 @@ pub struct Comparison {
     pub compacted_count: u64,
     /// The difference at `end`, if there is one.
     pub difference: Option<String>,
+    /// The reason why the records at `end` could not be compared, if there is one.
+    pub unread: Option<ReadError>,
 }
 
 /// Compares the responses of both sides to a fetch at `offset`, as far as both reach, and below `end`.
@@ -35,6 +32,7 @@ pub fn compare(
     copy: &[u8],
     (offset, end): (Offset, Offset),
     is_compacted: bool,
+    reader: &RecordReader,
 ) -> Comparison {
     let parse = |bytes| {
         let is_valid = |it: &BatchView<'_>| it.header().base_offset < OFFSET_MAX;
@@ -77,8 +75,16 @@ pub fn compare(
                 result.equal_size += own.bytes().len() as u64;
                 continue;
             }
-            let agrees =
-                is_compacted && is_same_batch(their_header, own_header) && have_same_records(theirs, own);
+            let mut agrees = false;
+            if is_compacted && is_same_batch(their_header, own_header) {
+                match have_same_records(theirs, own, reader) {
+                    Err(error @ (ReadError::Busy | ReadError::TooLarge { .. })) => {
+                        result.unread = Some(error);
+                        break;
+                    }
+                    compared => agrees = compared == Ok(true),
+                }
+            }
             (Some("the batches differ").filter(|_| !agrees), own_header.next_offset())
         };
         if let Some(difference) = difference {
@@ -93,24 +99,34 @@ pub fn compare(
 }
 
 /// Returns `true` if the records that both batches have are equal.
-fn have_same_records(one: BatchView<'_>, other: BatchView<'_>) -> bool {
-    let hashes = |batch: BatchView<'_>| {
-        let header = batch.header();
-        batch.verify_crc().ok()?;
-        if header.record_count == 0 {
-            return Some(BTreeMap::new());
+fn have_same_records(
+    one: BatchView<'_>,
+    other: BatchView<'_>,
+    reader: &RecordReader,
+) -> Result<bool, ReadError> {
+    if one.verify_crc().is_err() || other.verify_crc().is_err() {
+        return Ok(false);
+    }
+    let one = reader.open(one.bytes())?;
+    let other = reader.open(other.bytes())?;
+
+    let mut others = other.records();
+    let mut candidate = others.next().transpose()?;
+    for record in one.records() {
+        let record = record?;
+        while candidate.is_some_and(|candidate| candidate.offset < record.offset) {
+            candidate = others.next().transpose()?;
         }
-        let plain = batch.uncompressed_records(DECOMPRESSED_SIZE_MAX).ok()?;
-        let hashes = records(&plain, header.record_count).map(|record| {
-            let record = record.ok()?;
-            let mut hasher = DefaultHasher::new();
-            (record.key, record.value, record.timestamp(header).0).hash(&mut hasher);
-            record.headers.into_iter().for_each(|it| (it.key, it.value).hash(&mut hasher));
-            Some((record.offset_delta, hasher.finish()))
-        });
-        hashes.collect::<Option<BTreeMap<_, _>>>()
-    };
-    hashes(one).zip(hashes(other)).is_some_and(|(one, other)| {
-        one.iter().all(|(offset, hash)| other.get(offset).is_none_or(|other| other == hash))
-    })
+
+        let Some(twin) = candidate.filter(|candidate| candidate.offset == record.offset) else { continue };
+        let is_equal = twin.timestamp == record.timestamp
+            && twin.key == record.key
+            && twin.value == record.value
+            && Iterator::eq(twin.headers, record.headers);
+        if !is_equal {
+            return Ok(false);
+        }
+        candidate = others.next().transpose()?;
+    }
+    Ok(true)
 }

@@ -14,6 +14,7 @@ use ottla_protocol::mirror::{MirrorAction, MirrorPosition};
 use ottla_protocol::record::builder::{BatchBuilder, BatchOptions};
 use ottla_protocol::record::control::producer_reset_batch;
 use ottla_protocol::record::header::{MAGIC_OFFSET, RECORD_BATCH_OVERHEAD};
+use ottla_protocol::record::reader::RecordReader;
 use ottla_protocol::record::{BatchHeader, BatchMut, batches};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
@@ -217,7 +218,8 @@ fn copy_has_the_bytes_of_its_source_with_the_local_epoch() {
     host.source.extend(log(&[4, 10, 12]));
     assert_eq!(host.run(), (14, None));
     assert!(batches(&host.copy).all(|it| it.unwrap().header().leader_epoch == LOCAL_EPOCH));
-    let compared = compare(&host.source, &host.copy, (Offset(0), Offset(14)), false);
+    let compared =
+        compare(&host.source, &host.copy, (Offset(0), Offset(14)), false, &RecordReader::standalone(1 << 20));
     assert_eq!((compared.equal_count, compared.difference), (5, None));
 }
 
@@ -299,7 +301,13 @@ fn no_changed_byte_of_a_response_panics_or_changes_the_copy() {
         host.tail[position] = byte;
         host.run();
         assert!(host.copy.starts_with(&before));
-        let _ = compare(&host.tail, &original, (Offset(4), Offset(i64::MAX)), true);
+        let _ = compare(
+            &host.tail,
+            &original,
+            (Offset(4), Offset(i64::MAX)),
+            true,
+            &RecordReader::standalone(1 << 20),
+        );
     }
 }
 
@@ -324,8 +332,9 @@ fn throttle_limits_the_fetched_bytes() {
 fn comparison_accepts_only_what_compaction_explains() {
     let whole = log(&[0, 2, 4]);
     let range = (Offset(0), Offset(6));
-    let difference =
-        |source: &[u8], copy: &[u8], is_compacted| compare(source, copy, range, is_compacted).difference;
+    let difference = |source: &[u8], copy: &[u8], is_compacted| {
+        compare(source, copy, range, is_compacted, &RecordReader::standalone(1 << 20)).difference
+    };
     assert_eq!(difference(&whole, &log(&[0, 4]), true), None);
     assert_eq!(difference(&whole, &log(&[0, 4]), false).unwrap(), "only the source has a batch at offset 2");
     assert_eq!(difference(&log(&[0, 4]), &whole, false).unwrap(), "only the copy has a batch at offset 2");
@@ -338,7 +347,9 @@ fn placeholder_is_a_gap_even_where_a_less_compacted_replica_of_the_source_has_a_
     let placeholder = crate::batches::filler(Offset(1), ottla_protocol::time::Timestamp(0)).bytes;
     let source = log(&[0, 2, 4]);
     let copy = [&placeholder[..], &log(&[4])].concat();
-    let compared = |is_compacted| compare(&source, &copy, (Offset(0), Offset(6)), is_compacted);
+    let compared = |is_compacted| {
+        compare(&source, &copy, (Offset(0), Offset(6)), is_compacted, &RecordReader::standalone(1 << 20))
+    };
     assert_eq!((compared(true).end, compared(true).difference), (Offset(6), None));
     assert_eq!(compared(false).difference.unwrap(), "only the source has a batch at offset 0");
 }

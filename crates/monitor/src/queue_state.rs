@@ -210,6 +210,22 @@ fn delay_finding(partitions: &[DelayReport], now: i64) -> Option<Finding> {
             format!("Change that with `ottla topic alter {target} --set KEY=VALUE`. They are tried again after 10 seconds, and then after twice as long each time, up to 43 minutes."),
         );
     }
+    let stranded: Vec<_> = partitions.iter().filter_map(stranded_evidence).take(LISTED_MAX).collect();
+    if !stranded.is_empty() {
+        return finding(
+            "delay_stranded",
+            format!(
+                "The delay topic {topic} has records that are too large to be released, and cannot free its space."
+            ),
+            stranded,
+            format!(
+                "They were stored before it became a delay topic; other records are released. Read them with \
+                 `ottla consume`, and send them again in a smaller form. Then run `ottla topic \
+                 delete-records {topic}:PARTITION --before-offset OFFSET`. That deletes all earlier records \
+                 too, so wait until those are released."
+            ),
+        );
+    }
     let late_ms = late_ms(partitions, now);
     (late_ms >= LATE_MS).then_some(())?;
     finding(
@@ -261,6 +277,14 @@ fn flow_without_user(resource: &ConfigResource, configs: &ConfigMap, viewer: &Vi
              alter {} --set {key}=TOPIC`.",
             crate::groups::group_word(name)
         ),
+    ))
+}
+
+fn stranded_evidence(report: &DelayReport) -> Option<String> {
+    let stranded = report.stranded?;
+    Some(format!(
+        "Partition {} has {} of them, from the offset {} and before the offset {}.",
+        report.partition, stranded.count, stranded.first_offset, stranded.end_offset
     ))
 }
 

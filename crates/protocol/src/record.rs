@@ -16,11 +16,11 @@ pub mod control;
 pub mod header;
 pub mod legacy;
 pub mod queue_headers;
+pub mod reader;
 pub mod records;
 pub mod scan;
 pub mod validate;
 pub mod varint;
-pub mod visit;
 
 pub use batch::{BatchError, BatchMut, BatchView, batches};
 pub use builder::{BatchBuilder, BatchOptions};

@@ -112,6 +112,9 @@ fn delay_topics(mut partitions: Vec<DelayReport>, is_complete: bool) -> Vec<Dela
         pending: partitions.iter().map(|it| it.pending_count).sum::<Option<u64>>().filter(|_| is_complete),
         next_due_at: partitions.iter().filter_map(|it| it.next_due_at).min(),
         problem: partitions.iter().find_map(|it| it.error.clone()).or_else(|| {
+            if partitions.iter().any(|partition| partition.stranded.is_some()) {
+                return Some("some records are too large to be released: see `ottla diagnose`".to_owned());
+            }
             let is_refused = partitions.iter().any(|it| it.has_refused_records);
             is_refused.then(|| "the target would reject some records: see `ottla diagnose`".to_owned())
         }),

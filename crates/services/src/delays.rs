@@ -22,7 +22,7 @@ use ottla_metadata::config::queues::{DELAY_CLIENT_ID, DELAY_SOURCE, DELAY_TARGET
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_monitor::{Monitor, Sources};
 use ottla_protocol::types::{LeaderEpoch, PartitionId, TopicPartition};
-use ottla_reports::report::DelayReport;
+use ottla_reports::report::{DelayReport, StrandedRecords};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, LocalSet};
 use tokio::time::{Instant, sleep, timeout};
@@ -317,6 +317,11 @@ fn report(partition: &Led) -> DelayReport {
         has_refused_records: backlog.is_some_and(|backlog| backlog.has_refused_records)
             || refused_at.is_some_and(|at| at.elapsed() < partition::REFUSAL_REPORT_TIME),
         is_throttled: *is_throttled,
+        stranded: backlog.and_then(|backlog| backlog.stranded).map(|stranded| StrandedRecords {
+            first_offset: stranded.first.0,
+            end_offset: stranded.end.0,
+            count: stranded.count,
+        }),
         error: partition.obstacle.clone().or_else(|| failure.map(|(_, error)| error.clone())),
     }
 }

@@ -5,7 +5,10 @@
 use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::record::queue_headers::{self, EXPECTED_OFFSET, EXPIRES_AT, KEY_UNCHANGED_SINCE};
+use ottla_protocol::record::queue_headers::{
+    self, DELAYED_BATCH_SIZE_MAX, DELAYED_SIZE_MAX, EXPECTED_OFFSET, EXPIRES_AT, KEY_UNCHANGED_SINCE,
+};
+use ottla_protocol::record::reader::HEADER_COUNT_MAX;
 pub use ottla_protocol::record::validate::RejectedRecord;
 use ottla_protocol::record::validate::{
     self, BatchOrigin, TargetCompression, ValidationDepth, ValidationError, ValidationPolicy, single_batch,
@@ -166,6 +169,10 @@ fn check_headers(
             _ if record.offset_delta != batch_index => {
                 Err("the offset deltas must be consecutive from 0".to_owned())
             }
+            // The topic's codec may compress a batch that has arrived uncompressed.
+            HeaderRules::Delay { .. } if plain.len() > DELAYED_BATCH_SIZE_MAX => {
+                Err(format!("a batch of a delay topic has at most {DELAYED_BATCH_SIZE_MAX} bytes"))
+            }
             HeaderRules::Delay { default_ms, max_ms } => {
                 queue_headers::due_time(record.headers, record.timestamp(stamped), default_ms)
                     .map_err(|error| error.to_string())
@@ -203,6 +210,11 @@ fn check_delay(
         return Err(format!(
             "a copy of the record needs up to {size} bytes, but the topic's max.message.bytes is \
              {batch_bytes_max}"
+        ));
+    }
+    if !queue_headers::is_releasable(record.key, record.value, record.headers) {
+        return Err(format!(
+            "a delayed record has at most {DELAYED_SIZE_MAX} bytes and {HEADER_COUNT_MAX} headers"
         ));
     }
     Ok(())

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use ottla_protocol::record::queue_headers::due_time;
-use ottla_protocol::record::visit::StoredRecord;
+use ottla_protocol::record::reader::StoredRecord;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 

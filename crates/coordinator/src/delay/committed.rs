@@ -7,18 +7,51 @@ use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::record::BatchView;
 use ottla_protocol::record::legacy::AnyHeader;
-use ottla_protocol::record::visit::{StoredRecord, complete_batches, visit_records};
+use ottla_protocol::record::queue_headers::{DELAYED_BATCH_SIZE_MAX, is_releasable};
+use ottla_protocol::record::reader::{ReadError, RecordReader, StoredRecord, complete_batches};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::record::size_of_stored;
 
-/// Maximum decompressed size of a batch in bytes, which is that of any topic.
-const DECOMPRESSED_SIZE_MAX: usize = 128 << 20;
+/// Number of decompressed bytes after which no further batch of a response is read.
+const WORK_SIZE_MAX: usize = 8 << 20;
 
-/// The error for a batch with a wrong checksum or malformed records.
+/// The error for a batch that stops its partition. Each variant has the batch's last offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the batch that ends at the offset {0} is corrupt")]
-pub struct CorruptBatch(pub Offset);
+pub enum UnreadableBatch {
+    /// It has a wrong checksum or malformed records.
+    #[error("the batch that ends at the offset {0} is corrupt")]
+    Corrupt(Offset),
+    /// It exceeds a reader whose bound is below [`DELAYED_BATCH_SIZE_MAX`]. It must not count as stranded,
+    /// because a leader with more memory would take its records for released.
+    #[error("this node needs more memory to decompress the batch that ends at the offset {0}")]
+    NoMemory(Offset),
+}
+
+/// The *stranded* records of a partition: they or their batches are too large to be released. They stay in
+/// the log until a command deletes them, and the other records are released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stranded {
+    /// The offset of the first.
+    pub first: Offset,
+    /// The offset after the last.
+    pub end: Offset,
+    /// Number of stranded offsets between those.
+    pub count: u64,
+}
+
+impl Stranded {
+    fn of(first: Offset, end: Offset) -> Self {
+        Self { first, end, count: end.0.abs_diff(first.0) }
+    }
+
+    /// Adds these records to `total`, which has only earlier ones.
+    pub(super) fn add_to(self, total: &mut Option<Self>) {
+        let total = total.get_or_insert(Self { count: 0, ..self });
+        total.end = self.end;
+        total.count += self.count;
+    }
+}
 
 /// The batches that were visited.
 #[derive(Clone, Copy, Debug)]
@@ -29,27 +62,36 @@ pub(super) struct Visited {
     pub leader_epoch: LeaderEpoch,
     /// The size of their records in memory, and of the aborted batches in the log.
     pub size: usize,
+    /// Their stranded records, which were not visited.
+    pub stranded: Option<Stranded>,
 }
 
 /// Calls `visit` for the committed records in `range`, until their size has reached `size_max`, which may
-/// be inside a batch. Returns `None` if the response has no batch there.
+/// be inside a batch. It stops early if `reader` is busy, or has decompressed much. Returns `None` if it has
+/// read no batch.
 pub(super) fn visit_committed(
     data: &PartitionData,
+    reader: &RecordReader,
     range: Range<Offset>,
     size_max: usize,
     visit: &mut dyn FnMut(StoredRecord<'_>),
-) -> Result<Option<Visited>, CorruptBatch> {
+) -> Result<Option<Visited>, UnreadableBatch> {
+    assert!(reader.size_max() <= DELAYED_BATCH_SIZE_MAX, "all leaders must strand the same batches");
+
     let aborted = data.aborted_transactions.iter().flatten();
     let mut upcoming: BTreeSet<(i64, i64)> =
         aborted.map(|it| (it.first_offset, it.producer_id)).collect_set();
     let mut aborting = BTreeSet::new();
-    let mut visited = None;
+    let mut visited = None::<Visited>;
+    let mut stranded = None;
+    let mut work_size = 0;
     let mut size = 0;
     for (header, batch) in complete_batches(data.records.as_deref().unwrap_or_default()) {
-        if size >= size_max || header.base_offset().is_some_and(|first| first >= range.end) {
+        let has_read_enough = size >= size_max || work_size >= WORK_SIZE_MAX;
+        if has_read_enough || header.base_offset().is_some_and(|first| first >= range.end) {
             break;
         }
-        let corrupt = CorruptBatch(header.last_offset());
+        let corrupt = UnreadableBatch::Corrupt(header.last_offset());
         let mut is_aborted = false;
         let mut leader_epoch = LeaderEpoch::UNKNOWN;
         if let AnyHeader::Current(header) = &header {
@@ -76,22 +118,42 @@ pub(super) fn visit_committed(
         if !is_aborted {
             let mut visit = |record: StoredRecord<'_>| {
                 // As for a consumer, a record whose offset does not ascend is invisible.
-                if (next..end).contains(&record.offset) {
-                    next = record.offset.next();
-                    if range.contains(&record.offset) && size >= size_max {
-                        end = record.offset;
-                    } else if range.contains(&record.offset) {
-                        size += size_of_stored(&record);
-                        visit(record);
-                    }
+                if !(next..end).contains(&record.offset) {
+                    return;
+                }
+                next = record.offset.next();
+                if !range.contains(&record.offset) {
+                    return;
+                }
+
+                if size >= size_max {
+                    end = record.offset;
+                } else if is_releasable(record.key, record.value, record.headers) {
+                    size += size_of_stored(&record);
+                    visit(record);
+                } else {
+                    Stranded::of(record.offset, next).add_to(&mut stranded);
                 }
             };
-            visit_records(&header, batch, DECOMPRESSED_SIZE_MAX, &mut visit).or(Err(corrupt))?;
+            match reader.visit(batch, &mut visit) {
+                Ok(decompressed_size) => work_size += decompressed_size,
+                Err(ReadError::Busy) => break,
+                Err(ReadError::TooLarge { size_max: DELAYED_BATCH_SIZE_MAX, .. }) => {
+                    let unread = visited.map_or(range.start, |visited| visited.end);
+                    let first = header.base_offset().map_or(unread, |first| first.max(unread));
+                    Stranded::of(first, end).add_to(&mut stranded);
+                    work_size += DELAYED_BATCH_SIZE_MAX;
+                }
+                Err(ReadError::TooLarge { .. }) => {
+                    return Err(UnreadableBatch::NoMemory(header.last_offset()));
+                }
+                Err(_) => return Err(corrupt),
+            }
         }
         if header.base_offset() >= Some(range.start) && header.next_offset() <= end.min(range.end) {
             size = size.max(before + batch.len());
         }
-        visited = Some(Visited { end, leader_epoch, size });
+        visited = Some(Visited { end, leader_epoch, size, stranded });
     }
     Ok(visited)
 }

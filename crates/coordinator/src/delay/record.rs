@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use ottla_protocol::record::queue_headers::{self, DELAY_FORWARDED};
-use ottla_protocol::record::visit::StoredRecord;
+use ottla_protocol::record::reader::{HEADER_OVERHEAD, StoredRecord};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
@@ -36,12 +36,16 @@ pub(super) struct PendingRecord {
     fields: Box<[u8]>,
     /// The result of [`queue_headers::delayed_size`].
     copy_size: usize,
+    /// The result of [`size_of_stored`].
+    size: usize,
     pub refusals: Refusals,
 }
 
-/// Returns the [`PendingRecord::size`] that `record` would have.
+/// Returns the [`PendingRecord::size`] that `record` would have. It includes the memory that each header
+/// takes in a copy, because an empty header has only two bytes in the log.
 pub(super) fn size_of_stored(record: &StoredRecord<'_>) -> usize {
-    OVERHEAD + queue_headers::delayed_size(record.key, record.value, record.headers)
+    let overhead = OVERHEAD + HEADER_OVERHEAD * queue_headers::copied_header_count(record.headers);
+    overhead + queue_headers::delayed_size(record.key, record.value, record.headers)
 }
 
 impl PendingRecord {
@@ -58,12 +62,17 @@ impl PendingRecord {
             fields.extend(field.map_or(NULL, |bytes| bytes.len() as u32).to_le_bytes());
             fields.extend_from_slice(field.unwrap_or_default());
         }
-        Self { fields: fields.into(), copy_size, refusals: Refusals::of(record) }
+        Self {
+            fields: fields.into(),
+            copy_size,
+            size: size_of_stored(record),
+            refusals: Refusals::of(record),
+        }
     }
 
     /// Returns the estimated memory in bytes.
     pub const fn size(&self) -> usize {
-        OVERHEAD + self.copy_size
+        self.size
     }
 
     pub const fn copy_size(&self) -> usize {

@@ -5,7 +5,7 @@
 //! time beyond its `ottla.delay.max.ms`, which a tenant can set to a second.
 
 use ottla_protocol::record::queue_headers::{self, DELAY_REFUSALS};
-use ottla_protocol::record::visit::StoredRecord;
+use ottla_protocol::record::reader::StoredRecord;
 
 /// Backoff after the first refusal, in milliseconds. Stored checkpoints depend on it, and on [`COUNT_MAX`].
 const FIRST_BACKOFF_MS: i64 = 10_000;

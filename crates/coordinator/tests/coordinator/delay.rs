@@ -2,10 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use ottla_coordinator::delay::{Checkpoint, RecordCopy, Scheduler, Settings, Target};
+use ottla_coordinator::delay::{
+    Checkpoint, RecordCopy, Scheduler, Settings, Stranded, Target, UnreadableBatch,
+};
+use ottla_protocol::budget::Budget;
 use ottla_protocol::messages::fetch_response::PartitionData;
-use ottla_protocol::record::queue_headers::{DELAY_ORIGIN, DELIVER_AT, EXPECTED_OFFSET};
-use ottla_protocol::record::{BatchBuilder, BatchOptions, RecordHeader};
+use ottla_protocol::record::queue_headers::{
+    DELAY_ORIGIN, DELAYED_BATCH_SIZE_MAX, DELAYED_SIZE_MAX, DELIVER_AT, EXPECTED_OFFSET,
+};
+use ottla_protocol::record::reader::{HEADER_COUNT_MAX, RecordReader};
+use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression, RecordHeader};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
 use proptest::prelude::*;
@@ -28,6 +34,19 @@ const SETTINGS: Settings = Settings {
     slack_size: 10_000,
     forward_after_ms: 10_000,
 };
+
+fn reader() -> RecordReader {
+    RecordReader::standalone(DELAYED_BATCH_SIZE_MAX)
+}
+
+/// Returns a compressed batch of one record at offset 0.
+fn large_batch(value_size: usize, header_count: usize) -> Vec<u8> {
+    let mut builder =
+        BatchBuilder::new(BatchOptions { compression: Compression::Zstd, ..Default::default() });
+    let headers = vec![RecordHeader { key: b"", value: None }; header_count];
+    builder.append(Timestamp(0), None, Some(&vec![0; value_size]), &headers).unwrap();
+    builder.build()
+}
 
 struct World {
     settings: Settings,
@@ -93,7 +112,7 @@ impl World {
             self.log.range(offset.0..).take(self.fetch_length).map(|it| &it.1[..]).collect();
         self.read_count += batches.len();
         let data = PartitionData { records: Some(batches.concat().into()), ..Default::default() };
-        assert_eq!(self.scheduler.on_read(offset, &data, Timestamp(self.now)), Ok(true));
+        assert_eq!(self.scheduler.on_read(offset, &data, &reader(), Timestamp(self.now)), Ok(true));
         true
     }
 
@@ -160,6 +179,48 @@ fn distant_record_neither_keeps_later_ones_in_the_log_nor_slows_a_new_leader() {
 }
 
 #[test]
+fn stranded_record_stays_in_the_log_while_the_others_are_released_once() {
+    for (value_size, header_count) in
+        [(0, HEADER_COUNT_MAX + 1), (DELAYED_SIZE_MAX + 1, 0), (DELAYED_BATCH_SIZE_MAX, 0)]
+    {
+        let mut world = World::new(SETTINGS);
+        world.log.insert(0, large_batch(value_size, header_count));
+        world.end = 1;
+
+        // Without the stranded record, the distant one would be copied forward.
+        world.send("distant", WEEK);
+        for now in 0..200 {
+            world.send(now, now);
+            world.run(now);
+        }
+        assert_eq!(world.released.len(), 200);
+
+        world.restart();
+        world.run(WEEK);
+        assert_eq!(world.values()[200..], [(WEEK, "distant")]);
+        assert_eq!(world.checkpoint.start, Offset(0));
+        let stranded = Stranded { first: Offset(0), end: Offset(1), count: 1 };
+        assert_eq!(world.scheduler.backlog().stranded, Some(stranded));
+    }
+}
+
+#[test]
+fn shortage_of_memory_strands_no_record() {
+    let mut scheduler = World::new(SETTINGS).scheduler;
+    let data = PartitionData { records: Some(large_batch(5_000, 0).into()), ..Default::default() };
+    let small = RecordReader::new(Budget::default(), 1_000, DELAYED_BATCH_SIZE_MAX);
+
+    let in_use = small.reserve(1_000).unwrap();
+    assert_eq!(scheduler.on_read(Offset(0), &data, &small, Timestamp(0)), Ok(false));
+
+    drop(in_use);
+    assert_eq!(
+        scheduler.on_read(Offset(0), &data, &small, Timestamp(0)),
+        Err(UnreadableBatch::NoMemory(Offset(0)))
+    );
+}
+
+#[test]
 fn changed_default_applies_only_to_new_records() {
     let mut world = World::new(Settings { default_ms: 100, ..SETTINGS });
     world.append(b"old", &[]);
@@ -192,7 +253,10 @@ fn scan_continues_after_an_empty_response() {
     world.send("distant", WEEK);
     world.run(0);
     world.send("next", 1);
-    assert_eq!(world.scheduler.on_read(Offset(1), &PartitionData::default(), Timestamp(0)), Ok(false));
+    assert_eq!(
+        world.scheduler.on_read(Offset(1), &PartitionData::default(), &reader(), Timestamp(0)),
+        Ok(false)
+    );
     world.run(1);
     assert_eq!(world.values(), [(1, "next")]);
 }

@@ -236,8 +236,15 @@ impl<'a> Decoder<'a> {
     }
 
     fn read_all(mut self, mut out: Vec<u8>) -> Result<Vec<u8>, CompressionError> {
-        while self.read_onto(&mut out)? > 0 {}
-        Ok(out)
+        loop {
+            // Another doubling would pass the limit, and some codecs fill all of the spare capacity.
+            if out.capacity() > self.limit / 2 {
+                out.reserve_exact(self.limit - out.len() + 1);
+            }
+            if self.read_onto(&mut out)? == 0 {
+                return Ok(out);
+            }
+        }
     }
 
     /// Appends the next chunk of output to `out` and returns its size, or 0 at the end of the stream. A chunk

@@ -4,6 +4,8 @@
 //! its last value counts, as for Java's `Headers.lastHeader`.
 
 use super::RecordHeader;
+use super::reader::HEADER_COUNT_MAX;
+use super::records::RecordHeaders;
 use crate::time::Timestamp;
 
 /// The Unix time in milliseconds at which a record of a delay topic is due.
@@ -22,6 +24,11 @@ pub const EXPIRES_AT: &str = "ottla-expires-at";
 pub const EXPECTED_OFFSET: &str = "ottla-expected-offset";
 /// The offset at and after which no record may have the same key.
 pub const KEY_UNCHANGED_SINCE: &str = "ottla-key-unchanged-since";
+
+/// Maximum [`delayed_size`] in bytes of a record that a delay topic releases.
+pub const DELAYED_SIZE_MAX: usize = 16 << 20;
+/// Maximum decompressed size in bytes of a batch whose records a delay topic releases.
+pub const DELAYED_BATCH_SIZE_MAX: usize = 32 << 20;
 
 /// The reason why a record becomes a dead letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,6 +113,19 @@ pub fn is_omitted_from_copy(name: &[u8]) -> bool {
     .any(|own| own.as_bytes() == name)
 }
 
+/// Returns the number of headers that a copy of a record takes from the original.
+#[must_use]
+pub fn copied_header_count(headers: RecordHeaders<'_>) -> usize {
+    headers.filter(|header| !is_omitted_from_copy(header.key)).count()
+}
+
+/// Returns `true` if a delay topic can release the record. The result is the same for a forwarded copy.
+#[must_use]
+pub fn is_releasable(key: Option<&[u8]>, value: Option<&[u8]>, headers: RecordHeaders<'_>) -> bool {
+    let mut copied = headers.filter(|header| !is_omitted_from_copy(header.key));
+    copied.nth(HEADER_COUNT_MAX).is_none() && delayed_size(key, value, headers) <= DELAYED_SIZE_MAX
+}
+
 /// Returns an upper bound of the bytes that a copy of a delayed record takes from the original.
 pub fn delayed_size<'a>(
     key: Option<&[u8]>,
@@ -115,7 +135,12 @@ pub fn delayed_size<'a>(
     let size = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
     let kept = headers.filter(|header| !is_omitted_from_copy(header.key));
     // A name that is not UTF-8 is copied with replacement characters.
-    let headers = kept.map(|it| String::from_utf8_lossy(it.key).len() + size(it.value) + 10);
+    let chunk_size = |chunk: std::str::Utf8Chunk<'_>| match chunk.invalid() {
+        [] => chunk.valid().len(),
+        _ => chunk.valid().len() + char::REPLACEMENT_CHARACTER.len_utf8(),
+    };
+    let name_size = |name: &[u8]| name.utf8_chunks().map(chunk_size).sum::<usize>();
+    let headers = kept.map(|header| name_size(header.key) + size(header.value) + 10);
     size(key) + size(value) + headers.sum::<usize>()
 }
 

@@ -1,9 +1,11 @@
 //! Zero-copy access to the records of an uncompressed batch.
 
+use bytes::Bytes;
+
 use super::batch::BatchView;
 use super::compression::CompressionError;
 use super::header::BatchHeader;
-use super::varint::{VarintError, read_varint, read_varlong};
+use super::varint::{VarintError, read_varint, read_varlong, write_varint};
 use crate::time::Timestamp;
 use crate::types::Offset;
 
@@ -225,6 +227,69 @@ impl<'a> Iterator for RecordHeaders<'a> {
 
 impl ExactSizeIterator for RecordHeaders<'_> {}
 
+/// The encoded headers of a record, which share the buffer of their batch. A header takes no memory of its
+/// own, because a record can have millions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Headers {
+    bytes: Bytes,
+    count: usize,
+}
+
+impl Headers {
+    /// Shares `headers` without copying them. Panics unless they were read from `buffer`.
+    #[must_use]
+    pub fn shared(headers: RecordHeaders<'_>, buffer: &Bytes) -> Self {
+        Self { bytes: buffer.slice_ref(headers.bytes), count: headers.count }
+    }
+
+    /// Iterates over the headers in order. Keys may repeat.
+    #[must_use]
+    pub fn iter(&self) -> RecordHeaders<'_> {
+        RecordHeaders { bytes: &self.bytes, count: self.count }
+    }
+
+    /// Returns the value of the last header with this key, or `None` if there is none, or it is null.
+    #[must_use]
+    pub fn last_value(&self, key: &str) -> Option<&[u8]> {
+        self.iter().filter(|header| header.key == key.as_bytes()).last()?.value
+    }
+
+    /// Returns the number of headers.
+    #[must_use]
+    pub const fn len(&self) -> usize {
+        self.count
+    }
+
+    /// Returns `true` if there is no header.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Returns the encoded size in bytes.
+    #[must_use]
+    pub const fn size(&self) -> usize {
+        self.bytes.len()
+    }
+}
+
+/// Copies headers into a buffer of their own. Panics if a key or a value has 2 GiB or more.
+impl<'a> FromIterator<RecordHeader<'a>> for Headers {
+    fn from_iter<I: IntoIterator<Item = RecordHeader<'a>>>(headers: I) -> Self {
+        let length = |field: &[u8]| i32::try_from(field.len()).expect("a header is smaller than 2 GiB");
+        let mut bytes = Vec::new();
+        let mut count = 0;
+        for header in headers {
+            for field in [Some(header.key), header.value] {
+                write_varint(&mut bytes, field.map_or(-1, length));
+                bytes.extend_from_slice(field.unwrap_or_default());
+            }
+            count += 1;
+        }
+        Self { bytes: bytes.into(), count }
+    }
+}
+
 /// Iterates over the `count` records in the uncompressed `bytes`.
 ///
 /// Yields an error and stops if a record is malformed, if the input ends early, or if there are trailing
@@ -254,7 +319,26 @@ pub struct Records<'a> {
     pub(super) count: i32,
 }
 
+/// The position of a [`Records`] iterator, without a borrow of its bytes. The default is the first record.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RecordCursor {
+    position: usize,
+    index: i32,
+}
+
 impl<'a> Records<'a> {
+    /// Returns the position of the next record, or `None` at the end.
+    #[must_use]
+    pub fn cursor(&self) -> Option<RecordCursor> {
+        (self.index != self.count).then_some(RecordCursor { position: self.position, index: self.index })
+    }
+
+    /// Continues at `cursor`, which must be from an iterator over the same bytes.
+    #[must_use]
+    pub const fn resume_at(self, cursor: RecordCursor) -> Self {
+        Self { position: cursor.position, index: cursor.index, ..self }
+    }
+
     fn read_next(&mut self) -> Result<RecordView<'a>, RecordError> {
         if self.count < 0 {
             return Err(RecordError::NegativeCount { count: self.count });

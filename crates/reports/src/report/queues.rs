@@ -52,9 +52,22 @@ pub struct DelayReport {
     pub released_count: u64,
     /// `true` if the target would reject some records that are due.
     pub has_refused_records: bool,
+    /// The pending records that are too large to be released.
+    pub stranded: Option<StrandedRecords>,
     /// `true` if records that are due wait for the produce quota of the user who has linked the topics.
     #[serde(default)]
     pub is_throttled: bool,
     /// The reason why no records are released, with the remedy if there is one.
     pub error: Option<String>,
+}
+
+/// The records of a delay topic's partition that are too large to be released.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StrandedRecords {
+    /// The offset of the first.
+    pub first_offset: i64,
+    /// The offset after the last.
+    pub end_offset: i64,
+    /// Their number. Other records may lie between them.
+    pub count: u64,
 }

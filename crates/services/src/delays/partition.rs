@@ -3,9 +3,9 @@
 //! After any failure it starts again from the committed checkpoint. Its transactional id fences the task of
 //! every other node, and aborts that task's open transaction.
 
-use ottla_protocol::record::Compression;
 use ottla_protocol::record::legacy::AnyHeader;
-use ottla_protocol::record::visit::complete_batches;
+use ottla_protocol::record::queue_headers::DELAYED_BATCH_SIZE_MAX;
+use ottla_protocol::record::reader::complete_batches;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -50,6 +50,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 const DELETION_INTERVAL: Duration = Duration::from_secs(2);
 /// Time between two checks of a quota that is exceeded.
 const QUOTA_INTERVAL: Duration = Duration::from_millis(200);
+/// Maximum size in bytes of uncompressed batches that are read without a job.
+const INLINE_SIZE_MAX: usize = 2 << 20;
 /// Maximum time to sleep. The wall clock may jump meanwhile.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
@@ -279,16 +281,26 @@ impl Task {
         }
     }
 
-    /// Passes a response to the scheduler. Compressed batches are read in a job, so that they delay no other
-    /// partition.
+    /// Passes a response to the scheduler. Compressed or large batches are read in a job, so that they delay
+    /// no other partition. Returns `false` if it has no batch, or the memory to read it is in use.
     async fn on_read(&self, attempt: &Attempt, offset: Offset, data: PartitionData) -> anyhow::Result<bool> {
-        let is_plain = complete_batches(data.records.as_deref().unwrap_or_default()).all(
-            |(header, _)| matches!(header, AnyHeader::Current(it) if it.attributes.compression() == Ok(Compression::None)),
-        );
+        let batches = data.records.as_deref().unwrap_or_default();
+        let is_plain = |header: AnyHeader| matches!(header, AnyHeader::Current(header) if !header.attributes.is_compressed());
+        let is_quick =
+            batches.len() <= INLINE_SIZE_MAX && complete_batches(batches).all(|(header, _)| is_plain(header));
+
+        let tenant = Tenant::Topic(Arc::clone(&self.assignment.name.topic));
+        let reader = self.monitor.sources.budgets.record_reader(&tenant, DELAYED_BATCH_SIZE_MAX);
+        // The responses of many topics can wait for a job at once.
+        let Ok(reservation) = reader.reserve(batches.len()) else { return Ok(false) };
+
         let mut scheduler = Arc::clone(&attempt.scheduler).lock_owned().await;
         let monitor = Arc::clone(&self.monitor);
-        let mut read = move || scheduler.on_read(offset, &data, monitor.sources.host.now().wall);
-        Ok(if is_plain { read()? } else { tokio::task::spawn_blocking(read).await?? })
+        let read = move || {
+            let _reservation = reservation;
+            scheduler.on_read(offset, &data, &reader, monitor.sources.host.now().wall)
+        };
+        Ok(if is_quick { read()? } else { tokio::task::spawn_blocking(read).await?? })
     }
 
     /// Charges the attempt's large records to its topic. Errors: the budget is used up, so they must be

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_client::{
@@ -10,6 +10,7 @@ use ottla_client::{
     TopicFetch, TopicPartition,
 };
 use ottla_mirror::compare::compare;
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::types::TopicId;
 use ottla_reports::report::{Verified, VerifyRange};
@@ -22,6 +23,8 @@ const STEP_TIME: Duration = Duration::from_secs(2);
 /// Size of a fetch in bytes, and the maximum of its response, whose first batch is whole.
 const FETCH_SIZE: u64 = 4 << 20;
 const RESPONSE_SIZE_MAX: usize = 128 << 20;
+/// Maximum decompressed size in bytes of a batch whose records are compared. Two are open at once.
+const DECOMPRESSED_SIZE_MAX: usize = 64 << 20;
 /// The versions of Fetch that name topics.
 const VERSIONS: (i16, i16) = (4, 12);
 
@@ -70,8 +73,13 @@ pub(super) async fn verify(mirror: &Mirror, range: &VerifyRange) -> anyhow::Resu
             fetch(&own, &partition, offset, size)
         )?;
         fetched_size += theirs.len() as u64;
+        let reader = sources.budgets.record_reader(&Tenant::Topic(name.into()), DECOMPRESSED_SIZE_MAX);
         let compared =
-            tokio::task::spawn_blocking(move || compare(&theirs, &own, (offset, end), is_compacted)).await?;
+            tokio::task::spawn_blocking(move || compare(&theirs, &own, (offset, end), is_compacted, &reader))
+                .await?;
+        if let Some(error) = compared.unread {
+            bail!("cannot compare the records at offset {}: {error}", compared.end);
+        }
         ensure!(
             compared.end > offset || compared.difference.is_some(),
             "a side has no batch at offset {offset}"

@@ -8,11 +8,12 @@ use anyhow::{Context, anyhow, bail};
 use ottla_client::{AutoCreate, IsolationLevel, NewTopic, OffsetSpec, TopicFetch};
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::topic_name::SCHEMAS;
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::record::BatchView;
 use ottla_protocol::record::legacy::AnyHeader;
-use ottla_protocol::record::visit::{StoredRecord, complete_batches, visit_records};
+use ottla_protocol::record::reader::{RecordReader, StoredRecord, complete_batches};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_registry::record::USER_HEADER;
 use ottla_registry::state::State;
@@ -83,7 +84,10 @@ impl Service {
             let result = match fetched {
                 Ok(data) => {
                     let high_watermark = Offset(data.high_watermark);
-                    let applying = tokio::task::spawn_blocking(move || (replay.apply(&data), replay));
+                    let reader =
+                        self.monitor.sources.budgets.record_reader(&Tenant::Cluster, DECOMPRESSED_SIZE_MAX);
+                    let applying =
+                        tokio::task::spawn_blocking(move || (replay.apply(&data, &reader), replay));
                     let Ok((result, applied)) = applying.await else { return std::future::pending().await };
                     replay = applied;
                     replay.snapshot.leader_epoch = leader.2;
@@ -256,16 +260,21 @@ impl Service {
 }
 
 impl Replay {
-    /// Errors: a batch is corrupt. Skipping it could give its ids to other schemas.
-    fn apply(&mut self, data: &PartitionData) -> anyhow::Result<()> {
+    /// Errors: a batch cannot be read. Skipping it could give its ids to other schemas.
+    fn apply(&mut self, data: &PartitionData, reader: &RecordReader) -> anyhow::Result<()> {
         for (header, batch) in complete_batches(data.records.as_deref().unwrap_or_default()) {
             let corrupt = || anyhow!("the batch that ends at the offset {} is corrupt", header.last_offset());
+            let mut epoch = self.last_epoch;
             if let AnyHeader::Current(header) = &header {
                 BatchView::first_of(batch).ok().and_then(|it| it.verify_crc().ok()).ok_or_else(corrupt)?;
-                self.last_epoch = header.leader_epoch;
+                epoch = header.leader_epoch;
             }
-            visit_records(&header, batch, DECOMPRESSED_SIZE_MAX, &mut |record| self.apply_record(record))
-                .map_err(|_| corrupt())?;
+
+            let visited = reader.visit(batch, &mut |record| self.apply_record(record));
+            visited.with_context(|| {
+                format!("cannot read the batch that ends at the offset {}", header.last_offset())
+            })?;
+            self.last_epoch = epoch;
             self.snapshot.end = self.snapshot.end.max(header.next_offset());
         }
         Ok(())

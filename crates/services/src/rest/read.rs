@@ -9,7 +9,7 @@ use ottla_client::{
     AutoCreate, ConfigResource, IsolationLevel, OffsetSpec, Partition, TopicFetch, TopicPartition,
 };
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::record::visit::{StoredRecord, complete_batches, visit_records};
+use ottla_protocol::record::reader::{ReadError, StoredRecord, complete_batches};
 use ottla_protocol::types::Offset;
 use ottla_registry::api::{ApiError, Code, Response};
 use ottla_registry::framing::Part;
@@ -24,7 +24,7 @@ use super::{Call, FORMATS, Format, from_client, from_code, partition_index, unav
 
 /// Default and maximum of `max_bytes`.
 const FETCH_SIZE_MAX: usize = 1 << 20;
-/// Maximum size in bytes of a decompressed batch.
+/// Maximum size in bytes of a decompressed batch, and of all that are decompressed before the last.
 const DECOMPRESSED_SIZE_MAX: usize = 16 << 20;
 const WAIT_MAX: Duration = Duration::from_secs(20);
 /// Time between two fetches while a request waits. A long poll would hold up the user's other requests.
@@ -94,7 +94,6 @@ impl Call<'_> {
             FORMATS.into_iter().find(|(name, _)| *name == accepted).map_or(Format::Binary, |it| it.1);
         let index = partition_index(&*self.topic(name).await?, index)?;
         let size = max_bytes.unwrap_or(usize::MAX).min(FETCH_SIZE_MAX);
-        // The first batch is returned whole.
         self.service.memory.grow(self.reserved, 2 * FETCH_SIZE_MAX)?;
         let deadline = Instant::now() + Duration::from_millis(timeout).min(WAIT_MAX);
         let batches = loop {
@@ -103,10 +102,17 @@ impl Call<'_> {
                 batches => break batches,
             }
         };
+
+        // The first batch is returned whole, whatever its size, and then waits for a job.
+        self.service.memory.grow(self.reserved, 2 * batches.len())?;
+        let budgets = &self.service.monitor.sources.budgets;
+        let reader = budgets.record_reader(&self.request.requester.tenant, DECOMPRESSED_SIZE_MAX);
+
         let decoder = Decoder::new(self.registry(), Guessing::Off, JsonStyle::Avro);
         let mut page = Page { topic: name.to_owned(), index, format, decoder, text: String::new() };
         let body = self.run_job(move || {
             let mut result = Ok(());
+            let mut work_size = 0;
             for (header, batch) in complete_batches(&batches) {
                 let is_full = |page: &Page| !page.text.is_empty() && page.text.len() >= size;
                 let mut visit = |record: StoredRecord<'_>| {
@@ -114,11 +120,18 @@ impl Call<'_> {
                         result = page.add(&record);
                     }
                 };
-                let visited = visit_records(&header, batch, DECOMPRESSED_SIZE_MAX, &mut visit);
-                result = result.and(
-                    visited.map_err(|_| format!("the batch at offset {} is too large", header.last_offset())),
-                );
-                if result.is_err() || is_full(&page) {
+                match reader.visit(batch, &mut visit) {
+                    Ok(decompressed_size) => work_size += decompressed_size,
+                    Err(error @ ReadError::Busy) if page.text.is_empty() => {
+                        return Err(unavailable(error.to_string()));
+                    }
+                    Err(error) => {
+                        result =
+                            Err(format!("cannot read the batch at offset {}: {error}", header.last_offset()))
+                    }
+                }
+                let has_read_enough = work_size >= DECOMPRESSED_SIZE_MAX && !page.text.is_empty();
+                if result.is_err() || is_full(&page) || has_read_enough {
                     break;
                 }
             }
@@ -129,7 +142,10 @@ impl Call<'_> {
                 _ => Ok(format!("[{}]", page.text)),
             }
         });
-        Ok(Response { status: 200, body: body.await? })
+        let body = body.await?;
+
+        self.service.memory.grow(self.reserved, body.len())?;
+        Ok(Response { status: 200, body })
     }
 
     async fn fetch(

@@ -4,10 +4,11 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
+use ottla_protocol::record::BatchView;
 use ottla_protocol::record::batch::{NO_SEQUENCE, increment_sequence};
 use ottla_protocol::record::control::{ControlRecordType, EndTransactionMarker, TransactionResult};
 use ottla_protocol::record::legacy::{AnyHeader, LegacyView};
-use ottla_protocol::record::{BatchHeader, BatchView, records};
+use ottla_protocol::record::reader::{HEADER_COUNT_MAX, ReadError, RecordReader, StoredRecord};
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 use super::items::{BatchItem, ControlItem, DumpItem, RecordItem};
@@ -83,24 +84,34 @@ impl Dump<'_> {
         if !self.options.records {
             return ControlFlow::Continue(());
         }
-        let records = match header {
-            AnyHeader::Current(header) => current_records(header, bytes),
-            AnyHeader::Legacy(_) => legacy_records(bytes),
-        };
-        let records = records.unwrap_or_else(|error| {
+        self.records(header, bytes).unwrap_or_else(|error| {
             self.problems.push(format!("the records of the batch at position {position}: {error}"));
-            Vec::new()
-        });
-        for record in records {
+            ControlFlow::Continue(())
+        })
+    }
+
+    fn records(&mut self, header: &AnyHeader, bytes: &[u8]) -> Result<ControlFlow<()>, ReadError> {
+        let open = RecordReader::standalone(DECOMPRESSED_SIZE_MAX).open(bytes)?;
+        for record in open.records() {
+            let record = record?;
+            let offset = record.offset;
             if let Some(last) = self.last_offset
-                && record.offset != last.next()
+                && offset != last.next()
             {
-                self.problems.push(format!("offset {last} is followed by {}", record.offset));
+                self.problems.push(format!("offset {last} is followed by {offset}"));
             }
-            self.last_offset = Some(record.offset);
-            self.emit(&DumpItem::Record(Box::new(record)))?;
+            self.last_offset = Some(offset);
+
+            let count = record.headers.len();
+            if count > HEADER_COUNT_MAX && !self.options.verify_only {
+                self.problems
+                    .push(format!("offset {offset} has {count} headers; {HEADER_COUNT_MAX} are shown"));
+            }
+            if self.emit(&DumpItem::Record(Box::new(record_item(header, &record)))).is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
         }
-        ControlFlow::Continue(())
+        Ok(ControlFlow::Continue(()))
     }
 }
 
@@ -153,46 +164,31 @@ fn batch_item(position: u32, header: &AnyHeader, bytes: &[u8]) -> BatchItem {
     }
 }
 
-fn current_records(header: &BatchHeader, bytes: &[u8]) -> Result<Vec<RecordItem>, String> {
-    let batch = BatchView::first_of(bytes).map_err(|error| error.to_string())?;
-    let plain = batch.uncompressed_records(DECOMPRESSED_SIZE_MAX).map_err(|error| error.to_string())?;
-    let mut items = Vec::new();
-    for record in records(&plain, header.record_count) {
-        let record = record.map_err(|error| error.to_string())?;
-        let is_sequenced = header.base_sequence != NO_SEQUENCE;
-        items.push(RecordItem {
-            offset: record.offset(header),
-            timestamp_type: Some(header.attributes.timestamp_type()),
-            timestamp: record.timestamp(header),
-            sequence: if is_sequenced {
-                increment_sequence(header.base_sequence, record.offset_delta)
-            } else {
-                NO_SEQUENCE
-            },
-            key: record.key.map(<[u8]>::to_vec),
-            value: record.value.map(<[u8]>::to_vec),
-            headers: record.headers.map(|it| (it.key.to_vec(), it.value.map(<[u8]>::to_vec))).collect(),
-            control: header.attributes.is_control().then(|| control_item(record.key, record.value)),
-        });
-    }
-    Ok(items)
-}
-
-fn legacy_records(bytes: &[u8]) -> Result<Vec<RecordItem>, String> {
-    let message = LegacyView::first_of(bytes).map_err(|error| error.to_string())?;
-    let records = message.records(DECOMPRESSED_SIZE_MAX).map_err(|error| error.to_string())?;
-    let timestamp_type = message.header().timestamp_type();
-    let item = |record: ottla_protocol::record::legacy::LegacyRecord<'_>| RecordItem {
+fn record_item(batch: &AnyHeader, record: &StoredRecord<'_>) -> RecordItem {
+    let headers = record.headers.take(HEADER_COUNT_MAX);
+    let mut item = RecordItem {
         offset: record.offset,
-        timestamp_type,
+        timestamp_type: None,
         timestamp: record.timestamp,
         sequence: NO_SEQUENCE,
         key: record.key.map(<[u8]>::to_vec),
         value: record.value.map(<[u8]>::to_vec),
-        headers: Vec::new(),
+        headers: headers.map(|header| (header.key.to_vec(), header.value.map(<[u8]>::to_vec))).collect(),
         control: None,
     };
-    Ok(records.iter().map(item).collect())
+
+    match batch {
+        AnyHeader::Legacy(batch) => item.timestamp_type = batch.timestamp_type(),
+        AnyHeader::Current(batch) => {
+            item.timestamp_type = Some(batch.attributes.timestamp_type());
+            item.control = batch.attributes.is_control().then(|| control_item(record.key, record.value));
+            if batch.base_sequence != NO_SEQUENCE {
+                let offset_delta = record.offset.0.wrapping_sub(batch.base_offset.0) as i32;
+                item.sequence = increment_sequence(batch.base_sequence, offset_delta);
+            }
+        }
+    }
+    item
 }
 
 fn control_item(key: Option<&[u8]>, value: Option<&[u8]>) -> ControlItem {

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ottla_coordinator::share_partition::DeadLetterRange;
-use ottla_protocol::record::visit::{StoredRecord, complete_batches, visit_records};
+use ottla_protocol::record::reader::{ReadError, RecordReader, StoredRecord, complete_batches};
 use ottla_protocol::record::{BatchBuilder, BatchOptions, RecordHeader};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
@@ -18,6 +18,8 @@ use crate::message::JobQueue;
 
 /// Maximum size in bytes of a batch with several dead letters.
 const BATCH_SIZE_MAX: usize = 512 << 10;
+/// Number of decompressed bytes after which a job reads no further batch.
+const WORK_SIZE_MAX: usize = 8 << 20;
 
 /// The values that the dead letters of one batch share.
 #[derive(Debug)]
@@ -124,18 +126,34 @@ impl DeadLetterBuilder {
         }
     }
 
-    /// Appends the dead letters of the pending offsets up to the last complete batch in `bytes`.
-    fn visit_batches(&mut self, bytes: &[u8], decompressed_max: usize) {
+    /// Appends the dead letters of the pending offsets in the first batches of `bytes`.
+    ///
+    /// Errors: the reader is busy before the first dead letter. That is no reason to omit a copy.
+    fn visit_batches(&mut self, bytes: &[u8], reader: &RecordReader) -> Result<(), ReadError> {
+        let mut work_size = 0;
         for (header, batch) in complete_batches(bytes) {
             let Some(next) = self.next_offset() else { break };
+            if next > header.last_offset() {
+                continue;
+            }
+
             let mut visit = |record: StoredRecord<'_>| self.visit(record.offset, record.key, record.value);
-            if next <= header.last_offset()
-                && visit_records(&header, batch, decompressed_max, &mut visit).is_err()
-            {
-                self.uncopied_count += 1;
+            match reader.visit(batch, &mut visit) {
+                Ok(size) => work_size += size,
+                Err(ReadError::Busy) if self.covered.is_empty() => return Err(ReadError::Busy),
+                Err(ReadError::Busy) => break,
+                Err(_) => {
+                    self.uncopied_count += 1;
+                    work_size += reader.size_max();
+                }
             }
             self.append_empty(header.next_offset());
+
+            if work_size >= WORK_SIZE_MAX {
+                break;
+            }
         }
+        Ok(())
     }
 }
 
@@ -145,8 +163,7 @@ pub struct CopyRecords {
     pub(crate) builder: DeadLetterBuilder,
     /// The source log, from the builder's next offset.
     pub(crate) read: SourceRead,
-    /// Maximum decompressed size of one source batch, in bytes.
-    pub(crate) decompressed_max: usize,
+    pub(crate) reader: RecordReader,
 }
 
 /// The read of a share partition's records into memory.
@@ -184,7 +201,7 @@ impl CopyRecords {
             }
         };
         let Some(bytes) = read.run().map_err(|error| error.to_string())? else { return Ok(None) };
-        self.builder.visit_batches(&bytes, self.decompressed_max);
+        self.builder.visit_batches(&bytes, &self.reader).map_err(|error| error.to_string())?;
         Ok(Some(self.builder.build()))
     }
 }

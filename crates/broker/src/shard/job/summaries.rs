@@ -5,7 +5,7 @@ use ottla_protocol::budget::Reservation;
 use ottla_protocol::key_hash::fingerprint;
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::record::queue_headers::{self, EXPIRES_AT};
-use ottla_protocol::record::visit::{StoredRecord, complete_batches, visit_records};
+use ottla_protocol::record::reader::{RecordReader, StoredRecord, complete_batches};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 use ottla_storage::log::AbortedTransaction;
@@ -15,6 +15,9 @@ use super::load::LoadRead;
 use super::remote::PermittedRead;
 use super::validation::UNRESERVED_BYTES_MAX;
 use crate::message::JobQueue;
+
+/// Number of decompressed bytes after which a job reads no further batch.
+const WORK_SIZE_MAX: usize = 32 << 20;
 
 /// A job that reads and decompresses records.
 #[derive(Debug)]
@@ -99,6 +102,8 @@ impl Summarized {
         count_max: usize,
         decompressed_max: Option<usize>,
     ) {
+        let reader = RecordReader::standalone(decompressed_max.unwrap_or(UNRESERVED_BYTES_MAX));
+        let mut work_size = 0;
         for (header, batch) in complete_batches(bytes) {
             let from = self.range.end;
             let before = self.records.len();
@@ -112,10 +117,13 @@ impl Summarized {
                     self.records.push(summary);
                 }
             };
-            let limit = decompressed_max.unwrap_or(UNRESERVED_BYTES_MAX);
-            if !is_aborted(&header, aborted)
-                && visit_records(&header, batch, limit, &mut |it| add(summary_of(&it))).is_err()
-            {
+            let visited = if is_aborted(&header, aborted) {
+                Ok(0)
+            } else {
+                reader.visit(batch, &mut |record| add(summary_of(&record)))
+            };
+            work_size += visited.unwrap_or(reader.size_max());
+            if visited.is_err() {
                 self.records.truncate(before);
                 if decompressed_max.is_none() {
                     self.is_next_large = true;
@@ -133,6 +141,9 @@ impl Summarized {
             self.range.end = header.next_offset().max(from);
             if self.records.len() > count_max {
                 self.range.end = self.records.pop().map_or(self.range.end, |next| next.offset);
+                return;
+            }
+            if work_size >= WORK_SIZE_MAX && !self.range.is_empty() {
                 return;
             }
         }

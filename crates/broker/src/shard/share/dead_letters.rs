@@ -204,6 +204,7 @@ fn start_write(
     let mut builder = DeadLetterBuilder::new(source, pending);
     let mut read = None;
     let decompressed_max = partition.topic_config().rules.decompressed_bytes_max;
+    let tenant = Tenant::Topic(Arc::clone(partition.topic()));
     if wants_copy && may_copy {
         let log = partition.get_or_open_log(cx, now).map_err(|error| error.message().to_owned())?;
         // The records are committed, but the high watermark of a new leader may still be below them.
@@ -239,7 +240,8 @@ fn start_write(
     );
     match read {
         Some(read) => {
-            let copy = Box::new(CopyRecords { builder, read, decompressed_max });
+            let reader = cx.budgets.record_reader(&tenant, decompressed_max);
+            let copy = Box::new(CopyRecords { builder, read, reader });
             cx.rpc.push(ShardEffect::Run(Job::CopyDeadLetters { number, copy }));
         }
         None => on_batch(share, cx, number, Ok(Some(builder.build())), now),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::record::reader::MEMORY_FACTOR;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::Offset;
 use ottla_storage::log::{CachedRead, ReadError, ReadRequest};
@@ -91,12 +92,14 @@ pub(super) fn request(
     }
     let mut reservation = None;
     if summarizer.is_next_large {
-        // The decoder's window, and the growing buffer. The next fetch tries again if they do not fit.
+        // The next fetch tries again if the memory is in use.
         let memory = cx.budgets.process_memory;
         let size_max = partition.topic_config().rules.decompressed_bytes_max;
-        let size_max = size_max.min(memory.for_one_request() / 3);
+        let size_max = size_max.min(memory.for_one_request() / MEMORY_FACTOR);
         let budget = cx.budgets.request_bytes.of(&tenant());
-        let Some(reserved) = budget.try_reserve(3 * size_max, memory.for_requests()) else { return Ok(()) };
+        let Some(reserved) = budget.try_reserve(MEMORY_FACTOR * size_max, memory.for_requests()) else {
+            return Ok(());
+        };
         reservation = Some((reserved, size_max));
     }
     let request =

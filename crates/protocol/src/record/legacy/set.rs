@@ -128,6 +128,15 @@ impl<'a> LegacyRecords<'a> {
         })
     }
 
+    /// Returns the size in bytes of a decompressed set, or 0 for a single message.
+    #[must_use]
+    pub fn decompressed_size(&self) -> usize {
+        match &self.source {
+            Source::Single(_) => 0,
+            Source::Set(bytes) => bytes.len(),
+        }
+    }
+
     /// Returns the offset of the first record.
     #[must_use]
     pub fn base_offset(&self) -> Offset {

@@ -9,6 +9,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::record::control::{EndTransactionMarker, TransactionResult};
+use ottla_protocol::record::reader::RecordReader;
 use ottla_protocol::record::{BatchView, batches, records};
 use ottla_protocol::types::Offset;
 
@@ -43,7 +44,8 @@ pub async fn run(mirror: Rc<Mirror>, partition: TopicPartition, promise: Promise
     // The promotion has added abort markers and the reset batch.
     let start = own_start.max(their_start);
     let end = data_end(&own);
-    let compared = compare(&theirs, &own, (start, end), partition.0 == LEDGER);
+    let compared =
+        compare(&theirs, &own, (start, end), partition.0 == LEDGER, &RecordReader::standalone(1 << 20));
     mirror.target.history().count("mirrored batches compared", compared.equal_count);
     mirror.target.history().count("mirrored batches compacted", compared.compacted_count);
     if promise != Promise::None && (compared.difference.is_some() || compared.end < end) {

@@ -15,6 +15,8 @@ use ottla_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use ottla_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestPartition;
+use ottla_protocol::record::queue_headers::DELAYED_BATCH_SIZE_MAX;
+use ottla_protocol::record::reader::RecordReader;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
@@ -104,6 +106,7 @@ impl Host {
             forward_after_ms: 2_000,
         };
         let mut scheduler = Scheduler::new(checkpoint, log_start, epoch_end, settings);
+        let reader = RecordReader::standalone(DELAYED_BATCH_SIZE_MAX);
         let mut stable_end = scheduler.first_needed();
         while sim.is_working() || instance == 0 {
             let was_drained = is_drained.get();
@@ -119,7 +122,9 @@ impl Host {
             // The server also takes releases while a read is in flight.
             let early = sim.chance(300).then(|| scheduler.take_release(self.now())).flatten();
             if let Some(offset) = wanted {
-                scheduler.on_read(offset, &data, self.now()).unwrap_or_else(|error| panic!("{error}"));
+                scheduler
+                    .on_read(offset, &data, &reader, self.now())
+                    .unwrap_or_else(|error| panic!("{error}"));
             }
             let is_idle =
                 early.is_none() && scheduler.backlog().count == 0 && scheduler.first_needed() >= stable_end;
