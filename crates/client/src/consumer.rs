@@ -61,9 +61,9 @@ pub enum ConsumeError {
         /// The consumer's position.
         offset: Offset,
     },
-    /// A batch is corrupt or malformed. The position stays before it; use [`Consumer::seek`] to skip it.
+    /// A batch is corrupt or too large. The position stays before it; use [`Consumer::seek`] to skip it.
     /// A share consumer releases the records instead.
-    #[error("invalid batch in {partition} at offset {offset}: {fault}")]
+    #[error("cannot read the batch in {partition} at offset {offset}: {fault}")]
     Batch {
         /// Partition.
         partition: TopicPartition,
@@ -336,15 +336,20 @@ impl Consumer {
         self.fetcher.close().await;
     }
 
-    /// Decodes the next batch, in round-robin order of partitions, unless decoded records remain.
+    /// Decodes the next records, in round-robin order of partitions, unless decoded records remain.
     fn decode(&mut self) -> Result<(), ConsumeError> {
         while self.decoded.is_empty() {
             let Some(partition) = self.ready_partitions.pop_front() else { return Ok(()) };
             let Some(state) = self.partitions.get_mut(&partition) else { continue };
-            match state.next_batch(&partition, &self.options) {
+            match state.next_records(&partition, &self.options) {
                 Some(Ok(records)) => {
                     self.decoded.extend(records);
-                    self.ready_partitions.push_back(partition);
+                    // A batch is finished first, so that only one at a time is decompressed.
+                    if state.has_open_batch() {
+                        self.ready_partitions.push_front(partition);
+                    } else {
+                        self.ready_partitions.push_back(partition);
+                    }
                 }
                 Some(Err((offset, fault))) => {
                     self.ready_partitions.push_back(partition.clone());

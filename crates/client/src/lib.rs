@@ -89,6 +89,8 @@ pub use error::{
     ApiError, AuthenticationError, CloseReason, ConnectError, ConnectFailure, Error, RequestError,
 };
 pub use fetch::TopicFetch;
+pub use ottla_protocol::record::reader::{ReadError, RecordReader};
+pub use ottla_protocol::record::records::{Headers, RecordHeader};
 pub use ottla_protocol::record::{Compression, TimestampType};
 pub use ottla_protocol::scram::ScramMechanism;
 pub use ottla_protocol::time::Timestamp;

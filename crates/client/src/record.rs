@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::record::TimestampType;
+use ottla_protocol::record::records::{Headers, RecordHeader};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
@@ -20,6 +21,16 @@ impl Header {
     /// Creates a header with a non-null value.
     pub fn new(name: impl Into<Arc<str>>, value: impl Into<Bytes>) -> Self {
         Self { name: name.into(), value: Some(value.into()) }
+    }
+}
+
+/// Copies a header of a consumed record.
+impl From<RecordHeader<'_>> for Header {
+    fn from(header: RecordHeader<'_>) -> Self {
+        Self {
+            name: String::from_utf8_lossy(header.key).into(),
+            value: header.value.map(Bytes::copy_from_slice),
+        }
     }
 }
 
@@ -100,7 +111,7 @@ impl Record {
     }
 }
 
-/// A record returned by a consumer.
+/// A record returned by a consumer. It shares the buffer of its batch, and keeps all of that in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerRecord {
     /// Topic.
@@ -120,13 +131,26 @@ pub struct ConsumerRecord {
     /// Value.
     pub value: Option<Bytes>,
     /// Headers, in order.
-    pub headers: Vec<Header>,
+    pub headers: Headers,
+}
+
+impl ConsumerRecord {
+    /// Returns a copy that does not keep the record's batch in memory.
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        Self {
+            topic: Arc::clone(&self.topic),
+            key: self.key.as_deref().map(Bytes::copy_from_slice),
+            value: self.value.as_deref().map(Bytes::copy_from_slice),
+            headers: self.headers.iter().collect(),
+            ..*self
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ottla_protocol::record::records::RecordHeader;
     use ottla_protocol::record::{BatchBuilder, BatchOptions};
 
     #[test]

@@ -28,6 +28,7 @@ use tokio::time::{Instant, timeout_at};
 
 pub use self::acknowledgements::AcknowledgeType;
 use self::acknowledgements::{Acknowledgements, Origin};
+use self::acquired::{Fetched, Undecoded};
 use self::fetcher::{Command, Event, Fetcher};
 use self::membership::{Member, Membership};
 pub use self::options::{ShareConsumerBuilder, ShareConsumerOptions};
@@ -85,6 +86,8 @@ pub struct ShareConsumer {
     leave: oneshot::Sender<()>,
     /// Records that are acquired but not yet returned.
     acquired: VecDeque<ShareRecord>,
+    /// The acquired records after those, which are decoded once `acquired` is empty.
+    undecoded: Vec<Undecoded>,
     /// Acknowledgements that are not yet sent.
     acknowledgements: Acknowledgements,
     /// Partitions with failed acknowledgements that are not yet reported, and the first cause.
@@ -117,6 +120,7 @@ impl ShareConsumer {
             membership: Task::spawn(membership.run(leave_receiver)),
             leave,
             acquired: VecDeque::new(),
+            undecoded: Vec::new(),
             acknowledgements: Acknowledgements::default(),
             unacknowledged: None,
             errors: VecDeque::new(),
@@ -143,6 +147,9 @@ impl ShareConsumer {
         let deadline = Instant::now() + wait;
         let mut is_first_round = true;
         loop {
+            if self.acquired.is_empty() {
+                self.decode_more();
+            }
             self.send_acknowledgements();
             if !self.acquired.is_empty() {
                 let count = self.acquired.len().min(self.poll_records_max);
@@ -196,6 +203,21 @@ impl ShareConsumer {
         committed
     }
 
+    fn decode_more(&mut self) {
+        let mut fetched = Fetched::default();
+        for partition in std::mem::take(&mut self.undecoded) {
+            fetched.decode(partition);
+        }
+        self.add_fetched(fetched);
+    }
+
+    fn add_fetched(&mut self, fetched: Fetched) {
+        self.acquired.extend(fetched.records);
+        self.acknowledgements.merge(fetched.acknowledgements);
+        self.errors.extend(fetched.errors);
+        self.undecoded.extend(fetched.undecoded);
+    }
+
     fn send_acknowledgements(&mut self) {
         if !self.acknowledgements.is_empty() {
             self.commits_in_flight += 1;
@@ -214,9 +236,7 @@ impl ShareConsumer {
         match self.events.recv().await {
             Some(Event::Fetched(fetched)) => {
                 self.is_fetching = false;
-                self.acquired.extend(fetched.records);
-                self.acknowledgements.merge(fetched.acknowledgements);
-                self.errors.extend(fetched.errors);
+                self.add_fetched(fetched);
             }
             Some(Event::Acknowledged(failures)) => {
                 self.commits_in_flight -= 1;

@@ -13,6 +13,7 @@ mod clients;
 mod diagnosis;
 mod error;
 mod groups;
+mod memory;
 mod mirrors;
 mod overview;
 mod queues;

@@ -7,14 +7,16 @@ use std::time::Duration;
 use axum::extract::Query;
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
-use ottla_client::{ConfigChange, ConfigResource};
+use ottla_client::{Client, ConfigChange, ConfigResource};
 use ottla_reports::queues::{self, DeadLetter, DeadLetterError, DeadLetters, Queue, Queues, Redriven};
 use ottla_reports::{Cluster, Unavailable};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 
 use crate::error::within;
 use crate::groups::{COORDINATOR_TIMEOUT, check_exists};
+use crate::memory::record_reader;
 use crate::view::{Confirmation, ListParams};
 use crate::{HttpError, Session};
 
@@ -26,6 +28,12 @@ const REDRIVE_COUNT_MAX: u64 = 5_000;
 const REDRIVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of queues that are sorted by anything but their id. Each takes several requests.
 const SORTED_COUNT_MAX: usize = 1_000;
+/// Maximum size in bytes of a decompressed batch with dead letters or their records, and of a page of them.
+const DEAD_LETTERS_SIZE_MAX: usize = 8 << 20;
+
+/// The turns to hold a page of dead letters in memory. Redrives take long, so they have their own.
+static VIEWS: Semaphore = Semaphore::const_new(2);
+static REDRIVES: Semaphore = Semaphore::const_new(2);
 
 /// The query parameter that names a share group.
 #[derive(Deserialize)]
@@ -61,6 +69,8 @@ struct Letter {
     died_at: i64,
     /// `true` if the record is deleted, and the dead letter has no copy.
     is_deleted: bool,
+    /// `true` if the record or the dead letter is too large for the console.
+    is_too_large: bool,
     /// The start of the key and of the value, as text.
     key: Option<String>,
     value: Option<String>,
@@ -135,13 +145,21 @@ async fn load(cluster: &Cluster, id: String) -> Result<Detail, HttpError> {
     let mut queue = loaded.queues.pop().unwrap_or_default();
     let mut dead_letters = Vec::new();
     if queue.dead_letter_topic.is_some() && queue.dead != Some(0) {
-        let read = async { DeadLetters::open(cluster.client(), &id).await?.read(DEAD_LETTERS_SHOWN).await };
+        let read = async {
+            let mut letters = open_dead_letters(cluster.client(), &id).await?;
+            let _turn = VIEWS.acquire().await;
+            letters.read(DEAD_LETTERS_SHOWN).await
+        };
         match within(COORDINATOR_TIMEOUT, read).await {
             Ok(letters) => dead_letters = letters.iter().map(letter).collect(),
             Err(error) => queue.problems.push(format!("cannot read the dead letters: {error}")),
         }
     }
     Ok(Detail { queue, dead_letters, unavailable: loaded.unavailable })
+}
+
+async fn open_dead_letters(client: &Client, group: &str) -> Result<DeadLetters, DeadLetterError> {
+    Ok(DeadLetters::open(client, group).await?.with_reader(record_reader(DEAD_LETTERS_SIZE_MAX)))
 }
 
 fn letter(it: &DeadLetter) -> Letter {
@@ -154,7 +172,8 @@ fn letter(it: &DeadLetter) -> Letter {
         delivery_count: it.delivery_count,
         reason: preview(it.short_reason().as_bytes()),
         died_at: it.letter.timestamp.0,
-        is_deleted: it.contents().is_none(),
+        is_deleted: it.contents().is_none() && !it.is_too_large,
+        is_too_large: it.is_too_large,
         key: it.contents().and_then(|record| record.key.as_deref()).map(preview),
         value: it.contents().and_then(|record| record.value.as_deref()).map(preview),
     }
@@ -186,7 +205,9 @@ async fn redrive(
     check_share_group(&session.cluster, &id).await?;
     // Its long reads and writes must not delay the other pages of this user.
     let client = session.cluster.client().with_own_connections();
-    let redrive =
-        async { DeadLetters::open(&client, &id).await?.redrive(REDRIVE_COUNT_MAX, false, &mut |_| {}).await };
+    let redrive = async {
+        let _turn = REDRIVES.acquire().await;
+        open_dead_letters(&client, &id).await?.redrive(REDRIVE_COUNT_MAX, false, &mut |_| {}).await
+    };
     within(REDRIVE_TIMEOUT, redrive).await.map(Json)
 }

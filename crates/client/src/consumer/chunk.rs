@@ -1,4 +1,4 @@
-//! The fetched batches of one partition, decoded one batch at a time (Kafka's `CompletedFetch`).
+//! The fetched batches of one partition, decoded a few records at a time (Kafka's `CompletedFetch`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,11 +6,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::messages::fetch_response::AbortedTransaction;
 use ottla_protocol::record::control::ControlRecordType;
-use ottla_protocol::record::records::{RecordError, RecordView};
-use ottla_protocol::record::{BatchError, BatchHeader, BatchView, CompressionError, batches, records};
+use ottla_protocol::record::reader::{ReadError, RecordReader};
+use ottla_protocol::record::records::{Headers, RecordCursor, RecordError, RecordView};
+use ottla_protocol::record::{BatchError, BatchHeader, BatchView, batches, records};
 use ottla_protocol::types::{Offset, ProducerId};
 
-use crate::record::{ConsumerRecord, Header};
+use crate::record::ConsumerRecord;
+
+/// Maximum number of records that are decoded at once. An empty record takes 20 times its encoded size.
+const DECODED_COUNT_MAX: usize = 4_096;
 
 /// The reason that a batch cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,9 +30,9 @@ pub enum BatchFault {
     /// The batch header is invalid or has an unsupported format version.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// The records cannot be decompressed.
+    /// The records cannot be decompressed, or not within the bounds of the reader.
     #[error(transparent)]
-    Compression(#[from] CompressionError),
+    Read(#[from] ReadError),
     /// A record is malformed.
     #[error(transparent)]
     Record(#[from] RecordError),
@@ -42,7 +46,7 @@ pub(crate) struct ReadOptions {
     /// Records before this offset are skipped, because a batch may start before the fetch offset.
     pub(crate) from: Offset,
     pub(crate) checks_crcs: bool,
-    pub(crate) batch_bytes_max: usize,
+    pub(crate) reader: RecordReader,
     pub(crate) is_read_committed: bool,
 }
 
@@ -55,6 +59,41 @@ pub(crate) struct Chunk {
     aborted: Vec<AbortedTransaction>,
     /// Producers that are in an aborted transaction at the read position.
     aborted_producers: BTreeSet<ProducerId>,
+    /// The first batch of `bytes`, while it is decoded in part.
+    open: Option<PartialBatch>,
+}
+
+/// A batch whose records are being decoded.
+#[derive(Debug)]
+struct PartialBatch {
+    header: BatchHeader,
+    /// The encoded records, without compression.
+    bytes: Bytes,
+    /// The next record, or `None` if no visible one remains.
+    cursor: Option<RecordCursor>,
+    /// Records before this offset are skipped.
+    from: Offset,
+    change: AbortedChange,
+}
+
+impl PartialBatch {
+    fn decode(&mut self, read_options: &ReadOptions) -> Result<Vec<ConsumerRecord>, RecordError> {
+        let Some(cursor) = self.cursor else { return Ok(Vec::new()) };
+        let mut rest = records(&self.bytes, self.header.record_count).resume_at(cursor);
+
+        let count = usize::try_from(self.header.record_count).unwrap_or(0);
+        let mut decoded = Vec::with_capacity(count.min(DECODED_COUNT_MAX));
+        while decoded.len() < DECODED_COUNT_MAX
+            && let Some(record) = rest.next().transpose()?
+        {
+            if record.offset(&self.header) >= self.from {
+                decoded.push(to_owned(&record, &self.header, &self.bytes, read_options));
+            }
+        }
+
+        self.cursor = rest.cursor();
+        Ok(decoded)
+    }
 }
 
 impl Chunk {
@@ -81,7 +120,8 @@ impl Chunk {
         let Some(next_offset) = next_offset else { return Ok(None) };
         let mut aborted = aborted;
         aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
-        let chunk = Self { bytes: bytes.slice(..size), aborted, aborted_producers: BTreeSet::new() };
+        let chunk =
+            Self { bytes: bytes.slice(..size), aborted, aborted_producers: BTreeSet::new(), open: None };
         Ok(Some((chunk, next_offset)))
     }
 
@@ -90,63 +130,77 @@ impl Chunk {
         self.bytes.len()
     }
 
-    /// Decodes the next batch and returns its visible records and the offset after it, or `None` at the end.
-    /// An invalid batch is not consumed.
-    pub(crate) fn next_batch(
+    /// Returns `true` if a batch is decoded in part.
+    pub(crate) const fn has_open_batch(&self) -> bool {
+        self.open.is_some()
+    }
+
+    /// Returns the next visible records of one batch, and the offset from which reading continues, or `None`
+    /// at the end. A batch that cannot be read is not consumed.
+    pub(crate) fn next_records(
         &mut self,
         read_options: &ReadOptions,
     ) -> Option<Result<(Vec<ConsumerRecord>, Offset), BatchFault>> {
         if self.bytes.is_empty() {
             return None;
         }
-        let (result, size) = match BatchView::first_of(&self.bytes) {
-            Ok(batch) => (self.read(&batch, read_options), batch.bytes().len()),
-            Err(error) => (Err(error.into()), 0),
-        };
-        match result {
-            Ok((records, producers, next_offset)) => {
-                self.update_aborted(producers);
-                let _read = self.bytes.split_to(size);
-                Some(Ok((records, next_offset)))
-            }
-            Err(fault) => Some(Err(fault)),
-        }
+        Some(self.read(read_options))
     }
 
-    fn read(&self, batch: &BatchView<'_>, read_options: &ReadOptions) -> Result<ReadBatch, BatchFault> {
-        let header = batch.header();
-        let next_offset = header.next_offset();
-        if read_options.checks_crcs {
-            batch.verify_crc().map_err(|e| BatchFault::Crc { stored: e.stored, computed: e.computed })?;
+    fn read(&mut self, read_options: &ReadOptions) -> Result<(Vec<ConsumerRecord>, Offset), BatchFault> {
+        let mut batch = match self.open.take() {
+            Some(batch) => batch,
+            None => self.open_batch(read_options)?,
+        };
+        let decoded = batch.decode(read_options)?;
+
+        if batch.cursor.is_some()
+            && let Some(last) = decoded.last()
+        {
+            // A producer chooses the offset deltas, which must not move the position out of the batch.
+            let next_offset = last.offset.next().min(batch.header.last_offset());
+            self.open = Some(batch);
+            return Ok((decoded, next_offset));
         }
-        let mut change = AbortedChange::Begins(next_offset);
-        let is_wanted = next_offset > read_options.from;
+
+        self.update_aborted(batch.change);
+        let _read = self.bytes.split_to(batch.header.size_bytes);
+        Ok((decoded, batch.header.next_offset()))
+    }
+
+    fn open_batch(&self, read_options: &ReadOptions) -> Result<PartialBatch, BatchFault> {
+        let view = BatchView::first_of(&self.bytes)?;
+        if read_options.checks_crcs {
+            view.verify_crc().map_err(|e| BatchFault::Crc { stored: e.stored, computed: e.computed })?;
+        }
+        let uncompressed = || {
+            let decompressed = read_options.reader.maybe_decompress(&view)?;
+            Ok::<_, ReadError>(decompressed.unwrap_or_else(|| self.bytes.slice_ref(view.records_bytes())))
+        };
+
+        let header = *view.header();
+        let next_offset = header.next_offset();
+        let mut batch = PartialBatch {
+            header,
+            bytes: Bytes::new(),
+            cursor: None,
+            from: read_options.from,
+            change: AbortedChange::Begins(next_offset),
+        };
+
+        let is_hidden = read_options.is_read_committed && self.is_aborted(&header);
         if header.attributes.is_control() {
-            let uncompressed = batch.uncompressed_records(read_options.batch_bytes_max)?;
-            let first = records(&uncompressed, header.record_count).next().transpose()?;
+            let bytes = uncompressed()?;
+            let first = records(&bytes, header.record_count).next().transpose()?;
             let kind = first.map(|record| ControlRecordType::from_key(record.key));
             if matches!(kind, Some(Ok(Some(ControlRecordType::Abort)))) {
-                change = AbortedChange::Ends(header.producer_id, next_offset);
+                batch.change = AbortedChange::Ends(header.producer_id, next_offset);
             }
-            return Ok((Vec::new(), change, next_offset));
+        } else if next_offset > read_options.from && !is_hidden {
+            batch.bytes = uncompressed()?;
+            batch.cursor = Some(RecordCursor::default());
         }
-        if !is_wanted || (read_options.is_read_committed && self.is_aborted(header)) {
-            return Ok((Vec::new(), change, next_offset));
-        }
-        let owned = if header.attributes.is_compressed() {
-            Bytes::from(batch.uncompressed_records(read_options.batch_bytes_max)?.into_owned())
-        } else {
-            self.bytes.slice_ref(batch.records_bytes())
-        };
-        let capacity = usize::try_from(header.record_count).unwrap_or(0).min(owned.len());
-        let mut out = Vec::with_capacity(capacity);
-        for record in records(&owned, header.record_count) {
-            let record = record?;
-            if record.offset(header) >= read_options.from {
-                out.push(to_owned(&record, header, &owned, read_options));
-            }
-        }
-        Ok((out, change, next_offset))
+        Ok(batch)
     }
 
     /// Returns `true` if the batch belongs to an aborted transaction. Source: Kafka
@@ -176,8 +230,6 @@ impl Chunk {
     }
 }
 
-type ReadBatch = (Vec<ConsumerRecord>, AbortedChange, Offset);
-
 /// The effect of a batch on `aborted_producers`. Each variant holds the offset after the batch.
 #[derive(Clone, Copy, Debug)]
 enum AbortedChange {
@@ -202,13 +254,7 @@ fn to_owned(
         timestamp_type: header.attributes.timestamp_type(),
         key: record.key.map(|key| bytes.slice_ref(key)),
         value: record.value.map(|value| bytes.slice_ref(value)),
-        headers: record
-            .headers
-            .map(|header| Header {
-                name: String::from_utf8_lossy(header.key).into(),
-                value: header.value.map(|value| bytes.slice_ref(value)),
-            })
-            .collect(),
+        headers: Headers::shared(record.headers, bytes),
     }
 }
 
@@ -225,7 +271,7 @@ mod tests {
             partition: 0,
             from: Offset(from),
             checks_crcs: true,
-            batch_bytes_max: 1 << 20,
+            reader: RecordReader::standalone(1 << 20),
             is_read_committed: true,
         }
     }
@@ -271,7 +317,7 @@ mod tests {
             .collect();
         let (mut chunk, _) = Chunk::new(&Bytes::from(parts.concat()), aborted).unwrap().unwrap();
         let mut offsets = Vec::new();
-        while let Some(batch) = chunk.next_batch(read_options) {
+        while let Some(batch) = chunk.next_records(read_options) {
             for record in batch.unwrap().0 {
                 assert_eq!(record.value.unwrap(), record.offset.to_string());
                 offsets.push(record.offset.0);
@@ -286,6 +332,20 @@ mod tests {
             let parts = [batch(10, None, compression), batch(12, None, compression)];
             assert_eq!(read_all(&parts, &[], &read_options(11)), [11, 12, 13], "{compression}");
         }
+    }
+
+    #[test]
+    fn batch_of_many_records_is_decoded_in_parts() {
+        let mut builder =
+            BatchBuilder::new(BatchOptions { compression: Compression::Zstd, ..Default::default() });
+        for _ in 0..5_000 {
+            builder.append(Timestamp(1), None, None, &[]).unwrap();
+        }
+        let (mut chunk, _) = Chunk::new(&builder.build().into(), Vec::new()).unwrap().unwrap();
+
+        let parts = std::iter::from_fn(|| chunk.next_records(&read_options(4))).map(Result::unwrap);
+        let parts: Vec<_> = parts.map(|(records, end)| (records[0].offset.0, records.len(), end.0)).collect();
+        assert_eq!(parts, [(4, 4_096, 4_100), (4_100, 900, 5_000)]);
     }
 
     #[test]
@@ -336,7 +396,7 @@ mod tests {
         *bytes.last_mut().unwrap() ^= 1;
         let (mut chunk, _) = Chunk::new(&Bytes::from(bytes), Vec::new()).unwrap().unwrap();
         for _ in 0..2 {
-            assert!(matches!(chunk.next_batch(&read_options(0)), Some(Err(BatchFault::Crc { .. }))));
+            assert!(matches!(chunk.next_records(&read_options(0)), Some(Err(BatchFault::Crc { .. }))));
         }
     }
 }

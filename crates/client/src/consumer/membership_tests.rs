@@ -195,7 +195,7 @@ async fn member_with_buffered_records_rejoins_at_next_poll() {
         timestamp_type: TimestampType::CreateTime,
         key: None,
         value: None,
-        headers: Vec::new(),
+        headers: crate::Headers::default(),
     };
     consumer.decoded.extend((5..10).map(record));
     tokio::time::sleep(Duration::from_secs(10)).await;

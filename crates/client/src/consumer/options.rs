@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use ottla_protocol::record::reader::RecordReader;
+
 use super::Consumer;
 use crate::admin::IsolationLevel;
 use crate::client::Client;
@@ -44,8 +46,8 @@ pub struct ConsumerOptions {
     /// Whether to use incremental fetch sessions, in which a request lists only changed partitions (yes;
     /// KIP-227).
     pub uses_sessions: bool,
-    /// Maximum decompressed size of a batch, in bytes (256 MiB).
-    pub batch_bytes_max: usize,
+    /// The bound on the decompressed size of a batch (256 MiB), and the budget for its memory (unlimited).
+    pub reader: RecordReader,
     /// Age at which metadata is refreshed even without errors (`metadata.max.age.ms`, 5 min).
     pub metadata_age_max: Duration,
 }
@@ -63,7 +65,7 @@ impl Default for ConsumerOptions {
             poll_records_max: 500,
             checks_crcs: true,
             uses_sessions: true,
-            batch_bytes_max: 256 << 20,
+            reader: RecordReader::standalone(256 << 20),
             metadata_age_max: Duration::from_secs(300),
         }
     }

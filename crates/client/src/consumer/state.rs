@@ -137,8 +137,13 @@ impl PartitionState {
         Ok(is_first)
     }
 
-    /// Decodes the next batch, which may yield no records. Returns `None` if no batch is buffered.
-    pub(super) fn next_batch(
+    /// Returns `true` if a batch is decoded in part.
+    pub(super) fn has_open_batch(&self) -> bool {
+        self.chunks.front().is_some_and(Chunk::has_open_batch)
+    }
+
+    /// Decodes the next records of a batch, which may have none. Returns `None` if no batch is buffered.
+    pub(super) fn next_records(
         &mut self,
         partition: &TopicPartition,
         options: &ConsumerOptions,
@@ -149,11 +154,11 @@ impl PartitionState {
             partition: partition.partition,
             from,
             checks_crcs: options.checks_crcs,
-            batch_bytes_max: options.batch_bytes_max,
+            reader: options.reader.clone(),
             is_read_committed: options.isolation_level == IsolationLevel::ReadCommitted,
         };
         loop {
-            match self.chunks.front_mut()?.next_batch(&read_options) {
+            match self.chunks.front_mut()?.next_records(&read_options) {
                 Some(Ok((records, next_offset))) => {
                     self.consumed = Some(next_offset.max(from));
                     return Some(Ok(records));

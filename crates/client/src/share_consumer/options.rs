@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use ottla_protocol::record::reader::RecordReader;
+
 use super::ShareConsumer;
 use crate::client::Client;
 
@@ -19,8 +21,8 @@ pub struct ShareConsumerOptions {
     pub fetch_bytes_max: i32,
     /// Whether the CRC of each batch is checked (`check.crcs`, yes).
     pub checks_crcs: bool,
-    /// Maximum decompressed size of a batch, in bytes (256 MiB).
-    pub batch_bytes_max: usize,
+    /// The bound on the decompressed size of a batch (256 MiB), and the budget for its memory (unlimited).
+    pub reader: RecordReader,
 }
 
 impl Default for ShareConsumerOptions {
@@ -30,7 +32,7 @@ impl Default for ShareConsumerOptions {
             fetch_wait_max: Duration::from_millis(500),
             fetch_bytes_max: 50 << 20,
             checks_crcs: true,
-            batch_bytes_max: 256 << 20,
+            reader: RecordReader::standalone(256 << 20),
         }
     }
 }

@@ -183,6 +183,26 @@ async fn only_acquired_records_are_returned_and_other_acquired_offsets_are_gaps(
 }
 
 #[tokio::test(start_paused = true)]
+async fn large_batches_of_one_fetch_are_decompressed_one_at_a_time() {
+    let batches = [0, 1].map(|offset| {
+        let compression = crate::Compression::Zstd;
+        let mut builder = BatchBuilder::new(BatchOptions {
+            base_offset: Offset(offset),
+            compression,
+            ..Default::default()
+        });
+        builder.append(Timestamp(1), None, Some(&vec![0; 16 << 20]), &[]).unwrap();
+        builder.build()
+    });
+    let fetches = [acquired(&batches, &[(0, 1, 1)])].into();
+    let (mut consumer, script) = start(Script { fetches, ..Script::default() }).await;
+
+    assert_eq!(deliveries(&consumer.poll(WAIT).await.unwrap()), [(0, 1)]);
+    assert_eq!(deliveries(&consumer.poll(WAIT).await.unwrap()), [(1, 1)]);
+    assert_eq!(script.lock().unwrap().received, ["fetch 0 adds 1"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn corrupt_batch_is_reported_and_released() {
     let mut corrupt = batch(2, 2);
     *corrupt.last_mut().unwrap() ^= 1;

@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use ottla_client::{ApiError, ConnectError, ConnectFailure, ConsumeError, Error};
+use ottla_client::{ApiError, BatchFault, ConnectError, ConnectFailure, ConsumeError, Error, ReadError};
 use ottla_metadata::config::{group_defs, topic_defs};
 use ottla_protocol::error::ErrorCode;
 
@@ -33,6 +33,11 @@ pub fn cluster_error(error: &anyhow::Error) -> Option<&Error> {
 /// Returns the remedy for a partition that cannot be read.
 pub fn fetch_remedy(error: &ConsumeError) -> Option<String> {
     let remedy = match error {
+        ConsumeError::Batch { fault: BatchFault::Read(ReadError::TooLarge { next_offset, .. }), .. } => {
+            return Some(format!(
+                "The batch is too large for this command. The next one starts at offset {next_offset}."
+            ));
+        }
         ConsumeError::Batch { .. } => {
             "The leader's log has changed in its memory. Restart that broker: it then verifies the log, and repairs it \
              from another replica."

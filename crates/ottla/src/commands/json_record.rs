@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
-use ottla_client::{ConsumerRecord, Header, Record, Timestamp};
+use ottla_client::{ConsumerRecord, Header, Headers, Record, Timestamp};
+use ottla_protocol::record::reader::HEADER_COUNT_MAX;
 use ottla_reports::json::Bytes;
 use serde_json::{Value, json};
 
@@ -14,21 +15,29 @@ use super::base64;
 
 /// Converts a consumed record to a JSON object.
 pub fn to_json(record: &ConsumerRecord) -> Value {
-    let headers: Vec<Value> = record
-        .headers
-        .iter()
-        .map(|header| json!([&*header.name, bytes_to_json(header.value.as_deref())]))
-        .collect();
     json!({
         "topic": &*record.topic,
         "partition": record.partition,
         "offset": record.offset.0,
         "timestamp": record.timestamp.0,
         "timestamp_type": record.timestamp_type.name(),
-        "headers": headers,
+        "headers": headers_to_json(&record.headers),
         "key": bytes_to_json(record.key.as_deref()),
         "value": bytes_to_json(record.value.as_deref()),
     })
+}
+
+/// Returns a list of pairs, or only the number of headers if there are too many. [`from_json`] rejects the
+/// latter, so a copy through a pipe loses no headers silently.
+fn headers_to_json(headers: &Headers) -> Value {
+    if headers.len() > HEADER_COUNT_MAX {
+        return json!({ "too_many": headers.len() });
+    }
+
+    headers
+        .iter()
+        .map(|header| json!([String::from_utf8_lossy(header.key), bytes_to_json(header.value)]))
+        .collect()
 }
 
 fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
@@ -77,7 +86,7 @@ fn bytes_from_json(value: Option<&Value>) -> anyhow::Result<Option<Vec<u8>>> {
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use ottla_client::TimestampType;
+    use ottla_client::{RecordHeader, TimestampType};
     use ottla_protocol::types::{LeaderEpoch, Offset};
 
     #[test]
@@ -91,11 +100,11 @@ mod tests {
             timestamp_type: TimestampType::CreateTime,
             key: Some(Bytes::from_static(b"k\"\n")),
             value: Some(Bytes::from_static(b"\xff\x00")),
-            headers: vec![
-                Header::new("h", "v"),
-                Header { name: "n".into(), value: None },
-                Header::new("h", Bytes::from_static(b"\xfe")),
-            ],
+            headers: Headers::from_iter([
+                RecordHeader { key: b"h", value: Some(b"v") },
+                RecordHeader { key: b"n", value: None },
+                RecordHeader { key: b"h", value: Some(b"\xfe") },
+            ]),
         };
         let line = to_json(&read).to_string();
         let record = from_json(line.as_bytes(), &"b".into()).unwrap();
@@ -105,7 +114,7 @@ mod tests {
             timestamp: Some(read.timestamp),
             key: read.key,
             value: read.value,
-            headers: read.headers,
+            headers: read.headers.iter().map(Header::from).collect(),
         };
         assert_eq!(record, expected);
     }

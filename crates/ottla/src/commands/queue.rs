@@ -234,6 +234,10 @@ async fn open(client: &Client, group: &str) -> anyhow::Result<DeadLetters> {
 async fn dead_letters(client: &Client, group: &str, count: usize, is_json: bool) -> anyhow::Result<()> {
     let mut reader = open(client, group).await?;
     let letters = reader.read(count).await?;
+    let is_truncated = letters.len() < count && reader.count() > 0;
+    if is_truncated {
+        eprintln!("note: the records are large, so only the first {} are shown", letters.len());
+    }
     if is_json {
         return Ok(print_json(&letters.iter().map(letter_json).collect())?);
     }
@@ -245,6 +249,7 @@ async fn dead_letters(client: &Client, group: &str, count: usize, is_json: bool)
     for it in &letters {
         let field = |field: fn(&ConsumerRecord) -> Option<&[u8]>| match it.contents() {
             Some(record) => field(record).map_or_else(|| "-".to_owned(), preview),
+            None if it.is_too_large => "(too large)".to_owned(),
             None => "(deleted)".to_owned(),
         };
         table.add_row([
@@ -259,7 +264,7 @@ async fn dead_letters(client: &Client, group: &str, count: usize, is_json: bool)
     }
     align_right(&mut table, &[2, 3]);
     print_table(&table)?;
-    if reader.count() > 0 {
+    if reader.count() > 0 && !is_truncated {
         eprintln!(
             "note: {} has {}; raise --count to see them",
             reader.topic,
@@ -283,6 +288,7 @@ fn letter_json(it: &DeadLetter) -> Value {
         "delivery_count": it.delivery_count,
         "reason": it.short_reason(),
         "died_at": it.letter.timestamp.0,
+        "is_too_large": it.is_too_large,
         "record": it.contents().map(json_record::to_json),
     })
 }

@@ -329,11 +329,14 @@ impl Formatter {
             "epoch" => Some("Epoch:NOT_PRESENT".into()),
             "headers" if record.headers.is_empty() => Some("NO_HEADERS".into()),
             "headers" => {
-                let pairs = record
-                    .headers
-                    .iter()
-                    .map(|it| Some([it.name.as_bytes(), b":", &decode(header, &it.value)?].concat()));
-                Some(pairs.collect::<Option<Vec<_>>>()?.join(self.headers_separator.as_bytes()))
+                let mut text = Vec::new();
+                for pair in record.headers.iter().map(ottla_client::Header::from) {
+                    if !text.is_empty() {
+                        text.extend_from_slice(self.headers_separator.as_bytes());
+                    }
+                    text.extend([pair.name.as_bytes(), b":", &decode(header, &pair.value)?].concat());
+                }
+                Some(text)
             }
             "key" => decode(key, &record.key),
             _ => decode(value, &record.value),

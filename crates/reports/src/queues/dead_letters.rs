@@ -2,24 +2,28 @@
 //!
 //! Nothing is deleted. The consumer group `GROUP.redrive` has the offsets up to which they were sent back.
 
+mod range_reader;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::time::Duration;
 
 use ottla_client::{
-    AutoCreate, Client, ConfigResource, ConsumeError, Consumer, ConsumerRecord, Error, IsolationLevel,
-    Offset, OffsetSpec, Producer, Record, StartOffset, TopicPartition,
+    AutoCreate, Client, ConfigResource, ConsumeError, ConsumerRecord, Error, Header, Headers, IsolationLevel,
+    Offset, OffsetSpec, Producer, Record, RecordReader, Timestamp, TimestampType, TopicPartition,
 };
 use ottla_metadata::config::DEAD_LETTER_TOPIC;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::queue_headers::DeadLetterCause::{Exhausted, Expired, Rejected};
 use ottla_protocol::record::queue_headers::{EXPIRES_AT, is_omitted_from_copy};
+use ottla_protocol::types::LeaderEpoch;
+
+use self::range_reader::{Found, RangeReader, size_of_copy};
 
 /// The topic config that allows a topic's use as a dead-letter topic.
 const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
-/// Maximum time to wait for records that are known to exist.
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// Default maximum size in bytes of a decompressed batch, of a record, and of a page of dead letters.
+const SIZE_MAX: usize = 128 << 20;
 /// Number of dead letters that are sent back between two commits.
 const PAGE_LENGTH: usize = 500;
 /// Maximum distance between two offsets that are read without a seek.
@@ -54,12 +58,17 @@ pub struct DeadLetter {
     pub reason: String,
     /// The original record, unless it was deleted, or the user may not read it.
     pub original: Option<ConsumerRecord>,
+    /// `true` if the dead letter or the original record is beyond the bounds of the reader.
+    pub is_too_large: bool,
 }
 
 impl DeadLetter {
     /// Returns the original record, or else the dead letter if that has a copy of its key and value.
     #[must_use]
     pub fn contents(&self) -> Option<&ConsumerRecord> {
+        if self.is_too_large {
+            return None;
+        }
         self.original.as_ref().or(Some(&self.letter).filter(|it| it.key.is_some() || it.value.is_some()))
     }
 
@@ -73,12 +82,34 @@ impl DeadLetter {
             .map_or(&self.reason, |(_, name)| name)
     }
 
-    fn parse(letter: ConsumerRecord, group: &str) -> Option<Self> {
-        let header = |name: &str| {
-            let header =
-                letter.headers.iter().rfind(|it| it.name.strip_prefix("__dlq.errors.") == Some(name))?;
-            std::str::from_utf8(header.value.as_deref()?).ok()
+    /// Returns a placeholder for offsets of the dead-letter topic that cannot be read. Their group and their
+    /// source are unknown, so it names its own position.
+    fn too_large(partition: &TopicPartition, offset: Offset) -> Self {
+        let letter = ConsumerRecord {
+            topic: partition.topic.clone(),
+            partition: partition.partition,
+            offset,
+            leader_epoch: LeaderEpoch::UNKNOWN,
+            timestamp: Timestamp::NONE,
+            timestamp_type: TimestampType::CreateTime,
+            key: None,
+            value: None,
+            headers: Headers::default(),
         };
+        Self {
+            letter,
+            source: partition.clone(),
+            offset,
+            delivery_count: 0,
+            reason: "unknown".to_owned(),
+            original: None,
+            is_too_large: true,
+        }
+    }
+
+    fn parse(letter: &ConsumerRecord, group: &str) -> Option<Self> {
+        let header =
+            |name: &str| str::from_utf8(letter.headers.last_value(&format!("__dlq.errors.{name}"))?).ok();
         (header("group")? == group).then_some(())?;
         Some(Self {
             source: TopicPartition::new(header("topic")?, header("partition")?.parse().ok()?),
@@ -86,7 +117,8 @@ impl DeadLetter {
             delivery_count: header("delivery.count").and_then(|it| it.parse().ok()).unwrap_or(0),
             reason: header("message").unwrap_or_default().to_owned(),
             original: None,
-            letter,
+            is_too_large: false,
+            letter: letter.detached(),
         })
     }
 
@@ -116,6 +148,7 @@ pub struct DeadLetters {
     /// The name of the dead-letter topic.
     pub topic: String,
     unread: BTreeMap<TopicPartition, Range<Offset>>,
+    reader: RecordReader,
 }
 
 impl DeadLetters {
@@ -142,7 +175,19 @@ impl DeadLetters {
                 range.start = committed.offset.clamp(range.start, range.end);
             }
         }
-        Ok(Self { client: client.clone(), group: group.to_owned(), topic: topic.to_owned(), unread })
+        Ok(Self {
+            client: client.clone(),
+            group: group.to_owned(),
+            topic: topic.to_owned(),
+            unread,
+            reader: RecordReader::standalone(SIZE_MAX),
+        })
+    }
+
+    /// Replaces the reader. Its bound on a batch also applies to a record, and to a page of [`Self::read`].
+    #[must_use]
+    pub fn with_reader(self, reader: RecordReader) -> Self {
+        Self { reader, ..self }
     }
 
     /// Returns the number of unread offsets, including those of other groups that use the same topic.
@@ -151,28 +196,74 @@ impl DeadLetters {
         self.unread.values().map(|range| (range.end.0 - range.start.0).unsigned_abs()).sum()
     }
 
-    /// Returns the next dead letters with their original records: `count_max`, unless fewer remain.
+    /// Returns the next dead letters with their original records: `count_max`, unless fewer remain, or they
+    /// are large. The result is empty only if none remains.
     pub async fn read(&mut self, count_max: usize) -> Result<Vec<DeadLetter>, DeadLetterError> {
-        let mut consumer = Consumer::builder(&self.client).without_sessions().build();
-        let mut letters = Vec::new();
-        for (partition, range) in &mut self.unread {
-            if letters.len() < count_max {
-                let mut add = |record| {
-                    letters.extend(DeadLetter::parse(record, &self.group));
-                    letters.len() < count_max
-                };
-                range.start = read_range(&mut consumer, partition, range.clone(), &mut add).await?;
+        let mut records = RangeReader::new(&self.client, &self.reader);
+        let mut letters = self.read_letters(&mut records, count_max).await?;
+
+        // The originals are read in the order of their logs, so their sizes are not known in advance.
+        while !self.attach_originals(&mut records, &mut letters).await? {
+            for dropped in letters.split_off(letters.len() / 2) {
+                self.rewind(dropped.letter.partition, dropped.letter.offset);
             }
         }
-        let mut by_source = BTreeMap::<TopicPartition, BTreeMap<Offset, Vec<&mut DeadLetter>>>::new();
-        for letter in &mut letters {
-            by_source
-                .entry(letter.source.clone())
-                .or_default()
-                .entry(letter.offset)
-                .or_default()
-                .push(letter);
+
+        records.close().await;
+        Ok(letters)
+    }
+
+    async fn read_letters(
+        &mut self,
+        records: &mut RangeReader,
+        count_max: usize,
+    ) -> Result<Vec<DeadLetter>, DeadLetterError> {
+        let size_max = self.reader.size_max();
+        let mut letters = Vec::new();
+        let mut size = 0;
+        let mut has_space = count_max > 0;
+        for (partition, range) in &mut self.unread {
+            if !has_space {
+                break;
+            }
+
+            let mut add = |found| {
+                let letter = match found {
+                    Found::Record(record) => DeadLetter::parse(&record, &self.group),
+                    Found::TooLarge(offsets) => Some(DeadLetter::too_large(partition, offsets.start)),
+                };
+                size += letter.as_ref().map_or(0, |letter| size_of_copy(&letter.letter));
+                letters.extend(letter);
+                has_space = letters.len() < count_max && size < size_max;
+                has_space
+            };
+            range.start = records.read(partition, range.clone(), &mut add).await?;
         }
+        Ok(letters)
+    }
+
+    /// Reads the original records of `letters`. Returns `false` if they exceed the size of a page, which
+    /// that of a single dead letter never does.
+    async fn attach_originals(
+        &self,
+        records: &mut RangeReader,
+        letters: &mut [DeadLetter],
+    ) -> Result<bool, DeadLetterError> {
+        let mut by_source = BTreeMap::<TopicPartition, BTreeMap<Offset, Vec<&mut DeadLetter>>>::new();
+        for letter in letters {
+            letter.original = None;
+            if !letter.is_too_large {
+                by_source
+                    .entry(letter.source.clone())
+                    .or_default()
+                    .entry(letter.offset)
+                    .or_default()
+                    .push(letter);
+            }
+        }
+
+        let size_max = self.reader.size_max();
+        let mut size = 0;
         for (source, mut wanted) in by_source {
             let stored = match ranges(&self.client, &source.topic).await {
                 Err(error) if error.code().is_some_and(is_missing_or_denied) => continue,
@@ -181,26 +272,30 @@ impl DeadLetters {
             let offsets: Vec<Offset> =
                 wanted.keys().copied().filter(|offset| stored.contains(offset)).collect();
             for run in offsets.chunk_by(|a, b| b.0 - a.0 <= SKIP_MAX) {
-                let mut attach = |record: ConsumerRecord| {
-                    for letter in wanted.get_mut(&record.offset).into_iter().flatten() {
-                        letter.original = letter.is_of(&record).then(|| record.clone());
-                    }
-                    true
+                let mut attach = |found| {
+                    size += attach_original(found, &mut wanted);
+                    size <= size_max
                 };
-                let range = run[0]..run[run.len() - 1].next();
-                match read_range(&mut consumer, &source, range, &mut attach).await {
+                match records.read(&source, run[0]..run[run.len() - 1].next(), &mut attach).await {
                     Ok(_) => {}
                     // The user may describe the topic, and so has got its offsets, but may not read it.
                     Err(DeadLetterError::Client(error)) if error.code().is_some_and(is_missing_or_denied) => {
-                        consumer.unassign(&source);
                         break;
                     }
                     Err(error) => return Err(error),
                 }
+                if size > size_max {
+                    return Ok(false);
+                }
             }
         }
-        consumer.close().await;
-        Ok(letters)
+        Ok(true)
+    }
+
+    /// Makes the dead letters of `partition` unread from `offset` on.
+    fn rewind(&mut self, partition: i32, offset: Offset) {
+        let unread = self.unread.entry(TopicPartition::new(&*self.topic, partition));
+        unread.and_modify(|range| range.start = range.start.min(offset));
     }
 
     /// Appends the records of up to `count_max` dead letters to their partitions again, without their expiry.
@@ -239,13 +334,14 @@ impl DeadLetters {
                     continue;
                 };
                 let partition_count = self.client.topic(&letter.source.topic).await?.partition_count();
-                let headers = letter.original.iter().flat_map(|original| &original.headers);
-                let headers =
-                    headers.filter(|it| *it.name != *EXPIRES_AT && !is_omitted_from_copy(it.name.as_bytes()));
+                let headers = letter.original.iter().flat_map(|original| original.headers.iter());
+                let headers = headers.filter(|header| {
+                    header.key != EXPIRES_AT.as_bytes() && !is_omitted_from_copy(header.key)
+                });
                 let record = Record {
                     key: contents.key.clone(),
                     value: contents.value.clone(),
-                    headers: headers.cloned().collect(),
+                    headers: headers.map(Header::from).collect(),
                     partition: Some(letter.source.partition).filter(|it| (0..partition_count).contains(it)),
                     ..Record::new(letter.source.topic.clone())
                 };
@@ -256,8 +352,7 @@ impl DeadLetters {
                 done.sent += 1;
             }
             for (partition, offset) in unsent {
-                let unread = self.unread.entry(TopicPartition::new(&*self.topic, partition));
-                unread.and_modify(|range| range.start = range.start.min(offset));
+                self.rewind(partition, offset);
             }
             self.commit().await?;
             if let Some(obstacle) = obstacle {
@@ -276,6 +371,9 @@ impl DeadLetters {
     fn obstacle(&self, letter: &DeadLetter) -> String {
         let reason = match letter.contents() {
             Some(_) => "the group has no position in that topic",
+            None if letter.is_too_large => {
+                "it or its batch is too large (the command reads larger ones than the console)"
+            }
             None => "it is deleted or not readable, and its dead letter has no copy",
         };
         format!(
@@ -392,35 +490,24 @@ async fn ranges(client: &Client, topic: &str) -> Result<BTreeMap<TopicPartition,
     Ok(ranges)
 }
 
-/// Passes the records in `range` to `visit`, until that returns `false`. Returns the first offset not passed.
-async fn read_range(
-    consumer: &mut Consumer,
-    partition: &TopicPartition,
-    range: Range<Offset>,
-    visit: &mut (dyn FnMut(ConsumerRecord) -> bool + Send),
-) -> Result<Offset, DeadLetterError> {
-    if range.is_empty() {
-        return Ok(range.start);
-    }
-    consumer.assign(partition.clone(), StartOffset::At(range.start));
-    let mut end = None;
-    let mut moved_at = tokio::time::Instant::now();
-    while end.is_none() {
-        for record in consumer.poll(Duration::from_millis(200)).await.map_err(read_error)? {
-            let next = record.offset.next();
-            moved_at = tokio::time::Instant::now();
-            if end.is_none() && record.offset < range.end && !visit(record) {
-                end = Some(next);
+/// Passes a record of a source partition to the dead letters that name its offset. Returns the size of their
+/// copies in bytes.
+fn attach_original(found: Found, wanted: &mut BTreeMap<Offset, Vec<&mut DeadLetter>>) -> usize {
+    match found {
+        Found::Record(record) => {
+            let Some(letters) = wanted.remove(&record.offset) else { return 0 };
+            let size = letters.len() * size_of_copy(&record);
+            let original = record.detached();
+            for letter in letters {
+                letter.original = letter.is_of(&original).then(|| original.clone());
             }
+            size
         }
-        end =
-            end.or(consumer.position(partition).filter(|position| *position >= range.end).map(|_| range.end));
-        if moved_at.elapsed() > READ_TIMEOUT {
-            return Err(transfer_error(format!(
-                "cannot read {partition}: no records within {READ_TIMEOUT:?}"
-            )));
+        Found::TooLarge(offsets) => {
+            for letter in wanted.range_mut(offsets).flat_map(|(_, letters)| letters) {
+                letter.is_too_large = true;
+            }
+            0
         }
     }
-    consumer.unassign(partition);
-    Ok(end.unwrap_or(range.end))
 }

@@ -2,16 +2,22 @@
 
 use std::collections::BTreeSet;
 use std::error::Error;
+use std::time::Duration;
 
 use ottla_protocol::messages::fetch_response::AbortedTransaction;
 use ottla_protocol::record::control::ControlRecordType;
 use ottla_protocol::record::legacy::{AnyHeader, LegacyView};
-use ottla_protocol::record::{BatchError, BatchView, Compression, TimestampType, records};
+use ottla_protocol::record::reader::{OpenBatch, ReadError};
+use ottla_protocol::record::{BatchError, BatchView, Compression, TimestampType};
 
+use super::budget::Budget;
 use super::record::{BatchInfo, Entry};
+use crate::memory::record_reader;
 
 /// Maximum size of a decompressed batch. A larger one is skipped and reported.
 pub(super) const DECOMPRESSED_SIZE_MAX: usize = 32 << 20;
+/// Time between two attempts to reserve the memory for a batch.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// One complete batch.
 pub(super) struct Batch<'a> {
@@ -82,71 +88,74 @@ impl Batch<'_> {
     }
 
     /// Decompresses the batch, and passes its records to `select` in the order of their offsets. Returns the
-    /// result of `select`, and the number of bytes that decompression has added.
+    /// result of `select`, and the number of bytes that decompression has added. It blocks while the memory
+    /// is in use, and returns `None` if `budget` is exhausted first.
     ///
     /// Errors: the batch is corrupt, or exceeds [`DECOMPRESSED_SIZE_MAX`].
     pub fn read<T>(
         &self,
+        budget: &Budget,
         select: impl FnOnce(&mut dyn Iterator<Item = Entry<'_>>, BatchInfo) -> T,
-    ) -> Result<(T, usize), Box<dyn Error>> {
-        let AnyHeader::Current(header) = self.header else { return self.read_legacy(select) };
-        let batch = BatchView::first_of(self.bytes)?;
-        batch.verify_crc()?;
-        let bytes = batch.uncompressed_records(DECOMPRESSED_SIZE_MAX)?;
-        let control_type = || {
-            let record = records(&bytes, header.record_count).next()?.ok()?;
-            ControlRecordType::from_key(record.key).ok()?
+    ) -> Result<Option<(T, usize)>, Box<dyn Error>> {
+        let has_headers = matches!(self.header, AnyHeader::Current(_));
+        match self.header {
+            AnyHeader::Current(_) => BatchView::first_of(self.bytes)?.verify_crc()?,
+            AnyHeader::Legacy(_) => LegacyView::first_of(self.bytes)?.verify_crc()?,
+        }
+
+        let open = loop {
+            match record_reader(DECOMPRESSED_SIZE_MAX).open(self.bytes) {
+                Err(ReadError::Busy) if budget.exhausted().is_some() => return Ok(None),
+                Err(ReadError::Busy) => std::thread::sleep(RETRY_INTERVAL),
+                opened => break opened?,
+            }
         };
-        let info = BatchInfo {
-            timestamp_type: Some(header.attributes.timestamp_type().name()),
-            compression: header.attributes.compression()?.name(),
-            producer_id: header.has_producer_id().then_some(header.producer_id.0),
-            is_transactional: header.attributes.is_transactional(),
-            marker: self.is_control().then(|| match control_type() {
-                Some(ControlRecordType::Commit) => "commit",
-                Some(ControlRecordType::Abort) => "abort",
-                Some(ControlRecordType::ProducerReset) => "promotion",
-                _ => "control",
-            }),
-        };
+
         let mut fault = None;
-        let mut entries = records(&bytes, header.record_count).map_while(|record| {
+        let mut entries = open.records().map_while(|record| {
             let record = record.map_err(|error| fault = Some(error)).ok()?;
             Some(Entry {
-                offset: record.offset(&header).0,
-                timestamp: record.timestamp(&header).0,
+                offset: record.offset.0,
+                timestamp: record.timestamp.0,
                 key: record.key,
                 value: record.value,
-                headers: Some(record.headers),
+                headers: has_headers.then_some(record.headers),
             })
         });
-        let selected = select(&mut entries, info);
-        fault.map_or(Ok((selected, bytes.len().saturating_sub(self.size()))), |fault| Err(fault.into()))
+        let selected = select(&mut entries, self.info(&open)?);
+        drop(entries);
+
+        match fault {
+            Some(fault) => Err(fault.into()),
+            None => Ok(Some((selected, open.decompressed_size().saturating_sub(self.size())))),
+        }
     }
 
-    fn read_legacy<T>(
-        &self,
-        select: impl FnOnce(&mut dyn Iterator<Item = Entry<'_>>, BatchInfo) -> T,
-    ) -> Result<(T, usize), Box<dyn Error>> {
-        let set = LegacyView::first_of(self.bytes)?;
-        set.verify_crc()?;
-        let info = BatchInfo {
-            timestamp_type: set.header().timestamp_type().map(TimestampType::name),
-            compression: set.header().compression().map(Compression::name)?,
-            producer_id: None,
-            is_transactional: false,
-            marker: None,
+    fn info(&self, open: &OpenBatch<'_>) -> Result<BatchInfo, Box<dyn Error>> {
+        let control_type = || {
+            let record = open.records().next()?.ok()?;
+            ControlRecordType::from_key(record.key).ok()?
         };
-        let records = set.records(DECOMPRESSED_SIZE_MAX)?;
-        let size: usize =
-            records.iter().flat_map(|record| [record.key, record.value]).flatten().map(<[u8]>::len).sum();
-        let mut entries = records.iter().map(|record| Entry {
-            offset: record.offset.0,
-            timestamp: record.timestamp.0,
-            key: record.key,
-            value: record.value,
-            headers: None,
-        });
-        Ok((select(&mut entries, info), size.saturating_sub(self.size())))
+        Ok(match self.header {
+            AnyHeader::Current(header) => BatchInfo {
+                timestamp_type: Some(header.attributes.timestamp_type().name()),
+                compression: header.attributes.compression()?.name(),
+                producer_id: header.has_producer_id().then_some(header.producer_id.0),
+                is_transactional: header.attributes.is_transactional(),
+                marker: self.is_control().then(|| match control_type() {
+                    Some(ControlRecordType::Commit) => "commit",
+                    Some(ControlRecordType::Abort) => "abort",
+                    Some(ControlRecordType::ProducerReset) => "promotion",
+                    _ => "control",
+                }),
+            },
+            AnyHeader::Legacy(header) => BatchInfo {
+                timestamp_type: header.timestamp_type().map(TimestampType::name),
+                compression: header.compression().map(Compression::name)?,
+                producer_id: None,
+                is_transactional: false,
+                marker: None,
+            },
+        })
     }
 }

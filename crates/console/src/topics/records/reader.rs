@@ -220,8 +220,11 @@ impl Reader {
             return true;
         }
         let size_left = budget.encoded_size_left;
-        match batch.read(|entries, info| self.select(entries, info, bound, space, size_left, selection)) {
-            Ok((examined, size)) => {
+        match batch
+            .read(budget, |entries, info| self.select(entries, info, bound, space, size_left, selection))
+        {
+            Ok(None) => return false,
+            Ok(Some((examined, size))) => {
                 budget.charge(examined.count, size);
                 if let Some(reason) = selection.decoding_failure() {
                     self.fail(reason);

@@ -43,7 +43,7 @@ impl Selection {
     pub async fn matches(&mut self, record: &ConsumerRecord) -> anyhow::Result<bool> {
         let decoded = self.decoding.decode(record).await?;
         let [key, value] = decoded.each_ref().map(|it| it.as_ref().map(|it| it.text.as_bytes()));
-        let header = |name: &str| record.headers.iter().rfind(|it| &*it.name == name)?.value.as_deref();
+        let header = |name: &str| record.headers.last_value(name);
         Ok(self.filter.matches(&Fields {
             partition: record.partition,
             offset: record.offset.0,
@@ -75,11 +75,7 @@ impl Decoding {
         let (action, raw) = self.consequence;
         let Some(decoder) = &mut self.decoder else { return Ok(readable) };
         for (slot, part) in readable.iter_mut().zip([Part::Key, Part::Value]) {
-            let header = record
-                .headers
-                .iter()
-                .rfind(|it| &*it.name == part.header())
-                .and_then(|it| it.value.as_deref());
+            let header = record.headers.last_value(part.header());
             let fields = RecordFields {
                 topic: &record.topic,
                 key: record.key.as_deref(),

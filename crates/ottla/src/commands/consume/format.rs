@@ -232,8 +232,8 @@ fn write_item(item: Item, record: &ConsumerRecord, null: &str, out: &mut impl Wr
                 if index > 0 {
                     out.write_all(b",")?;
                 }
-                write!(out, "{}=", header.name)?;
-                out.write_all(header.value.as_deref().unwrap_or(null.as_bytes()))?;
+                write!(out, "{}=", String::from_utf8_lossy(header.key))?;
+                out.write_all(header.value.unwrap_or(null.as_bytes()))?;
             }
             Ok(())
         }
@@ -244,7 +244,7 @@ fn write_item(item: Item, record: &ConsumerRecord, null: &str, out: &mut impl Wr
 mod tests {
     use super::*;
     use bytes::Bytes;
-    use ottla_client::{Header, Timestamp, TimestampType};
+    use ottla_client::{Headers, RecordHeader, Timestamp, TimestampType};
     use ottla_protocol::types::{LeaderEpoch, Offset};
 
     fn record() -> ConsumerRecord {
@@ -257,7 +257,10 @@ mod tests {
             timestamp_type: TimestampType::CreateTime,
             key: None,
             value: Some(Bytes::from_static(b"\xff apples")),
-            headers: vec![Header::new("a", "1"), Header { name: "b".into(), value: None }],
+            headers: Headers::from_iter([
+                RecordHeader { key: b"a", value: Some(b"1") },
+                RecordHeader { key: b"b", value: None },
+            ]),
         }
     }
 
