@@ -1,6 +1,7 @@
 //! The queue features through the command line and the console, and their limits for other users.
 
-use ottla_client::{Acks, ProduceError, Producer, Record};
+use ottla_client::{Acks, Compression, Header, ProduceError, Producer, Record};
+use ottla_protocol::record::reader::HEADER_COUNT_MAX;
 use ottla_reports::report::GroupQuery;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -361,4 +362,70 @@ async fn releases_have_the_quota_and_the_current_rights_of_the_user_who_linked_t
     admin.run("produce jobs.later", "third\n").unwrap();
     run("topic alter jobs.later --set ottla.delay.target=jobs");
     admin.prints(read, "", "third").await;
+}
+
+/// Produces each record in a compressed batch of its own.
+async fn produce_compressed(cluster: &Cluster, records: Vec<Record>) -> Result<(), ProduceError> {
+    let builder = Producer::builder(cluster.admin.client()).compression(Compression::Zstd);
+    let producer = builder.request_size_max(16 << 20).start();
+    for record in records {
+        producer.send(record).await?.await?;
+    }
+    Ok(())
+}
+
+fn with_too_many_headers(topic: &str) -> Record {
+    Record { headers: vec![Header::new("", ""); HEADER_COUNT_MAX + 1], ..Record::new(topic) }
+}
+
+fn with_value_size(topic: &str, size: usize) -> Record {
+    Record::new(topic).value(vec![b'x'; size])
+}
+
+#[tokio::test]
+async fn stranded_record_is_reported_until_it_is_deleted() {
+    let cluster = start().await;
+    cluster.create("jobs", "-c ottla.delay.source=later").await;
+    cluster.create("later", "--partitions 1 -c max.decompressed.message.bytes=200000").await;
+    let error = produce_compressed(&cluster, vec![with_value_size("later", 200_000)]).await.unwrap_err();
+    assert!(error.to_string().contains("max.decompressed.message.bytes"), "{error}");
+
+    let records = vec![with_too_many_headers("later"), Record::new("later").value("due")];
+    produce_compressed(&cluster, records).await.unwrap();
+    cluster.run("topic alter later --set ottla.delay.target=jobs --yes");
+    cluster.shell.prints("consume jobs --from beginning --read-committed", "", "due").await;
+    let finding = wait_for_finding(&cluster, "delay_stranded").await;
+    assert!(finding["evidence"].to_string().contains("before the offset 1"), "{finding}");
+    cluster.prints("consume later --from beginning --count 1 --json", "too_many");
+
+    let error = produce_compressed(&cluster, vec![with_too_many_headers("later")]).await.unwrap_err();
+    assert!(error.to_string().contains("65536 headers"), "{error}");
+
+    cluster.run("topic delete-records later:0 --before-offset 1 --yes");
+    cluster.wait_for("queue list", |list| column(&list["delay_topics"], "pending") == json!([0])).await;
+    assert_eq!(cluster.run("consume jobs --from beginning --read-committed"), "due\n");
+}
+
+#[tokio::test]
+async fn dead_letters_beyond_the_bounds_are_shown_as_such_and_stop_a_redrive() {
+    let cluster = start().await;
+    cluster.create("jobs", "--partitions 1 -c max.message.bytes=16000000").await;
+    cluster.create("dlq.jobs", "--partitions 1 -c errors.deadletterqueue.group.enable=true").await;
+    cluster.run("group alter workers -s errors.deadletterqueue.topic.name=dlq.jobs");
+
+    // The first two do not fit into one page of the console, and the third is too large for it.
+    let jobs = [5 << 20, 5 << 20, 9 << 20].map(|size| with_value_size("jobs", size));
+    produce_compressed(&cluster, jobs.into()).await.unwrap();
+    cluster.run("consume jobs --share-group workers --count 3 --from beginning --reject");
+    cluster.wait_for("queue list", |list| column(&list["queues"], "dead") == json!([3])).await;
+    produce_compressed(&cluster, vec![with_too_many_headers("dlq.jobs")]).await.unwrap();
+
+    let http = cluster.nodes[0].http();
+    let stopped = http.send("POST", "/api/v1/queues/redrive?id=workers&confirm=workers", Value::Null).await;
+    assert!(stopped.body.contains("after 2 records: the record at offset 2 of jobs-0"), "{}", stopped.body);
+    assert!(http.get("/queues/view?id=workers").await.body.contains("too large"));
+
+    cluster.shell.fails("queue redrive workers", "after 1 records: the record at offset 3 of dlq.jobs-0");
+    cluster.prints("queue dead-letters workers", "(too large)");
+    cluster.prints("queue redrive workers --skip", "skipped 1 dead letter");
 }
