@@ -3,12 +3,16 @@
 //! Half of the mutations of a text are syntax errors that reach no further. So the seeds are also assembled
 //! from random pieces, which need not fit each other.
 
+use std::sync::LazyLock;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::fuzzing::{Random, Target};
 use ottla_registry::api::{self, Caller, Request};
-use ottla_registry::schema::{Fuel, JsonStyle, Parsed, Policy, SchemaType, Source};
+use ottla_registry::schema::{JsonStyle, Parsed, Policy, SchemaType, Source};
 use ottla_registry::state::State;
+use ottla_registry::workers::{Isolation, PoolSize, WorkerPool, Workers};
 
 /// The parsers allocate for their built-in schemas, whatever the input.
 const MEMORY_MAX: fn(usize) -> u64 = |size| (64 << 20) + 4_096 * size as u64;
@@ -36,6 +40,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "schema-api", run: run_api, seed: api_seed, memory_max: MEMORY_MAX },
 ];
 
+static POOL: LazyLock<WorkerPool> = LazyLock::new(|| WorkerPool::new(Isolation::Threads, PoolSize::SMALL));
+
 const DOCUMENTS: [&str; 8] = [
     "{}",
     r#"{"a":1,"b":"x"}"#,
@@ -62,20 +68,17 @@ fn run_descriptor(input: &[u8]) -> bool {
 }
 
 fn exercise(source: &Source, payload: &[u8]) -> bool {
-    let fuel = || Fuel::for_payloads(0);
-    let Ok(schema) = source.parse(&mut Fuel::for_request()) else { return false };
-    let _ = (schema.check_defaults(&mut fuel()), schema.serialized(), schema.normalized_text());
+    let Ok(schema) = source.parse() else { return false };
+    let _ = (schema.check_defaults(), schema.serialized(), schema.normalized_text());
     if let Ok(text) = schema.text() {
-        let stored = Source::new(source.schema_type, &*text)
-            .parse(&mut Fuel::for_request())
-            .expect("a stored text parses");
+        let stored = Source::new(source.schema_type, &*text).parse().expect("a stored text parses");
         assert_eq!(stored.text().as_ref(), Ok(&text), "printing is idempotent");
-        let _ = stored.read_problems(&schema, Policy::Strict, &mut fuel());
+        let _ = stored.read_problems(&schema, Policy::Strict);
     }
     convert(&schema, payload);
     for document in DOCUMENTS.map(str::as_bytes).into_iter().chain([payload]) {
         let mut encoded = Vec::new();
-        if schema.encode(document, None, JsonStyle::Plain, &mut encoded, &mut fuel()).is_ok() {
+        if schema.encode(document, None, JsonStyle::Plain, &mut encoded).is_ok() {
             convert(&schema, &encoded[usize::from(source.schema_type == SchemaType::Protobuf)..]);
         }
     }
@@ -83,8 +86,8 @@ fn exercise(source: &Source, payload: &[u8]) -> bool {
 }
 
 fn convert(schema: &Parsed, payload: &[u8]) {
-    let _ = schema.validate(&[], payload, &mut Fuel::for_payloads(0));
-    if let Ok(text) = schema.decode(&[], payload, JsonStyle::Plain, &mut Fuel::for_payloads(0)) {
+    let _ = schema.validate(&[], payload);
+    if let Ok(text) = schema.decode(&[], payload, JsonStyle::Plain) {
         serde_json::from_str::<&serde_json::value::RawValue>(&text).expect("a decoded payload is JSON");
     }
 }
@@ -171,9 +174,7 @@ fn protobuf(random: &mut Random) -> String {
 
 fn descriptor(random: &mut Random) -> Vec<u8> {
     loop {
-        if let Ok(schema) =
-            Source::new(SchemaType::Protobuf, protobuf(random)).parse(&mut Fuel::for_request())
-        {
+        if let Ok(schema) = Source::new(SchemaType::Protobuf, protobuf(random)).parse() {
             return schema.serialized().and_then(|text| STANDARD.decode(text).ok()).unwrap_or_default();
         }
     }
@@ -183,12 +184,18 @@ fn descriptor(random: &mut Random) -> Vec<u8> {
 fn run_api(input: &[u8]) -> bool {
     let mut state = State::default();
     let text = String::from_utf8_lossy(&input[..input.len().min(4_096)]);
-    let caller =
-        Caller { user: "u".into(), is_allowed: &|_, _, _| true, cluster_id: "c", memory_max: 1 << 20 };
+    let caller = Caller {
+        user: "u".into(),
+        is_allowed: &|_, _, _| true,
+        cluster_id: "c",
+        memory_max: 1 << 20,
+        read_only_reason: &|| None,
+    };
+    let workers = Workers::new(&POOL, Tenant::Unknown);
     for line in text.lines() {
         let mut parts = line.splitn(3, ' ').map(str::to_owned);
         let [method, path, body] = [(); 3].map(|()| parts.next().unwrap_or_default());
-        for record in api::decide(&state, &Request { method, path, body }, &caller).records {
+        for record in api::decide(&state, &Request { method, path, body }, &caller, &workers).records {
             state.replay(&record.key, record.value.as_deref(), &record.user).expect("the record is valid");
         }
         let _ = state.replay(

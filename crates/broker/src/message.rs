@@ -191,6 +191,8 @@ pub enum JobQueue<'a> {
     RemoteCopy,
     /// Deletions, listings and small writes in the object store.
     RemoteExpiration,
+    /// Checks of payloads, which mostly wait for a schema worker.
+    Schemas,
     /// Work that belongs to no log directory.
     General,
 }

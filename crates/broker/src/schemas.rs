@@ -3,17 +3,18 @@
 use std::fmt;
 
 use ottla_metadata::config::schemas::{SchemaRules, Verdict};
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::record::RecordView;
 
-/// The schemas that a node has read so far. No method blocks.
+/// The schemas that a node has read so far.
 pub trait SchemaValidator: Send + Sync + fmt::Debug {
-    /// Checks the records of a batch, which have `size` bytes. Unless the rules need only ids, this belongs
-    /// in a job.
+    /// Checks the records of a batch that `tenant` has produced. Unless the rules need only ids, this blocks for
+    /// a worker, and so belongs in a job. No other method blocks.
     fn check(
         &self,
         rules: &SchemaRules,
         records: &mut dyn Iterator<Item = RecordView<'_>>,
-        size: usize,
+        tenant: &Tenant,
     ) -> Verdict;
 
     /// Starts reading all schemas that were registered before this call.

@@ -9,12 +9,14 @@ use crate::HttpError;
 pub(crate) const SCAN_COUNT_MAX: usize = 4;
 /// Maximum number of other tasks that run at once.
 const TASK_COUNT_MAX: usize = 2;
+/// Maximum number of tasks that wait for a schema worker at once.
+const WORKER_TASK_COUNT_MAX: usize = 8;
 
-/// Maximum number of blocking threads that the console's handlers use; a task may wait for one job. The
-/// runtime needs more than these.
-pub const BLOCKING_THREADS_MAX: usize = SCAN_COUNT_MAX + 2 * TASK_COUNT_MAX;
+/// Maximum number of blocking threads that the console's handlers use. The runtime needs more than these.
+pub const BLOCKING_THREADS_MAX: usize = SCAN_COUNT_MAX + TASK_COUNT_MAX + WORKER_TASK_COUNT_MAX;
 
 static TASKS: Semaphore = Semaphore::const_new(TASK_COUNT_MAX);
+static WORKER_TASKS: Semaphore = Semaphore::const_new(WORKER_TASK_COUNT_MAX);
 
 /// Runs work that grows with the cluster on another thread, because the probes share this one.
 ///
@@ -22,8 +24,22 @@ static TASKS: Semaphore = Semaphore::const_new(TASK_COUNT_MAX);
 pub(crate) async fn run<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, HttpError> {
+    run_within(&TASKS, work).await
+}
+
+/// Like [`run`], for work that may wait seconds for a schema worker. It delays no other page.
+pub(crate) async fn run_with_worker<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, HttpError> {
+    run_within(&WORKER_TASKS, work).await
+}
+
+async fn run_within<T: Send + 'static>(
+    slots: &'static Semaphore,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, HttpError> {
     // The thread holds the permit, because it keeps running if the client disconnects.
-    let permit = TASKS.acquire().await;
+    let permit = slots.acquire().await;
     let running = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         work()

@@ -6,6 +6,7 @@ use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use ottla_registry::Registry;
+use ottla_registry::workers::Workers;
 use ottla_reports::Cluster;
 
 use crate::{HttpError, RecentFindings};
@@ -21,6 +22,8 @@ pub struct Session {
     pub is_read_only: bool,
     /// The latest diagnosis with these rights. All requests that share `cluster` should share it.
     pub findings: RecentFindings,
+    /// The user's share of the node's schema workers.
+    pub workers: Workers,
 }
 
 impl Session {

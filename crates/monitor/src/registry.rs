@@ -4,7 +4,7 @@ use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::topic_name::SCHEMAS;
 use ottla_reports::format::{bytes, counted};
-use ottla_reports::report::{Finding, Severity, Subject};
+use ottla_reports::report::{Finding, Severity, Subject, WorkersReport};
 
 use crate::Monitor;
 use crate::metrics::{Metric, Writer};
@@ -17,6 +17,16 @@ pub(crate) fn write_metrics(monitor: &Monitor, out: &mut Writer) {
     out.add(Metric::RestProducedRecords, &[], report.produced_count);
     for ((listener, class), count) in &report.responses {
         out.add(Metric::ApiResponses, &[listener, &format_args!("{class}xx")], count);
+    }
+
+    let workers = &report.workers;
+    out.add(Metric::SchemaWorkers, &[], workers.running_count);
+    out.add(Metric::SchemaWorkerWaiting, &[], workers.waiting_count);
+    out.add(Metric::SchemaWorkerBusy, &[], workers.busy_time.as_secs_f64());
+    out.add(Metric::SchemaWorkerUnavailable, &[], workers.unavailable_count);
+    out.add(Metric::SchemaWorkerRefused, &[], workers.refused_count);
+    for (cause, count) in &workers.failure_counts {
+        out.add(Metric::SchemaWorkerFailures, &[cause], count);
     }
 }
 
@@ -93,6 +103,48 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
             )],
             "Run `ottla schema delete SUBJECT --permanent`, or raise ottla.registry.memory.max.bytes.",
         );
+    }
+
+    findings.extend(worker_findings(&report.workers, node.0));
+    findings
+}
+
+fn worker_findings(workers: &WorkersReport, node_id: i32) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let size = format!(
+        "The node may have {} workers with {} each.",
+        workers.count_max,
+        bytes(workers.memory_bytes_each as u64)
+    );
+
+    if let Some(problem) = &workers.problem {
+        findings.push(Finding::new(
+            "schema_workers_unavailable",
+            Severity::Warning,
+            Subject::Broker(node_id),
+            "Requests that need a schema worker get retriable errors.",
+            vec![format!("The last one was from {problem}."), size.clone()],
+            "If the workers are busy, set a produce quota for that user, or let its topics validate only ids. If \
+             they are killed or cannot start, raise the node's limits on memory and processes.",
+        ));
+    }
+
+    if workers.refused_count > 0
+        && let Some(refusal) = &workers.last_refusal
+    {
+        findings.push(Finding::new(
+            "schema_input_refused",
+            Severity::Notice,
+            Subject::Broker(node_id),
+            "Schemas or payloads were refused, because they exceed a limit of the schema workers.",
+            vec![
+                format!("{} in the last ten minutes.", counted(workers.refused_count as u64, "input")),
+                format!("The last one was from {refusal}."),
+                size,
+            ],
+            "Ask that user to simplify the schema. If valid input needs more memory, raise \
+             ottla.registry.workers.memory.max.bytes and restart the node.",
+        ));
     }
     findings
 }

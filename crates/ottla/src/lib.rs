@@ -28,6 +28,10 @@ use cli::{Cli, Command, ServeOptions};
 #[must_use]
 pub fn run() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().collect();
+    if let Some(exit_code) = ottla_registry::workers::run_if_worker(&arguments) {
+        return exit_code;
+    }
+
     let result = tools::run(&arguments).unwrap_or_else(|| {
         match Cli::parse_from(cli::standard_form(arguments)).into_command() {
             Command::Serve(options) => serve(options),

@@ -20,14 +20,18 @@ use serde_json::{Value, json};
 
 pub use self::error::{ApiError, Code};
 use crate::record::{Record, Version};
-use crate::schema::Fuel;
+use crate::schema::value_count;
 use crate::state::State;
 use crate::subject::{self, DEFAULT_CONTEXT};
+use crate::workers::Workers;
 
 /// The media type of all responses.
 pub const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 /// Maximum size in bytes of the body of a request.
 pub const BODY_SIZE_MAX: usize = 2 << 20;
+/// Maximum number of JSON values in the body of a request, of which the schema is one. The node parses the body
+/// itself, and a value may take 700 bytes.
+const BODY_VALUE_COUNT_MAX: usize = 10_000;
 /// Maximum size in bytes of a list of schemas.
 pub const LIST_SIZE_MAX: usize = 16 << 20;
 
@@ -41,6 +45,8 @@ pub struct Caller<'a> {
     pub cluster_id: &'a str,
     /// `ottla.registry.memory.max.bytes`
     pub memory_max: usize,
+    /// Returns the reason why the node accepts no changes, with its remedy, or `None` if it accepts them.
+    pub read_only_reason: &'a dyn Fn() -> Option<String>,
 }
 
 /// The result of a request.
@@ -77,18 +83,11 @@ pub fn needs(request: &Request) -> Needs {
     }
 }
 
-/// Handles a request. Unless it [needs](needs) only an index, this may take seconds.
+/// Handles a request. Unless it [needs](needs) only an index, this may block for seconds.
 #[must_use]
-pub fn decide(state: &State, request: &Request, caller: &Caller<'_>) -> Decision {
+pub fn decide(state: &State, request: &Request, caller: &Caller<'_>, workers: &Workers) -> Decision {
     let target = Target::parse(&request.path);
-    let mut call = Call {
-        state,
-        caller,
-        target: &target,
-        body: &request.body,
-        fuel: Fuel::for_request(),
-        records: Vec::new(),
-    };
+    let mut call = Call { state, caller, target: &target, body: &request.body, workers, records: Vec::new() };
     match call.route(&request.method) {
         Ok(Reply::Json(value)) => {
             Decision { response: Response { status: 200, body: value.to_string() }, records: call.records }
@@ -193,7 +192,7 @@ struct Call<'a> {
     caller: &'a Caller<'a>,
     target: &'a Target,
     body: &'a str,
-    fuel: Fuel,
+    workers: &'a Workers,
     records: Vec<Record>,
 }
 
@@ -297,7 +296,10 @@ impl<'a> Call<'a> {
     }
 
     fn parse_body<T: serde::de::DeserializeOwned>(&self) -> Result<T, ApiError> {
-        crate::schema::check_tree_size([self.body.as_bytes()])?;
+        if value_count(self.body) > BODY_VALUE_COUNT_MAX {
+            return Err(Code::TooLarge.error(format!("The body may have {BODY_VALUE_COUNT_MAX} JSON values")));
+        }
+
         serde_json::from_str(self.body).map_err(|error| {
             let code = if error.is_data() { Code::Unprocessable } else { Code::BadRequest };
             code.error(format!("The body is invalid: {error}"))

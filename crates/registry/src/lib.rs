@@ -7,7 +7,8 @@
 //!  Registry (a client) ──► Decoder, Encoder ──► the console, the command line, the HTTP producer
 //! ```
 //!
-//! [`state`], [`api`] and [`validation`] do no I/O. The service in `ottla-server` connects them to the topic.
+//! [`state`], [`api`] and [`validation`] do no I/O of their own. The service in `ottla-services` connects them to
+//! the topic. Whatever needs a parsed schema goes through [`workers`].
 
 pub mod api;
 mod client;
@@ -19,6 +20,7 @@ pub mod schema;
 pub mod state;
 pub mod subject;
 pub mod validation;
+pub mod workers;
 
 /// The registry's topic.
 pub const SCHEMAS: &str = ottla_metadata::topic_name::SCHEMAS;
@@ -26,4 +28,4 @@ pub const SCHEMAS: &str = ottla_metadata::topic_name::SCHEMAS;
 pub use ottla_security::http::RequestPath;
 
 pub use self::client::{Entry, Registry, RegistryError, config_path};
-pub use self::readable::{Decoded, Decoder, Encoder, Guessing, RecordFields};
+pub use self::readable::{Decoded, Decoder, EncodedFields, Encoder, Guessing, RecordFields};

@@ -3,16 +3,21 @@
 mod internal;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::Serialize;
 
 use crate::client::{Entry, Registry, RegistryError};
 use crate::framing::{Framed, Part, SchemaId};
-use crate::schema::{Fault, Fuel, JsonStyle, Parsed, SchemaType, without_schema};
+use crate::schema::{JsonStyle, SchemaType, without_schema};
+use crate::workers::{HashedSource, Outputs, WorkError, Workers};
 
 /// Maximum number of schemas that a decoder holds.
 const SCHEMA_COUNT_MAX: usize = 64;
+/// Size in bytes of their texts above which a decoder forgets its schemas.
+const SCHEMAS_SIZE_MAX: usize = 4 << 20;
+/// Size in bytes of the payloads and their JSON texts at which a decoder stops decoding ahead.
+const AHEAD_SIZE_MAX: usize = 2 << 20;
 /// Number of unknown ids after which a decoder looks up no more. Any binary data may start with a zero.
 const MISS_COUNT_MAX: usize = 32;
 
@@ -49,36 +54,101 @@ pub struct RecordFields<'a> {
     pub header: Option<&'a [u8]>,
 }
 
+impl<'a> RecordFields<'a> {
+    const fn field(&self, part: Part) -> Option<&'a [u8]> {
+        match part {
+            Part::Key => self.key,
+            Part::Value => self.value,
+        }
+    }
+
+    /// Returns the key or the value if it names a schema. No registry assigns an id below 1.
+    fn framed(&self, part: Part) -> Option<Framed<'a>> {
+        let framed = Framed::parse(self.field(part)?, self.header);
+        framed.filter(|framed| !matches!(framed.id, SchemaId::Number(..=0)))
+    }
+}
+
+/// A schema id, and the indexes of a Protobuf message.
+type MessageType = (SchemaId, Vec<usize>);
+
 /// A decoder of records, which fetches each schema once.
 pub struct Decoder {
     registry: Registry,
+    workers: Workers,
     guessing: Guessing,
     style: JsonStyle,
-    schemas: BTreeMap<SchemaId, Arc<Parsed>>,
+    schemas: BTreeMap<SchemaId, HashedSource>,
+    /// The JSON texts of the last [`Self::decode_ahead`], by payload.
+    ahead: BTreeMap<MessageType, BTreeMap<Vec<u8>, Bytes>>,
     misses: BTreeMap<SchemaId, String>,
-    /// The last failure of the registry itself. No more schemas are fetched after it.
+    /// The last failure of the registry itself, or of the workers. No more schemas are fetched after it.
     outage: Option<RegistryError>,
 }
 
 impl Decoder {
+    /// A suitable number of records for one call of [`Self::decode_ahead`].
+    pub const AHEAD_COUNT: usize = 256;
+
     /// Creates a decoder without schemas.
     #[must_use]
-    pub const fn new(registry: Registry, guessing: Guessing, style: JsonStyle) -> Self {
-        Self { registry, guessing, style, schemas: BTreeMap::new(), misses: BTreeMap::new(), outage: None }
+    pub const fn new(registry: Registry, workers: Workers, guessing: Guessing, style: JsonStyle) -> Self {
+        Self {
+            registry,
+            workers,
+            guessing,
+            style,
+            schemas: BTreeMap::new(),
+            ahead: BTreeMap::new(),
+            misses: BTreeMap::new(),
+            outage: None,
+        }
     }
 
-    /// Returns the error with which the registry has failed, if it has.
+    /// Returns the error with which the registry or the workers have failed, if they have.
     #[must_use]
     pub const fn outage(&self) -> Option<&RegistryError> {
         self.outage.as_ref()
     }
 
-    /// Returns the key or the value as JSON, or `None` if it has no known format. It may parse a schema, so
-    /// it must not run on a thread that serves others.
+    /// Decodes many keys and values with few calls to a worker, and keeps the results for [`Self::decode`].
+    /// That is only faster: a field that fails here, or does not fit, is decoded again on its own.
+    pub async fn decode_ahead(&mut self, fields: &[(Part, RecordFields<'_>)]) {
+        self.ahead.clear();
+
+        let mut groups = BTreeMap::<MessageType, Vec<&[u8]>>::new();
+        for (part, record) in fields {
+            if let Some(framed) = record.framed(*part)
+                && let Ok(schema) = self.schema(framed.id, record.topic, *part).await
+                && let Ok((indexes, payload)) = framed.payload(schema.schema_type())
+            {
+                groups.entry((framed.id, indexes)).or_default().push(payload);
+            }
+        }
+
+        let mut size = 0;
+        for ((id, indexes), payloads) in groups {
+            let Some(schema) = self.schemas.get(&id) else { continue };
+            let mut outputs = self.workers.decode(schema, &indexes, self.style, payloads.clone());
+            let texts = self.ahead.entry((id, indexes)).or_default();
+
+            for payload in payloads {
+                let Ok(text) = outputs.next_output() else { return };
+                size += payload.len() + text.len();
+                if size > AHEAD_SIZE_MAX {
+                    return;
+                }
+                texts.insert(payload.to_vec(), text);
+            }
+        }
+    }
+
+    /// Returns the key or the value as JSON, or `None` if it has no known format. It may block for a worker,
+    /// so it must not run on a thread that serves others.
     ///
     /// Errors: it names a schema, which is unavailable or does not fit.
     pub async fn decode(&mut self, part: Part, record: RecordFields<'_>) -> Result<Option<Decoded>, String> {
-        let Some(field) = (if part == Part::Key { record.key } else { record.value }) else {
+        let Some(field) = record.field(part) else {
             return Ok(None);
         };
         let plain = |format, text| Some(Decoded { format, schema_id: None, text });
@@ -93,32 +163,65 @@ impl Decoder {
             (_, Ok(bytes)) => plain("64-bit integer", i64::from_be_bytes(bytes).to_string()),
             _ => None,
         };
-        let framed =
-            Framed::parse(field, record.header).filter(|it| !matches!(it.id, SchemaId::Number(..=0)));
-        let Some(framed) = framed else {
+        let Some(framed) = record.framed(part) else {
             let guess = || plain("Protobuf without a schema", without_schema(field)?.to_string());
             return Ok(integer.or_else(|| is_guessing.then(guess).flatten()));
         };
-        let decoded = self.schema(framed.id, record.topic, part).await.and_then(|schema| {
-            let decode = |(indexes, payload): (Vec<usize>, _)| {
-                schema.decode(&indexes, payload, self.style, &mut Fuel::for_payloads(field.len()))
-            };
-            let text = framed.payload(schema.schema_type()).and_then(decode).or_else(|fault| {
-                // The serializer of KafkaJS omits the indexes of a Protobuf message.
-                let is_protobuf = schema.schema_type() == SchemaType::Protobuf;
-                let text = is_protobuf.then(|| decode((Vec::new(), framed.unindexed_payload())).ok());
-                text.flatten().ok_or(fault)
-            });
-            let text =
-                text.map_err(|fault| format!("it does not match the schema {}: {fault}", framed.id))?;
-            Ok(Decoded { format: schema.schema_type().name(), schema_id: Some(framed.id.to_string()), text })
-        });
+
+        let schema = self.schema(framed.id, record.topic, part).await;
+        let decoded = schema.and_then(|schema| self.decode_framed(&schema, framed));
         decoded.or_else(|reason| integer.ok_or(reason)).map(Some)
     }
 
-    async fn schema(&mut self, id: SchemaId, topic: &str, part: Part) -> Result<Arc<Parsed>, String> {
+    fn decode_framed(&mut self, schema: &HashedSource, framed: Framed<'_>) -> Result<Decoded, String> {
+        let id = framed.id;
+        let parts = framed.payload(schema.schema_type()).map_err(WorkError::Input);
+        let mut result =
+            parts.and_then(|(indexes, payload)| self.decode_payload(schema, &(id, indexes), payload));
+
+        // The serializer of KafkaJS omits the indexes of a Protobuf message.
+        let is_mismatch = matches!(&result, Err(WorkError::Input(fault)) if !fault.is_limit);
+        if is_mismatch && schema.schema_type() == SchemaType::Protobuf {
+            match self.decode_payload(schema, &(id, Vec::new()), framed.unindexed_payload()) {
+                Err(WorkError::Input(_)) => {}
+                unindexed => result = unindexed,
+            }
+        }
+
+        match result {
+            Ok(text) => Ok(Decoded {
+                format: schema.schema_type().name(),
+                schema_id: Some(id.to_string()),
+                text: String::from_utf8_lossy(&text).into_owned(),
+            }),
+            Err(WorkError::Input(fault)) if fault.is_limit => {
+                Err(format!("it is too costly to decode with the schema {id}: {fault}"))
+            }
+            Err(WorkError::Input(fault)) => Err(format!("it does not match the schema {id}: {fault}")),
+            Err(error) => {
+                self.schemas.remove(&id);
+                Err(self.record_failure(id, error.into()))
+            }
+        }
+    }
+
+    fn decode_payload(
+        &self,
+        schema: &HashedSource,
+        message_type: &MessageType,
+        payload: &[u8],
+    ) -> Result<Bytes, WorkError> {
+        if let Some(text) = self.ahead.get(message_type).and_then(|texts| texts.get(payload)) {
+            return Ok(text.clone());
+        }
+
+        let (_, indexes) = message_type;
+        self.workers.decode(schema, indexes, self.style, vec![payload]).next_output()
+    }
+
+    async fn schema(&mut self, id: SchemaId, topic: &str, part: Part) -> Result<HashedSource, String> {
         if let Some(schema) = self.schemas.get(&id) {
-            return Ok(Arc::clone(schema));
+            return Ok(schema.clone());
         }
         if let Some(reason) = self.misses.get(&id).or(self.outage.as_ref().map(|it| &it.message)) {
             return Err(reason.clone());
@@ -126,26 +229,31 @@ impl Decoder {
         if self.misses.len() >= MISS_COUNT_MAX {
             return Err(format!("the schema {id} was not looked up, because too many ids were unknown"));
         }
+
         let loading = async {
             let entry = self.registry.schema(id, &part.subject(topic)).await?;
-            Ok::<_, RegistryError>(self.registry.source(&entry).await?.parse(&mut Fuel::for_request())?)
+            Ok::<_, RegistryError>(HashedSource::new(self.registry.source(&entry).await?)?)
         };
-        match loading.await {
-            Ok(schema) => {
-                if self.schemas.len() >= SCHEMA_COUNT_MAX {
-                    self.schemas.pop_first();
-                }
-                Ok(Arc::clone(self.schemas.entry(id).or_insert(schema)))
-            }
-            Err(error) if error.status() >= 500 || matches!(error.status(), 401 | 429) => {
-                Err(self.outage.insert(error).message.clone())
-            }
-            Err(error) => Err(self
-                .misses
-                .entry(id)
-                .or_insert(format!("the schema {id} is unavailable: {error}"))
-                .clone()),
+        let schema = loading.await.map_err(|error| self.record_failure(id, error))?;
+
+        while self.schemas.len() >= SCHEMA_COUNT_MAX
+            || self.schemas.values().map(HashedSource::size).sum::<usize>() > SCHEMAS_SIZE_MAX
+        {
+            self.schemas.pop_first();
         }
+        self.schemas.insert(id, schema.clone());
+        Ok(schema)
+    }
+
+    /// Remembers why the schema `id` cannot be used, and returns the message.
+    fn record_failure(&mut self, id: SchemaId, error: RegistryError) -> String {
+        if error.status() >= 500 || matches!(error.status(), 401 | 429) {
+            return self.outage.insert(error).message.clone();
+        }
+
+        let reason = format!("the schema {id} is unavailable: {error}");
+        self.misses.insert(id, reason.clone());
+        reason
     }
 }
 
@@ -156,16 +264,15 @@ pub struct Encoder {
     pub id: i32,
     /// The Protobuf message to encode, by default the first.
     pub message: Option<String>,
-    schema: Arc<Parsed>,
+    schema: HashedSource,
     style: JsonStyle,
 }
 
 impl Encoder {
-    /// Fetches the references of `entry`, and parses it in a job.
+    /// Fetches the references of `entry`. Errors: one is missing, or they are too large.
     pub async fn new(registry: &Registry, entry: &Entry, style: JsonStyle) -> Result<Self, RegistryError> {
-        let source = registry.source(entry).await?;
-        let parsing = tokio::task::spawn_blocking(move || source.parse(&mut Fuel::for_request()));
-        Ok(Self { id: entry.id, message: None, schema: parsing.await.map_err(Fault::new)??, style })
+        let schema = HashedSource::new(registry.source(entry).await?)?;
+        Ok(Self { id: entry.id, message: None, schema, style })
     }
 
     /// Returns the schema's format.
@@ -174,11 +281,28 @@ impl Encoder {
         self.schema.schema_type()
     }
 
-    /// Returns the key or the value for a JSON text. Errors: the text does not fit the schema.
-    pub fn encode(&self, text: &[u8], fuel: &mut Fuel) -> Result<Vec<u8>, Fault> {
-        let mut out = [&[0][..], &self.id.to_be_bytes()].concat();
-        self.schema.encode(text, self.message.as_deref(), self.style, &mut out, fuel)?;
-        Ok(out)
+    /// Starts converting JSON texts to keys or values. A worker gets many of them at once.
+    pub fn encode<'a>(&'a self, workers: &'a Workers, texts: Vec<&'a [u8]>) -> EncodedFields<'a> {
+        let payloads = workers.encode(&self.schema, self.message.clone(), self.style, texts);
+        EncodedFields { id: self.id, payloads }
+    }
+}
+
+/// The keys or values for the texts of [`Encoder::encode`], in their order.
+#[must_use]
+pub struct EncodedFields<'a> {
+    id: i32,
+    payloads: Outputs<'a>,
+}
+
+impl EncodedFields<'_> {
+    /// Returns the next key or value, which starts with the schema id. It blocks, and may be called once for each
+    /// text.
+    ///
+    /// Errors: the text does not fit the schema, the schema is unusable, or no worker is available.
+    pub fn next_field(&mut self) -> Result<Vec<u8>, WorkError> {
+        let payload = self.payloads.next_output()?;
+        Ok([&[0][..], &self.id.to_be_bytes(), &payload].concat())
     }
 }
 

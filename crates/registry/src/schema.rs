@@ -1,10 +1,10 @@
 //! Schemas of the three formats: parsing, comparing, and the payloads that they describe.
 //!
-//! Every schema and payload may be hostile, and a panic ends the node. So each format checks its limits
-//! before a library sees the input, and all work that is not linear spends [`Fuel`] (docs/decisions/0063).
+//! Hostile input can make the libraries exhaust the memory, the stack or the CPU. So a node and a command call
+//! [`Source::parse`] and the methods of [`Parsed`] only in a [worker](crate::workers). The limits here are the
+//! cheap and exact ones, which give a clearer error.
 
 mod avro;
-mod cache;
 mod fault;
 mod json;
 mod protobuf;
@@ -14,9 +14,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub use self::fault::{Fault, Fuel};
+pub use self::fault::Fault;
 pub use self::json::compact_json;
-pub(crate) use self::json::{check_tree_size, indent_json};
+pub(crate) use self::json::{indent_json, value_count};
 pub(crate) use self::protobuf::{read_indexes, without_schema};
 
 /// Maximum size in bytes of a schema's text.
@@ -30,7 +30,7 @@ const NESTING_MAX: usize = 32;
 /// Maximum depth of a comparison, and of a payload.
 const DEPTH_MAX: usize = 128;
 /// Maximum size in bytes of a payload that is held as a tree, and of the JSON text of any payload.
-const PAYLOAD_SIZE_MAX: usize = 8 << 20;
+pub(crate) const PAYLOAD_SIZE_MAX: usize = 8 << 20;
 /// Maximum number of messages of one comparison.
 const MESSAGE_COUNT_MAX: usize = 20;
 
@@ -60,7 +60,7 @@ impl SchemaType {
 }
 
 /// The form of Avro data as JSON.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JsonStyle {
     /// A decimal is its digits, and only a union of several types besides null names its branch.
     Plain,
@@ -69,7 +69,7 @@ pub enum JsonStyle {
 }
 
 /// The text of a schema, with those of all schemas that it refers to.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Source {
     /// The format.
     pub schema_type: SchemaType,
@@ -88,32 +88,30 @@ impl Source {
     /// Returns the size of all texts in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
-        self.text.len() + self.imports.iter().map(|(_, text)| text.len()).sum::<usize>()
+        self.text.len() + self.imports.iter().map(|(name, text)| name.len() + text.len()).sum::<usize>()
     }
 
-    /// Returns the parsed schema, from the process's cache if possible. It may take a second, so it belongs
-    /// in a job.
-    ///
-    /// Errors: the schema is invalid or exceeds a limit, or the fuel is used up.
-    pub fn parse(&self, fuel: &mut Fuel) -> Result<Arc<Parsed>, Fault> {
+    /// Errors: the texts exceed their maximum size.
+    pub(crate) fn check_size(&self) -> Result<(), Fault> {
         if self.text.len() > TEXT_SIZE_MAX || self.size() > SOURCE_SIZE_MAX {
             return Err(Fault::limit(format!(
                 "a schema may have {TEXT_SIZE_MAX} bytes, and {SOURCE_SIZE_MAX} with its references"
             )));
         }
-        fuel.spend(self.size() / 64)?;
-        cache::get_or_parse(self, || {
-            fuel.spend(2_000 + 2 * self.size())?;
-            if self.schema_type != SchemaType::Protobuf {
-                let texts = self.imports.iter().map(|(_, text)| text).chain([&self.text]);
-                check_tree_size(texts.map(|text| text.as_bytes()))?;
-            }
-            Ok(Parsed(match self.schema_type {
-                SchemaType::Avro => Format::Avro(avro::Avro::parse(self)?),
-                SchemaType::Protobuf => Format::Protobuf(protobuf::Protobuf::parse(self)?),
-                SchemaType::Json => Format::Json(json::JsonSchema::parse(self)?),
-            }))
-        })
+        Ok(())
+    }
+
+    /// Parses the schema in this process, which hostile input can abort. Only a worker and tests call it.
+    ///
+    /// Errors: the schema is invalid or exceeds a limit.
+    pub fn parse(&self) -> Result<Parsed, Fault> {
+        self.check_size()?;
+
+        Ok(Parsed(match self.schema_type {
+            SchemaType::Avro => Format::Avro(avro::Avro::parse(self)?),
+            SchemaType::Protobuf => Format::Protobuf(protobuf::Protobuf::parse(self)?),
+            SchemaType::Json => Format::Json(json::JsonSchema::parse(self)?),
+        }))
     }
 }
 
@@ -127,7 +125,7 @@ enum Format {
 }
 
 /// The rules for properties in a comparison of JSON schemas (`compatibilityPolicy`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Policy {
     /// The reader must accept every document that the writer accepts.
     #[default]
@@ -174,23 +172,18 @@ impl Parsed {
     }
 
     /// Errors: a default of Avro does not fit its field.
-    pub fn check_defaults(&self, fuel: &mut Fuel) -> Result<(), Fault> {
-        if let Format::Avro(schema) = &self.0 { schema.check_defaults(fuel) } else { Ok(()) }
+    pub fn check_defaults(&self) -> Result<(), Fault> {
+        if let Format::Avro(schema) = &self.0 { schema.check_defaults() } else { Ok(()) }
     }
 
     /// Returns the reasons why this schema cannot read all data of `writer`; none if it can.
     ///
     /// Errors: the comparison exceeds a limit.
-    pub fn read_problems(
-        &self,
-        writer: &Self,
-        policy: Policy,
-        fuel: &mut Fuel,
-    ) -> Result<Vec<String>, Fault> {
+    pub fn read_problems(&self, writer: &Self, policy: Policy) -> Result<Vec<String>, Fault> {
         let mut problems = match (&self.0, &writer.0) {
-            (Format::Avro(reader), Format::Avro(writer)) => reader.read_problems(writer, fuel)?,
-            (Format::Protobuf(reader), Format::Protobuf(writer)) => reader.read_problems(writer, fuel)?,
-            (Format::Json(reader), Format::Json(writer)) => reader.read_problems(writer, policy, fuel)?,
+            (Format::Avro(reader), Format::Avro(writer)) => reader.read_problems(writer)?,
+            (Format::Protobuf(reader), Format::Protobuf(writer)) => reader.read_problems(writer)?,
+            (Format::Json(reader), Format::Json(writer)) => reader.read_problems(writer, policy)?,
             _ => vec![format!(
                 "the reader is {}, but the writer is {}",
                 self.schema_type().name(),
@@ -214,25 +207,19 @@ impl Parsed {
     /// Checks a payload. `indexes` select the message of a Protobuf schema.
     ///
     /// Errors: the first field that does not fit, or a limit.
-    pub fn validate(&self, indexes: &[usize], payload: &[u8], fuel: &mut Fuel) -> Result<(), Fault> {
+    pub fn validate(&self, indexes: &[usize], payload: &[u8]) -> Result<(), Fault> {
         match &self.0 {
-            Format::Avro(schema) => schema.decode(payload, None, fuel).map(drop),
-            Format::Protobuf(schema) => schema.validate(indexes, payload, fuel),
-            Format::Json(schema) => schema.validate(&json::parse_payload(payload)?, fuel),
+            Format::Avro(schema) => schema.decode(payload, None).map(drop),
+            Format::Protobuf(schema) => schema.validate(indexes, payload),
+            Format::Json(schema) => schema.validate(&json::parse_payload(payload)?),
         }
     }
 
     /// Returns a payload as compact JSON. Errors: as for [`Self::validate`], but JSON need only be
     /// well-formed.
-    pub fn decode(
-        &self,
-        indexes: &[usize],
-        payload: &[u8],
-        style: JsonStyle,
-        fuel: &mut Fuel,
-    ) -> Result<String, Fault> {
+    pub fn decode(&self, indexes: &[usize], payload: &[u8], style: JsonStyle) -> Result<String, Fault> {
         match &self.0 {
-            Format::Avro(schema) => schema.decode(payload, Some(style), fuel),
+            Format::Avro(schema) => schema.decode(payload, Some(style)),
             Format::Protobuf(schema) => schema.decode(indexes, payload),
             Format::Json(_) => {
                 json::parse_payload(payload)?;
@@ -251,29 +238,26 @@ impl Parsed {
         message: Option<&str>,
         style: JsonStyle,
         out: &mut Vec<u8>,
-        fuel: &mut Fuel,
     ) -> Result<(), Fault> {
         let value: Value = json::parse_payload(text)?;
         match &self.0 {
-            Format::Avro(schema) => schema.encode(&value, style, out, fuel),
-            Format::Protobuf(schema) => schema.encode(message, &value, out, fuel),
+            Format::Avro(schema) => schema.encode(&value, style, out),
+            Format::Protobuf(schema) => schema.encode(message, &value, out),
             Format::Json(schema) => {
-                schema.validate(&value, fuel)?;
+                schema.validate(&value)?;
                 out.extend(compact_json(&String::from_utf8_lossy(text)).bytes());
                 Ok(())
             }
         }
     }
+}
 
-    /// Returns the estimated memory in bytes beyond that of a usual schema of the same size.
-    const fn extra_memory(&self) -> usize {
-        match &self.0 {
-            Format::Avro(_) => 0,
-            // The descriptors of built-in imports.
-            Format::Protobuf(_) => 128 << 10,
-            Format::Json(schema) => schema.memory,
-        }
+/// Errors: a payload or a comparison at the nesting `depth` is too deep.
+fn check_depth(depth: usize) -> Result<(), Fault> {
+    if depth > DEPTH_MAX {
+        return Err(Fault::limit(format!("it is nested more than {DEPTH_MAX} levels deep")));
     }
+    Ok(())
 }
 
 /// Reads a variable-length integer of at most 64 bits, as Avro and Protobuf write it.

@@ -11,6 +11,7 @@ use crate::framing::{Guid, SchemaId};
 use crate::record::{Key, Record, Reference, Schema, Setting, Version, memory_of_value};
 use crate::schema::{Fault, IMPORT_COUNT_MAX, Source};
 use crate::subject::{self, DEFAULT_CONTEXT};
+use crate::workers::HashedSource;
 
 /// A subject and one of its versions.
 type VersionKey = (Arc<str>, i32);
@@ -254,10 +255,10 @@ impl State {
     /// Returns the text of a schema in `context` with those of its references.
     ///
     /// Errors: a reference is missing, or there are too many.
-    pub(crate) fn source(&self, context: &str, schema: &Schema) -> Result<Source, Fault> {
+    pub(crate) fn source(&self, context: &str, schema: &Schema) -> Result<HashedSource, Fault> {
         let mut source = Source::new(schema.schema_type, Arc::clone(&schema.text));
         self.add_imports(context, schema, &mut BTreeSet::new(), &mut source)?;
-        Ok(source)
+        HashedSource::new(source)
     }
 
     fn add_imports<'a>(

@@ -8,7 +8,7 @@ use anyhow::{anyhow, bail};
 use ottla_config::Options;
 use tokio::sync::Notify;
 
-use crate::runtime::supervisor::{DefaultHttp, Supervisor};
+use crate::runtime::supervisor::{Hosting, Supervisor};
 
 /// A broker that runs on background threads of the current process. Dropping it shuts the broker down.
 ///
@@ -16,6 +16,9 @@ use crate::runtime::supervisor::{DefaultHttp, Supervisor};
 /// Like [`run`](crate::run), it raises the process's soft limit of open files, and sizes its memory and
 /// descriptor budgets as if it were alone in the process. It has an HTTP listener only if the options
 /// configure one, or if it is ephemeral.
+///
+/// It has no binary to start, so its schema workers are threads without limits on memory and CPU time. A hostile
+/// schema or payload can therefore abort the program. Do not let untrusted clients reach it.
 ///
 /// ```no_run
 /// use ottla_server::{EmbeddedBroker, Options};
@@ -66,7 +69,7 @@ impl EmbeddedBroker {
         let stop_requested = Arc::clone(&stop);
         let (to_caller, ready) = mpsc::channel();
         let thread = thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
-            let supervisor = Supervisor::start(&options, DefaultHttp::Disabled)?;
+            let supervisor = Supervisor::start(&options, Hosting::Embedded)?;
             let http_address = supervisor.http().map(|http| http.address);
             supervisor.run(
                 async || stop_requested.notified().await,

@@ -36,6 +36,7 @@ use axum::http::header::CONNECTION;
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
 use axum::response::Response;
 use ottla_console::{HttpError, view};
+use ottla_registry::workers::WorkerPool;
 use tokio::sync::watch;
 
 pub(crate) use self::api::ApiListener;
@@ -77,8 +78,13 @@ impl HttpServer {
     /// Serves all routes, until the future is dropped.
     ///
     /// Errors: the system provides no random numbers.
-    pub async fn serve(mut self, monitor: Arc<Monitor>, connection_count_max: usize) -> anyhow::Result<()> {
-        let gate = Arc::new(Gate::new(monitor, &self.endpoint, connection_count_max)?);
+    pub async fn serve(
+        mut self,
+        monitor: Arc<Monitor>,
+        workers: WorkerPool,
+        connection_count_max: usize,
+    ) -> anyhow::Result<()> {
+        let gate = Arc::new(Gate::new(monitor, workers, &self.endpoint, connection_count_max)?);
         let router = router(&gate);
         tokio::select! {
             never = self.connections.serve(&router, connection_count_max) => match never {},

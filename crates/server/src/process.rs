@@ -11,7 +11,7 @@ use ottla_config::Options;
 use ottla_security::kerberos::EnvironmentError;
 
 use self::signals::StopSignals;
-use crate::runtime::supervisor::{DefaultHttp, Ready, Supervisor};
+use crate::runtime::supervisor::{Hosting, Ready, Supervisor};
 use crate::service_manager;
 
 const STANDARD_OUTPUT: &str = "-";
@@ -24,6 +24,9 @@ const STANDARD_OUTPUT: &str = "-";
 /// `OTTLA_READY_MESSAGE` if it is set. With GSSAPI, the process may first execute itself again, to pass the
 /// key table to the Kerberos library.
 ///
+/// The schema workers are child processes of the same binary, whose `main` must therefore start with
+/// [`ottla_registry::workers::run_if_worker`].
+///
 /// Errors: the broker cannot start, or has failed. The caller should then exit the process, because some of
 /// the broker's threads may still be running.
 pub fn run(options: &Options) -> anyhow::Result<()> {
@@ -35,7 +38,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     if !options.ephemeral {
         service_manager::enable();
     }
-    let supervisor = Supervisor::start(options, DefaultHttp::Enabled);
+    let supervisor = Supervisor::start(options, Hosting::Standalone);
     if let Err(error) = &supervisor
         && let Some(EnvironmentError::Missing(missing)) = error.chain().find_map(|cause| cause.downcast_ref())
     {

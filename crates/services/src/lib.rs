@@ -29,7 +29,7 @@ const ROLE_INTERVAL: Duration = Duration::from_secs(1);
 /// The same until the node has started, so that its listeners serve soon after.
 const START_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of threads for the jobs of one service.
-const JOB_THREADS_MAX: usize = 8;
+const JOB_THREADS_MAX: usize = 20;
 
 /// The parts of a node that services use.
 #[derive(Clone)]

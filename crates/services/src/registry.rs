@@ -10,15 +10,14 @@
 mod reader;
 mod writer;
 
-use ottla_protocol::record::validate::RejectedRecord;
 use ottla_registry::validation;
+use ottla_registry::workers::{WorkerPool, Workers};
 use ottla_reports::report::RegistryReport;
-use rustix::time::{ClockId, clock_gettime};
 use std::convert::Infallible;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use ottla_broker::schemas::{Refresh, SchemaValidator};
@@ -27,7 +26,7 @@ use ottla_metadata::authorizer;
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::config::schemas::{SchemaRules, Verdict};
 use ottla_monitor::{Monitor, Route};
-use ottla_protocol::budget::Reservation;
+use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::record::RecordView;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_registry::Registry;
@@ -53,13 +52,15 @@ const CLIENT_ID: &str = "ottla-registry";
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time after which a read uses the schemas that the node has, although there may be newer ones.
 const STALE_READ_AFTER: Duration = Duration::from_secs(2);
-/// Maximum CPU time for the check of one batch.
-const CHECK_TIME_MAX: Duration = Duration::from_secs(1);
-/// Maximum number of requests that parse or compare at once.
-const JOB_COUNT_MAX: usize = 2;
+/// Time after which a request starts no call to a worker. The last call then still ends within [`CALL_TIMEOUT`].
+const WORKERS_TIMEOUT: Duration = Duration::from_millis(5_500);
+/// Maximum number of requests that are decided at once. Each is of another tenant, and may wait for a worker.
+const JOB_COUNT_MAX: usize = 8;
 
 /// The part of the registry that other threads use.
 pub struct SharedRegistry {
+    /// The schema workers of the node. The HTTP producer and the console use them too.
+    pub workers: WorkerPool,
     /// `None` until the topic has been read.
     snapshot: ArcSwapOption<Snapshot>,
     /// The last refresh that was requested, and the last that has finished.
@@ -103,6 +104,7 @@ impl SharedRegistry {
         config: &BrokerConfig,
         is_default: bool,
         bind_listener: &BindListener<'_>,
+        workers: WorkerPool,
     ) -> anyhow::Result<Arc<Self>> {
         let own = &config.registry;
         let is_broker = config.node.roles.broker;
@@ -121,6 +123,7 @@ impl SharedRegistry {
         };
         let (sender, receiver) = mpsc::unbounded_channel();
         Ok(Arc::new(Self {
+            workers,
             snapshot: ArcSwapOption::empty(),
             requested: watch::Sender::default(),
             finished: watch::Sender::default(),
@@ -167,6 +170,7 @@ impl SharedRegistry {
     pub fn report(&self) -> RegistryReport {
         let mut report = RegistryReport {
             produced_count: self.produced_count.load(Ordering::Relaxed),
+            workers: self.workers.report(),
             ..self.lock_report().clone()
         };
         if let Some(snapshot) = &*self.snapshot.load() {
@@ -197,27 +201,13 @@ impl SchemaValidator for SharedRegistry {
         &self,
         rules: &SchemaRules,
         records: &mut dyn Iterator<Item = RecordView<'_>>,
-        size: usize,
+        tenant: &Tenant,
     ) -> Verdict {
         let snapshot = self.snapshot.load();
         let empty = State::default();
         let state = snapshot.as_ref().map_or(&empty, |it| &it.state);
-        if rules.needs_only_ids() {
-            return validation::check(state, rules, records, size);
-        }
-        // Reading the CPU time is a system call, so the clock is read first.
-        let started = Instant::now();
-        let cpu_limit = cpu_time() + CHECK_TIME_MAX;
-        let mut late_index = None;
-        let timely = records.zip(0..).map_while(|(record, index)| {
-            late_index = (started.elapsed() > CHECK_TIME_MAX && cpu_time() > cpu_limit).then_some(index);
-            late_index.is_none().then_some(record)
-        });
-        let verdict = validation::check(state, rules, &mut { timely }, size);
-        late_index.map_or(verdict, |batch_index| {
-            let message = "checking the batch takes too long: use smaller batches, or a simpler schema";
-            Verdict::Invalid(RejectedRecord { batch_index, message: message.to_owned() })
-        })
+
+        validation::check(state, rules, records, &|| Workers::new(&self.workers, tenant.clone()))
     }
 
     fn refresh(&self) -> Refresh {
@@ -317,19 +307,25 @@ impl Service {
             return api::external::read(external, request, &check_read).await;
         }
         let needs = api::needs(request);
-        let job = |snapshot: &Arc<Snapshot>| {
+        let workers =
+            Workers::new(&self.shared.workers, requester.tenant.clone()).with_timeout(WORKERS_TIMEOUT);
+        let job = |snapshot: &Arc<Snapshot>, workers: Workers| {
             let service = Arc::clone(self);
             let snapshot = Arc::clone(snapshot);
             let call = Arc::clone(&call);
-            move || service.as_caller(&call.1, |caller| api::decide(&snapshot.state, &call.0, caller))
+            move || {
+                service.as_caller(&call.1, |caller| api::decide(&snapshot.state, &call.0, caller, &workers))
+            }
         };
         let decide = async |snapshot: &Arc<Snapshot>| match needs {
-            Needs::Nothing | Needs::Index => Ok(job(snapshot)()),
-            Needs::AnyState | Needs::CurrentState => self.jobs.run(&requester.tenant, job(snapshot)).await,
+            Needs::Nothing | Needs::Index => Ok(job(snapshot, workers.clone())()),
+            Needs::AnyState | Needs::CurrentState => {
+                self.jobs.run(&requester.tenant, job(snapshot, workers.clone())).await
+            }
         };
         if needs == Needs::Nothing {
             return Ok(self
-                .as_caller(requester, |caller| api::decide(&State::default(), request, caller))
+                .as_caller(requester, |caller| api::decide(&State::default(), request, caller, &workers))
                 .response);
         }
         let mut refreshing = std::pin::pin!(self.refreshed());
@@ -353,14 +349,29 @@ impl Service {
         if decision.records.is_empty() {
             return Ok(decision.response);
         }
-        let turn = Arc::new(self.writes.take(&requester.tenant).await);
+
+        let mut turn = Arc::new(self.writes.take(&requester.tenant).await);
         self.charge(requester, &decision.records)?;
         loop {
             let latest = self.shared.snapshot.load_full().unwrap_or_else(|| Arc::clone(&snapshot));
             if !Arc::ptr_eq(&latest, &snapshot) {
-                decision = turns::run_in(Arc::clone(&turn), job(&latest)).await?;
+                // All other writers wait for this turn, so it must not wait for a worker. The earlier results
+                // suffice, unless the subject itself has changed.
+                let without_calls = workers.with_timeout(Duration::ZERO);
+                decision = turns::run_in(Arc::clone(&turn), job(&latest, without_calls)).await?;
                 snapshot = latest;
+
+                if decision.response.status == Code::Unavailable as u16 {
+                    drop(turn);
+                    decision = decide(&snapshot).await?;
+                    if decision.records.is_empty() {
+                        return Ok(decision.response);
+                    }
+                    turn = Arc::new(self.writes.take(&requester.tenant).await);
+                    continue;
+                }
             }
+
             if decision.records.is_empty() || self.write(&snapshot, &decision.records).await? {
                 return Ok(decision.response);
             }
@@ -389,7 +400,13 @@ impl Service {
                 || authorizer::decide(config, &image.acls, requester, operation, resource_type, name)
                     .is_allowed()
         };
-        work(&Caller { user, is_allowed: &is_allowed, cluster_id: &sources.cluster_id, memory_max })
+        work(&Caller {
+            user,
+            is_allowed: &is_allowed,
+            cluster_id: &sources.cluster_id,
+            memory_max,
+            read_only_reason: &|| self.check_cluster(&image).err(),
+        })
     }
 
     /// Returns a snapshot with all writes that completed before this call.
@@ -468,9 +485,4 @@ impl Api for Service {
             (response, response_type)
         })
     }
-}
-
-/// Returns the CPU time that this thread has used.
-fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }

@@ -18,6 +18,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_registry::Registry;
 use ottla_registry::api::{ApiError, Code, Response};
 use ottla_registry::schema::SchemaType;
+use ottla_registry::workers::{self, Workers};
 use serde_json::{Value, json};
 
 use super::registry::SharedRegistry;
@@ -39,7 +40,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 /// Maximum number of users with open connections.
 const CLIENT_COUNT_MAX: usize = 256;
 /// Maximum number of requests that are parsed or encoded at once.
-const JOB_COUNT_MAX: usize = 4;
+const JOB_COUNT_MAX: usize = 16;
 /// The error codes of Confluent's REST Proxy.
 const NO_TOPIC: u32 = 40401;
 const NO_PARTITION: u32 = 40402;
@@ -216,6 +217,12 @@ impl Call<'_> {
         let registry = Arc::clone(&self.service.registry);
         let requester = self.request.requester.clone();
         Registry::new(move |request| registry.call(request, requester.clone()))
+    }
+
+    /// Returns the schema workers for one job of the request's user.
+    fn workers(&self) -> Workers {
+        let tenant = self.request.requester.tenant.clone();
+        Workers::new(&self.service.registry.workers, tenant).with_timeout(workers::TIMEOUT)
     }
 
     async fn run_job<T: Send + 'static>(

@@ -80,6 +80,9 @@ pub enum BatchRejection {
         "the topic validates schemas, but this broker cannot read the topic _schemas, or is in safe mode"
     )]
     SchemasUnavailable,
+    /// No schema worker has checked the records, for this reason: REQUEST_TIMED_OUT (7).
+    #[error("{0}")]
+    SchemasUnchecked(String),
     /// A compressed batch whose offset deltas do not count up from 0: INVALID_RECORD (87). Kafka 4.3.1 fails
     /// on it.
     #[error("the offset deltas of a compressed batch must be consecutive from 0")]
@@ -108,7 +111,9 @@ impl From<&BatchRejection> for ErrorCode {
     fn from(rejection: &BatchRejection) -> Self {
         match rejection {
             BatchRejection::Timestamps(_) => Self::INVALID_TIMESTAMP,
-            BatchRejection::SchemasUnavailable => Self::REQUEST_TIMED_OUT,
+            BatchRejection::SchemasUnavailable | BatchRejection::SchemasUnchecked(_) => {
+                Self::REQUEST_TIMED_OUT
+            }
             BatchRejection::Records(_)
             | BatchRejection::Schema(_)
             | BatchRejection::Header(_)

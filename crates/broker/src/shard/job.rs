@@ -368,6 +368,7 @@ impl Job {
             Self::Load { read, .. } => JobQueue::Read(read.path()),
             Self::CopyDeadLetters { copy, .. } => copy.queue(),
             Self::Summarize(job) => job.queue(),
+            Self::Validate(job) => job.queue(),
             Self::SearchTiers { .. } | Self::RemoteRead(_) | Self::ReadAhead(_) => JobQueue::RemoteRead,
             Self::Remote(job) => job.queue(),
             Self::Clean { cleaning, .. } => JobQueue::Read(cleaning.dir()),
@@ -377,7 +378,6 @@ impl Job {
             Self::Close { path, .. } => JobQueue::Bulk(path),
             Self::Remove { unlink, .. } => unlink.path().map_or(JobQueue::General, JobQueue::Bulk),
             Self::ResolveRegexes { .. }
-            | Self::Validate(_)
             | Self::VerifyLogin { .. }
             | Self::DescribeConfigs(_)
             | Self::FilterTransactions(_) => JobQueue::General,

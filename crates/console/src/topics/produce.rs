@@ -1,8 +1,9 @@
 //! Producing one record. It does not use `ottla_client::Producer`, which would create a missing topic.
 
-use ottla_registry::Encoder;
 use ottla_registry::framing::Part;
-use ottla_registry::schema::{Fuel, JsonStyle};
+use ottla_registry::schema::JsonStyle;
+use ottla_registry::workers::WorkError;
+use ottla_registry::{Encoder, RegistryError};
 use ottla_reports::report::TopicSummary;
 use std::time::Duration;
 
@@ -28,6 +29,8 @@ use crate::{HttpError, Session};
 
 /// Number of retries while a broker does not know that it leads the partition, as right after a creation.
 const RETRY_COUNT_MAX: u32 = 10;
+/// Maximum wait for a schema worker.
+const ENCODING_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
 #[derive(Deserialize)]
@@ -174,17 +177,18 @@ impl Encoding {
             return self.decode(&what, text);
         };
         let registry = session.registry();
-        let runtime = tokio::runtime::Handle::current();
         let entry = registry.version(&part.subject(topic), "latest").await?;
-        // The slot also bounds the job that parses the schema.
-        crate::blocking::run(move || {
-            let encoder = runtime.block_on(Encoder::new(&registry, &entry, JsonStyle::Plain))?;
-            let encoded = encoder.encode(text.as_bytes(), &mut Fuel::for_payloads(text.len()));
-            encoded.map(Some).map_err(|fault| {
-                HttpError::bad_request(format!("{what} does not match {}: {fault}", entry.subject))
-            })
-        })
-        .await?
+        let encoder = Encoder::new(&registry, &entry, JsonStyle::Plain).await?;
+        let workers = session.workers.with_timeout(ENCODING_TIMEOUT);
+
+        let encode = move || encoder.encode(&workers, vec![text.as_bytes()]).next_field();
+        match crate::blocking::run_with_worker(encode).await? {
+            Ok(field) => Ok(Some(field)),
+            Err(WorkError::Input(fault)) => {
+                Err(HttpError::bad_request(format!("{what} does not match {}: {fault}", entry.subject)))
+            }
+            Err(error) => Err(RegistryError::from(error).into()),
+        }
     }
 
     /// Returns the bytes that `text` stands for. `what` names the field in errors.

@@ -824,6 +824,11 @@ section! {
         };
         group_id: String = key("ottla.registry.group.id", String, Text("schema-registry"), NotEmptyText, ReadOnly, "group of Confluent's registry or Karapace; while it has members, Ottla only reads the topic _schemas", Implemented);
         memory_max: usize = key("ottla.registry.memory.max.bytes", Long, Text("268435456"), AtLeast(1048576.0), ClusterWide, "estimated memory of all schemas at which the largest user can register no more; other users have a quarter more", Implemented);
+        /// `ottla.registry.workers.memory.max.bytes`, if it is set.
+        workers_memory_max: Option<usize> {
+            let bytes: Option<i64> = key("ottla.registry.workers.memory.max.bytes", Long, Null, AtLeast(100663296.0), ReadOnly, "memory of all worker processes that parse schemas and check payloads, of which each gets an equal part; by default a quarter of the memory, and at most 256 MiB for each worker", Implemented);
+            => bytes.and_then(|bytes| usize::try_from(bytes).ok())
+        };
         /// `ottla.registry.external.url`, or `None` if it is empty.
         external_url: Option<super::schemas::SecretUrl> {
             let url: Option<String> = key("ottla.registry.external.url", Password, Null, Any, ReadOnly, "URL of a registry elsewhere, such as https://USER:PASSWORD@HOST, from which the console, the command line and the HTTP producer read schemas", Implemented);

@@ -74,6 +74,8 @@ pub enum Verdict {
     Invalid(RejectedRecord),
     /// This record's schema is unknown. Another node may have just registered it.
     Unknown(RejectedRecord),
+    /// The check has not finished, for this reason. The records may be valid.
+    Unchecked(String),
 }
 
 /// The rules of a topic that validates.

@@ -92,6 +92,24 @@ metrics! {
         RegistryMemoryBytes: Gauge "ottla_registry_memory_bytes" []
             ""
             "Their estimated memory, which ottla.registry.memory.max.bytes limits.";
+        SchemaWorkers: Gauge "ottla_schema_workers" []
+            ""
+            "Worker processes that parse schemas and check payloads; 0 on an idle node.";
+        SchemaWorkerWaiting: Gauge "ottla_schema_worker_waiting_calls" []
+            ""
+            "Calls that wait for a schema worker.";
+        SchemaWorkerBusy: Counter "ottla_schema_worker_busy_seconds_total" []
+            ""
+            "Time that the schema workers have spent on calls.";
+        SchemaWorkerFailures: Counter "ottla_schema_worker_failures_total" ["cause"]
+            ""
+            "Schema workers that have failed: by memory, stack, cpu or panic, or for an external cause.";
+        SchemaWorkerUnavailable: Counter "ottla_schema_worker_unavailable_total" []
+            ""
+            "Operations that got a retriable error, because the schema workers were busy or kept failing.";
+        SchemaWorkerRefused: Gauge "ottla_schema_worker_refused_inputs" []
+            ""
+            "Schemas and payloads that have exceeded a limit of a worker in the last ten minutes.";
         ApiResponses: Counter "ottla_http_responses_total" ["listener", "status"]
             ""
             "Responses of the listeners registry and rest, by the class of their status, such as 5xx.";

@@ -19,6 +19,7 @@ use ottla_client::{
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::Offset;
+use ottla_registry::Decoder;
 
 use self::decoding::{Decoding, Selection};
 use self::format::Format;
@@ -180,26 +181,31 @@ async fn print(
         let positions = || consumer.assignment().filter_map(|it| consumer.position(it)).collect::<Vec<_>>();
         let previous = std::mem::replace(&mut progress, records.is_empty().then(positions));
         let has_advanced = progress.is_none() || previous != progress;
-        for record in records {
+        for (index, record) in records.iter().enumerate() {
             if left == 0 {
                 break;
             }
-            if plan.is_beyond(&record) {
+            if index % Decoder::AHEAD_COUNT == 0 {
+                // A filter decodes every record, and then few may be printed.
+                let first = selection.as_mut().map_or(&mut decoding, |selection| &mut selection.decoding);
+                first.decode_ahead(&records[index..]).await;
+            }
+            if plan.is_beyond(record) {
                 // All records of a poll belong to one partition.
-                consumer.pause(&TopicPartition::new(record.topic, record.partition))?;
+                consumer.pause(&TopicPartition::new(Arc::clone(&record.topic), record.partition))?;
                 break;
             }
             if record.offset < plan.first_offset {
                 continue;
             }
             if let Some(selection) = &mut selection
-                && !selection.matches(&record).await?
+                && !selection.matches(record).await?
             {
                 continue;
             }
-            format.write(&record, &decoding.decode(&record).await?, &mut out).context("cannot print")?;
+            format.write(record, &decoding.decode(record).await?, &mut out).context("cannot print")?;
             left -= 1;
-            last.insert((record.topic, record.partition), record.offset);
+            last.insert((Arc::clone(&record.topic), record.partition), record.offset);
         }
         plan.maybe_resolve_time(client, options).await?;
         if is_eager {

@@ -18,7 +18,8 @@ use ottla_client::{AutoCreate, Client, Delivery, ProduceError, Producer, Produce
 use ottla_protocol::error::ErrorCode;
 use ottla_registry::Encoder;
 use ottla_registry::framing::Part;
-use ottla_registry::schema::{Fuel, JsonStyle, SchemaType};
+use ottla_registry::schema::{JsonStyle, SchemaType};
+use ottla_registry::workers::{WorkError, Workers};
 use ottla_reports::format::counted;
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -84,7 +85,14 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
         ..Needs::default()
     };
     let watchdog = Watchdog::new(client, needs);
-    let sender = RecordSender { client, options, producer, encoders, totals: RefCell::default() };
+    let sender = RecordSender {
+        client,
+        options,
+        producer,
+        encoders,
+        workers: schema::workers(),
+        totals: RefCell::default(),
+    };
     let started = Instant::now();
     let send = async {
         let result = sender.send_all(&progress).await;
@@ -177,6 +185,7 @@ struct RecordSender<'a> {
     producer: Producer,
     /// For the keys and for the values.
     encoders: [Option<Encoder>; 2],
+    workers: Workers,
     totals: RefCell<Totals>,
 }
 
@@ -210,32 +219,60 @@ impl RecordSender<'_> {
             let Some(chunk) = chunk else { return Ok(()) };
             progress.inc(chunk.len() as u64);
             splitter.add(&chunk);
-            while let Some(text) = splitter.next_record() {
-                self.send(&parser, text).await?;
-            }
+
+            let mut texts: Vec<_> = std::iter::from_fn(|| splitter.next_record()).collect();
             let is_end = chunk.is_empty();
-            if is_end && let Some(text) = splitter.finish() {
-                self.send(&parser, text).await?;
+            if is_end {
+                texts.extend(splitter.finish());
             }
+
+            let parsed = texts.into_iter().filter_map(|text| parser.parse(text).transpose());
+            self.encode_and_send(parsed.collect()).await?;
         }
     }
 
-    async fn send(&self, parser: &Parser, text: Bytes) -> anyhow::Result<()> {
-        let number = self.totals.borrow().sent + 1;
-        let Some(mut record) = parser.parse(text).with_context(|| format!("record {number}"))? else {
-            return Ok(());
-        };
-        let fields = [("key", &mut record.key), ("value", &mut record.value)];
-        for ((name, field), encoder) in fields.into_iter().zip(&self.encoders) {
-            if let Some((text, encoder)) = field.as_mut().zip(encoder.as_ref()) {
-                let encoded = encoder.encode(text, &mut Fuel::for_payloads(text.len()));
-                *text = encoded
-                    .with_context(|| {
-                        format!("record {number}: its {name} does not match the schema {}", encoder.id)
-                    })?
-                    .into();
+    /// Sends the records up to the first that is malformed or does not match its schema.
+    async fn encode_and_send(&self, records: Vec<anyhow::Result<Record>>) -> anyhow::Result<()> {
+        // The JSON texts of the keys and of the values, which a worker gets together.
+        let mut texts = [Vec::new(), Vec::new()];
+        if self.encoders.iter().any(Option::is_some) {
+            for record in records.iter().flatten() {
+                texts[0].extend(record.key.clone());
+                texts[1].extend(record.value.clone());
             }
         }
+        let mut encoded = [0, 1].map(|part| {
+            let encoder = self.encoders[part].as_ref()?;
+            Some((
+                encoder.id,
+                encoder.encode(&self.workers, texts[part].iter().map(|text| &**text).collect()),
+            ))
+        });
+
+        for record in records {
+            let number = self.totals.borrow().sent + 1;
+            let mut record = record.with_context(|| format!("record {number}"))?;
+
+            let fields = [("key", &mut record.key), ("value", &mut record.value)];
+            for ((name, field), encoded) in fields.into_iter().zip(&mut encoded) {
+                let (Some(field), Some((id, encoded))) = (field, encoded) else { continue };
+                *field = match encoded.next_field() {
+                    Ok(bytes) => bytes.into(),
+                    Err(WorkError::Input(fault)) if !fault.is_limit => {
+                        bail!("record {number}: its {name} does not match the schema {id}: {fault}")
+                    }
+                    Err(error) => {
+                        bail!("record {number}: cannot encode its {name} with the schema {id}: {error}")
+                    }
+                };
+            }
+
+            self.send(record, number).await?;
+        }
+        Ok(())
+    }
+
+    async fn send(&self, record: Record, number: u64) -> anyhow::Result<()> {
         if number == 1 {
             prepare_topic(self.client, self.options).await?;
         }

@@ -5,9 +5,11 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, bail};
 use ottla_client::Client;
+use ottla_protocol::budget::Tenant;
 use ottla_registry::api::Code;
 use ottla_registry::framing::SchemaId;
 use ottla_registry::schema::SchemaType;
+use ottla_registry::workers::{Isolation, PoolSize, WorkerPool, Workers};
 use ottla_registry::{Entry, Registry, RegistryError, RequestPath, config_path};
 use ottla_reports::Cluster;
 use ottla_reports::format::counted;
@@ -55,6 +57,12 @@ pub(super) fn open(options: &RegistryOptions, client: &Client) -> anyhow::Result
     // A lookup must not wait behind a consumer's long poll.
     Ok(external(options)?
         .unwrap_or_else(|| Registry::of_cluster(&Cluster::new(client.with_own_connections()))))
+}
+
+/// Returns workers for this command. Schemas and records come from other users, and the command may run in a
+/// broker's container.
+pub(super) fn workers() -> Workers {
+    Workers::new(&WorkerPool::new(Isolation::Processes, PoolSize::SMALL), Tenant::Unknown)
 }
 
 /// Returns a version of a subject. Errors: it does not exist; the message suggests a similar subject.

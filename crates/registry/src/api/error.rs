@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::Response;
 use crate::schema::Fault;
+use crate::workers::WorkError;
 
 /// The `error_code` of a response. Its first three digits are the HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +39,7 @@ pub enum Code {
     Timeout = 50002,
     Forwarding = 50003,
     SafeMode = 50390,
+    Unavailable = 503,
 }
 
 impl Code {
@@ -74,6 +76,15 @@ impl From<Fault> for ApiError {
         match fault.is_limit {
             true => Code::TooLarge.error(format!("The schema is too large or too complex: {fault}")),
             false => Code::InvalidSchema.error(format!("Invalid schema: {fault}")),
+        }
+    }
+}
+
+impl From<WorkError> for ApiError {
+    fn from(error: WorkError) -> Self {
+        match error {
+            WorkError::Schema(fault) | WorkError::Input(fault) => fault.into(),
+            WorkError::Unavailable(reason) => Code::Unavailable.error(reason),
         }
     }
 }

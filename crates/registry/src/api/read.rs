@@ -47,7 +47,7 @@ impl<'a> Call<'a> {
         self.list(versions.map(|it| if is_brief { brief(it) } else { describe(it) }))
     }
 
-    pub(super) fn schema_by_id(&mut self, id: &str) -> Result<Value, ApiError> {
+    pub(super) fn schema_by_id(&self, id: &str) -> Result<Value, ApiError> {
         let version = self.with_id(id)?.next().ok_or_else(|| self.hidden_schema())?;
         let mut schema = self.formatted(version)?;
         if self.target.is_set("fetchMaxId") {
@@ -56,7 +56,7 @@ impl<'a> Call<'a> {
         Ok(schema)
     }
 
-    pub(super) fn schema_by_guid(&mut self, text: &str) -> Result<Value, ApiError> {
+    pub(super) fn schema_by_guid(&self, text: &str) -> Result<Value, ApiError> {
         let mut versions = text.parse().into_iter().flat_map(|guid| self.state.with_guid(guid)).peekable();
         versions.peek().ok_or_else(|| no_schema(text))?;
         // A GUID covers neither the format nor the context, so the subject decides between equal ones.
@@ -91,12 +91,12 @@ impl<'a> Call<'a> {
         Ok(self.target.page(versions.map(|it| it.number)).collect())
     }
 
-    pub(super) fn get_version(&mut self, name: &str, version: &str) -> Result<Value, ApiError> {
+    pub(super) fn get_version(&self, name: &str, version: &str) -> Result<Value, ApiError> {
         let version = self.version(&self.subject(name, Describe)?, version, self.target.is_set("deleted"))?;
         self.described(version)
     }
 
-    pub(super) fn version_with_metadata(&mut self, name: &str) -> Result<Value, ApiError> {
+    pub(super) fn version_with_metadata(&self, name: &str) -> Result<Value, ApiError> {
         let wanted: Vec<_> = self.target.parameters("key").zip(self.target.parameters("value")).collect();
         let versions = self.versions(&self.subject(name, Describe)?, self.target.is_set("deleted"))?;
         let has = |it: &Value| wanted.iter().all(|(key, value)| it["properties"][key] == *value);
@@ -111,7 +111,7 @@ impl<'a> Call<'a> {
     }
 
     /// Returns a version with its subject, in the requested format.
-    pub(super) fn described(&mut self, version: &Version) -> Result<Value, ApiError> {
+    pub(super) fn described(&self, version: &Version) -> Result<Value, ApiError> {
         let mut fields = describe(version);
         if let Some(serialized) = self.serialized(version)? {
             fields["schema"] = serialized.into();
@@ -120,7 +120,7 @@ impl<'a> Call<'a> {
     }
 
     /// Returns only the schema of a version, in the requested format.
-    fn formatted(&mut self, version: &Version) -> Result<Value, ApiError> {
+    fn formatted(&self, version: &Version) -> Result<Value, ApiError> {
         let mut fields = Value::from(version.schema.fields());
         fields["guid"] = version.schema.guid.to_string().into();
         if let Some(serialized) = self.serialized(version)? {
@@ -129,10 +129,11 @@ impl<'a> Call<'a> {
         Ok(fields)
     }
 
-    fn serialized(&mut self, version: &Version) -> Result<Option<String>, ApiError> {
+    fn serialized(&self, version: &Version) -> Result<Option<String>, ApiError> {
         match (self.target.parameter("format"), version.schema.schema_type) {
             (Some("serialized"), SchemaType::Protobuf) => {
-                Ok(self.state.source(version.context(), &version.schema)?.parse(&mut self.fuel)?.serialized())
+                let source = self.state.source(version.context(), &version.schema)?;
+                Ok(self.workers.serialized(&source)?)
             }
             (Some("resolved"), SchemaType::Avro) if !version.schema.references.is_empty() => {
                 Err(Code::Unprocessable

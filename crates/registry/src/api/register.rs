@@ -1,18 +1,22 @@
 //! The requests with a schema in their body: registration, lookup and the test of compatibility.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_metadata::authorizer::AclOperation;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use sha2::{Digest, Sha256};
 
 use super::settings::{Config, Level, Mode};
 use super::{ApiError, Call, Code};
 use crate::record::{Reference, Schema, Version, memory_of};
-use crate::schema::{Fault, Fuel, IMPORT_COUNT_MAX, Parsed, SchemaType, TEXT_SIZE_MAX};
+use crate::schema::{Fault, IMPORT_COUNT_MAX, SchemaType, TEXT_SIZE_MAX};
 use crate::state::State;
 use crate::subject;
+use crate::workers::{Form, HashedSource, WorkError, Workers};
+
+/// Maximum time that a registration spends on finding its schema among those that another registry has printed.
+const FOREIGN_SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -30,13 +34,13 @@ struct Body {
 struct Candidate {
     /// With the text to store.
     schema: Schema,
-    parsed: Arc<Parsed>,
+    source: HashedSource,
     fingerprint: [u8; 32],
     is_normalized: bool,
 }
 
 impl<'a> Call<'a> {
-    pub(super) fn look_up(&mut self, name: &str) -> Result<Value, ApiError> {
+    pub(super) fn look_up(&self, name: &str) -> Result<Value, ApiError> {
         let subject = self.subject(name, AclOperation::Describe)?;
         let body = self.parse_body()?;
         let config = Config::of(self.state, &subject);
@@ -46,12 +50,12 @@ impl<'a> Call<'a> {
         self.described(found.ok_or_else(|| Code::SchemaNotFound.error("Schema not found"))?)
     }
 
-    pub(super) fn test_compatibility(
-        &mut self,
-        name: &str,
-        version: Option<&str>,
-    ) -> Result<Value, ApiError> {
+    pub(super) fn test_compatibility(&self, name: &str, version: Option<&str>) -> Result<Value, ApiError> {
         let subject = self.subject(name, AclOperation::Describe)?;
+        if let Some(reason) = (self.caller.read_only_reason)() {
+            return Err(Code::NotPermitted.error(reason));
+        }
+
         let body = self.parse_body()?;
         let config = Config::of(self.state, &subject);
         let live = self.versions(&subject, false).unwrap_or_default();
@@ -80,8 +84,8 @@ impl<'a> Call<'a> {
 
     /// Many Avro schemas in use have a default of the wrong type, because Confluent's registry refuses that
     /// only when it normalizes.
-    fn check_defaults(&mut self, candidate: &Candidate) -> Result<(), Fault> {
-        if candidate.is_normalized { candidate.parsed.check_defaults(&mut self.fuel) } else { Ok(()) }
+    fn check_defaults(&self, candidate: &Candidate) -> Result<(), WorkError> {
+        if candidate.is_normalized { self.workers.check_defaults(&candidate.source) } else { Ok(()) }
     }
 
     pub(super) fn register(&mut self, name: &str) -> Result<Value, ApiError> {
@@ -91,7 +95,14 @@ impl<'a> Call<'a> {
                 Code::InvalidSubject.error("A subject has 1 to 1,024 bytes, and no control character")
             );
         }
+
         let body: Body = self.parse_body()?;
+        if let Some(reason) = (self.caller.read_only_reason)() {
+            // A serializer registers its schema at every start, and needs no change if that is stored.
+            let known = self.find_verbatim(&subject, &body);
+            return known.map(registered).ok_or_else(|| Code::NotPermitted.error(reason));
+        }
+
         let config = Config::of(self.state, &subject);
         let id = body.id.filter(|it| *it > 0);
         let number = body.version.filter(|it| *it > 0);
@@ -217,7 +228,7 @@ impl<'a> Call<'a> {
         last.checked_add(1).ok_or_else(|| Code::NotPermitted.error("The subject has no version numbers left"))
     }
 
-    fn candidate(&mut self, subject: &str, body: Body, config: &Config) -> Result<Candidate, ApiError> {
+    fn candidate(&self, subject: &str, body: Body, config: &Config) -> Result<Candidate, ApiError> {
         let context = subject::split(subject).0;
         let latest = || self.state.versions(subject).rfind(|it| !it.is_deleted).map(|it| &it.schema);
         let attributes = [body.metadata, body.rule_set];
@@ -256,21 +267,35 @@ impl<'a> Call<'a> {
         }
         let given = Schema::new(schema_type, text, references, attributes);
         let source = self.state.source(context, &given)?;
-        let parsed = source.parse(&mut self.fuel)?;
-        let text = if is_normalized { parsed.normalized_text()? } else { parsed.text()? };
-        let comparable = if schema_type == SchemaType::Json { &parsed.normalized_text()? } else { &text };
-        let fingerprint = Sha256::digest(comparable).into();
-        let schema =
-            Schema::new(schema_type, text.into(), given.references, [given.metadata, given.rule_set]);
-        Ok(Candidate { schema, parsed, fingerprint, is_normalized })
+        let form = if is_normalized { Form::Normalized } else { Form::Declared };
+        let printed = self.workers.print(&source, form)?;
+
+        let attributes = [given.metadata, given.rule_set];
+        let schema = Schema::new(schema_type, printed.text.into(), given.references, attributes);
+        Ok(Candidate { schema, source, fingerprint: printed.fingerprint, is_normalized })
+    }
+
+    /// Returns the newest live version of `subject` that has exactly the content of `body`. It parses no schema.
+    fn find_verbatim(&self, subject: &str, body: &Body) -> Option<&'a Version> {
+        self.state.versions(subject).rfind(|version| {
+            let stored = &version.schema;
+            !version.is_deleted
+                && body.schema.as_deref() == Some(&*stored.text)
+                && json!(stored.schema_type) == body.schema_type.as_deref().unwrap_or("AVRO")
+                && body.references.as_deref().unwrap_or_default() == stored.references
+                && (body.metadata.is_none() || body.metadata == stored.metadata)
+                && (body.rule_set.is_none() || body.rule_set == stored.rule_set)
+                && body.id.is_none_or(|id| id <= 0 || id == version.id)
+                && body.version.is_none_or(|number| number <= 0 || number == version.number)
+        })
     }
 
     /// Returns the newest of `versions` that is the candidate. Metadata and rules that it lacks are ignored.
     fn find<'v>(
-        &mut self,
+        &self,
         candidate: &Candidate,
         versions: &[&'v Version],
-    ) -> Result<Option<&'v Version>, Fault> {
+    ) -> Result<Option<&'v Version>, WorkError> {
         let own = &candidate.schema;
         let similar = versions.iter().rev().filter(|Version { schema: it, .. }| {
             (own.schema_type, &own.references) == (it.schema_type, &it.references)
@@ -281,7 +306,7 @@ impl<'a> Call<'a> {
             let may_differ = version.user.is_empty() || own.schema_type == SchemaType::Json;
             if own.text == version.schema.text
                 || (may_differ
-                    && fingerprint(self.state, version, &mut self.fuel)? == Some(candidate.fingerprint))
+                    && fingerprint(self.state, version, self.workers)? == Some(candidate.fingerprint))
             {
                 return Ok(Some(version));
             }
@@ -296,17 +321,17 @@ impl<'a> Call<'a> {
         let mut same_guid = self.state.with_guid(candidate.schema.guid).filter(is_similar);
         // Another printer's texts must be parsed. If there are too many for one request, the content gets a
         // second id, which harms no client, and the next request continues.
-        let mut fuel = Fuel::for_request();
+        let workers = self.workers.with_timeout(FOREIGN_SEARCH_TIMEOUT);
         same_guid.find(|it| it.schema.text == candidate.schema.text).or_else(|| {
             let foreign = self.state.foreign().filter(is_similar);
-            let mut known = foreign.map_while(|it| Some((it, fingerprint(self.state, it, &mut fuel).ok()?)));
+            let mut known = foreign.map_while(|it| Some((it, fingerprint(self.state, it, &workers).ok()?)));
             known.find(|(_, it)| *it == Some(candidate.fingerprint)).map(|(version, _)| version)
         })
     }
 
     /// Returns the reasons why the candidate may not follow `versions`.
     fn problems(
-        &mut self,
+        &self,
         candidate: &Candidate,
         versions: &[&Version],
         config: &Config,
@@ -318,29 +343,34 @@ impl<'a> Call<'a> {
             earlier.take(if is_transitive { usize::MAX } else { usize::from(is_backward || is_forward) })
         {
             let number = version.number;
-            let source = self.state.source(version.context(), &version.schema);
-            let old = source.and_then(|it| it.parse(&mut self.fuel)).map_err(|fault| {
+            // The candidate has been parsed, so a schema that is unusable is the stored one.
+            let unusable = |fault: Fault| {
                 let message =
                     format!("Version {number} cannot be compared; delete it, or set the level NONE: {fault}");
                 ApiError { message, ..fault.into() }
-            })?;
+            };
+            let old = self.state.source(version.context(), &version.schema).map_err(unusable)?;
+
             let mut problems = Vec::new();
             for (applies, reader, writer, summary) in [
                 (
                     is_backward,
-                    &candidate.parsed,
+                    &candidate.source,
                     &old,
                     format!("the new schema cannot read data of version {number}"),
                 ),
                 (
                     is_forward,
                     &old,
-                    &candidate.parsed,
+                    &candidate.source,
                     format!("version {number} cannot read data of the new schema"),
                 ),
             ] {
                 if applies {
-                    let found = reader.read_problems(writer, config.policy, &mut self.fuel)?;
+                    let found = match self.workers.read_problems(reader, writer, config.policy) {
+                        Err(WorkError::Schema(fault)) => return Err(unusable(fault)),
+                        result => result?,
+                    };
                     problems.extend(found.into_iter().map(|problem| format!("{summary}: {problem}")));
                 }
             }
@@ -358,18 +388,17 @@ fn registered(version: &Version) -> Value {
 
 /// Returns the hash of a stored schema as Ottla prints it, or `None` if it does not parse.
 ///
-/// Errors: the fuel is used up.
-fn fingerprint(state: &State, version: &Version, fuel: &mut Fuel) -> Result<Option<[u8; 32]>, Fault> {
+/// Errors: no worker is available.
+fn fingerprint(state: &State, version: &Version, workers: &Workers) -> Result<Option<[u8; 32]>, WorkError> {
     let schema = &version.schema;
     if let Some(known) = schema.fingerprint.get() {
         return Ok(*known);
     }
     let Ok(source) = state.source(version.context(), schema) else { return Ok(None) };
-    fuel.spend(4_000 + 4 * source.size())?;
-    Ok(*schema.fingerprint.get_or_init(|| {
-        let parsed = source.parse(&mut Fuel::for_request()).ok()?;
-        let text =
-            if schema.schema_type == SchemaType::Json { parsed.normalized_text() } else { parsed.text() };
-        Some(Sha256::digest(text.ok()?).into())
-    }))
+
+    let computed = match workers.fingerprint(&source) {
+        Err(error @ WorkError::Unavailable(_)) => return Err(error),
+        result => result.ok(),
+    };
+    Ok(*schema.fingerprint.get_or_init(|| computed))
 }

@@ -2,29 +2,27 @@
 
 mod bundle;
 mod compatibility;
-mod cost;
+mod enforced;
+
+use std::cell::OnceCell;
 
 use boon::{Compiler, Draft, SchemaIndex, Schemas, SchemeUrlLoader, ValidationError};
 use serde_json::{Value, json};
 
 use self::bundle::Bundle;
-use super::{Fault, Fuel, PAYLOAD_SIZE_MAX, Source};
+use super::{Fault, PAYLOAD_SIZE_MAX, Source};
 
 /// The URL under which the validator knows the bundle.
 const URL: &str = "ottla://registry/schema";
-/// Maximum number of steps for one document. The validator may keep an error for each.
-const STEPS_MAX: usize = 1_000_000;
-/// Maximum estimated bytes of parsed JSON.
-const TREE_MEMORY_MAX: usize = 64 << 20;
 
 pub(super) struct JsonSchema {
     /// The text without white space.
     pub text: String,
     pub title: Option<String>,
-    /// Estimated bytes of the bundle and the compiled patterns.
-    pub memory: usize,
     bundle: Bundle,
-    compiled: (Schemas, SchemaIndex),
+    draft: Draft,
+    /// The validator, which is compiled for the first payload.
+    validator: OnceCell<Result<(Schemas, SchemaIndex), Fault>>,
 }
 
 impl JsonSchema {
@@ -39,28 +37,11 @@ impl JsonSchema {
         ];
         let draft = drafts.into_iter().find(|(name, _)| declared.contains(name)).map_or(Draft::V7, |it| it.1);
         let title = root.get("title").and_then(Value::as_str).map(str::to_owned);
-        let mut bundle = Bundle::new(&root, &source.imports, draft)?;
-        let (definitions, memory) = bundle.for_validator()?;
-        let mut compiler = Compiler::new();
-        let mut schemas = Schemas::new();
-        compiler.set_default_draft(draft);
-        // The default loader reads files.
-        compiler.use_loader(Box::new(SchemeUrlLoader::new()));
-        let document = json!({ "definitions": definitions, "allOf": [bundle::reference_to(0)] });
-        let index = match compiler.add_resource(URL, document) {
-            Ok(()) => compiler.compile(URL, &mut schemas),
-            Err(error) => Err(error),
-        };
-        let index = index.map_err(|error| match &error {
-            boon::CompileError::ValidationError { src, .. } => {
-                let cause = first_cause(src);
-                let path = cause.instance_location.to_string();
-                let path = path.splitn(4, '/').nth(3).unwrap_or_default();
-                Fault::new(format!("`{path}` is invalid: {}", cause.kind))
-            }
-            _ => Fault::new(error),
-        })?;
-        Ok(Self { text: compact_json(&source.text), title, memory, bundle, compiled: (schemas, index) })
+
+        let bundle = Bundle::new(&root, &source.imports, draft)?;
+        compile(enforced::for_schema_check(bundle.definitions.clone()), draft)?;
+
+        Ok(Self { text: compact_json(&source.text), title, bundle, draft, validator: OnceCell::new() })
     }
 
     /// Returns the text with the keys of each object in order.
@@ -69,15 +50,44 @@ impl JsonSchema {
             .map_or_else(|_| self.text.clone(), |value| value.to_string())
     }
 
-    pub fn validate(&self, document: &Value, fuel: &mut Fuel) -> Result<(), Fault> {
-        fuel.with_at_most(STEPS_MAX, |fuel| {
-            cost::spend(&self.bundle, self.bundle.root(), document, 0, fuel)
-        })?;
-        self.compiled.0.validate(document, self.compiled.1).map_err(|error| {
+    pub fn validate(&self, document: &Value) -> Result<(), Fault> {
+        let compile_validator =
+            || compile(enforced::for_payloads(self.bundle.definitions.clone()), self.draft);
+        let (schemas, root) = self.validator.get_or_init(compile_validator).as_ref().map_err(Fault::clone)?;
+
+        schemas.validate(document, *root).map_err(|error| {
             let cause = first_cause(&error);
             Fault::new(&cause.kind).at(cause.instance_location.to_string())
         })
     }
+}
+
+/// Errors: the definitions are no valid schema of `draft`.
+fn compile(definitions: Vec<Value>, draft: Draft) -> Result<(Schemas, SchemaIndex), Fault> {
+    let mut compiler = Compiler::new();
+    let mut schemas = Schemas::new();
+    compiler.set_default_draft(draft);
+    // The default loader reads files.
+    compiler.use_loader(Box::new(SchemeUrlLoader::new()));
+
+    let named = definitions.into_iter().enumerate().map(|(index, schema)| (index.to_string(), schema));
+    let definitions: Value = named.collect();
+    let document = json!({ "definitions": definitions, "allOf": [bundle::reference_to(0)] });
+    let index = match compiler.add_resource(URL, document) {
+        Ok(()) => compiler.compile(URL, &mut schemas),
+        Err(error) => Err(error),
+    };
+
+    let index = index.map_err(|error| match &error {
+        boon::CompileError::ValidationError { src, .. } => {
+            let cause = first_cause(src);
+            let path = cause.instance_location.to_string();
+            let path = path.splitn(4, '/').nth(3).unwrap_or_default();
+            Fault::new(format!("`{path}` is invalid: {}", cause.kind))
+        }
+        _ => Fault::new(error),
+    })?;
+    Ok((schemas, index))
 }
 
 /// Returns the first error that is neither a mere container nor one of several alternatives.
@@ -97,24 +107,13 @@ pub(super) fn parse_payload(bytes: &[u8]) -> Result<Value, Fault> {
     if bytes.len() > PAYLOAD_SIZE_MAX {
         return Err(Fault::limit(format!("it has more than {PAYLOAD_SIZE_MAX} bytes")));
     }
-    check_tree_size([bytes])?;
     serde_json::from_slice(bytes)
         .map_err(|error| Fault::new(format!("it is not JSON, in which a string has quotes: {error}")))
 }
 
-/// Errors: JSON texts would take too much memory as trees, which can have a hundred times their size.
-pub(crate) fn check_tree_size<'a>(texts: impl IntoIterator<Item = &'a [u8]>) -> Result<(), Fault> {
-    let size_of = |(_, character, is_syntax)| match character {
-        '{' if is_syntax => 700,
-        '[' | ',' if is_syntax => 100,
-        _ => 0,
-    };
-    // A short text cannot matter, and an invalid one fails later.
-    let long = texts.into_iter().filter(|it| it.len() > 1_000).filter_map(|it| it.utf8_chunks().next());
-    if long.flat_map(|it| scan(it.valid())).map(size_of).sum::<usize>() > TREE_MEMORY_MAX {
-        return Err(Fault::limit("it has too many objects and values"));
-    }
-    Ok(())
+/// Returns the number of values within the objects and lists of a JSON text. An empty one counts as one value.
+pub(crate) fn value_count(text: &str) -> usize {
+    scan(text).filter(|&(_, character, is_syntax)| is_syntax && matches!(character, '{' | '[' | ',')).count()
 }
 
 /// Removes the white space between the tokens of valid JSON. The order of keys and the digits of numbers

@@ -20,12 +20,10 @@ use self::elements::Options;
 pub(super) use self::print::Order;
 use self::print::{Names, print};
 pub(crate) use self::wire::{read_indexes, without_schema};
-use super::{DEPTH_MAX, Fault, Fuel, PAYLOAD_SIZE_MAX, Source, write_zigzag};
+use super::{DEPTH_MAX, Fault, PAYLOAD_SIZE_MAX, Source, write_zigzag};
 
 /// The name of the schema's own file in its pool.
 const FILE_NAME: &str = "default";
-/// Maximum size in bytes of a payload that is converted. Its tree may take a hundred times that.
-const TREE_SIZE_MAX: usize = 1 << 20;
 
 pub(super) struct Protobuf {
     file: FileDescriptor,
@@ -88,12 +86,12 @@ impl Protobuf {
         found.ok_or_else(|| Fault::new(format!("the schema has no message at the indexes {indexes:?}")))
     }
 
-    pub fn validate(&self, indexes: &[usize], mut payload: &[u8], fuel: &mut Fuel) -> Result<(), Fault> {
-        wire::check_message(&self.message(indexes)?, &mut payload, None, 0, fuel)
+    pub fn validate(&self, indexes: &[usize], mut payload: &[u8]) -> Result<(), Fault> {
+        wire::check_message(&self.message(indexes)?, &mut payload, None, 0)
     }
 
     pub fn decode(&self, indexes: &[usize], payload: &[u8]) -> Result<String, Fault> {
-        self.check_convertible(payload.len())?;
+        self.check_convertible()?;
         let message = DynamicMessage::decode(self.message(indexes)?, payload).map_err(Fault::new)?;
         let options = SerializeOptions::new()
             .skip_default_fields(false)
@@ -104,14 +102,8 @@ impl Protobuf {
         String::from_utf8(serializer.into_inner().0).map_err(Fault::new)
     }
 
-    pub fn encode(
-        &self,
-        name: Option<&str>,
-        value: &Value,
-        out: &mut Vec<u8>,
-        fuel: &mut Fuel,
-    ) -> Result<(), Fault> {
-        self.check_convertible(0)?;
+    pub fn encode(&self, name: Option<&str>, value: &Value, out: &mut Vec<u8>) -> Result<(), Fault> {
+        self.check_convertible()?;
         let descriptor = name.map_or_else(|| self.message(&[]), |name| self.find(name))?;
         let message = DynamicMessage::deserialize(descriptor.clone(), value).map_err(|error| {
             // The library does not name the field of a wrong value.
@@ -130,7 +122,7 @@ impl Protobuf {
             indexes.into_iter().for_each(|index| write_zigzag((*index).into(), out));
         }
         let payload = message.encode_to_vec();
-        wire::check_message(&descriptor, &mut &*payload, None, 0, fuel)?;
+        wire::check_message(&descriptor, &mut &*payload, None, 0)?;
         out.extend(payload);
         Ok(())
     }
@@ -142,12 +134,9 @@ impl Protobuf {
         own.ok_or_else(|| Fault::new(format!("the schema has no message `{name}`")))
     }
 
-    fn check_convertible(&self, size: usize) -> Result<(), Fault> {
+    fn check_convertible(&self) -> Result<(), Fault> {
         if self.has_own_well_known_types {
             return Err(Fault::limit("a schema in the package google.protobuf has no JSON form"));
-        }
-        if size > TREE_SIZE_MAX {
-            return Err(Fault::limit(format!("it has more than {TREE_SIZE_MAX} bytes")));
         }
         Ok(())
     }

@@ -261,3 +261,20 @@ fn full_registry_refuses_its_largest_user_first() {
     registry.call("DELETE /subjects/eve0?permanent=true");
     assert_eq!(registry.register("eve0", &record("g")), count + 1);
 }
+
+#[test]
+fn read_only_node_refuses_schemas_before_it_parses_them() {
+    let mut registry = Registry::new();
+    let stored = json!({ "schema": "\"int\"" });
+    let malformed = json!({ "schema": "{" });
+    let check = "POST /compatibility/subjects/a/versions";
+    assert_eq!(registry.register("a", &stored), 1);
+    assert_eq!(registry.register("a", &malformed), 42201);
+
+    registry.read_only_reason = Some("the registry is off");
+
+    assert_eq!(registry.register("a", &malformed), 42205);
+    assert_eq!(registry.send(check, &malformed), 42205);
+    assert_eq!(registry.register("a", &stored), 1);
+    assert_eq!(registry.register("b", &stored), 42205);
+}

@@ -1,6 +1,6 @@
-//! Schemas and payloads that would crash or stall a node without the limits.
+//! Schemas and payloads beyond the exact limits. The tests of the binary cover those of a worker.
 
-use ottla_registry::schema::{Fuel, JsonStyle, Policy, SchemaType, Source};
+use ottla_registry::schema::{JsonStyle, Policy, SchemaType, Source};
 use serde_json::{Value, json};
 
 use crate::parse;
@@ -10,7 +10,6 @@ fn schemas_beyond_a_limit_are_refused() {
     let nested = |open: &str, inner: &str, close: &str, depth| {
         format!("{}{inner}{}", open.repeat(depth), close.repeat(depth))
     };
-    let patterns: Value = (0..200).map(|it| json!({ "pattern": format!("\\p{{L}}{{20}}{it}") })).collect();
     for (schema_type, text) in [
         (SchemaType::Avro, format!(r#"{{"type":"string","doc":"{}"}}"#, "x".repeat(1_000_000))),
         (SchemaType::Avro, nested(r#"{"type":"array","items":"#, r#""int""#, "}", 50)),
@@ -19,7 +18,6 @@ fn schemas_beyond_a_limit_are_refused() {
             format!(r#"{{"type":"fixed","size":1,"name":"a","namespace":"{}"}}"#, "x".repeat(600)),
         ),
         (SchemaType::Json, nested(r#"{"not":"#, "{}", "}", 50)),
-        (SchemaType::Json, json!({ "anyOf": patterns }).to_string()),
         (SchemaType::Protobuf, format!("message {} {{}}", "x".repeat(600))),
     ] {
         assert!(parse(schema_type, &text).err().unwrap().is_limit, "{}", &text[..50]);
@@ -54,11 +52,11 @@ fn protobuf_that_the_library_would_panic_on_is_refused() {
         SchemaType::Protobuf,
         "package google.protobuf; message Timestamp { optional string seconds = 1; }",
     );
-    assert!(fake.unwrap().decode(&[], b"\x0a\x00", JsonStyle::Plain, &mut Fuel::for_request()).is_err());
+    assert!(fake.unwrap().decode(&[], b"\x0a\x00", JsonStyle::Plain).is_err());
 }
 
 #[test]
-fn payloads_with_unbounded_work_run_out_of_fuel() {
+fn avro_payloads_without_an_end_are_refused() {
     let nulls = (
         SchemaType::Avro,
         r#"{"type":"array","items":"null"}"#,
@@ -66,16 +64,8 @@ fn payloads_with_unbounded_work_run_out_of_fuel() {
     );
     let endless =
         (SchemaType::Avro, r#"{"type":"record","name":"A","fields":[{"name":"a","type":"A"}]}"#, Vec::new());
-    let doubling = r##"{"anyOf":[{"items":{"$ref":"#"},"minItems":2},{"items":{"$ref":"#"},"minItems":3}]}"##;
-    let doubling = (SchemaType::Json, doubling, ["[".repeat(40), "]".repeat(40)].concat().into_bytes());
-    let cycle = (SchemaType::Json, r##"{"allOf":[{"$ref":"#"}]}"##, b"1".to_vec());
-    let json = |text, payload: Value| (SchemaType::Json, text, payload.to_string().into_bytes());
-    let pattern = json(r#"{"pattern":"[ab]*a[ab]{9000}c"}"#, json!("ab".repeat(50_000)));
-    let colliding = json(r#"{"uniqueItems":true}"#, (0..9_000).map(|it| json!([u64::MAX - it])).collect());
-    let tree = json("{}", json!(vec![json!({ "": 0 }); 100_000]));
-    for (schema_type, text, payload) in [nulls, endless, doubling, cycle, pattern, colliding, tree] {
-        let result =
-            parse(schema_type, text).unwrap().validate(&[], &payload, &mut Fuel::for_payloads(payload.len()));
+    for (schema_type, text, payload) in [nulls, endless] {
+        let result = parse(schema_type, text).unwrap().validate(&[], &payload);
         assert!(result.unwrap_err().is_limit, "{text}");
     }
 }
@@ -87,7 +77,7 @@ fn public_imports_with_exponentially_many_paths_are_refused() {
     };
     let mut source = Source::new(SchemaType::Protobuf, text(60));
     source.imports = (0..60).map(|it| (it.to_string(), format!("package p; {}", text(it)).into())).collect();
-    assert!(source.parse(&mut Fuel::for_request()).err().unwrap().to_string().contains("2000 paths"));
+    assert!(source.parse().err().unwrap().to_string().contains("2000 paths"));
 }
 
 #[test]
@@ -99,7 +89,7 @@ fn keywords_that_are_not_enforced_reject_no_valid_record() {
         (r#"{"pattern":"^[\\w-.]+$"}"#, r#""a.b""#),
     ] {
         let schema = parse(SchemaType::Json, text).unwrap();
-        assert_eq!(schema.validate(&[], payload.as_bytes(), &mut Fuel::for_request()), Ok(()), "{text}");
+        assert_eq!(schema.validate(&[], payload.as_bytes()), Ok(()), "{text}");
     }
 }
 
@@ -113,12 +103,8 @@ fn any_within_any_is_decoded_to_a_bounded_depth() {
     };
     let url = field(0x0a, b"type.googleapis.com/google.protobuf.Any");
     let any = (0..5_000).fold(Vec::new(), |inner, _| [url.clone(), field(0x12, &inner)].concat());
-    let result = parse(SchemaType::Protobuf, schema).unwrap().decode(
-        &[],
-        &field(0x0a, &any),
-        JsonStyle::Plain,
-        &mut Fuel::for_request(),
-    );
+    let result =
+        parse(SchemaType::Protobuf, schema).unwrap().decode(&[], &field(0x0a, &any), JsonStyle::Plain);
     assert!(result.unwrap_err().to_string().contains("nested too deeply"));
 }
 
@@ -130,5 +116,5 @@ fn comparison_of_a_long_chain_is_a_clear_error() {
     let text = json!({ "$ref": "#/definitions/d0", "definitions": (0..500).map(link).collect::<Value>() })
         .to_string();
     let schema = parse(SchemaType::Json, &text).unwrap();
-    assert!(schema.read_problems(&schema, Policy::Strict, &mut Fuel::for_request()).unwrap_err().is_limit);
+    assert!(schema.read_problems(&schema, Policy::Strict).unwrap_err().is_limit);
 }

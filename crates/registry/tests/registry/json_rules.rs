@@ -1,6 +1,6 @@
 //! Each rule for the evolution of JSON schemas.
 
-use ottla_registry::schema::{Fuel, Policy, SchemaType};
+use ottla_registry::schema::{Policy, SchemaType};
 
 use crate::parse;
 
@@ -66,7 +66,7 @@ fn each_change_has_its_verdict_in_both_directions() {
         let [verdict, old, new] = Vec::from_iter(line.split('|').map(str::trim)).try_into().unwrap();
         let [old, new] = [old, new].map(|text| parse(SchemaType::Json, text).unwrap());
         let reads = |reader: &ottla_registry::schema::Parsed, writer, policy| {
-            reader.read_problems(writer, policy, &mut Fuel::for_request()).unwrap().is_empty()
+            reader.read_problems(writer, policy).unwrap().is_empty()
         };
         let actual = match (reads(&new, &old, Policy::Strict), reads(&old, &new, Policy::Strict)) {
             (true, true) => "both",

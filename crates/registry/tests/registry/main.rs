@@ -8,14 +8,18 @@ mod log;
 mod payloads;
 mod protobuf_rules;
 
-use std::sync::Arc;
+use std::sync::LazyLock;
 
 use ottla_metadata::authorizer::{AclOperation, ResourceType};
+use ottla_protocol::budget::Tenant;
 use ottla_registry::api::{Caller, Decision, Request, decide};
 use ottla_registry::record::Record;
-use ottla_registry::schema::{Fault, Fuel, Parsed, SchemaType, Source};
+use ottla_registry::schema::{Fault, Parsed, SchemaType, Source};
 use ottla_registry::state::State;
+use ottla_registry::workers::{Isolation, PoolSize, WorkerPool, Workers};
 use serde_json::{Value, json};
+
+static POOL: LazyLock<WorkerPool> = LazyLock::new(|| WorkerPool::new(Isolation::Threads, PoolSize::SMALL));
 
 type Rights = fn(AclOperation, ResourceType, &str) -> bool;
 
@@ -27,6 +31,7 @@ struct Registry {
     user: &'static str,
     rights: Rights,
     memory_max: usize,
+    read_only_reason: Option<&'static str>,
 }
 
 impl Registry {
@@ -37,6 +42,7 @@ impl Registry {
             user: "admin",
             rights: |_, _, _| true,
             memory_max: 1 << 30,
+            read_only_reason: None,
         }
     }
 
@@ -48,11 +54,13 @@ impl Registry {
             is_allowed: &self.rights,
             cluster_id: "c",
             memory_max: self.memory_max,
+            read_only_reason: &|| self.read_only_reason.map(str::to_owned),
         };
         decide(
             &self.state,
             &Request { method: method.into(), path: path.into(), body: body.to_string() },
             &caller,
+            &Workers::new(&POOL, Tenant::Unknown),
         )
     }
 
@@ -102,6 +110,6 @@ fn record(fields: &str) -> Value {
     json!({ "schema": json!({ "type": "record", "name": "R", "fields": fields }).to_string() })
 }
 
-fn parse(schema_type: SchemaType, text: &str) -> Result<Arc<Parsed>, Fault> {
-    Source::new(schema_type, text).parse(&mut Fuel::for_request())
+fn parse(schema_type: SchemaType, text: &str) -> Result<Parsed, Fault> {
+    Source::new(schema_type, text).parse()
 }

@@ -1,6 +1,6 @@
 //! JSON to payloads and back, and the messages for those that do not fit.
 
-use ottla_registry::schema::{Fuel, JsonStyle, Parsed, SchemaType, Source};
+use ottla_registry::schema::{JsonStyle, Parsed, SchemaType, Source};
 
 use crate::parse;
 
@@ -15,13 +15,12 @@ const PROTOBUF: &str = "syntax = 'proto3'; import 'google/protobuf/timestamp.pro
 
 fn encode(schema: &Parsed, text: &str, message: Option<&str>) -> Result<Vec<u8>, String> {
     let mut out = Vec::new();
-    let result =
-        schema.encode(text.as_bytes(), message, JsonStyle::Plain, &mut out, &mut Fuel::for_request());
+    let result = schema.encode(text.as_bytes(), message, JsonStyle::Plain, &mut out);
     result.map(|()| out).map_err(|fault| fault.to_string())
 }
 
 fn problem(schema: &Parsed, indexes: &[usize], payload: &[u8]) -> String {
-    schema.validate(indexes, payload, &mut Fuel::for_request()).unwrap_err().to_string()
+    schema.validate(indexes, payload).unwrap_err().to_string()
 }
 
 #[test]
@@ -34,11 +33,11 @@ fn avro_round_trips_in_both_styles() {
         encode(&schema, r#"{"id":-1,"note":{"string":"é"},"price":-1.5,"tags":{"k":"B"}}"#, None).unwrap(),
         bytes
     );
-    let decode = |style| schema.decode(&[], &bytes, style, &mut Fuel::for_request()).unwrap();
+    let decode = |style| schema.decode(&[], &bytes, style).unwrap();
     assert_eq!(decode(JsonStyle::Plain), plain);
     assert!(decode(JsonStyle::Avro).contains(r#""note":{"string":"é"},"price":"ÿj""#));
     let quoted = br#"{"id":1,"price":"12.34"}"#;
-    let refused = schema.encode(quoted, None, JsonStyle::Avro, &mut Vec::new(), &mut Fuel::for_request());
+    let refused = schema.encode(quoted, None, JsonStyle::Avro, &mut Vec::new());
     assert!(refused.unwrap_err().to_string().contains("write the decimal 12.34 without quotes"));
 }
 
@@ -73,10 +72,7 @@ fn protobuf_round_trips_a_nested_message() {
     let text = r#"{"sku":"a","count":0,"at":"1970-01-01T00:00:05Z"}"#;
     let bytes = encode(&schema, text, Some("Order.Line")).unwrap();
     assert_eq!(bytes, b"\x04\x02\x00\x0a\x01a\x1a\x02\x08\x05");
-    assert_eq!(
-        schema.decode(&[1, 0], &bytes[3..], JsonStyle::Plain, &mut Fuel::for_request()).unwrap(),
-        text
-    );
+    assert_eq!(schema.decode(&[1, 0], &bytes[3..], JsonStyle::Plain).unwrap(), text);
     assert_eq!(encode(&schema, "{}", None).unwrap(), [0]);
     assert!(
         encode(&schema, r#"{"sku":"a","count":"x"}"#, Some("Order.Line"))
@@ -99,7 +95,7 @@ fn json_follows_references_and_skips_only_patterns_with_lookahead() {
         imports: vec![("https://example.com/user.json".into(), user.into())],
         ..Source::new(SchemaType::Json, root)
     };
-    let schema = source.parse(&mut Fuel::for_request()).unwrap();
+    let schema = source.parse().unwrap();
     assert_eq!(
         encode(&schema, r#"{ "z": 1.50, "who": { "pin": "a b" } }"#, None).unwrap(),
         br#"{"z":1.50,"who":{"pin":"a b"}}"#
@@ -115,4 +111,20 @@ fn json_follows_references_and_skips_only_patterns_with_lookahead() {
             .to_string()
             .starts_with("`properties/a/type` is invalid")
     );
+}
+
+#[test]
+fn json_patterns_with_large_counts_are_enforced() {
+    for (pattern, longest) in
+        [(r"^[\p{L} .'-]{2,500}$", 500), ("^.{2,65535}$", 65_535), ("^é[^\n]{1,254}$", 255)]
+    {
+        let text =
+            serde_json::json!({ "properties": { "a": { "pattern": pattern }, "b": { "pattern": pattern } } });
+        let schema = parse(SchemaType::Json, &text.to_string()).unwrap();
+        let accepts = |value: &str| schema.validate(&[], format!(r#"{{"b":"{value}"}}"#).as_bytes()).is_ok();
+
+        let verdicts = [1, 2, longest, longest + 1].map(|length| accepts(&"é".repeat(length)));
+        assert_eq!(verdicts, [false, true, true, false], "{pattern}");
+        assert!(!accepts(r"é\né"), "{pattern}");
+    }
 }

@@ -1,6 +1,6 @@
 //! Each rule for the evolution of Protobuf schemas, and the printer.
 
-use ottla_registry::schema::{Fuel, Policy, SchemaType};
+use ottla_registry::schema::{Policy, SchemaType};
 
 use crate::parse;
 
@@ -56,7 +56,7 @@ fn each_change_has_its_verdict() {
             let [verdict, old, new] = Vec::from_iter(line.split('|').map(str::trim)).try_into().unwrap();
             let [old, new] =
                 [old, new].map(|body| parse(SchemaType::Protobuf, &format!("{start}{body}{end}")).unwrap());
-            let problems = new.read_problems(&old, Policy::Strict, &mut Fuel::for_request()).unwrap();
+            let problems = new.read_problems(&old, Policy::Strict).unwrap();
             assert_eq!(problems.is_empty(), verdict == "allowed", "{line}: {problems:?}");
         }
     }

@@ -43,4 +43,31 @@ pub struct RegistryReport {
     pub responses: std::collections::BTreeMap<(&'static str, u16), u64>,
     /// Number of records that the HTTP producer has delivered.
     pub produced_count: u64,
+    /// The workers that run the schema libraries.
+    pub workers: WorkersReport,
+}
+
+/// The state of a node's schema workers.
+#[derive(Clone, Debug, Default)]
+pub struct WorkersReport {
+    /// Number of workers that exist.
+    pub running_count: usize,
+    /// Maximum number of workers.
+    pub count_max: usize,
+    /// The memory limit of each.
+    pub memory_bytes_each: usize,
+    /// Number of calls that wait for a worker.
+    pub waiting_count: usize,
+    /// The sum of the durations of all calls.
+    pub busy_time: std::time::Duration,
+    /// Number of workers that have failed, by cause.
+    pub failure_counts: std::collections::BTreeMap<&'static str, u64>,
+    /// Number of operations that were given up with a retriable error.
+    pub unavailable_count: u64,
+    /// The tenant and the reason of the last such operation, if it was in the last minute.
+    pub problem: Option<String>,
+    /// Number of inputs that have exceeded a limit in the last ten minutes.
+    pub refused_count: usize,
+    /// The tenant and the limit of the last such input.
+    pub last_refusal: Option<String>,
 }

@@ -19,6 +19,7 @@ use ottla_client::Impersonation;
 use ottla_console::{HttpError, RecentFindings, Session, view};
 use ottla_metadata::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
 use ottla_monitor::{Clusters, Monitor, Sources};
+use ottla_registry::workers::{WorkerPool, Workers};
 
 use super::browser::{self, AllowedHosts};
 use super::connections::Peer;
@@ -44,6 +45,7 @@ pub(super) struct Gate {
     pub policies: Arc<Policies>,
     pub logins: Logins,
     pub clusters: Clusters<RecentFindings>,
+    workers: WorkerPool,
     hosts: AllowedHosts,
     /// `true` if only this machine can reach the listener.
     is_loopback: bool,
@@ -55,6 +57,7 @@ impl Gate {
     /// Errors: the system provides no random numbers.
     pub fn new(
         monitor: Arc<Monitor>,
+        workers: WorkerPool,
         endpoint: &HttpEndpoint,
         connection_count_max: usize,
     ) -> anyhow::Result<Self> {
@@ -66,6 +69,7 @@ impl Gate {
             console_slots: Slots::new(CONSOLE_SLOTS_MAX.min(connection_count_max / 2)),
             metrics_slots: Slots::new(METRICS_SLOTS_MAX.min(connection_count_max / 4)),
             monitor,
+            workers,
             policies: Arc::clone(&endpoint.policies),
             is_loopback: endpoint.is_loopback,
         })
@@ -205,7 +209,13 @@ pub(super) async fn add_session(
         let cluster =
             connected.map_err(|error| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
         let findings = gate.clusters.state(impersonation.as_ref());
-        parts.extensions.insert(Session { cluster, user, is_read_only, findings });
+
+        let name = user.as_deref().unwrap_or(Principal::ANONYMOUS_NAME);
+        let tenant =
+            ottla_services::http::Requester::new(name, peer.address, &sources.config.authorizer).tenant;
+        let workers = Workers::new(&gate.workers, tenant);
+
+        parts.extensions.insert(Session { cluster, user, is_read_only, findings, workers });
         Ok(next.run(Request::from_parts(parts, body.into())).await)
     };
     gate.console_slots.run(&peer, handler).await

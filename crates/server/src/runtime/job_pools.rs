@@ -28,6 +28,9 @@ const GENERAL_THREADS_MAX: usize = 8;
 /// Such threads per CPU. Their work is CPU-bound, so more would use up a cgroup's quota early in each period,
 /// which pauses the shards too. With fewer, one long job would delay all others.
 const GENERAL_THREADS_PER_CPU: usize = 2;
+/// Maximum number of threads that wait for a schema worker. A shard has one such job for each tenant, and the
+/// workers' scheduler can be fair only among the jobs that have a thread.
+const SCHEMA_THREADS: usize = 512;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum wait for the remaining jobs of one pool when it is closed. Their disk may hang.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,6 +43,7 @@ pub(crate) struct JobPools {
     dirs: Vec<DirPools>,
     metadata: Arc<Pool>,
     general: Arc<Pool>,
+    schemas: Arc<Pool>,
     remote: RemotePools,
 }
 
@@ -86,7 +90,8 @@ impl JobPools {
         let general = Pool::new("job", (cpu_count * GENERAL_THREADS_PER_CPU).min(GENERAL_THREADS_MAX));
         let [read, copy, expiration] =
             ["remote-read", "remote-copy", "remote-expire"].map(|it| Pool::new(it, 1));
-        Ok(Self { dirs, metadata, general, remote: RemotePools { read, copy, expiration } })
+        let schemas = Pool::new("schema-job", SCHEMA_THREADS);
+        Ok(Self { dirs, metadata, general, schemas, remote: RemotePools { read, copy, expiration } })
     }
 
     /// Sets the sizes of the pools of the object store, which have one thread each until then.
@@ -106,6 +111,7 @@ impl JobPools {
             JobQueue::RemoteRead => Some(&self.remote.read),
             JobQueue::RemoteCopy => Some(&self.remote.copy),
             JobQueue::RemoteExpiration => Some(&self.remote.expiration),
+            JobQueue::Schemas => Some(&self.schemas),
             JobQueue::General => None,
         };
         pool.unwrap_or(&self.general)
@@ -122,7 +128,7 @@ impl JobPools {
         let RemotePools { read, copy, expiration } = &self.remote;
         [read, copy, expiration].into_iter().for_each(|pool| pool.abandon());
         let of_dirs = self.dirs.iter().flat_map(|dir| [&dir.sync, &dir.read, &dir.bulk]);
-        of_dirs.chain([&self.metadata, &self.general]).for_each(|pool| pool.close());
+        of_dirs.chain([&self.metadata, &self.general, &self.schemas]).for_each(|pool| pool.close());
     }
 
     /// Returns the innermost log directory that contains `path`. One log directory may be mounted inside

@@ -101,9 +101,10 @@ fn run(runtime: &Runtime, mut server: Option<HttpServer>, setup: oneshot::Receiv
     let Ok(setup) = runtime.block_on(starting) else { return };
     let MonitorSetup { services, queries, connection_count_max, events, stop } = setup;
     let monitor = Arc::clone(&services.monitor);
+    let workers = services.registry.workers.clone();
     let serving = async {
         match server {
-            Some(server) => server.serve(Arc::clone(&monitor), connection_count_max).await,
+            Some(server) => server.serve(Arc::clone(&monitor), workers, connection_count_max).await,
             None => std::future::pending().await,
         }
     };

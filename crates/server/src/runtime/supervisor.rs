@@ -16,6 +16,7 @@ use ottla_config::{Configuration, Options, TemporaryDirectory};
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, check_startup};
 use ottla_migration::configuration::adopt_node_state;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
+use ottla_registry::workers::{Isolation, PoolSize, WorkerPool};
 use ottla_services::SharedRegistry;
 use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
@@ -54,13 +55,13 @@ pub(crate) struct Ready {
     pub elapsed: Duration,
 }
 
-/// The meaning of a configuration without `ottla.http.listener`.
+/// The program that a node runs in.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DefaultHttp {
-    /// The default address is bound.
-    Enabled,
-    /// The node has no HTTP listener.
-    Disabled,
+pub(crate) enum Hosting {
+    /// The `ottla` binary. The default HTTP addresses are bound, and schema workers are processes.
+    Standalone,
+    /// Another program. Only configured HTTP addresses are bound, and schema workers are threads.
+    Embedded,
 }
 
 /// A node whose threads are running, but which does not accept connections until [`Self::run`] is called.
@@ -83,7 +84,7 @@ pub(crate) struct Supervisor {
 impl Supervisor {
     /// Validates the configuration, binds the listeners, finds the cluster through seeds or ZooKeeper, boots
     /// the node and starts its threads.
-    pub(crate) fn start(options: &Options, default_http: DefaultHttp) -> anyhow::Result<Self> {
+    pub(crate) fn start(options: &Options, hosting: Hosting) -> anyhow::Result<Self> {
         let clock = Clock::start();
         let disk: Arc<dyn Disk> =
             if options.ephemeral { Arc::new(UnsyncedDisk(PosixDisk)) } else { Arc::new(PosixDisk) };
@@ -104,7 +105,7 @@ impl Supervisor {
 
         let listeners = bind_unless_running(&config, &security, &*disk)?;
         listeners.warn_if_exposed(&security.tls);
-        let (http_listener, registry) = bind_http(&configuration, &config, &security, default_http)?;
+        let (http_listener, registry) = bind_http(&configuration, &config, &security, hosting)?;
         let http = http_listener.as_ref().map(|listener| listener.endpoint.clone());
         let wait_reason = http_listener.as_ref().map(|it| it.wait_reason.clone()).unwrap_or_default();
         let api_urls = registry.listeners().map(|listener| (listener.name(), listener.url())).collect();
@@ -234,18 +235,37 @@ fn bind_http(
     configuration: &Configuration,
     config: &BrokerConfig,
     security: &Arc<NodeSecurity>,
-    default_http: DefaultHttp,
+    hosting: Hosting,
 ) -> anyhow::Result<(Option<HttpListener>, Arc<SharedRegistry>)> {
-    let monitor = match default_http {
-        DefaultHttp::Disabled if config.monitor.is_default_listener => None,
+    let monitor = match hosting {
+        Hosting::Embedded if config.monitor.is_default_listener => None,
         _ => HttpListener::bind(config, security)?,
     };
     let is_default = !configuration.is_explicit("ottla.registry.listener");
     let mut config = config.clone();
-    config.registry.listener.take_if(|_| is_default && default_http == DefaultHttp::Disabled);
+    config.registry.listener.take_if(|_| is_default && hosting == Hosting::Embedded);
     let bind =
         |name, address: &str, is_optional| ApiListener::bind(name, address, is_optional, &config, security);
-    Ok((monitor, SharedRegistry::bind(&config, is_default, &bind)?))
+    Ok((monitor, SharedRegistry::bind(&config, is_default, &bind, schema_workers(&config, hosting)?)?))
+}
+
+/// Errors: an embedded broker has a memory budget for its workers, which it could not enforce.
+fn schema_workers(config: &BrokerConfig, hosting: Hosting) -> anyhow::Result<WorkerPool> {
+    let limits = ProcessLimits::read();
+    let size = PoolSize::for_node(config.registry.workers_memory_max, limits.memory.0, limits.cpu_count);
+
+    if hosting == Hosting::Standalone {
+        return Ok(WorkerPool::new(Isolation::Processes, size));
+    }
+
+    anyhow::ensure!(
+        config.registry.workers_memory_max.is_none(),
+        "an embedded broker has no worker processes: remove ottla.registry.workers.memory.max.bytes"
+    );
+    tracing::info!(
+        "embedded broker runs schema libraries on threads; a hostile schema can abort this program"
+    );
+    Ok(WorkerPool::new(Isolation::Threads, size))
 }
 
 fn log_start(config: &BrokerConfig, cluster_id: &str, listeners: &Listeners, shard_count: u16) {

@@ -101,7 +101,7 @@ impl Service {
     }
 
     /// Errors: the reason why the cluster allows no write, with its remedy.
-    fn check_cluster(&self, image: &MetadataImage) -> Result<(), String> {
+    pub(super) fn check_cluster(&self, image: &MetadataImage) -> Result<(), String> {
         let config = &self.monitor.sources.config;
         if config.registry.listener.is_none() {
             return Err(

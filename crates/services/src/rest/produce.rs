@@ -10,8 +10,9 @@ use base64::engine::general_purpose::STANDARD;
 use ottla_client::{Header, Record, Timestamp, Topic};
 use ottla_registry::api::{ApiError, Code, Response};
 use ottla_registry::framing::{Part, SchemaId};
-use ottla_registry::schema::{Fuel, JsonStyle, SchemaType, compact_json};
-use ottla_registry::{Encoder, Entry, RequestPath};
+use ottla_registry::schema::{JsonStyle, SchemaType, compact_json};
+use ottla_registry::workers::WorkError;
+use ottla_registry::{EncodedFields, Encoder, Entry, RequestPath};
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -234,13 +235,23 @@ impl Call<'_> {
     ) -> Result<Vec<(i32, Vec<Batch>)>, ApiError> {
         let now = self.service.monitor.sources.host.now().wall;
         let topic = Arc::clone(topic);
+        let workers = self.workers();
+
         let encoding = self.run_job(move || {
+            let mut texts = vec![Vec::new(); encoders.len()];
+            for (index, raw) in drafts.iter().flat_map(|draft| &draft.fields).flatten() {
+                texts[*index].push(raw.get().as_bytes());
+            }
+
+            let mut encoded = Vec::new();
+            for ((format, encoder), texts) in encoders.iter().zip(texts) {
+                encoded.push((*format, encoder.as_ref().map(|encoder| encoder.encode(&workers, texts))));
+            }
+
             let mut batches = Batches::new(&topic, now);
-            let mut fuel = Fuel::for_payloads(size_max);
-            for (index, draft) in drafts.into_iter().enumerate() {
-                let added = draft
-                    .encode(&topic, &encoders, &mut fuel)
-                    .and_then(|record| batches.add(&record, size_max));
+            for (index, draft) in drafts.iter().enumerate() {
+                let added =
+                    draft.encode(&topic, &mut encoded).and_then(|record| batches.add(&record, size_max));
                 added.map_err(|error| ApiError { message: format!("record {index}: {error}"), ..error })?;
             }
             Ok(batches.finish())
@@ -287,7 +298,6 @@ impl Call<'_> {
                 return Err(Code::Unprocessable
                     .error(format!("it is {actual}, but the request names another format")));
             }
-            let _turn = self.service.jobs.take(&self.request.requester.tenant).await;
             Encoder::new(&registry, &entry, JsonStyle::Avro).await
         };
         loading.await.map(Some).map_err(|error| encoding.explain(&error))
@@ -311,45 +321,47 @@ impl Encoding {
 }
 
 impl Draft {
+    /// `encoded` has, for each [`Encoding`] with a schema, the fields of this record and of the later ones.
     fn encode(
-        self,
+        &self,
         topic: &Topic,
-        encoders: &[(Format, Option<Encoder>)],
-        fuel: &mut Fuel,
+        encoded: &mut [(Format, Option<EncodedFields<'_>>)],
     ) -> Result<Record, ApiError> {
         let invalid = |what: &str, reason: &dyn std::fmt::Display| {
             Code::Unprocessable.error(format!("its {what} is invalid: {reason}"))
         };
         let base64 = |what, text: &str| STANDARD.decode(text).map_err(|_| invalid(what, &"it is not base64"));
-        let mut encode = |what, field: Option<(usize, Box<RawValue>)>| {
+        let mut encode = |what, field: &Option<(usize, Box<RawValue>)>| {
             let Some((index, raw)) = field else { return Ok(None) };
             let string = || {
                 serde_json::from_str::<String>(raw.get()).map_err(|_| invalid(what, &"it is not a string"))
             };
-            let bytes = match &encoders[index] {
-                (_, Some(encoder)) => {
-                    encoder.encode(raw.get().as_bytes(), fuel).map_err(|fault| invalid(what, &fault))?
-                }
+            let bytes = match &mut encoded[*index] {
+                (_, Some(fields)) => fields.next_field().map_err(|error| match error {
+                    WorkError::Input(fault) => invalid(what, &fault),
+                    WorkError::Schema(fault) => invalid(&format!("{what}'s schema"), &fault),
+                    WorkError::Unavailable(reason) => super::unavailable(reason),
+                })?,
                 (Format::Binary, _) => base64(what, &string()?)?,
                 (Format::Text, _) => string()?.into_bytes(),
                 _ => compact_json(raw.get()).into_bytes(),
             };
             Ok::<_, ApiError>(Some(bytes.into()))
         };
-        let header = |it: NewHeader| {
+        let header = |header: &NewHeader| {
             Ok(Header {
-                name: it.name.into(),
-                value: it.value.map(|text| base64("header", &text)).transpose()?.map(Into::into),
+                name: header.name.as_str().into(),
+                value: header.value.as_ref().map(|text| base64("header", text)).transpose()?.map(Into::into),
             })
         };
-        let [key, value] = self.fields;
+        let [key, value] = &self.fields;
         Ok(Record {
             topic: Arc::clone(&topic.name),
             partition: self.partition.map(|index| partition_index(topic, &index.to_string())).transpose()?,
             timestamp: self.timestamp,
             key: encode("key", key)?,
             value: encode("value", value)?,
-            headers: self.headers.into_iter().map(header).collect::<Result<_, ApiError>>()?,
+            headers: self.headers.iter().map(header).collect::<Result<_, ApiError>>()?,
         })
     }
 }

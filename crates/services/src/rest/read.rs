@@ -108,7 +108,7 @@ impl Call<'_> {
         let budgets = &self.service.monitor.sources.budgets;
         let reader = budgets.record_reader(&self.request.requester.tenant, DECOMPRESSED_SIZE_MAX);
 
-        let decoder = Decoder::new(self.registry(), Guessing::Off, JsonStyle::Avro);
+        let decoder = Decoder::new(self.registry(), self.workers(), Guessing::Off, JsonStyle::Avro);
         let mut page = Page { topic: name.to_owned(), index, format, decoder, text: String::new() };
         let body = self.run_job(move || {
             let mut result = Ok(());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_metadata::config::schemas::Verdict;
-use ottla_protocol::budget::Reservation;
+use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::record::validate::ValidationError;
 use ottla_protocol::record::{BatchView, records};
 use ottla_protocol::time::Timestamp;
@@ -12,6 +12,7 @@ use ottla_storage::append::LeaderBatch;
 use ottla_storage::validation::{self, BatchRejection, BatchRules};
 
 use crate::config::source::EffectiveTopicConfig;
+use crate::message::JobQueue;
 use crate::request::ConnectionId;
 use crate::schemas::SchemaValidator;
 
@@ -26,30 +27,32 @@ pub(crate) type Validation<'a> = Result<LeaderBatch<'a>, BatchRejection>;
 pub struct ValidationJob {
     pub(crate) connection: ConnectionId,
     pub(crate) lane: Lane,
+    pub(crate) tenant: Tenant,
     pub(crate) batches: Vec<(Bytes, Arc<EffectiveTopicConfig>)>,
-    /// Memory for one large batch, and the size in bytes that the batch may decompress to within it.
-    pub(crate) reservation: Option<(Reservation, usize)>,
+    /// For the job of one large batch, the size in bytes that it may decompress to.
+    pub(crate) large_bytes_max: Option<usize>,
+    /// The memory for the decompressed records, if the batch is large or the job waits for a worker.
+    pub(crate) _reservation: Option<Reservation>,
     pub(crate) schemas: Option<Arc<dyn SchemaValidator>>,
     /// The state of the schemas for the first batch. It is `Stale` for the others.
     pub(crate) freshness: Freshness,
     pub(crate) now: Timestamp,
 }
 
-/// A class of batches that do not wait for those of the other, because a schema can make decoding slow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A class of batches for which a shard runs one job at a time. No lane waits for another.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
-    /// At most their schema ids are checked.
+    /// The batches of which at most the schema ids are checked.
     Plain,
-    /// Their schemas are parsed.
-    Decoding,
+    /// The batches of one tenant that need a schema worker. A hostile schema can make each take seconds.
+    Decoding(Tenant),
 }
 
 impl Lane {
-    pub(crate) fn of(config: &EffectiveTopicConfig) -> Self {
-        if config.schemas.as_ref().is_none_or(|it| it.needs_only_ids()) {
-            Self::Plain
-        } else {
-            Self::Decoding
+    pub(crate) fn of(config: &EffectiveTopicConfig, tenant: &Tenant) -> Self {
+        match &config.schemas {
+            Some(rules) if !rules.needs_only_ids() => Self::Decoding(tenant.clone()),
+            _ => Self::Plain,
         }
     }
 }
@@ -85,6 +88,13 @@ pub struct Validated {
 }
 
 impl ValidationJob {
+    pub(crate) const fn queue(&self) -> JobQueue<'static> {
+        match self.lane {
+            Lane::Plain => JobQueue::General,
+            Lane::Decoding(_) => JobQueue::Schemas,
+        }
+    }
+
     pub(crate) fn run(mut self) -> Validated {
         let mut results = Vec::new();
         let mut obstacle = None;
@@ -106,8 +116,8 @@ impl ValidationJob {
         records: &'a [u8],
         config: &EffectiveTopicConfig,
     ) -> Result<Validation<'a>, Obstacle> {
-        let result = match self.reservation {
-            Some((_, decompressed_bytes_max)) => validation::validate(
+        let result = match self.large_bytes_max {
+            Some(decompressed_bytes_max) => validation::validate(
                 records,
                 &BatchRules { decompressed_bytes_max, ..config.rules.clone() },
                 self.now,
@@ -115,7 +125,7 @@ impl ValidationJob {
             None => validate_within(records, &config.rules, UNRESERVED_BYTES_MAX, self.now)
                 .ok_or(Obstacle::Large)?,
         };
-        check_schemas(result, records, config, self.schemas.as_deref(), self.freshness)
+        check_schemas(result, records, config, self.schemas.as_deref(), self.freshness, &self.tenant)
             .ok_or(Obstacle::UnknownSchema)
     }
 }
@@ -127,6 +137,7 @@ pub(crate) fn check_schemas<'a>(
     config: &EffectiveTopicConfig,
     schemas: Option<&dyn SchemaValidator>,
     freshness: Freshness,
+    tenant: &Tenant,
 ) -> Option<Validation<'a>> {
     let (Ok(batch), Some(rules)) = (&result, &config.schemas) else { return Some(result) };
     let plain = BatchView::first_of(bytes)
@@ -136,8 +147,9 @@ pub(crate) fn check_schemas<'a>(
         return Some(Err(BatchRejection::SchemasUnavailable));
     };
     let mut records = records(&plain, batch.header().record_count).flatten();
-    match (schemas.check(rules, &mut records, plain.len()), freshness) {
+    match (schemas.check(rules, &mut records, tenant), freshness) {
         (Verdict::Valid, _) => Some(result),
+        (Verdict::Unchecked(reason), _) => Some(Err(BatchRejection::SchemasUnchecked(reason))),
         (Verdict::Invalid(record), _) | (Verdict::Unknown(record), Freshness::Current) => {
             Some(Err(BatchRejection::Schema(record)))
         }

@@ -98,7 +98,7 @@ pub(super) async fn browse(
     let opened: Vec<_> =
         readers.iter().map(|reader| (!reader.has_failed).then_some(reader.unread.end)).collect();
     let (budget, _cancel) = Budget::start(bounds, permit);
-    let decoding = Decoding::new(session.registry(), name, budget.deadline().into());
+    let decoding = Decoding::new(session, name, budget.deadline().into());
     let topic = name.to_owned();
     let is_backward = start.is_backward();
     let selection = Selection { topic, is_backward, is_read_committed, filter, columns, output, decoding };

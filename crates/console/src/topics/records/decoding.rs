@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use ottla_registry::framing::Part;
 use ottla_registry::schema::JsonStyle;
-use ottla_registry::{Decoded, Decoder, Guessing, RecordFields, Registry};
+use ottla_registry::{Decoded, Decoder, Guessing, RecordFields};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::record::Entry;
+use crate::Session;
 
 /// Time after a scan's deadline at which it stops decoding, which may be in the middle of a batch.
 const GRACE_TIME: Duration = Duration::from_secs(3);
@@ -24,9 +25,12 @@ pub(super) struct Decoding {
 }
 
 impl Decoding {
-    pub fn new(registry: Registry, topic: &str, scan_deadline: Instant) -> Self {
+    pub fn new(session: &Session, topic: &str, scan_deadline: Instant) -> Self {
         let deadline = scan_deadline + GRACE_TIME;
-        let decoder = Decoder::new(registry.with_deadline(deadline), Guessing::On, JsonStyle::Plain).into();
+        let registry = session.registry().with_deadline(deadline);
+        let workers = session.workers.with_timeout(deadline - Instant::now());
+
+        let decoder = Decoder::new(registry, workers, Guessing::On, JsonStyle::Plain).into();
         Self { topic: topic.to_owned(), decoder, deadline }
     }
 
@@ -39,17 +43,43 @@ impl Decoding {
         decoder.outage().map(|error| format!("the schema registry has failed: {error}"))
     }
 
+    /// Returns `entries` unchanged, but decodes them in chunks ahead of the caller, which makes
+    /// [`Self::decode`] much faster.
+    pub fn decode_ahead<'a>(
+        &self,
+        mut entries: impl Iterator<Item = Entry<'a>>,
+    ) -> impl Iterator<Item = Entry<'a>> {
+        let next_chunk = move || {
+            let chunk: Vec<_> = entries.by_ref().take(Decoder::AHEAD_COUNT).collect();
+            if chunk.is_empty() {
+                return None;
+            }
+
+            let fields: Vec<_> = chunk.iter().flat_map(|entry| self.fields(entry)).collect();
+            let mut decoder = self.decoder.lock().unwrap_or_else(PoisonError::into_inner);
+            Handle::current().block_on(decoder.decode_ahead(&fields));
+            Some(chunk)
+        };
+        std::iter::from_fn(next_chunk).flatten()
+    }
+
     /// Returns the key and the value.
     pub fn decode(&self, entry: &Entry<'_>) -> [Readable; 2] {
         let mut decoder = self.decoder.lock().unwrap_or_else(PoisonError::into_inner);
-        [Part::Key, Part::Value].map(|part| {
-            let mut headers = entry.headers.into_iter().flatten();
-            let header = headers.find(|it| it.key == part.header().as_bytes()).and_then(|it| it.value);
-            let fields = RecordFields { topic: &self.topic, key: entry.key, value: entry.value, header };
+        self.fields(entry).map(|(part, fields)| {
             if Instant::now() > self.deadline {
                 return Ok(None);
             }
             Handle::current().block_on(decoder.decode(part, fields))
+        })
+    }
+
+    fn fields<'a>(&'a self, entry: &Entry<'a>) -> [(Part, RecordFields<'a>); 2] {
+        [Part::Key, Part::Value].map(|part| {
+            let headers = entry.headers.into_iter().flatten();
+            let named = headers.filter(|header| header.key == part.header().as_bytes());
+            let header = named.last().and_then(|header| header.value);
+            (part, RecordFields { topic: &self.topic, key: entry.key, value: entry.value, header })
         })
     }
 }

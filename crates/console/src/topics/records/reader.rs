@@ -266,7 +266,14 @@ impl Reader {
         let mut count = 0;
         let mut timestamp = None;
         let mut is_full = false;
-        for entry in entries.filter(|entry| (start..self.unread.end).contains(&entry.offset)) {
+
+        // A search decodes every record. Otherwise only the few that are returned are decoded.
+        let mut unread = entries.filter(|entry| (start..self.unread.end).contains(&entry.offset));
+        let is_search = selection.filter.fields.is_some() || selection.filter.searches_text();
+        let unread: &mut dyn Iterator<Item = _> =
+            if is_search { &mut selection.decoding.decode_ahead(unread) } else { &mut unread };
+
+        for entry in unread {
             if count == 0 || !selection.is_backward {
                 timestamp = Some(entry.timestamp);
             }

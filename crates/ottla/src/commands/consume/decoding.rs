@@ -10,6 +10,7 @@ use ottla_registry::schema::JsonStyle;
 use ottla_registry::{Decoded, Decoder, Guessing, RecordFields};
 
 use crate::cli::ConsumeOptions;
+use crate::commands::schema;
 
 /// The key and the value as JSON, where their format is known.
 pub type Readable = [Option<Decoded>; 2];
@@ -27,7 +28,7 @@ pub struct Decoding {
 /// records match on a terminal, in a pipe and with `--raw`.
 pub struct Selection {
     filter: FieldFilter,
-    decoding: Decoding,
+    pub decoding: Decoding,
 }
 
 impl Selection {
@@ -56,7 +57,7 @@ impl Selection {
 }
 
 fn decoder(client: &Client, options: &ConsumeOptions, guessing: Guessing) -> anyhow::Result<Decoder> {
-    Ok(Decoder::new(crate::commands::schema::open(&options.registry, client)?, guessing, JsonStyle::Plain))
+    Ok(Decoder::new(schema::open(&options.registry, client)?, schema::workers(), guessing, JsonStyle::Plain))
 }
 
 impl Decoding {
@@ -68,20 +69,20 @@ impl Decoding {
         Ok(Self { decoder, consequence: ("printing", "--raw"), has_warned: false })
     }
 
+    /// Decodes the first of `records` together, which makes [`Self::decode`] much faster for them.
+    pub async fn decode_ahead(&mut self, records: &[ConsumerRecord]) {
+        let Some(decoder) = &mut self.decoder else { return };
+        let fields: Vec<_> = records.iter().take(Decoder::AHEAD_COUNT).flat_map(fields_of).collect();
+        decoder.decode_ahead(&fields).await;
+    }
+
     /// Errors: the registry has failed. Printing the bytes instead would lose the record for a reader of
     /// JSON.
     pub async fn decode(&mut self, record: &ConsumerRecord) -> anyhow::Result<Readable> {
         let mut readable = Readable::default();
         let (action, raw) = self.consequence;
         let Some(decoder) = &mut self.decoder else { return Ok(readable) };
-        for (slot, part) in readable.iter_mut().zip([Part::Key, Part::Value]) {
-            let header = record.headers.last_value(part.header());
-            let fields = RecordFields {
-                topic: &record.topic,
-                key: record.key.as_deref(),
-                value: record.value.as_deref(),
-                header,
-            };
+        for (slot, (part, fields)) in readable.iter_mut().zip(fields_of(record)) {
             let field = || {
                 format!(
                     "the {} at offset {} of {}-{}",
@@ -109,4 +110,14 @@ impl Decoding {
         }
         Ok(readable)
     }
+}
+
+fn fields_of(record: &ConsumerRecord) -> [(Part, RecordFields<'_>); 2] {
+    let key = record.key.as_deref();
+    let value = record.value.as_deref();
+
+    [Part::Key, Part::Value].map(|part| {
+        let header = record.headers.last_value(part.header());
+        (part, RecordFields { topic: &record.topic, key, value, header })
+    })
 }

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use ottla_protocol::collect::CollectTree;
 
 use super::{Avro, Field, Name, Node, NodeId, split_name};
-use crate::schema::{Fault, Fuel, MESSAGE_COUNT_MAX};
+use crate::schema::{Fault, MESSAGE_COUNT_MAX, check_depth};
 
 impl Avro {
-    pub fn read_problems(&self, writer: &Self, fuel: &mut Fuel) -> Result<Vec<String>, Fault> {
-        let mut comparison = Comparison { reader: self, writer, fuel, results: BTreeMap::new() };
+    pub fn read_problems(&self, writer: &Self) -> Result<Vec<String>, Fault> {
+        let mut comparison = Comparison { reader: self, writer, results: BTreeMap::new() };
         Ok(comparison.compare(self.root, writer.root, 0)?.iter().map(Fault::to_string).collect())
     }
 }
@@ -17,19 +17,17 @@ impl Avro {
 struct Comparison<'a> {
     reader: &'a Avro,
     writer: &'a Avro,
-    fuel: &'a mut Fuel,
     /// The first problem of each pair of named types. A pair has none while it is being compared.
     results: BTreeMap<(NodeId, NodeId), Option<Fault>>,
 }
 
 impl Comparison<'_> {
     fn compare(&mut self, reader: NodeId, writer: NodeId, depth: usize) -> Result<Vec<Fault>, Fault> {
-        self.fuel.enter(depth)?;
+        check_depth(depth)?;
         let own = &self.reader.nodes[reader];
         let other = &self.writer.nodes[writer];
         let is_named = match (own.name(), other.name()) {
             (Some(own), Some(other)) => {
-                self.fuel.spend(own.aliases.len())?;
                 if !has_name(own, other) {
                     return Ok(vec![Fault::new(format!(
                         "the reader's type is named {}, and has no alias for the writer's {}",
@@ -44,12 +42,10 @@ impl Comparison<'_> {
             if let Some(result) = self.results.get(&(reader, writer)) {
                 return Ok(Vec::from_iter(result.clone()));
             }
-            self.fuel.spend(50)?;
             self.results.insert((reader, writer), None);
         }
         let mut problems = self.compare_nodes(reader, writer, depth + 1)?;
         problems.truncate(MESSAGE_COUNT_MAX);
-        self.fuel.spend(5 * problems.len())?;
         if is_named {
             self.results.insert((reader, writer), problems.first().cloned());
         }
@@ -99,7 +95,6 @@ impl Comparison<'_> {
             (Node::Fixed { size, .. }, Node::Fixed { size: written, .. }) => (size != written)
                 .then(|| format!("the reader's size is {size}, but the writer's is {written}")),
             (Node::Enum { symbols, has_default, .. }, Node::Enum { symbols: written, .. }) => {
-                self.fuel.spend(symbols.len() + written.len())?;
                 let known = symbols.iter().collect_set();
                 let missing = written.iter().find(|symbol| !has_default && !known.contains(symbol));
                 missing
@@ -116,11 +111,9 @@ impl Comparison<'_> {
         written: &[Field],
         depth: usize,
     ) -> Result<Vec<Fault>, Fault> {
-        self.fuel.spend(written.len())?;
         let written = written.iter().map(|field| (&field.name, field.node)).collect_map();
         let mut problems = Vec::new();
         for field in fields {
-            self.fuel.spend(1 + field.aliases.len())?;
             let mut matches = field.aliases.iter().chain([&field.name]).filter_map(|name| written.get(name));
             let found = match (matches.next(), matches.next()) {
                 (Some(node), None) => self.compare(field.node, *node, depth)?,

@@ -1,19 +1,21 @@
 //! Avro's binary encoding, read into JSON text without building a tree.
-//!
-//! Nulls and empty records take no bytes, so the size of a payload does not bound its work. Fuel does.
 
 use serde::Serialize;
 
 use super::{Avro, Node, NodeId};
-use crate::schema::{Fault, Fuel, JsonStyle, PAYLOAD_SIZE_MAX, read_zigzag, take};
+use crate::schema::{Fault, JsonStyle, PAYLOAD_SIZE_MAX, check_depth, read_zigzag, take};
 
 /// Largest scale of a decimal that is shown as digits. It is the number of digits of an `i128`.
 pub(super) const SCALE_MAX: usize = 38;
+/// Maximum number of items in the arrays of a payload that take no bytes, such as nulls. Without it, ten bytes
+/// could stand for 2^62 items.
+const EMPTY_ITEM_COUNT_MAX: usize = 100_000;
 
 impl Avro {
     /// Returns the payload as JSON. Without a style, it only checks the payload.
-    pub fn decode(&self, payload: &[u8], style: Option<JsonStyle>, fuel: &mut Fuel) -> Result<String, Fault> {
-        let mut decoder = Decoder { schema: self, bytes: payload, style, out: Vec::new(), fuel };
+    pub fn decode(&self, payload: &[u8], style: Option<JsonStyle>) -> Result<String, Fault> {
+        let mut decoder =
+            Decoder { schema: self, bytes: payload, style, out: Vec::new(), empty_item_count: 0 };
         decoder.value(self.root, 0)?;
         if !decoder.bytes.is_empty() {
             return Err(Fault::new(format!("{} bytes follow the end of the data", decoder.bytes.len())));
@@ -27,12 +29,12 @@ struct Decoder<'a> {
     bytes: &'a [u8],
     style: Option<JsonStyle>,
     out: Vec<u8>,
-    fuel: &'a mut Fuel,
+    empty_item_count: usize,
 }
 
 impl<'a> Decoder<'a> {
     fn value(&mut self, node: NodeId, depth: usize) -> Result<(), Fault> {
-        self.fuel.enter(depth)?;
+        check_depth(depth)?;
         if self.out.len() > PAYLOAD_SIZE_MAX {
             return Err(Fault::limit(format!("as JSON it has more than {PAYLOAD_SIZE_MAX} bytes")));
         }
@@ -110,8 +112,14 @@ impl<'a> Decoder<'a> {
             }
             for _ in 0..count.unsigned_abs() {
                 self.push(if index == 0 { "" } else { "," });
+                let size_before = self.bytes.len();
                 item(self, index)?;
                 index += 1;
+
+                self.empty_item_count += usize::from(self.bytes.len() == size_before);
+                if self.empty_item_count > EMPTY_ITEM_COUNT_MAX {
+                    return Err(Fault::limit(format!("it has more than {EMPTY_ITEM_COUNT_MAX} empty items")));
+                }
             }
         }
     }

@@ -4,7 +4,7 @@ use serde_json::{Map, Value};
 
 use super::decode::SCALE_MAX;
 use super::{Avro, Field, Node, NodeId, split_name};
-use crate::schema::{Fault, Fuel, JsonStyle, write_zigzag};
+use crate::schema::{Fault, JsonStyle, check_depth, write_zigzag};
 
 /// The origin of a JSON value.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -15,21 +15,15 @@ enum Input {
 }
 
 impl Avro {
-    pub fn encode(
-        &self,
-        value: &Value,
-        style: JsonStyle,
-        out: &mut Vec<u8>,
-        fuel: &mut Fuel,
-    ) -> Result<(), Fault> {
-        Encoder { schema: self, out, fuel }.value(self.root, value, Input::Data(style), 0)
+    pub fn encode(&self, value: &Value, style: JsonStyle, out: &mut Vec<u8>) -> Result<(), Fault> {
+        Encoder { schema: self, out }.value(self.root, value, Input::Data(style), 0)
     }
 
-    pub fn check_defaults(&self, fuel: &mut Fuel) -> Result<(), Fault> {
+    pub fn check_defaults(&self) -> Result<(), Fault> {
         for node in &self.nodes {
             let Node::Record { fields, .. } = node else { continue };
             for (field, default) in fields.iter().filter_map(|field| Some((field, field.default.as_ref()?))) {
-                let mut encoder = Encoder { schema: self, out: &mut Vec::new(), fuel };
+                let mut encoder = Encoder { schema: self, out: &mut Vec::new() };
                 let invalid = |fault| Fault::new(format!("invalid default: {fault}")).within(&field.name);
                 encoder.value(field.node, default, Input::Default, 0).map_err(invalid)?;
             }
@@ -41,13 +35,11 @@ impl Avro {
 struct Encoder<'a> {
     schema: &'a Avro,
     out: &'a mut Vec<u8>,
-    fuel: &'a mut Fuel,
 }
 
 impl Encoder<'_> {
     fn value(&mut self, id: NodeId, value: &Value, input: Input, depth: usize) -> Result<(), Fault> {
-        self.fuel.enter(depth)?;
-        self.fuel.spend(value.as_str().map_or(0, |text| text.len() / 2))?;
+        check_depth(depth)?;
         let node = &self.schema.nodes[id];
         let mismatch = || mismatch(node.label(), value);
         match (node, value) {
@@ -74,7 +66,6 @@ impl Encoder<'_> {
                 self.out.extend(bytes);
             }
             (Node::Enum { symbols, .. }, Value::String(symbol)) => {
-                self.fuel.spend(symbols.len() / 16)?;
                 let index = symbols.iter().position(|it| it == symbol);
                 let unknown = || Fault::new(format!("{value} is not a symbol of {}", node.label()));
                 write_zigzag(index.ok_or_else(unknown)? as i64, self.out);
@@ -89,7 +80,6 @@ impl Encoder<'_> {
             (Node::Map(item), Value::Object(members)) => {
                 self.count(members.len());
                 for (key, value) in members {
-                    self.fuel.spend(key.len() / 2)?;
                     self.sized(key.as_bytes());
                     self.value(*item, value, input, depth + 1).map_err(|fault| fault.within(key))?;
                 }
@@ -111,10 +101,8 @@ impl Encoder<'_> {
         input: Input,
         depth: usize,
     ) -> Result<(), Fault> {
-        self.fuel.spend(fields.len())?;
         let known_count = fields.iter().filter(|field| members.contains_key(&field.name)).count();
         if input != Input::Default && known_count < members.len() {
-            self.fuel.spend(fields.len() * known_count / 16)?;
             let unknown = members.keys().find(|name| fields.iter().all(|field| field.name != **name));
             return Err(Fault::new("the schema has no such field").within(unknown.map_or("", |name| name)));
         }
@@ -130,7 +118,6 @@ impl Encoder<'_> {
     }
 
     fn union(&mut self, branches: &[NodeId], value: &Value, input: Input, depth: usize) -> Result<(), Fault> {
-        self.fuel.spend(branches.len())?;
         let nodes = &self.schema.nodes;
         let label = |index: usize| nodes[branches[index]].label();
         let wrapper = value.as_object().filter(|it| it.len() == 1 && input != Input::Default);
@@ -153,7 +140,6 @@ impl Encoder<'_> {
             if fault.is_limit {
                 return Err(fault);
             }
-            self.fuel.spend(10)?;
             self.out.truncate(start);
             if label(index) != "null" && (named.is_some() || !self.schema.is_ambiguous(branches)) {
                 closest.get_or_insert(fault);

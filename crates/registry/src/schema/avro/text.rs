@@ -15,10 +15,6 @@ use crate::schema::{Fault, NESTING_MAX};
 const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 /// Maximum size in bytes of a name or symbol.
 const NAME_SIZE_MAX: usize = 512;
-/// Maximum sum, over all names and types, of their size times their depth.
-const WEIGHT_MAX: usize = 64 << 20;
-/// Estimated bytes of a type in the parser, without its name.
-const TYPE_SIZE: usize = 400;
 
 /// The parts of a named type that its structure lacks.
 #[derive(Default)]
@@ -33,15 +29,17 @@ pub(super) struct Walk {
     pub text: String,
     /// By full name.
     pub extras: BTreeMap<String, Extras>,
-    weight: usize,
 }
 
 impl Walk {
     /// Appends `schema` to the text, and returns its structure, in which all names are full names.
     pub fn visit(&mut self, schema: &Value, namespace: &str, depth: usize) -> Result<Value, Fault> {
-        self.charge(TYPE_SIZE + namespace.len(), depth)?;
+        if depth > NESTING_MAX {
+            return Err(Fault::limit(format!("types may be nested {NESTING_MAX} levels deep")));
+        }
+
         let object = match schema {
-            Value::String(name) => return self.reference(name, namespace, depth),
+            Value::String(name) => return self.reference(name, namespace),
             Value::Array(branches) => {
                 let mut structure = Vec::new();
                 self.text.push('[');
@@ -72,7 +70,7 @@ impl Walk {
                 self.print_others(object, &["type"]);
                 json!({ "type": kind })
             }
-            _ => return self.reference(kind, namespace, depth),
+            _ => return self.reference(kind, namespace),
         };
         self.text.push('}');
         if matches!(kind, "bytes" | "fixed") && object.get("logicalType").is_some_and(|it| it == "decimal") {
@@ -84,12 +82,11 @@ impl Walk {
         Ok(structure)
     }
 
-    fn reference(&mut self, name: &str, namespace: &str, depth: usize) -> Result<Value, Fault> {
+    fn reference(&mut self, name: &str, namespace: &str) -> Result<Value, Fault> {
         if PRIMITIVES.contains(&name) {
             let _ = write!(self.text, r#""{name}""#);
             return Ok(name.into());
         }
-        self.charge(name.len(), depth)?;
         let candidates = [qualify(name, namespace), name.to_owned()];
         let Some(full) = candidates.into_iter().find(|it| self.extras.contains_key(it)) else {
             return Err(Fault::new(format!("unknown type `{name}`: define it first, or add a reference")));
@@ -127,7 +124,6 @@ impl Walk {
             "enum" => {
                 let symbols =
                     strings(object, "symbols")?.ok_or_else(|| Fault::new("the enum has no `symbols`"))?;
-                self.charge(symbols.iter().map(|it| it.len() + 32).sum(), depth)?;
                 structure["symbols"] = symbols.into();
                 if let Some(default) = object.get("default").and_then(Value::as_str) {
                     structure["default"] = default.into();
@@ -148,7 +144,6 @@ impl Walk {
         }
         self.print_others(object, &printed);
         let aliases = strings(object, "aliases")?.unwrap_or_default();
-        self.charge(aliases.len() * namespace.len(), 0)?;
         extras.aliases = aliases.iter().map(|alias| qualify(alias, namespace)).collect();
         if !aliases.is_empty() {
             let _ = write!(self.text, r#","aliases":{}"#, json!(aliases));
@@ -170,7 +165,6 @@ impl Walk {
         for field in fields.ok_or_else(|| Fault::new("the record has no list of `fields`"))? {
             let field = field.as_object().ok_or_else(|| Fault::new("a field is not an object"))?;
             let name = string(field, "name")?;
-            self.charge(2 * name.len(), depth)?;
             let separator = if structure.is_empty() { "" } else { "," };
             let _ = write!(self.text, r#"{separator}{{"name":{},"type":"#, json!(name));
             let schema = field.get("type").ok_or_else(|| Fault::new("it has no `type`").within(name))?;
@@ -210,17 +204,6 @@ impl Walk {
         for (key, value) in object.iter().filter(|(key, _)| !printed.contains(&key.as_str())) {
             let _ = write!(self.text, ",{}:{value}", json!(key));
         }
-    }
-
-    fn charge(&mut self, size: usize, depth: usize) -> Result<(), Fault> {
-        self.weight += size * (depth + 1);
-        if depth > NESTING_MAX {
-            return Err(Fault::limit(format!("types may be nested {NESTING_MAX} levels deep")));
-        }
-        if self.weight > WEIGHT_MAX {
-            return Err(Fault::limit("the schema has too many nested types"));
-        }
-        Ok(())
     }
 }
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::JsonSchema;
 use super::bundle::Bundle;
-use crate::schema::{Fault, Fuel, MESSAGE_COUNT_MAX, Policy};
+use crate::schema::{Fault, MESSAGE_COUNT_MAX, Policy, check_depth};
 
 /// The schema that accepts everything.
 static ANY: Value = Value::Bool(true);
@@ -22,16 +22,10 @@ type Problems = Result<Vec<Fault>, Fault>;
 type Pair = (*const Value, *const Value);
 
 impl JsonSchema {
-    pub fn read_problems(
-        &self,
-        writer: &Self,
-        policy: Policy,
-        fuel: &mut Fuel,
-    ) -> Result<Vec<String>, Fault> {
+    pub fn read_problems(&self, writer: &Self, policy: Policy) -> Result<Vec<String>, Fault> {
         let mut comparison = Comparison {
             bundles: [&self.bundle, &writer.bundle],
             policy,
-            fuel,
             depth: 0,
             assumed: Default::default(),
             refuted: BTreeMap::new(),
@@ -49,7 +43,6 @@ struct Comparison<'a> {
     /// Those of the reader and of the writer.
     bundles: [&'a Bundle; 2],
     policy: Policy,
-    fuel: &'a mut Fuel,
     depth: usize,
     /// The pairs that are being compared or have no problem, in order and as a set. Each may rely on those
     /// before it.
@@ -77,7 +70,6 @@ impl<'a> Comparison<'a> {
         if let Some(problem) = self.refuted.get(&pair) {
             return Ok(vec![problem.clone()]);
         }
-        self.fuel.spend(50)?;
         let assumed_count = self.assumed.0.len();
         self.assumed.0.push(pair);
         self.assumed.1.insert(pair);
@@ -183,7 +175,7 @@ impl<'a> Comparison<'a> {
 
     fn resolve(&mut self, side: usize, mut schema: &'a Value) -> Result<&'a Value, Fault> {
         for depth in 0.. {
-            self.fuel.enter(depth)?;
+            check_depth(depth)?;
             let Some(target) = self.bundles[side].target(schema) else { break };
             schema = target;
         }
@@ -192,11 +184,10 @@ impl<'a> Comparison<'a> {
 
     fn nested(&mut self, compare: impl FnOnce(&mut Self) -> Problems) -> Problems {
         self.depth += 1;
-        self.fuel.enter(self.depth)?;
+        check_depth(self.depth)?;
         let mut problems = compare(self)?;
         self.depth -= 1;
         problems.truncate(MESSAGE_COUNT_MAX);
-        self.fuel.spend(5 * problems.len())?;
         Ok(problems)
     }
 }

@@ -7,10 +7,10 @@ use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::{Protobuf, all_messages};
 use crate::schema::fault::shortened;
-use crate::schema::{Fault, Fuel, MESSAGE_COUNT_MAX};
+use crate::schema::{Fault, MESSAGE_COUNT_MAX};
 
 impl Protobuf {
-    pub fn read_problems(&self, writer: &Self, fuel: &mut Fuel) -> Result<Vec<String>, Fault> {
+    pub fn read_problems(&self, writer: &Self) -> Result<Vec<String>, Fault> {
         let package = self.file.package_name();
         let written = writer.file.package_name();
         if package != written {
@@ -29,7 +29,6 @@ impl Protobuf {
             // A message may have moved to an import.
             match self.file.parent_pool().get_message_by_name(written.full_name()) {
                 Some(message) => {
-                    fuel.spend(10 * (1 + message.fields().len() + written.fields().len()))?;
                     comparison.compare(&message, &written);
                 }
                 None => comparison.report(written.full_name(), "the reader lacks this message"),

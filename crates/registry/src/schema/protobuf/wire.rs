@@ -8,7 +8,7 @@ use prost_reflect::prost::encoding::WireType;
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Value, json};
 
-use crate::schema::{Fault, Fuel, NESTING_MAX, read_varint, read_zigzag, take};
+use crate::schema::{Fault, NESTING_MAX, check_depth, read_varint, read_zigzag, take};
 
 /// Maximum size in bytes and nesting of a payload that is read without a schema.
 const GUESS_SIZE_MAX: usize = 256 << 10;
@@ -30,12 +30,10 @@ pub(super) fn check_message(
     bytes: &mut &[u8],
     group: Option<u32>,
     depth: usize,
-    fuel: &mut Fuel,
 ) -> Result<(), Fault> {
-    fuel.enter(depth)?;
+    check_depth(depth)?;
     let mut required = BTreeSet::new();
     if message.parent_file().syntax() == prost_reflect::Syntax::Proto2 {
-        fuel.spend(message.fields().len() / 4)?;
         required.extend(
             message.fields().filter(|it| it.cardinality() == Cardinality::Required).map(|it| it.number()),
         );
@@ -45,14 +43,12 @@ pub(super) fn check_message(
         if wire_type == WireType::EndGroup && group == Some(number) {
             break;
         }
-        fuel.spend(1)?;
         required.remove(&number);
         match message.get_field(number) {
             Some(field) => {
-                check_field(&field, wire_type, bytes, depth, fuel).map_err(|it| it.within(field.name()))?
+                check_field(&field, wire_type, bytes, depth).map_err(|it| it.within(field.name()))?
             }
             None if message.extension_ranges().any(|it| it.contains(&number)) => {
-                fuel.spend(message.extension_ranges().len() / 16)?;
                 read_value(wire_type, bytes)?;
             }
             None => {
@@ -74,7 +70,6 @@ fn check_field(
     wire_type: WireType,
     bytes: &mut &[u8],
     depth: usize,
-    fuel: &mut Fuel,
 ) -> Result<(), Fault> {
     let kind = field.kind();
     let expected = if field.is_group() { WireType::StartGroup } else { kind.wire_type() };
@@ -90,10 +85,8 @@ fn check_field(
         _ if wire_type != expected => {
             Err(Fault::new(format!("the wire type {wire_type:?} does not fit {kind:?}")))
         }
-        Kind::Message(it) if field.is_group() => {
-            check_message(it, bytes, Some(field.number()), depth + 1, fuel)
-        }
-        Kind::Message(it) => check_message(it, &mut read_sized(bytes)?, None, depth + 1, fuel),
+        Kind::Message(it) if field.is_group() => check_message(it, bytes, Some(field.number()), depth + 1),
+        Kind::Message(it) => check_message(it, &mut read_sized(bytes)?, None, depth + 1),
         Kind::String => {
             str::from_utf8(read_sized(bytes)?).map(drop).map_err(|_| Fault::new("a string is not UTF-8"))
         }

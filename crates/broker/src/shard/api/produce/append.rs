@@ -361,9 +361,9 @@ impl Rejection {
             Self::Batch(BatchRejection::Header(record) | BatchRejection::Schema(record)) => {
                 reject_record(&mut response, record)
             }
-            Self::Batch(error @ BatchRejection::SchemasUnavailable) => {
-                response.error_message = Some(error.to_string())
-            }
+            Self::Batch(
+                error @ (BatchRejection::SchemasUnavailable | BatchRejection::SchemasUnchecked(_)),
+            ) => response.error_message = Some(error.to_string()),
             Self::Append(AppendError::Conflict(record)) => reject_record(&mut response, record),
             // The error code is enough: the client has its own message for it.
             Self::Code(_) | Self::Batch(_) | Self::Append(_) | Self::RefreshHint => {}

@@ -7,7 +7,7 @@
 //! A batch also waits here while a job has its partition's log (docs/decisions/0052), and while the
 //! node reads the latest schemas, because the batch names an unknown one (docs/decisions/0063).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ use crate::shard::api::verification::VerificationResult;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
 use crate::shard::job::validation::{
-    Freshness, Lane, Obstacle, Validated, Validation, ValidationJob, check_schemas, validate_within,
+    Freshness, Lane, Obstacle, UNRESERVED_BYTES_MAX, Validated, Validation, ValidationJob, check_schemas,
+    validate_within,
 };
 use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::rpc::ShardEffect;
@@ -46,8 +47,10 @@ const HEADERS_WORK_FACTOR: usize = 64;
 const SCHEMA_IDS_WORK_FACTOR: usize = 8;
 /// Maximum time that a batch waits for the latest schemas.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of batches in one job, by [`Lane`].
-const JOB_BATCHES_MAX: [usize; 2] = [16, 4];
+/// Maximum number of batches in one job of [`Lane::Plain`].
+const PLAIN_BATCHES_MAX: usize = 16;
+/// Maximum number of batches in one job of [`Lane::Decoding`].
+const DECODING_BATCHES_MAX: usize = 4;
 /// Other shards release memory without notifying this one, so a large batch polls for its reservation.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -58,8 +61,8 @@ pub(crate) struct ValidationQueue {
     batches: BTreeMap<ConnectionId, VecDeque<QueuedBatch>>,
     /// The keys of `batches` in round-robin order, except those whose job is running.
     ready: VecDeque<ConnectionId>,
-    /// By [`Lane`].
-    is_running: [bool; 2],
+    /// The lanes whose job is running.
+    running: BTreeSet<Lane>,
     next_retry: Monotonic,
 }
 
@@ -76,10 +79,16 @@ struct QueuedBatch {
     _reservation: Reservation,
 }
 
+impl QueuedBatch {
+    fn lane(&self) -> Lane {
+        Lane::of(&self.topic_config, &self.params.tenant)
+    }
+}
+
 impl ValidationQueue {
     /// Returns the time of the next call to [`start_validation`].
     pub fn next_deadline(&self) -> Monotonic {
-        if self.is_running == [true; 2] || self.ready.is_empty() { Monotonic::NEVER } else { self.next_retry }
+        if self.ready.is_empty() { Monotonic::NEVER } else { self.next_retry }
     }
 
     /// Validates a batch on the shard. Returns `None` if it must be queued instead.
@@ -103,7 +112,7 @@ impl ValidationQueue {
         let work = if rules.headers == HeaderRules::None { work } else { work * HEADERS_WORK_FACTOR };
         let work = match &config.schemas {
             None => work,
-            Some(_) if Lane::of(config) == Lane::Plain => work * SCHEMA_IDS_WORK_FACTOR,
+            Some(rules) if rules.needs_only_ids() => work * SCHEMA_IDS_WORK_FACTOR,
             Some(_) => return None,
         };
         params.inline_work_left = params.inline_work_left.checked_sub(work)?;
@@ -115,7 +124,7 @@ impl ValidationQueue {
         if config.schemas.is_none() {
             return Some(result);
         }
-        check_schemas(result, records, config, cx.schemas.as_deref(), Freshness::Stale)
+        check_schemas(result, records, config, cx.schemas.as_deref(), Freshness::Stale, &params.tenant)
     }
 }
 
@@ -168,73 +177,83 @@ pub(crate) fn start_validation(apis: &mut Apis<'_>, now: Now) {
         apis.state.validation_queue = ValidationQueue::default();
     }
     apis.state.validation_queue.next_retry = now.mono + RETRY_INTERVAL;
-    start_job(apis, Lane::Plain, now);
-    start_job(apis, Lane::Decoding, now);
+
+    let mut index = 0;
+    while let Some(&connection) = apis.state.validation_queue.ready.get(index) {
+        let Some(job) = prepare_job(apis, connection, now) else {
+            index += 1;
+            continue;
+        };
+
+        let queue = &mut apis.state.validation_queue;
+        queue.ready.remove(index);
+        queue.running.insert(job.lane.clone());
+        apis.cx.rpc.push(ShardEffect::Run(Job::Validate(job)));
+    }
 }
 
-fn start_job(apis: &mut Apis<'_>, lane: Lane, now: Now) {
-    let memory_limit = apis.cx.budgets.process_memory.for_requests();
-    let request_bytes_max = apis.cx.budgets.process_memory.for_one_request();
-    let queue = &mut apis.state.validation_queue;
-    if queue.is_running[lane as usize] {
-        return;
+/// Returns the job for the first batches of `connection`, or `None` if they must wait.
+fn prepare_job(apis: &Apis<'_>, connection: ConnectionId, now: Now) -> Option<ValidationJob> {
+    let queue = &apis.state.validation_queue;
+    let batches = &queue.batches[&connection];
+    let first = &batches[0];
+    let lane = first.lane();
+    if queue.running.contains(&lane) || apis.replicas.awaits_log_job(first.batch.id) {
+        return None;
     }
-    let is_in_lane = |batch: &&QueuedBatch| Lane::of(&batch.topic_config) == lane;
-    for index in 0..queue.ready.len() {
-        let connection = queue.ready[index];
-        let batches = &queue.batches[&connection];
-        if !is_in_lane(&&batches[0]) || apis.replicas.awaits_log_job(batches[0].batch.id) {
-            continue;
-        }
-        let freshness = match batches[0].refresh.zip(apis.cx.schemas.as_ref()) {
-            None => Freshness::Stale,
-            Some(((refresh, _), schemas)) if schemas.has_finished(refresh) => Freshness::Current,
-            Some(((_, deadline), _)) if deadline <= now.mono => Freshness::Unavailable,
-            Some(_) => continue,
-        };
-        let (count, reservation) = if batches[0].is_large {
-            // The decoder's window; for recompression or queue headers also the growing buffers of
-            // decompressed and rebuilt records.
-            let EffectiveTopicConfig { rules, schemas, .. } = &*batches[0].topic_config;
-            let is_copied = rules.compression.codec().is_some()
-                || rules.headers != HeaderRules::None
-                || schemas.is_some();
-            let copies = if is_copied { 5 } else { 2 };
-            let bytes_max = rules.decompressed_bytes_max.min(request_bytes_max / copies);
-            let Some(reservation) = apis
-                .cx
-                .budgets
-                .request_bytes
-                .of(&batches[0].params.tenant)
-                .try_reserve(bytes_max * copies, memory_limit)
-            else {
-                continue;
-            };
-            (1, Some((reservation, bytes_max)))
-        } else {
-            (JOB_BATCHES_MAX[lane as usize], None)
-        };
-        let batches = batches.iter().take(count).take_while(is_in_lane);
-        let batches = batches.map(|it| (it.batch.records.clone(), Arc::clone(&it.topic_config)));
-        let job = ValidationJob {
-            connection,
-            lane,
-            batches: batches.collect(),
-            reservation,
-            schemas: apis.cx.schemas.clone(),
-            freshness,
-            now: now.wall,
-        };
-        queue.ready.remove(index);
-        queue.is_running[lane as usize] = true;
-        return apis.cx.rpc.push(ShardEffect::Run(Job::Validate(job)));
+
+    let freshness = match first.refresh.zip(apis.cx.schemas.as_ref()) {
+        None => Freshness::Stale,
+        Some(((refresh, _), schemas)) if schemas.has_finished(refresh) => Freshness::Current,
+        Some(((_, deadline), _)) if deadline <= now.mono => Freshness::Unavailable,
+        Some(_) => return None,
+    };
+
+    let tenant = &first.params.tenant;
+    let memory = apis.cx.budgets.process_memory;
+    let reserve = |bytes| apis.cx.budgets.request_bytes.of(tenant).try_reserve(bytes, memory.for_requests());
+    let mut count = PLAIN_BATCHES_MAX;
+    let mut large_bytes_max = None;
+    let mut reservation = None;
+
+    if first.is_large {
+        // The decoder's window; for recompression or queue headers also the growing buffers of decompressed
+        // and rebuilt records.
+        let EffectiveTopicConfig { rules, schemas, .. } = &*first.topic_config;
+        let is_copied =
+            rules.compression.codec().is_some() || rules.headers != HeaderRules::None || schemas.is_some();
+        let copies = if is_copied { 5 } else { 2 };
+        let bytes_max = rules.decompressed_bytes_max.min(memory.for_one_request() / copies);
+
+        count = 1;
+        large_bytes_max = Some(bytes_max);
+        reservation = Some(reserve(bytes_max * copies)?);
+    } else if lane != Lane::Plain {
+        // A few threads bound the memory of the other jobs, but every tenant may have one of these.
+        count = DECODING_BATCHES_MAX;
+        reservation = Some(reserve(2 * UNRESERVED_BYTES_MAX)?);
     }
+
+    let in_lane = batches.iter().take(count).take_while(|queued| queued.lane() == lane);
+    let batches =
+        in_lane.map(|queued| (queued.batch.records.clone(), Arc::clone(&queued.topic_config))).collect();
+    Some(ValidationJob {
+        connection,
+        lane,
+        tenant: tenant.clone(),
+        batches,
+        large_bytes_max,
+        _reservation: reservation,
+        schemas: apis.cx.schemas.clone(),
+        freshness,
+        now: now.wall,
+    })
 }
 
 /// Appends the batches that a job has validated, and starts the next job.
 pub(crate) fn validated(apis: &mut Apis<'_>, validated: Validated, now: Now) {
     let Validated { connection, lane, results, obstacle } = validated;
-    apis.state.validation_queue.is_running[lane as usize] = false;
+    apis.state.validation_queue.running.remove(&lane);
     let count = results.len();
     let next = apis.state.validation_queue.batches.get_mut(&connection).and_then(|it| it.get_mut(count));
     match next.zip(obstacle) {

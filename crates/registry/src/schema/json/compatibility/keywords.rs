@@ -4,7 +4,6 @@ use ottla_protocol::collect::CollectTree;
 use serde_json::{Map, Value};
 
 use super::{ANY, Comparison, Problems, list};
-use crate::schema::json::bundle::weight;
 use crate::schema::{Fault, MESSAGE_COUNT_MAX, Policy};
 
 const TYPES: [&str; 7] = ["array", "boolean", "integer", "null", "number", "object", "string"];
@@ -44,10 +43,6 @@ impl<'a> Comparison<'a> {
         writer: &'a Value,
         only: Option<&'static str>,
     ) -> Problems {
-        let lists = [reader, writer]
-            .into_iter()
-            .flat_map(|it| [values(it).unwrap_or_default(), list(it, "required")]);
-        self.fuel.spend(20 + 4 * lists.flatten().map(weight).sum::<usize>())?;
         let own = types(reader, None);
         let written = types(writer, only);
         let has = |name: &str| name.is_empty() || written.contains(&name);
@@ -158,7 +153,6 @@ impl<'a> Comparison<'a> {
     /// Returns the schema for a property that `object` does not list.
     fn unlisted(&mut self, object: &'a Value, name: Option<&String>) -> Result<&'a Value, Fault> {
         for (pattern, schema) in members(object, "patternProperties") {
-            self.fuel.spend(if self.patterns.contains_key(&**pattern) { 5 } else { 100_000 })?;
             let compile = || regex::RegexBuilder::new(pattern).size_limit(256 << 10).build().ok();
             let regex = self.patterns.entry(pattern).or_insert_with(compile);
             if regex.as_ref().zip(name).is_some_and(|(regex, name)| regex.is_match(name)) {
@@ -182,7 +176,6 @@ impl<'a> Comparison<'a> {
             let is_kept = match (own, others.find(|other| other.is_array() == own.is_array())) {
                 (Value::Array(own), other) => {
                     let other = other.and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
-                    self.fuel.spend(1 + own.len() + other.len())?;
                     missing(own, other).next().is_none()
                 }
                 (_, other) => self.compare(own, other.unwrap_or(&ANY))?.is_empty(),
