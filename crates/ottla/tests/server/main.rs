@@ -40,6 +40,7 @@ mod request_limits;
 mod restart;
 mod restore;
 mod sasl;
+mod schema_workers;
 mod schemas;
 mod secure_mode;
 mod service_manager;

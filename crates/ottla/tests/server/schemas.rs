@@ -18,19 +18,19 @@ use crate::secure_mode::{admin, secure_node};
 const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"int"}]}"#;
 const REGISTER: &str = "schema register orders-value - --type avro";
 
-fn with_listeners(node: Server) -> Server {
+pub fn with_listeners(node: Server) -> Server {
     let node = node.set("ottla.registry.listener", "127.0.0.1:0").set("ottla.rest.listener", "127.0.0.1:0");
     node.set("ottla.monitor.interval.ms", "200")
 }
 
 /// Returns a client of the listener `registry` or `rest`.
-fn listener(node: &Server, name: &str) -> Http {
+pub fn listener(node: &Server, name: &str) -> Http {
     let output = node.output();
     let url = output.lines().rev().find_map(|line| line.strip_prefix(name)?.strip_prefix(" http")).unwrap();
     Http::new(url.split_once("://").unwrap().1)
 }
 
-async fn post(http: &Http, path: &str, format: &str, body: &Value) -> Response {
+pub async fn post(http: &Http, path: &str, format: &str, body: &Value) -> Response {
     let http = http.with("Content-Type", &format!("application/vnd.kafka.{format}.v2+json"));
     http.try_send("POST", path, &body.to_string()).await.unwrap()
 }
@@ -39,7 +39,7 @@ fn evolved(field: &str) -> String {
     ORDER.replace("]}", &format!(",{field}]}}"))
 }
 
-async fn wait_for_finding(node: &Server, kind: &str) {
+pub async fn wait_for_finding(node: &Server, kind: &str) {
     let find = async || node.http().get("/api/v1/diagnosis").await.body.contains(kind).then_some(());
     eventually(&format!("there is a finding {kind}"), find).await;
 }
