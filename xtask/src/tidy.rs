@@ -2,6 +2,7 @@
 
 mod comments;
 mod modules;
+mod record_readers;
 mod test_executables;
 mod tuples;
 mod vocabulary;
@@ -21,6 +22,7 @@ pub fn run() -> anyhow::Result<()> {
         ("broker modules", modules::check_broker(&files)),
         ("server modules", modules::check_server(&files)),
         ("test executables", test_executables::check(&files)),
+        ("record readers", record_readers::check(&files)),
         ("tuples", tuples::check(&files)),
         ("comment width", comments::check_width(&files)),
         ("vocabulary", vocabulary::check(&files)),
