@@ -23,6 +23,12 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/cluster -m compat"],
     )
     .exclusive(),
+    Suite::new(
+        "isolation",
+        15,
+        "hostile schemas, payloads, headers and queue configs on a node with 1 GiB",
+        &["pytest compat/ottla_compat/isolation -m compat"],
+    ),
     Suite::new("share", 15, "share groups", &["pytest compat/ottla_compat/share -m compat"]),
     Suite::new(
         "groups",

@@ -105,7 +105,7 @@ pub const SUITES: &[Suite] = &[
     ),
     long(
         "isolation",
-        "a good tenant beside two hostile users, who send the most expensive form of every API",
+        "a good tenant beside two hostile users, who send the most expensive requests, schemas and records",
         &["pytest compat/ottla_compat/isolation -m full -s"],
     ),
     long("kill9", "500 kills with torn writes under load", &["pytest compat/ottla_compat/kill9 -m full"]),
