@@ -349,7 +349,8 @@ async fn releases_have_the_quota_and_the_current_rights_of_the_user_who_linked_t
     eve.prints("queue delay jobs", "", "created").await;
 
     run("quota set --user eve --produce 1");
-    admin.run("produce jobs.later", "first\n").unwrap();
+    // The header uses up the quota for longer than the test runs.
+    admin.run(&format!("produce jobs.later -H padding={}", "x".repeat(1_000)), "first\n").unwrap();
     admin.prints(read, "", "first").await;
     admin.run("produce jobs.later", "second\n").unwrap();
     wait_for_diagnosis(&admin, "delay_throttled", true).await;

@@ -397,7 +397,8 @@ impl Task {
 
         let release = scheduler.take_release(now.wall)?;
         if let Some(quota) = quota {
-            quota.record(release.size, now.mono);
+            let copies = release.due.iter().map(|(_, copy)| copy).chain(&release.forwarded);
+            quota.record(copies.map(size_in_log).sum(), now.mono);
         }
         Some(release)
     }
@@ -455,6 +456,18 @@ impl Task {
         let millis = at.map(|at| at.0.saturating_sub(self.now().0).max(1).unsigned_abs());
         millis.map_or(SLEEP_MAX, Duration::from_millis).min(SLEEP_MAX)
     }
+}
+
+/// Returns the approximate size of a copy in an uncompressed batch, in bytes.
+fn size_in_log(copy: &RecordCopy) -> usize {
+    /// The bytes of the lengths, the attributes and the deltas of a record, and of the lengths of a header.
+    const RECORD_FRAMING: usize = 10;
+    const HEADER_FRAMING: usize = 2;
+
+    let size = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+    let headers =
+        copy.headers.iter().map(|(name, value)| HEADER_FRAMING + name.len() + size(value.as_deref()));
+    RECORD_FRAMING + size(copy.key.as_deref()) + size(copy.value.as_deref()) + headers.sum::<usize>()
 }
 
 fn record(topic: &Arc<str>, partition: i32, copy: RecordCopy, now: Timestamp) -> Record {
