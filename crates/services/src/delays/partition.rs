@@ -5,7 +5,7 @@
 
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::record::queue_headers::DELAYED_BATCH_SIZE_MAX;
-use ottla_protocol::record::reader::complete_batches;
+use ottla_protocol::record::reader::{ReadError, complete_batches};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -265,7 +265,12 @@ impl Task {
             if let Some(offset) = next {
                 let turn = self.clients.read_turns.acquire().await?;
                 let data = self.fetch(offset, settings.block_size).await?;
+                let has_batches = data.records.as_ref().is_some_and(|batches| !batches.is_empty());
                 let has_read = self.on_read(attempt, offset, data).await?;
+                if has_batches && !has_read {
+                    // The attempt continues, because a new one would have to read everything again.
+                    self.shared.fail(&self.assignment.name, &ReadError::Busy.into());
+                }
                 drop(turn);
                 self.charge(attempt, &settings).await?;
                 attempt.has_read.notify_one();
