@@ -15,6 +15,14 @@ use crate::commands::terminal;
 
 /// Runs `ottla quota`.
 pub async fn run(args: QuotaArgs) -> anyhow::Result<ExitCode> {
+    // If the two options were confused, the change would apply to all clients of the user.
+    if let QuotaCommand::Set { entity, .. } | QuotaCommand::Delete { entity, .. } = &args.command {
+        ensure!(
+            args.cluster.settings.client_id.is_none() || entity.client.is_some() || entity.default_client,
+            "--client-id names this command's own connection. Use --client to select the quota of a client ID."
+        );
+    }
+
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
     let quotas = Quotas { admin: client.admin(), is_json: args.output.json };
     let result = quotas.run(args.command).await.map_err(super::explain_timeout);
