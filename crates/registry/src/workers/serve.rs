@@ -41,11 +41,23 @@ const RECORD_NAME_SIZE_MAX: usize = 1_024;
 /// call this first in `main`.
 #[must_use]
 pub fn run_if_worker(arguments: &[OsString]) -> Option<ExitCode> {
-    let [_, name, memory_bytes] = arguments else { return None };
+    let [_, name, options @ ..] = arguments else { return None };
     if name != ARGUMENT {
         return None;
     }
-    let memory_bytes = memory_bytes.to_str()?.parse().ok()?;
+
+    let memory_bytes = match options {
+        [bytes] => bytes.to_str().and_then(|text| text.parse().ok()),
+        _ => None,
+    };
+    let Some(memory_bytes) = memory_bytes else {
+        let _ = writeln!(
+            io::stderr(),
+            "error: `{ARGUMENT}` is an internal process, which Ottla starts to parse schemas and check \
+             records. To manage schemas, see `ottla schema --help`."
+        );
+        return Some(ExitCode::from(2));
+    };
 
     Some(exit_code(run_process(memory_bytes)).into())
 }
