@@ -10,7 +10,7 @@ use ottla_metadata::config::flows::{self, FlowUser};
 use ottla_metadata::config::queues;
 use ottla_metadata::image::{ConfigMap, ConfigResource, ConfigResourceType, MetadataImage};
 use ottla_protocol::collect::CollectTree;
-use ottla_reports::format::{duration, plural};
+use ottla_reports::format::{duration, plural, shell_word};
 use ottla_reports::report::{
     DelayReport, Finding, InFlightReport, QueuesQuery, QueuesReport, Severity, Subject,
 };
@@ -109,7 +109,7 @@ impl QueueState {
             .filter(|it| sees(viewer, it))
             .filter_map(|it| blocked_dead_letters(it, &viewer.image));
         let topics = delays.chunk_by(|a, b| a.topic == b.topic).filter(|it| sees_delay(viewer, &it[0]));
-        let delays = topics.filter_map(|of_topic| delay_finding(of_topic, now));
+        let delays = topics.filter_map(|of_topic| delay_finding(of_topic, &viewer.image, now));
         dead_letters
             .take(FINDINGS_MAX)
             .chain(delays.take(FINDINGS_MAX))
@@ -173,7 +173,7 @@ fn blocked_dead_letters(report: &InFlightReport, image: &MetadataImage) -> Optio
     ))
 }
 
-fn delay_finding(partitions: &[DelayReport], now: i64) -> Option<Finding> {
+fn delay_finding(partitions: &[DelayReport], image: &MetadataImage, now: i64) -> Option<Finding> {
     let DelayReport { topic, target, .. } = &partitions[0];
     let finding = |kind, summary: String, evidence, remedy: String| {
         Some(Finding::new(kind, Severity::Warning, Subject::Topic(topic.clone()), summary, evidence, remedy))
@@ -191,12 +191,16 @@ fn delay_finding(partitions: &[DelayReport], now: i64) -> Option<Finding> {
         );
     }
     if partitions.iter().any(|partition| partition.is_throttled) {
+        let resource = ConfigResource { kind: ConfigResourceType::Topic, name: topic.as_str().into() };
+        let user = FlowUser::of(&image.configs, &resource).and_then(|user| shell_word(&user.name));
+        let user = user.as_deref().unwrap_or("USER");
+
         return finding(
             "delay_throttled",
             format!("The delay topic {topic} releases its records late, because of a quota."),
             vec!["Its copies, without compression, exceed the produce quota of the user who has linked the topics.".to_owned()],
             format!(
-                "Raise that quota, or give the releases their own with `ottla quota set --user USER --client {} \
+                "Raise that quota, or give the releases their own with `ottla quota set --user {user} --client {} \
                  --produce RATE`.",
                 queues::DELAY_CLIENT_ID
             ),

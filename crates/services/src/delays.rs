@@ -17,11 +17,12 @@ use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_client::Client;
 use ottla_coordinator::delay::{Settings, Target};
 use ottla_metadata::config::BrokerConfig;
-use ottla_metadata::config::flows::{Flow, FlowUser};
+use ottla_metadata::config::flows::{Flow, FlowUser, MissingRight};
 use ottla_metadata::config::queues::{DELAY_CLIENT_ID, DELAY_SOURCE, DELAY_TARGET};
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_monitor::{Monitor, Sources};
 use ottla_protocol::types::{LeaderEpoch, PartitionId, TopicPartition};
+use ottla_reports::format::shell_word;
 use ottla_reports::report::{DelayReport, StrandedRecords};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, LocalSet};
@@ -181,8 +182,9 @@ fn find_target(
     if let Some(user) = user
         && let Err(missing) = user.authorize(flow, &config.authorizer, image)
     {
+        let grant = grant_remedy(user, missing);
         return Err(format!(
-            "User:{}, who has linked the topics, may not {missing}: allow that, or run `ottla topic alter \
+            "User:{}, who has linked the topics, may not {missing}: {grant}, or run `ottla topic alter \
              {source_name} --set {DELAY_TARGET}={name}` as another user",
             user.name
         ));
@@ -205,6 +207,19 @@ fn find_target(
         batch_size_max: size(config.max_message_bytes.min(config.segment_bytes)),
         needs_keys: config.cleanup_policy.compact,
     })
+}
+
+/// Returns the instruction to give `user` a missing right.
+fn grant_remedy(user: &FlowUser, missing: MissingRight<'_>) -> String {
+    let (operation, topic) = match missing {
+        MissingRight::Read(topic) => ("read", topic),
+        MissingRight::Write(topic) => ("write", topic),
+        MissingRight::WriteDelayTarget(_) | MissingRight::AlterCluster => return "allow that".to_owned(),
+    };
+
+    let principal = shell_word(&format!("User:{}", user.name)).unwrap_or_else(|| "USER".to_owned());
+    let topic = shell_word(topic).unwrap_or_else(|| "TOPIC".to_owned());
+    format!("allow that with `ottla acl add {principal} --operation {operation} --topic {topic}`")
 }
 
 fn size(bytes: i32) -> usize {
