@@ -13,6 +13,7 @@ use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest,
 use ottla_protocol::messages::describe_configs_response::DescribeConfigsResponse;
 use ottla_protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
+use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression};
 use ottla_storage::io::Disk;
 
 use crate::data_plane::setup;
@@ -95,6 +96,22 @@ fn keys_are_required_once_topic_is_compacted() {
     assert_eq!(partition.error_code, ErrorCode::INVALID_RECORD.0);
     let indexes: Vec<_> = partition.record_errors.iter().map(|record| record.batch_index).collect();
     assert_eq!(indexes, [0, 1]);
+}
+
+#[test]
+fn record_above_decompressed_limit_is_rejected_with_that_reason() {
+    let mut host = setup::broker();
+    host.publish(&[topic_config(TOPIC, "max.decompressed.message.bytes", Some("10"))]);
+    let mut builder =
+        BatchBuilder::new(BatchOptions { compression: Compression::Zstd, ..BatchOptions::default() });
+    builder.append(host.now.wall, Some(b"key"), Some(&[0; 20]), &[]).unwrap();
+
+    let response = host.call(&produce(1, builder.build().into()));
+
+    let partition = &response.responses[0].partition_responses[0];
+    assert_eq!(partition.error_code, ErrorCode::INVALID_RECORD.0);
+    let message = partition.error_message.as_deref().unwrap();
+    assert!(message.contains("max.decompressed.message.bytes"), "{message}");
 }
 
 #[test]
