@@ -31,6 +31,7 @@ use crate::request::rejection_log::Cause;
 use crate::request::response::{Dispatch, FrameWriter, ResponseSink};
 use crate::request::{RequestBody, RequestOrigin, ShardId};
 use crate::security::access::Access;
+use crate::security::authorizer::ResourceType;
 use crate::security::operations::AclOperation;
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::DelayedOperationId;
@@ -148,6 +149,11 @@ pub(crate) fn handle(
         }
         let copy = || ShardBatch { index: request_index, id, records: Bytes::copy_from_slice(records) };
         let (response, pending) = match allowed {
+            Err(error @ ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+                let mut response = rejected(id.partition, error);
+                response.error_message = denial_message(apis.cx, &origin, &found.key);
+                (response, Pending::Nothing)
+            }
             Err(error) => (Rejection::Code(error).response(apis.cx, apis.replicas, id), Pending::Nothing),
             Ok(()) if !apis.cx.is_owner(id) => {
                 let batch = match buffer {
@@ -433,6 +439,19 @@ fn find_topic<'a>(
     let found =
         check_write(cx, access, &name).and_then(|()| found.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
     (TopicKey::Name(name), found)
+}
+
+/// Explains a denial to a user who may write to a delay topic, and so lacks the right on its target. The
+/// message does not name the target, which may be hidden from the user.
+fn denial_message(cx: &ShardContext, origin: &RequestOrigin, key: &TopicKey) -> Option<String> {
+    let name: &str = match key {
+        TopicKey::Id(id) => &cx.image.topics.by_id(*id)?.name,
+        TopicKey::Name(name) => name,
+    };
+
+    let is_target_denied = cx.image.configs.delay_targets().contains_key(name)
+        && cx.access(&origin.context).allows(AclOperation::Write, ResourceType::Topic, name);
+    is_target_denied.then(|| "A delay topic also needs WRITE on its target.".to_owned())
 }
 
 fn check_write(cx: &ShardContext, access: Access<'_>, topic: &str) -> Result<(), ErrorCode> {
