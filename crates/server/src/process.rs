@@ -51,8 +51,9 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     if let Some(http) = supervisor.http().filter(|_| !prints_only_address) {
         std::io::stdout().write_all(format!("console {}\n", http.url()).as_bytes())?;
     }
+    let note = if supervisor.is_in_safe_mode { " (off in safe mode)" } else { "" };
     for (name, url) in supervisor.api_urls.iter().filter(|_| !prints_only_address) {
-        std::io::stdout().write_all(format!("{name} {url}\n").as_bytes())?;
+        std::io::stdout().write_all(format!("{name} {url}{note}\n").as_bytes())?;
     }
     let mut signals = match early_signals {
         Some(signals) => signals,

@@ -27,7 +27,7 @@ pub fn with_listeners(node: Server) -> Server {
 pub fn listener(node: &Server, name: &str) -> Http {
     let output = node.output();
     let url = output.lines().rev().find_map(|line| line.strip_prefix(name)?.strip_prefix(" http")).unwrap();
-    Http::new(url.split_once("://").unwrap().1)
+    Http::new(url.trim_end_matches(" (off in safe mode)").split_once("://").unwrap().1)
 }
 
 pub async fn post(http: &Http, path: &str, format: &str, body: &Value) -> Response {

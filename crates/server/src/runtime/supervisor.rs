@@ -77,6 +77,8 @@ pub(crate) struct Supervisor {
     http: Option<HttpEndpoint>,
     /// The name and the URL of the schema registry and of the HTTP producer, if they listen.
     pub(crate) api_urls: Vec<(&'static str, String)>,
+    /// `true` if the node runs no background service.
+    pub(crate) is_in_safe_mode: bool,
     /// The directory of an ephemeral broker. It is the last field, so that it is removed last.
     _directory: Option<TemporaryDirectory>,
 }
@@ -109,6 +111,7 @@ impl Supervisor {
         let http = http_listener.as_ref().map(|listener| listener.endpoint.clone());
         let wait_reason = http_listener.as_ref().map(|it| it.wait_reason.clone()).unwrap_or_default();
         let api_urls = registry.listeners().map(|listener| (listener.name(), listener.url())).collect();
+        let is_in_safe_mode = config.node.is_in_safe_mode;
         let monitor_thread = MonitorThread::start(http_listener)?;
 
         let local = join::LocalNode {
@@ -189,6 +192,7 @@ impl Supervisor {
             instructions,
             http,
             api_urls,
+            is_in_safe_mode,
             topics,
             _directory: directory,
         })
