@@ -61,6 +61,8 @@ pub struct BrokerBudgets {
     pub response_bytes: Budget,
     /// Bytes of produced batches that are queued for validation by a job.
     pub validation_queue_bytes: Budget,
+    /// Bytes of the decompressed batches that wait for a schema worker, which may take seconds.
+    pub schema_check_bytes: Budget,
     /// Number of fetch sessions.
     pub fetch_sessions: Budget,
     /// Estimated bytes of all fetch sessions and share sessions.
@@ -182,6 +184,11 @@ impl ProcessMemory {
     /// Limit of [`BrokerBudgets::validation_queue_bytes`].
     pub(crate) fn for_validation(self) -> usize {
         self.0 / 8
+    }
+
+    /// Limit of [`BrokerBudgets::schema_check_bytes`]. It holds two copies of the largest batch.
+    pub(crate) fn for_schema_checks(self) -> usize {
+        (self.0 / 5).max(32 << 20)
     }
 
     /// Limit of [`BrokerBudgets::producer_entries`]: an eighth of the memory, at 320 bytes for each.

@@ -29,10 +29,10 @@ pub struct ValidationJob {
     pub(crate) lane: Lane,
     pub(crate) tenant: Tenant,
     pub(crate) batches: Vec<(Bytes, Arc<EffectiveTopicConfig>)>,
-    /// For the job of one large batch, the size in bytes that it may decompress to.
-    pub(crate) large_bytes_max: Option<usize>,
-    /// The memory for the decompressed records, if the batch is large or the job waits for a worker.
-    pub(crate) _reservation: Option<Reservation>,
+    /// Memory for one large batch, and the size in bytes that the batch may decompress to within it.
+    pub(crate) large_reservation: Option<(Reservation, usize)>,
+    /// In [`Lane::Decoding`], the memory for a batch while it waits for a worker, and the limit of that budget.
+    pub(crate) check_reservation: Option<(Reservation, usize)>,
     pub(crate) schemas: Option<Arc<dyn SchemaValidator>>,
     /// The state of the schemas for the first batch. It is `Stale` for the others.
     pub(crate) freshness: Freshness,
@@ -98,7 +98,7 @@ impl ValidationJob {
     pub(crate) fn run(mut self) -> Validated {
         let mut results = Vec::new();
         let mut obstacle = None;
-        for (records, topic_config) in &self.batches {
+        for (records, topic_config) in &std::mem::take(&mut self.batches) {
             match self.validate(records, topic_config) {
                 Ok(result) => results.push(result.map(LeaderBatch::into_owned)),
                 Err(found) => obstacle = Some(found),
@@ -112,12 +112,12 @@ impl ValidationJob {
     }
 
     fn validate<'a>(
-        &self,
+        &mut self,
         records: &'a [u8],
         config: &EffectiveTopicConfig,
     ) -> Result<Validation<'a>, Obstacle> {
-        let result = match self.large_bytes_max {
-            Some(decompressed_bytes_max) => validation::validate(
+        let result = match self.large_reservation {
+            Some((_, decompressed_bytes_max)) => validation::validate(
                 records,
                 &BatchRules { decompressed_bytes_max, ..config.rules.clone() },
                 self.now,
@@ -125,12 +125,33 @@ impl ValidationJob {
             None => validate_within(records, &config.rules, UNRESERVED_BYTES_MAX, self.now)
                 .ok_or(Obstacle::Large)?,
         };
-        check_schemas(result, records, config, self.schemas.as_deref(), self.freshness, &self.tenant)
-            .ok_or(Obstacle::UnknownSchema)
+
+        // The reservation of a large batch is for the worst case, and keeps all other large batches waiting. So it
+        // is exchanged for one of the actual size before the batch waits for a worker.
+        let mut reserve = |bytes: usize| {
+            let Some((reservation, limit)) = &mut self.check_reservation else { return true };
+            let fits = bytes <= reservation.amount() || reservation.try_resize(bytes, *limit);
+            if fits {
+                self.large_reservation = None;
+            }
+            fits
+        };
+        check_schemas(
+            result,
+            records,
+            config,
+            self.schemas.as_deref(),
+            self.freshness,
+            &self.tenant,
+            &mut reserve,
+        )
+        .ok_or(Obstacle::UnknownSchema)
     }
 }
 
 /// Checks the schemas of a batch that is otherwise valid. Returns `None` if they must be refreshed first.
+///
+/// `reserve` gets the bytes that the batch holds during the check, and returns `false` if they are not available.
 pub(crate) fn check_schemas<'a>(
     result: Validation<'a>,
     bytes: &[u8],
@@ -138,6 +159,7 @@ pub(crate) fn check_schemas<'a>(
     schemas: Option<&dyn SchemaValidator>,
     freshness: Freshness,
     tenant: &Tenant,
+    reserve: &mut dyn FnMut(usize) -> bool,
 ) -> Option<Validation<'a>> {
     let (Ok(batch), Some(rules)) = (&result, &config.schemas) else { return Some(result) };
     let plain = BatchView::first_of(bytes)
@@ -146,6 +168,13 @@ pub(crate) fn check_schemas<'a>(
     let Some((schemas, plain)) = schemas.zip(plain) else {
         return Some(Err(BatchRejection::SchemasUnavailable));
     };
+
+    // The validation may have rebuilt the batch, which is a second copy.
+    if !reserve(2 * plain.len()) {
+        let reason = "too many large batches are waiting for a schema worker; try again";
+        return Some(Err(BatchRejection::SchemasUnchecked(reason.to_owned())));
+    }
+
     let mut records = records(&plain, batch.header().record_count).flatten();
     match (schemas.check(rules, &mut records, tenant), freshness) {
         (Verdict::Valid, _) => Some(result),

@@ -124,7 +124,15 @@ impl ValidationQueue {
         if config.schemas.is_none() {
             return Some(result);
         }
-        check_schemas(result, records, config, cx.schemas.as_deref(), Freshness::Stale, &params.tenant)
+        check_schemas(
+            result,
+            records,
+            config,
+            cx.schemas.as_deref(),
+            Freshness::Stale,
+            &params.tenant,
+            &mut |_| true,
+        )
     }
 }
 
@@ -211,11 +219,18 @@ fn prepare_job(apis: &Apis<'_>, connection: ConnectionId, now: Now) -> Option<Va
 
     let tenant = &first.params.tenant;
     let memory = apis.cx.budgets.process_memory;
-    let reserve = |bytes| apis.cx.budgets.request_bytes.of(tenant).try_reserve(bytes, memory.for_requests());
     let mut count = PLAIN_BATCHES_MAX;
-    let mut large_bytes_max = None;
-    let mut reservation = None;
 
+    // A few threads bound the memory of the plain jobs, but every tenant may have a job that waits for a worker.
+    let mut check_reservation = None;
+    if lane != Lane::Plain {
+        let limit = memory.for_schema_checks();
+        let budget = apis.cx.budgets.schema_check_bytes.of(tenant);
+        check_reservation = Some((budget.try_reserve(2 * UNRESERVED_BYTES_MAX, limit)?, limit));
+        count = DECODING_BATCHES_MAX;
+    }
+
+    let mut large_reservation = None;
     if first.is_large {
         // The decoder's window; for recompression or queue headers also the growing buffers of decompressed
         // and rebuilt records.
@@ -225,13 +240,9 @@ fn prepare_job(apis: &Apis<'_>, connection: ConnectionId, now: Now) -> Option<Va
         let copies = if is_copied { 5 } else { 2 };
         let bytes_max = rules.decompressed_bytes_max.min(memory.for_one_request() / copies);
 
+        let budget = apis.cx.budgets.request_bytes.of(tenant);
+        large_reservation = Some((budget.try_reserve(bytes_max * copies, memory.for_requests())?, bytes_max));
         count = 1;
-        large_bytes_max = Some(bytes_max);
-        reservation = Some(reserve(bytes_max * copies)?);
-    } else if lane != Lane::Plain {
-        // A few threads bound the memory of the other jobs, but every tenant may have one of these.
-        count = DECODING_BATCHES_MAX;
-        reservation = Some(reserve(2 * UNRESERVED_BYTES_MAX)?);
     }
 
     let in_lane = batches.iter().take(count).take_while(|queued| queued.lane() == lane);
@@ -242,8 +253,8 @@ fn prepare_job(apis: &Apis<'_>, connection: ConnectionId, now: Now) -> Option<Va
         lane,
         tenant: tenant.clone(),
         batches,
-        large_bytes_max,
-        _reservation: reservation,
+        large_reservation,
+        check_reservation,
         schemas: apis.cx.schemas.clone(),
         freshness,
         now: now.wall,
