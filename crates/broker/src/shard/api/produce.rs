@@ -41,6 +41,7 @@ use crate::shard::rpc::fetch::TopicKey;
 use crate::shard::rpc::produce::{AppendParams, ShardAppend, ShardBatch};
 
 mod append;
+mod expected_retries;
 mod pending_verification;
 mod validation;
 

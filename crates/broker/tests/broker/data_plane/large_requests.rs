@@ -197,6 +197,35 @@ fn batch_gets_retriable_error_when_validation_queue_is_full() {
 }
 
 #[test]
+fn new_producer_keeps_its_order_when_its_first_batch_finds_the_validation_queue_full() {
+    let (mut host, budgets) = start(3 * GIB);
+    host.call(&produce(1, batch(host.now, &["the log is not empty"])));
+
+    let mut builder = BatchBuilder::new(BatchOptions {
+        compression: Compression::Zstd,
+        producer_id: ottla_protocol::types::ProducerId(7),
+        producer_epoch: ottla_protocol::types::ProducerEpoch(0),
+        base_sequence: 0,
+        ..Default::default()
+    });
+    builder.append(host.now.wall, None, Some(&vec![0; 1 << 20]), &[]).unwrap();
+    let batches = [builder.build().into(), idempotent(host.now, 7, 0, 1, &["second"])];
+
+    let mut write = |records: Bytes| match host.send(7, &produce(1, records)) {
+        Outcome::Pending(id) => {
+            host.run_jobs();
+            produced(&host.take_response::<ProduceRequest>(id, 7).unwrap())
+        }
+        outcome => produced(&outcome.response()),
+    };
+
+    let others = fill(&budgets.validation_queue_bytes);
+    assert_eq!(batches.clone().map(&mut write), [(7, -1), (7, -1)]);
+    drop(others);
+    assert_eq!(batches.map(&mut write), [(0, 1), (0, 2)]);
+}
+
+#[test]
 fn new_producer_is_refused_at_the_limit_and_loaded_ones_expire_only_far_above_it() {
     let memory_for = |producers: usize| producers * 8 * 320;
     let (mut host, _) = start(memory_for(120));

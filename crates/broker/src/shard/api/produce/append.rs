@@ -46,6 +46,18 @@ pub(super) fn append(
             (PartitionProduceResponse::default(), Pending::Validation)
         }
         Err(rejection) => {
+            let retries = &mut apis.state.validation_queue.expected_retries;
+            match rejection {
+                Rejection::Batch(
+                    BatchRejection::SchemasUnavailable | BatchRejection::SchemasUnchecked(_),
+                )
+                | Rejection::Code(ErrorCode::THROTTLING_QUOTA_EXCEEDED) => {
+                    retries.expect(&params.tenant, id, records, now.mono);
+                }
+                Rejection::Batch(_) | Rejection::Append(_) => retries.forget(id, records),
+                _ => {}
+            }
+
             rejection.count(apis.cx, id, records.len());
             let mut response = rejection.response(apis.cx, apis.replicas, id);
             response.record_errors.truncate(params.record_errors_max);
@@ -195,6 +207,11 @@ fn check_producer(
         if !apis.replicas.was_deleted(&topic) {
             return Err(Rejection::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
         }
+    }
+    if known_epoch.is_none()
+        && apis.state.validation_queue.expected_retries.would_overtake(id, header, now.mono)
+    {
+        return Err(Rejection::Code(ErrorCode::REQUEST_TIMED_OUT));
     }
     if known_epoch.is_none() && !apis.replicas.admit_producer(apis.cx, id, &params.tenant) {
         return Err(Rejection::Code(ErrorCode::THROTTLING_QUOTA_EXCEEDED));

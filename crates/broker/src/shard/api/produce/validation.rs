@@ -19,6 +19,7 @@ use ottla_protocol::types::PartitionId;
 use ottla_storage::validation::{BatchRejection, HeaderRules};
 
 use super::append::append;
+use super::expected_retries::ExpectedRetries;
 use super::{Pending, respond_if_done, update_outcome};
 use crate::config::source::EffectiveTopicConfig;
 use crate::request::ConnectionId;
@@ -64,6 +65,7 @@ pub(crate) struct ValidationQueue {
     /// The lanes whose job is running.
     running: BTreeSet<Lane>,
     next_retry: Monotonic,
+    pub(super) expected_retries: ExpectedRetries,
 }
 
 struct QueuedBatch {
@@ -155,6 +157,12 @@ pub(super) fn enqueue(
             apis.replicas.partition(batch.id).map(|partition| Arc::clone(partition.topic_config()));
         let reservation = budget.try_reserve(bytes, limit);
         let Some((topic_config, _reservation)) = topic_config.zip(reservation) else {
+            apis.state.validation_queue.expected_retries.expect(
+                &params.tenant,
+                batch.id,
+                &batch.records,
+                now.mono,
+            );
             let response = super::append::rejected(batch.id.partition, ErrorCode::REQUEST_TIMED_OUT);
             update_outcome(apis, waiter, batch.index, (response, Pending::Nothing));
             continue;
