@@ -398,6 +398,8 @@ fn fingerprint(state: &State, version: &Version, workers: &Workers) -> Result<Op
 
     let computed = match workers.fingerprint(&source) {
         Err(error @ WorkError::Unavailable(_)) => return Err(error),
+        // The pool remembers this for a while, and then tries again.
+        Err(WorkError::Schema(fault) | WorkError::Input(fault)) if fault.is_limit => return Ok(None),
         result => result.ok(),
     };
     Ok(*schema.fingerprint.get_or_init(|| computed))

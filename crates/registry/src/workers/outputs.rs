@@ -102,8 +102,15 @@ impl<'a> Outputs<'a> {
             };
 
             if Instant::now() >= deadline {
-                let reason = "the schema workers did not finish in time; try again, or send less at once";
-                return Err(WorkError::Unavailable(reason.to_owned()));
+                if self.next_index > 0 {
+                    return Err(
+                        pool.give_up(tenant, "the records take too long together, so send fewer at once")
+                    );
+                }
+                // This is no problem of the pool: the caller may only want the results that are known.
+                return Err(WorkError::Unavailable(
+                    "the schema workers did not finish in time; try again".to_owned(),
+                ));
             }
             let Some(lease) = pool.lease(tenant, choice, deadline) else {
                 return Err(pool.give_up(tenant, "the schema workers are busy"));
