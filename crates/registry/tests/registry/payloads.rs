@@ -128,3 +128,18 @@ fn json_patterns_with_large_counts_are_enforced() {
         assert!(!accepts(r"é\né"), "{pattern}");
     }
 }
+
+#[test]
+fn json_patterns_in_other_common_forms_are_enforced() {
+    let letters = "é".repeat(500);
+    for (pattern, valid, invalid) in [
+        (r"^[\w-.]+$", "a-b.c", "a b"),
+        (r"^{\p{L}{2}}$", "{ab}", "{a}"),
+        (r"^\p{L}{500}$", &letters, "é"),
+        (r"^\p{L}{500,}$", &letters, "é"),
+    ] {
+        let schema = parse(SchemaType::Json, &serde_json::json!({ "pattern": pattern }).to_string()).unwrap();
+        let accepts = |value: &str| schema.validate(&[], format!("\"{value}\"").as_bytes()).is_ok();
+        assert_eq!([valid, invalid].map(accepts), [true, false], "{pattern}");
+    }
+}

@@ -21,6 +21,13 @@ const NEGATING: [&str; 7] =
 
 /// Returns the definitions that payloads are validated with.
 pub(super) fn for_payloads(mut definitions: Vec<Value>) -> Vec<Value> {
+    visit_mut(&mut definitions, &mut |keywords| {
+        if let Some(Value::String(pattern)) = keywords.get_mut("pattern")
+            && regex_syntax::parse(pattern).is_err()
+        {
+            *pattern = escape_literals(pattern);
+        }
+    });
     share_counted_patterns(&mut definitions);
 
     let mut is_relaxed = false;
@@ -47,6 +54,39 @@ pub(super) fn for_schema_check(mut definitions: Vec<Value>) -> Vec<Value> {
         remove_unsupported(keywords);
     });
     definitions
+}
+
+/// Escapes the characters that JavaScript takes literally, but the validator rejects: a hyphen after a class, as
+/// in `[\w-.]`, and a brace that starts no count, as in `^{[a-z]+}$`. Source: ECMA-262, annex B.1.2.
+fn escape_literals(pattern: &str) -> String {
+    let is_count = |text: &str| {
+        text.starts_with(|first: char| first.is_ascii_digit())
+            && text.chars().all(|character| character.is_ascii_digit() || character == ',')
+    };
+
+    let mut out = String::new();
+    let mut characters = pattern.chars();
+    // The previous character, if a backslash preceded it.
+    let mut escaped = None;
+
+    while let Some(character) = characters.next() {
+        let is_literal = match (escaped.take(), character) {
+            (Some('w' | 'W' | 'd' | 'D' | 's' | 'S'), '-') => true,
+            (Some('p' | 'P' | 'u' | 'x'), '{') => false,
+            (_, '{') => !characters.as_str().split_once('}').is_some_and(|(inside, _)| is_count(inside)),
+            _ => false,
+        };
+        if is_literal {
+            out.push('\\');
+        }
+
+        out.push(character);
+        if character == '\\' {
+            escaped = characters.next();
+            out.extend(escaped);
+        }
+    }
+    out
 }
 
 /// Moves each pattern with a counted repetition to a definition of its own. The validator then compiles it once,
@@ -84,8 +124,13 @@ fn as_length_limits(pattern: &str) -> Option<Value> {
     let [Ast::Assertion(start), Ast::Repetition(repetition), Ast::Assertion(end)] = &*concat.asts else {
         return None;
     };
-    let RepetitionKind::Range(RepetitionRange::Bounded(count_min, count_max)) = repetition.op.kind else {
-        return None;
+    let (count_min, count_max) = match repetition.op.kind {
+        RepetitionKind::Range(RepetitionRange::Bounded(count_min, count_max)) => (count_min, count_max),
+        RepetitionKind::Range(RepetitionRange::Exactly(count)) => (count, count),
+        RepetitionKind::Range(RepetitionRange::AtLeast(count)) if count > SMALL_COUNT_MAX => {
+            (count, u32::MAX)
+        }
+        _ => return None,
     };
 
     let is_anchored = start.kind == AssertionKind::StartLine && end.kind == AssertionKind::EndLine;
