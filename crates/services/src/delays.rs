@@ -17,8 +17,8 @@ use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_client::Client;
 use ottla_coordinator::delay::{Settings, Target};
 use ottla_metadata::config::BrokerConfig;
-use ottla_metadata::config::flows::{Flow, FlowUser, MissingRight};
-use ottla_metadata::config::queues::{DELAY_CLIENT_ID, DELAY_SOURCE, DELAY_TARGET};
+use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser, MissingRight};
+use ottla_metadata::config::queues::{DELAY_CLIENT_ID, DELAY_SOURCE};
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_monitor::{Monitor, Sources};
 use ottla_protocol::types::{LeaderEpoch, PartitionId, TopicPartition};
@@ -185,7 +185,7 @@ fn find_target(
         let grant = grant_remedy(user, missing);
         return Err(format!(
             "User:{}, who has linked the topics, may not {missing}: {grant}, or run `ottla topic alter \
-             {source_name} --set {DELAY_TARGET}={name}` as another user",
+             {source_name} --set '{FLOW_USER}=User:NAME from ADDRESS'` as that user or a super user",
             user.name
         ));
     }

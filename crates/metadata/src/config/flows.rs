@@ -8,13 +8,15 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::queues::{DELAY_RETENTION_MS, DELAY_SOURCE, DELAY_TARGET};
-use super::{AuthorizerConfig, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, mirrors};
+use super::queues::{DELAY_RETENTION_MS, DELAY_SOURCE, DELAY_TARGET, SHARE_EXPIRED};
+use super::{AuthorizerConfig, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, mirrors, validate};
 use crate::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
 use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ConfigsImage, MetadataImage};
 
 /// The topic and group config in which the controller stores the [`FlowUser`].
 pub const FLOW_USER: &str = "ottla.flow.user";
+/// The value of [`FLOW_USER`] with which a super user gives a flow the rights of the nodes. It is not stored.
+pub const NO_FLOW_USER: &str = "none";
 
 /// All configs that make records flow. None has a default among the broker configs.
 pub(crate) static FLOW_CONFIGS: [FlowConfig; 4] = [
@@ -22,28 +24,32 @@ pub(crate) static FLOW_CONFIGS: [FlowConfig; 4] = [
         kind: ConfigResourceType::Topic,
         key: DELAY_TARGET,
         // The retention decides how many of the service's copies stay on the disk.
-        extending_keys: &[DELAY_RETENTION_MS],
+        is_extended_by: |key, _| key == DELAY_RETENTION_MS,
         has_user: true,
         flow: |source, target| Flow::Topic { source, target },
     },
     FlowConfig {
         kind: ConfigResourceType::Topic,
         key: DELAY_SOURCE,
-        extending_keys: &[],
+        is_extended_by: |_, _| false,
         has_user: false,
         flow: |target, source| Flow::Topic { source, target },
     },
     FlowConfig {
         kind: ConfigResourceType::Group,
         key: DEAD_LETTER_TOPIC,
-        extending_keys: &[DEAD_LETTER_COPY],
+        is_extended_by: |key, value| match key {
+            DEAD_LETTER_COPY => validate::is_true(value),
+            SHARE_EXPIRED => value.trim() == "dead-letter",
+            _ => false,
+        },
         has_user: true,
         flow: |_, target| Flow::Group { target },
     },
     FlowConfig {
         kind: ConfigResourceType::Group,
         key: mirrors::TOPICS,
-        extending_keys: &mirrors::GROUP_KEYS,
+        is_extended_by: |key, _| mirrors::GROUP_KEYS.contains(&key),
         has_user: false,
         flow: |_, _| Flow::Mirror,
     },
@@ -54,8 +60,9 @@ pub(crate) struct FlowConfig {
     pub kind: ConfigResourceType,
     /// The key that names the other end of the flow, or lists several.
     pub key: &'static str,
-    /// The keys that can make an existing flow copy or store more, and so need the same rights.
-    pub extending_keys: &'static [&'static str],
+    /// Returns `true` for a key and a value that can make an existing flow copy or store more, and so need the
+    /// same rights.
+    pub is_extended_by: fn(&str, &str) -> bool,
     /// `true` if the resource stores a [`FlowUser`]. Invariant: at most one row of each `kind` has one.
     pub has_user: bool,
     /// Returns the flow for the name of the resource and one name in the value of `key`.

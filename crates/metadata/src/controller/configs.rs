@@ -218,7 +218,7 @@ impl Controller {
             resource.kind != ConfigResourceType::Broker
                 && existing.get(name.as_str()).map(|text| &**text) == value.as_deref()
         };
-        // Only an explicit deletion gives up the rollback, or the user of a flow that continues.
+        // Only an explicit change gives up the rollback, or the user of a flow that continues.
         let is_kept = |name: &str| [ZOOKEEPER_ROLLBACK_ENABLE, FLOW_USER].contains(&name);
         let deleted = existing
             .keys()

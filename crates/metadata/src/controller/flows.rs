@@ -6,7 +6,7 @@ use ottla_protocol::error::ErrorCode;
 use super::configs::{NewValues, VALUE_LENGTH_MAX};
 use super::{Controller, TopicAccess};
 use crate::api_error::ApiError;
-use crate::config::flows::{FLOW_CONFIGS, FLOW_USER, FlowConfig, FlowUser, MissingRight};
+use crate::config::flows::{FLOW_CONFIGS, FLOW_USER, FlowConfig, FlowUser, MissingRight, NO_FLOW_USER};
 use crate::config::queues::topic_names;
 use crate::config::{describe, validate};
 use crate::image::{ConfigMap, ConfigResource};
@@ -26,7 +26,7 @@ impl Controller {
         for config in FLOW_CONFIGS.iter().filter(|config| config.kind == resource.kind) {
             let change = FlowChange { config, existing, values };
 
-            if let Some(key) = change.set_key() {
+            if let Some(key) = change.key_to_authorize() {
                 for name in change.names_to_authorize() {
                     let flow = (config.flow)(&resource.name, name);
                     let result = flow.authorize(&self.latest.configs, &|operation, resource_type, name| {
@@ -38,7 +38,9 @@ impl Controller {
 
             if config.has_user {
                 let user = change.next_user(access)?;
-                if user.as_deref() != change.old_value(FLOW_USER) {
+                if user.as_deref() == change.old_value(FLOW_USER) {
+                    values.remove(FLOW_USER);
+                } else {
                     values.insert(FLOW_USER.to_owned(), user);
                 }
             }
@@ -68,10 +70,24 @@ impl FlowChange<'_> {
         value.map(str::trim).filter(|value| !value.is_empty())
     }
 
-    /// Returns the key with which the change starts the flow, or else one with which it extends the flow.
-    fn set_key(&self) -> Option<&'static str> {
-        let mut keys = std::iter::once(self.config.key).chain(self.config.extending_keys.iter().copied());
-        keys.find(|key| matches!(self.values.get(*key), Some(Some(_))))
+    /// Returns `true` if the change names another end, or the same one for a flow that has no user yet.
+    fn starts_flow(&self) -> bool {
+        let is_set = matches!(self.values.get(self.config.key), Some(Some(_)));
+        let is_same = self.other_end() == self.old_value(self.config.key).map(str::trim);
+        is_set && !(is_same && self.old_value(FLOW_USER).is_some())
+    }
+
+    /// Returns the key with which the change starts the flow, extends it, or names another user for it.
+    fn key_to_authorize(&self) -> Option<&str> {
+        if self.starts_flow() {
+            return Some(self.config.key);
+        }
+
+        self.values.iter().find_map(|(key, value)| {
+            let value = value.as_deref()?;
+            let is_new_user = self.config.has_user && key == FLOW_USER && self.old_value(key) != Some(value);
+            (is_new_user || (self.config.is_extended_by)(key, value)).then_some(key.as_str())
+        })
     }
 
     fn names_to_authorize(&self) -> Vec<&str> {
@@ -87,48 +103,68 @@ impl FlowChange<'_> {
 
     /// Returns the value of [`FLOW_USER`] after the change. Errors: the change may not store that user.
     fn next_user(&self, access: &dyn TopicAccess) -> Result<Option<String>, ApiError> {
-        if let Some(requested) = self.values.get(FLOW_USER) {
-            self.check_requested_user(requested.as_deref(), access)?;
-            return Ok(requested.clone());
-        }
+        let key = self.config.key;
+        let old = self.old_value(FLOW_USER);
+        // An empty value is the default, and so the same as a deletion.
+        let requested =
+            self.values.get(FLOW_USER).map(|user| user.as_deref().filter(|user| !user.is_empty()));
+
         if self.other_end().is_none() {
+            if requested.flatten().is_some_and(|user| Some(user) != old) {
+                return Err(ApiError::invalid_config(format!("{FLOW_USER} applies only with {key}.")));
+            }
             return Ok(None);
         }
 
-        // A user who extends a flow must not do so with the rights of the stored user, and so replaces that
-        // user. A super user does not: its rights would then serve a target that a tenant has chosen.
-        let is_replaced = self.set_key().is_some_and(|key| key == self.config.key || !access.is_super_user());
-        if !is_replaced {
-            return Ok(self.old_value(FLOW_USER).map(str::to_owned));
+        match requested {
+            Some(Some(user)) if access.is_super_user() => user_named_by_super_user(user),
+            Some(Some(user)) if Some(user) != old => user_named_by_tenant(user, access),
+            // Tools delete the keys that they do not know, which would give the flow the rights of the nodes.
+            Some(None) if old.is_some() => Err(ApiError::new(
+                ErrorCode::POLICY_VIOLATION,
+                format!(
+                    "{FLOW_USER} is deleted together with {key}. A super user may set it to another user, \
+                     or to `{NO_FLOW_USER}` for the rights of the nodes."
+                ),
+            )),
+            _ if self.starts_flow() => sender(access),
+            // A user who extends a flow must not do so with the rights of the stored user, and so replaces that
+            // user. A super user does not: its rights would then serve a target that a tenant has chosen.
+            _ if self.key_to_authorize().is_some() && !access.is_super_user() => sender(access),
+            _ => Ok(old.map(str::to_owned)),
         }
-
-        let user = access.flow_user().map(|user| user.to_string());
-        if user.as_ref().is_some_and(|user| user.len() > VALUE_LENGTH_MAX) {
-            return Err(ApiError::invalid_config(format!("The user's name is too long for {FLOW_USER}.")));
-        }
-        Ok(user)
     }
+}
 
-    /// Checks an explicit change of [`FLOW_USER`], such as that of a restore.
-    fn check_requested_user(&self, user: Option<&str>, access: &dyn TopicAccess) -> Result<(), ApiError> {
-        let key = self.config.key;
-        if !access.is_super_user() {
-            let reason =
-                format!("Only a super user may change {FLOW_USER}. To become that user, set {key} again.");
-            return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, reason));
-        }
-
-        let Some(user) = user else { return Ok(()) };
-        if self.other_end().is_none() {
-            return Err(ApiError::invalid_config(format!("{FLOW_USER} applies only with {key}.")));
-        }
-        if FlowUser::parse(user).is_none() {
-            return Err(ApiError::invalid_config(format!(
-                "{FLOW_USER} must be `User:NAME from IP_ADDRESS`."
-            )));
-        }
-        Ok(())
+/// Returns the sender of the change as a value of [`FLOW_USER`], or `None` if no ACLs apply to it.
+fn sender(access: &dyn TopicAccess) -> Result<Option<String>, ApiError> {
+    let user = access.flow_user().map(|user| user.to_string());
+    if user.as_ref().is_some_and(|user| user.len() > VALUE_LENGTH_MAX) {
+        return Err(ApiError::invalid_config(format!("The user's name is too long for {FLOW_USER}.")));
     }
+    Ok(user)
+}
+
+/// A super user may name any user, or none, as a restore does.
+fn user_named_by_super_user(user: &str) -> Result<Option<String>, ApiError> {
+    if user == NO_FLOW_USER {
+        return Ok(None);
+    }
+    if FlowUser::parse(user).is_none() {
+        let reason = format!("{FLOW_USER} must be `User:NAME from IP_ADDRESS` or `{NO_FLOW_USER}`.");
+        return Err(ApiError::invalid_config(reason));
+    }
+    Ok(Some(user.to_owned()))
+}
+
+/// Any other user may name only itself.
+fn user_named_by_tenant(user: &str, access: &dyn TopicAccess) -> Result<Option<String>, ApiError> {
+    let own = sender(access)?.unwrap_or_default();
+    if user != own {
+        let reason = format!("Only a super user may set {FLOW_USER} to another value than `{own:.500}`.");
+        return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, reason));
+    }
+    Ok(Some(own))
 }
 
 fn denial(key: &str, missing: MissingRight<'_>) -> ApiError {

@@ -401,10 +401,11 @@ fn stored_user(scenario: &Scenario) -> String {
 
 #[test]
 fn dead_letter_topic_needs_write_and_stores_a_user_that_cannot_be_forged() {
-    let mut scenario = scenario();
+    let mut scenario = Scenario::new(&[]);
     scenario.store_config(&ConfigResource::topic("dlq.eve.later"), "ottla.delay.target", Some("secret"));
     let name = |topic| (DEAD_LETTER_TOPIC, SET, Some(topic));
     let copy = |value| (DEAD_LETTER_COPY, SET, Some(value));
+    let as_nobody = (FLOW_USER, SET, Some("none"));
     let as_bob = (FLOW_USER, SET, Some("User:bob from 10.0.0.1"));
 
     // The sender, its changes, their error code, and the stored user afterwards.
@@ -414,13 +415,24 @@ fn dead_letter_topic_needs_write_and_stores_a_user_that_cannot_be_forged() {
         ("admin", vec![as_bob], 40, ""),
         ("bob", vec![name("dlq.bob")], 0, "bob"),
         ("eve", vec![copy("true")], 29, "bob"),
-        ("eve", vec![name("dlq.eve"), as_bob], 44, "bob"),
+        ("eve", vec![("ottla.share.expired", SET, Some("dead-letter"))], 29, "bob"),
+        ("eve", vec![name("dlq.bob"), copy("false"), as_bob], 0, "bob"),
+        ("eve", vec![(FLOW_USER, SET, Some("User:eve from 10.0.0.1"))], 29, "bob"),
+        ("eve", vec![name("dlq.eve"), as_bob], 0, "eve"),
+        ("eve", vec![as_bob], 44, "eve"),
+        ("eve", vec![as_nobody], 44, "eve"),
+        ("admin", vec![name("dlq.bob"), as_nobody], 0, ""),
+        ("admin", vec![name("dlq.bob")], 0, "admin"),
+        ("bob", vec![as_bob], 0, "bob"),
+        ("admin", vec![name("dlq.bob"), copy("true")], 0, "bob"),
+        ("admin", vec![(FLOW_USER, DELETE, None)], 44, "bob"),
+        ("admin", vec![(FLOW_USER, SET, Some(""))], 44, "bob"),
         ("eve", vec![(FLOW_USER, DELETE, None)], 44, "bob"),
         ("eve", vec![("share.delivery.count.limit", SET, Some("3"))], 0, "bob"),
         ("admin", vec![copy("false")], 0, "bob"),
         ("admin", vec![name("dlq.bob"), as_bob], 0, "bob"),
         ("admin", vec![(FLOW_USER, SET, Some("bob"))], 40, "bob"),
-        ("admin", vec![name("dlq.bob")], 0, "admin"),
+        ("admin", vec![name("dlq.bob2")], 0, "admin"),
         ("bob", vec![copy("true")], 0, "bob"),
         ("eve", vec![name("")], 0, ""),
     ];

@@ -1,6 +1,6 @@
 //! The state of a cluster that limits its return to Apache Kafka.
 
-use ottla_metadata::config::flows::FLOW_USER;
+use ottla_metadata::config::flows::{FLOW_USER, NO_FLOW_USER};
 use ottla_metadata::config::schemas;
 use ottla_reports::report::{AnyQuery, CorruptRangeReport, CorruptRangesQuery, MirrorReport, MirrorsQuery};
 use std::collections::{BTreeMap, BTreeSet};
@@ -142,6 +142,11 @@ impl WayBack {
             self.warnings.push(format!(
                 "{subject} is a delay topic, whose records Kafka does not release, but deletes after its retention: \
                  wait until `ottla queue list` shows none, and delete it with `ottla topic delete {name}`"
+            ));
+        } else if key == FLOW_USER {
+            self.warnings.push(format!(
+                "{subject} has {key}={value}, which Kafka does not honor: remove it with `ottla {command} \
+                 --set {key}={NO_FLOW_USER}`"
             ));
         } else if key == ACK_DURABILITY
             || key == queues::BACKOFF_MODE

@@ -334,7 +334,7 @@ async fn dead_letters_have_the_current_rights_of_the_user_who_named_their_topic(
     reject("waiting\n");
     wait_for_diagnosis(&admin, "may not write to dlq.eve", true).await;
 
-    run("group alter workers --delete ottla.flow.user");
+    run("group alter workers --set ottla.flow.user=none");
     admin.prints("consume dlq.eve", "", "waiting").await;
     wait_for_diagnosis(&admin, "flow_without_user", true).await;
     run(name_topic);
@@ -348,6 +348,8 @@ async fn releases_have_the_quota_and_the_current_rights_of_the_user_who_linked_t
     let read = "consume jobs --read-committed";
     eve.prints("queue delay jobs", "", "created").await;
 
+    // This sets the same target again, which keeps the user.
+    run("queue delay jobs --max 1d");
     run("quota set --user eve --produce 1");
     // The header uses up the quota for longer than the test runs.
     admin.run(&format!("produce jobs.later -H padding={}", "x".repeat(1_000)), "first\n").unwrap();
@@ -361,7 +363,7 @@ async fn releases_have_the_quota_and_the_current_rights_of_the_user_who_linked_t
     run("acl add eve --topic jobs.later --operation read --deny");
     wait_for_diagnosis(&admin, "may not read jobs.later", true).await;
     admin.run("produce jobs.later", "third\n").unwrap();
-    run("topic alter jobs.later --set ottla.delay.target=jobs");
+    run("topic alter jobs.later --set ottla.flow.user=none");
     admin.prints(read, "", "third").await;
 }
 

@@ -1,7 +1,6 @@
 //! The rights and the quota with which a group's dead letters are written (docs/decisions/0069).
 
-use ottla_metadata::config::DEAD_LETTER_TOPIC;
-use ottla_metadata::config::flows::{Flow, FlowUser, MissingRight};
+use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser, MissingRight};
 use ottla_metadata::image::ConfigResource;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::Monotonic;
@@ -30,8 +29,8 @@ impl DeadLetterUser {
             Ok(()) => Ok(true),
             Err(MissingRight::Read(_)) => Ok(false),
             Err(missing) => Err(format!(
-                "User:{}, who has named the topic, may not {missing}: allow that, or set {DEAD_LETTER_TOPIC} \
-                 again as another user",
+                "User:{}, who has named the topic, may not {missing}: allow that, or set {FLOW_USER} \
+                 to another user",
                 user.name
             )),
         }
