@@ -9,6 +9,8 @@ use ottla_client::{
     Acl, AclFilter, AclOperation, AclPermission, Admin, ApiError, Client, ConfigChange, ConfigResource,
     Error, IsolationLevel, NewTopic, OffsetSpec, PatternType, Producer, Record, ResourceType, TopicPartition,
 };
+use ottla_metadata::config::DEAD_LETTER_TOPIC;
+use ottla_metadata::config::flows::{FLOW_USER, NO_FLOW_USER};
 use ottla_metadata::restore::RestoredTopic;
 use ottla_metadata::topic_name::{CONSUMER_OFFSETS, REMOTE_LOG_METADATA};
 use ottla_protocol::collect::CollectTree;
@@ -135,14 +137,15 @@ impl Target {
         let is_rejected = |error: &Error| {
             matches!(error.code(), Some(ErrorCode::INVALID_CONFIG | ErrorCode::INVALID_REQUEST))
         };
-        let changes: Vec<_> = configs.iter().map(|(key, value)| ConfigChange::set(key, value)).collect();
+        let by_key = config_changes(configs);
+        let changes: Vec<_> = by_key.values().flatten().cloned().collect();
         let mut warnings = Vec::new();
         match self.admin.alter_configs(resource, &changes).await {
             Err(error) if is_rejected(&error) => {}
             altered => return altered.map(|()| warnings),
         }
-        for (key, change) in configs.keys().zip(changes) {
-            match self.admin.alter_configs(resource, &[change]).await {
+        for (key, changes) in by_key {
+            match self.admin.alter_configs(resource, &changes).await {
                 Err(error) if is_rejected(&error) => warnings.push(format!("{key} is not restored: {error}")),
                 altered => altered?,
             }
@@ -357,5 +360,40 @@ fn acl(acl: &AclBackup) -> Acl {
         host: acl.host.clone(),
         operation: AclOperation(acl.operation),
         permission: AclPermission(acl.permission_type),
+    }
+}
+
+/// Returns the changes that restore each config. A dead-letter topic is set together with its user, because the
+/// controller would otherwise store the user of the restore.
+fn config_changes(configs: &BTreeMap<String, String>) -> BTreeMap<&str, Vec<ConfigChange>> {
+    let user = configs.get(FLOW_USER).map_or(NO_FLOW_USER, String::as_str);
+
+    let mut by_key = BTreeMap::new();
+    for (key, value) in configs.iter().filter(|(key, _)| *key != FLOW_USER) {
+        let mut changes = vec![ConfigChange::set(key, value)];
+        if key == DEAD_LETTER_TOPIC && !value.trim().is_empty() {
+            changes.push(ConfigChange::set(FLOW_USER, user));
+        }
+        by_key.insert(key.as_str(), changes);
+    }
+    by_key
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dead_letter_topic_is_restored_with_its_own_user_or_none() {
+        let expected = |user: &str| {
+            let changes =
+                vec![ConfigChange::set(DEAD_LETTER_TOPIC, "dlq"), ConfigChange::set(FLOW_USER, user)];
+            BTreeMap::from([(DEAD_LETTER_TOPIC, changes)])
+        };
+        let mut configs = BTreeMap::from([(DEAD_LETTER_TOPIC.to_owned(), "dlq".to_owned())]);
+        assert_eq!(config_changes(&configs), expected(NO_FLOW_USER));
+
+        configs.insert(FLOW_USER.to_owned(), "User:app from ::1".to_owned());
+        assert_eq!(config_changes(&configs), expected("User:app from ::1"));
     }
 }
