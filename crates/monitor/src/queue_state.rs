@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_broker::shard::SharePartitionStatus;
-use ottla_metadata::config::flows::{self, FlowUser};
-use ottla_metadata::config::queues;
+use ottla_metadata::config::flows::{self, FLOW_USER, Flow, FlowUser, MissingRight};
+use ottla_metadata::config::{AuthorizerConfig, DEAD_LETTER_COPY, queues};
 use ottla_metadata::image::{ConfigMap, ConfigResource, ConfigResourceType, MetadataImage};
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::{duration, plural, shell_word};
@@ -171,6 +171,41 @@ fn blocked_dead_letters(report: &InFlightReport, image: &MetadataImage) -> Optio
             crate::groups::group_word(&report.group)
         ),
     ))
+}
+
+/// Returns `true` if the dead letters of `group` should have copies, but their user may not read `source`.
+pub(crate) fn is_copy_denied(
+    config: &AuthorizerConfig,
+    image: &MetadataImage,
+    group: &str,
+    source: &str,
+) -> bool {
+    let Some(target) = image.configs.dead_letter_topic(group) else { return false };
+    let Some(configs) = image.configs.get(&ConfigResource::group(group)) else { return false };
+    let Some(user) = FlowUser::in_configs(configs) else { return false };
+
+    let wants_copy =
+        configs.get(DEAD_LETTER_COPY).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    wants_copy
+        && user.authorize(Flow::Topic { source, target }, config, image) == Err(MissingRight::Read(source))
+}
+
+pub(crate) fn dead_letters_without_copies(group: &str, topic: &str) -> Finding {
+    Finding::new(
+        "dead_letters_without_copies",
+        Severity::Warning,
+        Subject::Group(group.to_owned()),
+        format!(
+            "The dead letters of group {} get no copies of the records of {topic}.",
+            crate::groups::quote(group)
+        ),
+        vec![format!("The user in the group's {FLOW_USER} may not read that topic.")],
+        format!(
+            "If the readers of the dead-letter topic may see these records, allow that user to read {topic}. \
+             Otherwise run `ottla group alter {} --set {DEAD_LETTER_COPY}=false`.",
+            crate::groups::group_word(group)
+        ),
+    )
 }
 
 fn delay_finding(partitions: &[DelayReport], image: &MetadataImage, now: i64) -> Option<Finding> {

@@ -23,6 +23,7 @@ use super::group::{Group, TotalLag};
 use super::partition::{Partition, Position};
 use super::queries::visible_partitions;
 use crate::Monitor;
+use crate::queue_state::{dead_letters_without_copies, is_copy_denied};
 use crate::viewer::Viewer;
 
 /// Maximum number of findings of one kind. The most severe ones are reported, and then those with most lag.
@@ -43,7 +44,7 @@ struct GroupView<'a> {
 }
 
 impl Groups {
-    pub fn findings(&self, _: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
+    pub fn findings(&self, monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
         let Some(sample) = self.latest() else { return Vec::new() };
         // The number of findings of each kind, and the first ones with their lag. Each has a copy of an id.
         let mut by_kind = BTreeMap::<String, (usize, Vec<(Finding, Option<u64>)>)>::new();
@@ -60,6 +61,15 @@ impl Groups {
             };
             let lacks_dead_letter_topic = group.kind == "share"
                 && viewer.image.configs.dead_letter_topic(&group.id).is_some_and(|it| !is_enabled(it));
+
+            let authorizer = &monitor.sources.config.authorizer;
+            let denied = partitions.iter().find(|partition| {
+                group.kind == "share"
+                    && is_copy_denied(authorizer, &viewer.image, &group.id, &partition.topic.name)
+            });
+            let without_copies =
+                denied.map(|partition| dead_letters_without_copies(&group.id, &partition.topic.name));
+
             let view = GroupView {
                 group,
                 partitions,
@@ -67,7 +77,7 @@ impl Groups {
                 lacks_dead_letter_topic,
                 interval: sample.interval,
             };
-            for finding in view.findings() {
+            for finding in view.findings().chain(without_copies) {
                 let lag = TotalLag::of(view.partitions.iter().copied(), group.at).records;
                 let (count, first) = by_kind.entry(finding.kind.clone()).or_default();
                 let rank =

@@ -326,7 +326,9 @@ async fn dead_letters_have_the_current_rights_of_the_user_who_named_their_topic(
     assert!(run("queue redrive workers").contains("sent 1 record back"));
     assert_eq!(run(WORK), "private\n");
 
+    wait_for_diagnosis(&admin, "dead_letters_without_copies", true).await;
     run("acl add eve --topic jobs --operation read");
+    wait_for_diagnosis(&admin, "dead_letters_without_copies", false).await;
     reject("shared\n");
     eve.prints("consume dlq.eve", "", "shared").await;
 
