@@ -80,6 +80,10 @@ Examples:
         /// Give up the dead letters that cannot be sent back, instead of stopping at the first
         #[arg(long)]
         skip: bool,
+        /// With ACLs: send the copy of a record that its topic does not have, although any producer to the
+        /// dead-letter topic could have forged it
+        #[arg(long)]
+        trust_copies: bool,
         /// The confirmation.
         #[command(flatten)]
         confirmation: Confirmation,

@@ -33,8 +33,12 @@ pub async fn run(args: QueueArgs) -> anyhow::Result<ExitCode> {
         QueueCommand::List { groups } => list(&client, groups, is_json).await,
         QueueCommand::Delay(options) => delay(&client, options, is_json).await,
         QueueCommand::DeadLetters { group, count } => dead_letters(&client, &group, count, is_json).await,
-        QueueCommand::Redrive { group, count, skip, confirmation } => {
-            redrive(&client, &group, count, skip, confirmation, is_json).await
+        QueueCommand::Redrive { group, count, skip, trust_copies, confirmation } => {
+            let mut reader = open(&client, &group).await?;
+            if trust_copies {
+                reader.trust_copies();
+            }
+            redrive(reader, &group, count, skip, confirmation, is_json).await
         }
     };
     super::close(&client).await;
@@ -294,14 +298,13 @@ fn letter_json(it: &DeadLetter) -> Value {
 }
 
 async fn redrive(
-    client: &Client,
+    mut reader: DeadLetters,
     group: &str,
     count: Option<u64>,
     may_skip: bool,
     confirmation: Confirmation,
     is_json: bool,
 ) -> anyhow::Result<()> {
-    let mut reader = open(client, group).await?;
     let mode = confirmation.mode;
     let total = reader.count().min(count.unwrap_or(u64::MAX));
     let mut done = queues::Redriven { sent: total, skipped: 0 };
@@ -329,7 +332,8 @@ async fn redrive(
     }
     if done.skipped > 0 {
         eprintln!(
-            "warning: skipped {} whose record is deleted and has no copy, or whose topic the group no longer reads",
+            "warning: skipped {} whose record is deleted and has no trusted copy, or whose topic the group no \
+             longer reads, or is hidden from you",
             counted(done.skipped, "dead letter")
         );
     }

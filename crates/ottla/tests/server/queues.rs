@@ -344,6 +344,36 @@ async fn dead_letters_have_the_current_rights_of_the_user_who_named_their_topic(
 }
 
 #[tokio::test]
+async fn redrive_passes_foreign_letters_and_sends_no_forged_copy() {
+    let (_node, admin, eve) =
+        start_with_eve(&["--topic dlq.eve --topic jobs --group * --operation all"]).await;
+    let run = |line: &str| admin.run(line, "").unwrap();
+    let forge = |topic: &str, value: &str| {
+        let headers =
+            ["group=workers", &format!("topic={topic}"), "partition=0", "offset=0"].join(" -H __dlq.errors.");
+        admin.run(&format!("produce dlq.eve -H __dlq.errors.{headers}"), value).unwrap();
+    };
+    run("cluster upgrade --release-version 4.4");
+    run("topic create jobs dlq.eve --partitions 1 -c errors.deadletterqueue.group.enable=true");
+    run(
+        "group alter workers -s share.auto.offset.reset=earliest -s errors.deadletterqueue.topic.name=dlq.eve",
+    );
+    admin.run("produce jobs", "real\n").unwrap();
+    run(WORK);
+
+    forge("hidden", "foreign\n");
+    eve.prints("queue redrive workers", "", "sent 0 records back").await;
+    assert!(run("queue dead-letters workers").contains("foreign"));
+    forge("jobs", "real\n");
+    eve.prints("queue redrive workers --count 1", "", "sent 1 record back").await;
+
+    forge("jobs", "forged\n");
+    admin.fails("queue redrive workers", "--trust-copies");
+    assert_eq!(run("consume jobs"), "real\nreal\n");
+    assert!(run("queue redrive workers --trust-copies").contains("sent 1 record back"));
+}
+
+#[tokio::test]
 async fn releases_have_the_quota_and_the_current_rights_of_the_user_who_linked_the_topics() {
     let (_node, admin, eve) = start_with_eve(&["--topic jobs --topic jobs.later --operation all"]).await;
     let run = |line: &str| admin.run(line, "").unwrap();

@@ -12,6 +12,7 @@ use ottla_client::{
     Offset, OffsetSpec, Producer, Record, RecordReader, Timestamp, TimestampType, TopicPartition,
 };
 use ottla_metadata::config::DEAD_LETTER_TOPIC;
+use ottla_metadata::config::flows::FLOW_USER;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::queue_headers::DeadLetterCause::{Exhausted, Expired, Rejected};
@@ -60,6 +61,8 @@ pub struct DeadLetter {
     pub original: Option<ConsumerRecord>,
     /// `true` if the dead letter or the original record is beyond the bounds of the reader.
     pub is_too_large: bool,
+    /// `true` if the user has no right at all on the source. Any member can add its own topics to a group.
+    is_foreign: bool,
 }
 
 impl DeadLetter {
@@ -104,6 +107,7 @@ impl DeadLetter {
             reason: "unknown".to_owned(),
             original: None,
             is_too_large: true,
+            is_foreign: false,
         }
     }
 
@@ -118,6 +122,7 @@ impl DeadLetter {
             reason: header("message").unwrap_or_default().to_owned(),
             original: None,
             is_too_large: false,
+            is_foreign: false,
             letter: letter.detached(),
         })
     }
@@ -137,7 +142,8 @@ impl DeadLetter {
 pub struct Redriven {
     /// Number of records that were sent back.
     pub sent: u64,
-    /// Number of dead letters that could not be sent back, and were skipped on request.
+    /// Number of dead letters that could not be sent back, and were skipped on request, or because the user
+    /// has no right on their topic.
     pub skipped: u64,
 }
 
@@ -149,23 +155,36 @@ pub struct DeadLetters {
     pub topic: String,
     unread: BTreeMap<TopicPartition, Range<Offset>>,
     reader: RecordReader,
+    /// `true` if a redrive may send a copy that no record of the source confirms.
+    trusts_copies: bool,
 }
 
 impl DeadLetters {
     /// Errors: the group has no dead-letter topic, or it cannot be read.
     pub async fn open(client: &Client, group: &str) -> Result<Self, DeadLetterError> {
         let configs = client.admin().describe_configs(&ConfigResource::Group(group.to_owned())).await?;
-        let topic = configs.into_iter().find(|it| it.name == DEAD_LETTER_TOPIC).and_then(|it| it.value);
-        let topic = topic.filter(|topic| !topic.is_empty()).ok_or_else(|| {
+        let value = |key: &str| {
+            let config = configs.iter().find(|config| config.name == key)?;
+            config.value.clone().filter(|value| !value.is_empty())
+        };
+        let topic = value(DEAD_LETTER_TOPIC).ok_or_else(|| {
             DeadLetterError::Invalid(format!(
                 "group {group} has no dead-letter topic: set one with `ottla group alter {group} --set \
                  {DEAD_LETTER_TOPIC}=TOPIC`"
             ))
         })?;
-        Self::of_topic(client, group, &topic).await.map_err(|error| match error.code() {
+        let letters = Self::of_topic(client, group, &topic).await.map_err(|error| match error.code() {
             Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => DeadLetterError::Invalid(missing_topic(&topic)),
             _ => error.into(),
-        })
+        })?;
+
+        // With ACLs, a user who may not write to the source may be able to produce a forged dead letter.
+        Ok(Self { trusts_copies: value(FLOW_USER).is_none(), ..letters })
+    }
+
+    /// Lets [`Self::redrive`] send the copies of records that their topic does not have.
+    pub fn trust_copies(&mut self) {
+        self.trusts_copies = true;
     }
 
     pub(super) async fn of_topic(client: &Client, group: &str, topic: &str) -> Result<Self, Error> {
@@ -181,6 +200,7 @@ impl DeadLetters {
             topic: topic.to_owned(),
             unread,
             reader: RecordReader::standalone(SIZE_MAX),
+            trusts_copies: false,
         })
     }
 
@@ -266,7 +286,13 @@ impl DeadLetters {
         let mut size = 0;
         for (source, mut wanted) in by_source {
             let stored = match ranges(&self.client, &source.topic).await {
-                Err(error) if error.code().is_some_and(is_missing_or_denied) => continue,
+                Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
+                Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+                    for letter in wanted.into_values().flatten() {
+                        letter.is_foreign = true;
+                    }
+                    continue;
+                }
                 result => result?.remove(&source).unwrap_or_default(),
             };
             let offsets: Vec<Offset> =
@@ -302,7 +328,7 @@ impl DeadLetters {
     /// `progress` is called after each commit. After a failure, a repetition may send some twice.
     ///
     /// Errors: a dead letter cannot be sent back, unless `may_skip`. It then stays the first of the
-    /// remaining.
+    /// remaining. One from a topic on which the user has no right is always skipped.
     pub async fn redrive(
         &mut self,
         count_max: u64,
@@ -315,15 +341,27 @@ impl DeadLetters {
         let producer =
             Producer::builder(&self.client).request_size_max(100 << 20).buffer_memory(128 << 20).start();
         let mut done = Redriven::default();
+        // Foreign letters remain for a user with more rights, unless a later one of their partition is sent.
+        let mut first_kept = BTreeMap::new();
+        let mut foreign_count = 0;
+
         // A user who may not commit the progress finds out before anything is sent.
-        self.commit().await?;
+        self.commit(&first_kept).await?;
         while self.count() > 0 && done.sent + done.skipped < count_max {
             let left = usize::try_from(count_max - done.sent - done.skipped).unwrap_or(usize::MAX);
             let mut deliveries = Vec::new();
             let mut unsent = Vec::new();
             let mut obstacle = None;
             for letter in self.read(left.min(PAGE_LENGTH)).await? {
-                let contents = letter.contents().filter(|_| topics.contains(&letter.source.topic));
+                if letter.is_foreign && !may_skip && obstacle.is_none() {
+                    first_kept.entry(letter.letter.partition).or_insert(letter.letter.offset);
+                    foreign_count += 1;
+                    continue;
+                }
+
+                let contents = letter
+                    .contents()
+                    .filter(|_| self.trusts(&letter) && topics.contains(&letter.source.topic));
                 if obstacle.is_some() || (contents.is_none() && !may_skip) {
                     obstacle.get_or_insert_with(|| self.obstacle(&letter));
                     unsent.push((letter.letter.partition, letter.letter.offset));
@@ -333,6 +371,8 @@ impl DeadLetters {
                     done.skipped += 1;
                     continue;
                 };
+                first_kept.remove(&letter.letter.partition);
+
                 let partition_count = self.client.topic(&letter.source.topic).await?.partition_count();
                 let headers = letter.original.iter().flat_map(|original| original.headers.iter());
                 let headers = headers.filter(|header| {
@@ -354,7 +394,7 @@ impl DeadLetters {
             for (partition, offset) in unsent {
                 self.rewind(partition, offset);
             }
-            self.commit().await?;
+            self.commit(&first_kept).await?;
             if let Some(obstacle) = obstacle {
                 return Err(DeadLetterError::Invalid(format!(
                     "stopped after {} records: {obstacle}",
@@ -364,12 +404,21 @@ impl DeadLetters {
             progress(done);
         }
         producer.close().await;
+        done.skipped += foreign_count;
         Ok(done)
+    }
+
+    fn trusts(&self, letter: &DeadLetter) -> bool {
+        letter.original.is_some() || self.trusts_copies
     }
 
     /// Returns the reason why `letter` cannot be sent back, with the remedy.
     fn obstacle(&self, letter: &DeadLetter) -> String {
         let reason = match letter.contents() {
+            Some(_) if !self.trusts(letter) => {
+                "it is deleted or not readable, and any producer to the dead-letter topic could have forged its \
+                 copy (the command sends that with --trust-copies)"
+            }
             Some(_) => "the group has no position in that topic",
             None if letter.is_too_large => {
                 "it or its batch is too large (the command reads larger ones than the console)"
@@ -383,9 +432,12 @@ impl DeadLetters {
         )
     }
 
-    async fn commit(&self) -> Result<(), Error> {
-        let offsets: Vec<_> =
-            self.unread.iter().map(|(partition, range)| (partition.clone(), range.start)).collect();
+    /// Commits the first unread offset of each partition, or the earlier one that `first_kept` has for it.
+    async fn commit(&self, first_kept: &BTreeMap<i32, Offset>) -> Result<(), Error> {
+        let offsets = self.unread.iter().map(|(partition, range)| {
+            (partition.clone(), first_kept.get(&partition.partition).copied().unwrap_or(range.start))
+        });
+        let offsets: Vec<_> = offsets.collect();
         let results = self.client.admin().alter_group_offsets(&progress_group(&self.group), &offsets).await?;
         results.into_iter().try_for_each(|(_, result)| result)
     }
