@@ -24,7 +24,7 @@ use crate::topic_name::SCHEMAS;
 pub use action::{AclOperation, CLUSTER_NAME, ResourceType};
 use index::{ALL_OPERATIONS, Grantee, Pattern, Section};
 use reserved::Requirement;
-pub use reserved::{TRUSTED_OPERATIONS, is_reserved_topic};
+pub use reserved::{TRUSTED_OPERATIONS, is_reserved_operation, is_reserved_topic};
 
 /// The only supported value of `authorizer.class.name`.
 pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";

@@ -1,6 +1,6 @@
 //! The rights of one request's client, with denials as Kafka's error codes. Source: Kafka `AuthHelper`.
 
-use ottla_metadata::authorizer::{TRUSTED_OPERATIONS, is_reserved_topic};
+use ottla_metadata::authorizer::TRUSTED_OPERATIONS;
 use ottla_protocol::error::ErrorCode;
 
 use super::authorizer::{Authorizer, CLUSTER_NAME, Permission, ResourceType};
@@ -80,14 +80,16 @@ impl<'a> Access<'a> {
 
     /// Returns `true` if `CREATE` or `DELETE` on the cluster applies to the topic. Like a wildcard, they let
     /// only an operator or a node change a reserved topic.
-    pub fn cluster_rights_cover(self, topic: &str) -> bool {
-        !is_reserved_topic(topic)
+    pub fn cluster_rights_cover(self, operation: AclOperation, topic: &str) -> bool {
+        !self.authorizer.is_reserved(operation, topic)
             || TRUSTED_OPERATIONS.into_iter().any(|operation| self.allows_on_cluster(operation))
     }
 
     /// Checks the creation of a topic, which `CREATE` on the cluster or on the topic allows.
     pub fn check_topic_creation(self, name: &str) -> Result<(), ErrorCode> {
-        if self.allows_on_cluster(AclOperation::Create) && self.cluster_rights_cover(name) {
+        if self.allows_on_cluster(AclOperation::Create)
+            && self.cluster_rights_cover(AclOperation::Create, name)
+        {
             return Ok(());
         }
         self.check_topic(AclOperation::Create, name)

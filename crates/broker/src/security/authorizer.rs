@@ -8,7 +8,7 @@ mod audit;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ottla_metadata::authorizer::{self, Requester, Rule};
+use ottla_metadata::authorizer::{self, Requester, Rule, is_reserved_operation};
 pub(crate) use ottla_metadata::authorizer::{CLUSTER_NAME, ResourceType};
 use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
 use ottla_metadata::config::queues::DELAY_CLIENT_ID;
@@ -115,6 +115,11 @@ impl Authorizer {
     /// Returns `true` if `authorizer.class.name` is set.
     pub fn is_enabled(&self) -> bool {
         self.0.is_some()
+    }
+
+    /// Returns `true` if a wildcard does not allow a tenant this operation on `topic`.
+    pub fn is_reserved(&self, operation: AclOperation, topic: &str) -> bool {
+        self.0.as_ref().is_some_and(|policy| is_reserved_operation(&policy.config, operation, topic))
     }
 
     /// Returns `false` between [`Self::unloaded`] and the first [`Self::update`].

@@ -3,7 +3,9 @@
 //! ACLs on `*` are common, so there is one rule: no wildcard, prefix or default lets a tenant change a
 //! reserved resource. A feature that keeps state in a topic, a group or a transactional id must list it here.
 
-use super::AclOperation::{self, Alter, AlterConfigs, ClusterAction, Describe, DescribeConfigs, Read, Write};
+use super::AclOperation::{
+    self, Alter, AlterConfigs, ClusterAction, Create, Describe, DescribeConfigs, Read, Write,
+};
 use super::ResourceType::{self, Group, Topic, TransactionalId};
 use crate::config::mirrors::MIRROR_ID_PREFIX;
 use crate::config::{AuthorizerConfig, is_service_id};
@@ -35,6 +37,12 @@ pub fn is_reserved_topic(name: &str) -> bool {
     TOPICS.iter().any(|topic| topic.len() == name.len() && topic.bytes().eq(unified()))
 }
 
+/// Returns `true` if a wildcard does not allow a tenant this operation on `topic`.
+#[must_use]
+pub fn is_reserved_operation(config: &AuthorizerConfig, operation: AclOperation, topic: &str) -> bool {
+    requirement(config, operation, Topic, topic).is_some()
+}
+
 /// Returns the requirement for an operation, or `None` if the ACLs apply as in Kafka.
 pub(super) fn requirement(
     config: &AuthorizerConfig,
@@ -53,7 +61,7 @@ pub(super) fn requirement(
 
         (_, Describe | DescribeConfigs) | (Topic, Read) => None,
         // While the built-in registry is off, another one keeps working with the ACLs that it had on Kafka.
-        (Topic, Write) if name == SCHEMAS && config.registry_group_id.is_none() => None,
+        (Topic, Create | Write) if name == SCHEMAS && config.registry_group_id.is_none() => None,
         (Topic, _) if is_reserved_topic(name) => Some(Requirement::ExactName),
         // A member of this group makes the built-in registry read-only.
         (Group, _) if config.registry_group_id.as_deref() == Some(name) => Some(Requirement::ExactName),

@@ -113,6 +113,9 @@ fn reserved_resource_is_changed_only_with_its_exact_name_or_by_an_operator() {
 fn other_registry_keeps_its_wildcards_if_it_may_write_schemas_or_the_built_in_one_is_off() {
     assert!(wildcard_allows(&[acl("ALLOW User:a * WRITE _schemas")], Read, ResourceType::Group, "registry"));
     assert!(is_allowed(&["ALLOW User:a * WRITE *"], Write, "_schemas"));
+    assert!(is_allowed(&["ALLOW User:a * ALL *"], Create, "_schemas"));
+    assert!(!is_allowed(&["ALLOW User:a * ALL *"], AclOperation::Delete, "_schemas"));
+    assert!(!wildcard_allows(&[], Create, Topic, "_schemas"));
 }
 
 /// Hosts of ACLs, each with the entries of [`ADDRESSES`] that it matches.

@@ -110,8 +110,8 @@ impl ClientAccess {
         self.authorizer.authorize(&self.context, operation, ResourceType::Topic, topic)
     }
 
-    fn cluster_rights_cover(&self, topic: &str) -> bool {
-        Access::new(&self.authorizer, &self.context).cluster_rights_cover(topic)
+    fn cluster_rights_cover(&self, operation: AclOperation, topic: &str) -> bool {
+        Access::new(&self.authorizer, &self.context).cluster_rights_cover(operation, topic)
     }
 
     /// Checks a permission that topic ACLs can replace, so only a grant is an entry of the audit log.
@@ -126,7 +126,8 @@ impl ClientAccess {
 
 impl TopicAccess for ClientAccess {
     fn may_create(&self, topic: &str) -> bool {
-        (self.cluster_rights_cover(topic) && self.on_cluster(AclOperation::Create, &self.may_create_any))
+        (self.cluster_rights_cover(AclOperation::Create, topic)
+            && self.on_cluster(AclOperation::Create, &self.may_create_any))
             || self.on_topic(AclOperation::Create, topic)
     }
 
@@ -140,7 +141,8 @@ impl TopicAccess for ClientAccess {
     }
 
     fn may_delete(&self, topic: &str) -> bool {
-        (self.cluster_rights_cover(topic) && self.on_cluster(AclOperation::Delete, &self.may_delete_any))
+        (self.cluster_rights_cover(AclOperation::Delete, topic)
+            && self.on_cluster(AclOperation::Delete, &self.may_delete_any))
             || self.on_topic(AclOperation::Delete, topic)
     }
 
