@@ -110,30 +110,45 @@ pub fn decide<'a>(
         return rule;
     }
 
-    if let Some(acl) = exact_grant(acls, requester, operation, resource_type, name) {
+    let is_specific = |acl: &StandardAcl| match requirement {
+        Some(Requirement::OwnerOf(_)) => acl.resource_name != "*",
+        _ => acl.resource_name == name,
+    };
+    if let Some(acl) = specific_grant(acls, requester, operation, resource_type, name, is_specific) {
         return Rule::Allow(acl);
     }
+
     let is_trusted = TRUSTED_OPERATIONS.into_iter().any(|operation| on_cluster(operation).is_allowed());
-    // Only the registry's group gets here. A user who may write all schemas gains nothing by joining it.
-    let is_other_registry = resource_type == ResourceType::Group
-        && decide(config, acls, requester, AclOperation::Write, ResourceType::Topic, SCHEMAS).is_allowed();
-    if is_trusted || is_other_registry { rule } else { Rule::Reserved }
+    let gains_nothing = match (requirement, resource_type) {
+        // Such a user could stop the redrives by removing the dead-letter topic.
+        (Some(Requirement::OwnerOf(group)), _) => {
+            match_acls(config, acls, requester, AclOperation::AlterConfigs, ResourceType::Group, group)
+                .is_allowed()
+        }
+        // This is the registry's group. Such a user may write all schemas.
+        (_, ResourceType::Group) => {
+            decide(config, acls, requester, AclOperation::Write, ResourceType::Topic, SCHEMAS).is_allowed()
+        }
+        _ => false,
+    };
+    if is_trusted || gains_nothing { rule } else { Rule::Reserved }
 }
 
-/// Returns an ACL that allows the operation on exactly the resource `name`.
-fn exact_grant<'a>(
+/// Returns an ACL that allows the operation on the resource `name`, and that `is_specific` accepts.
+fn specific_grant<'a>(
     acls: &'a AclsImage,
     requester: Requester<'_>,
     operation: AclOperation,
     resource_type: ResourceType,
     name: &str,
+    is_specific: impl Fn(&StandardAcl) -> bool,
 ) -> Option<&'a StandardAcl> {
     let index = acls.index();
     let sections = index.grantees(resource_type, requester).flat_map(|grantee| grants(grantee, operation));
 
     // The index returns the most specific match of a section, so a wildcard cannot hide the exact name.
     let mut matches = sections.filter_map(|section| index.find(section, Pattern::literal(name)));
-    matches.find(|acl| acl.resource_name == name)
+    matches.find(|acl| is_specific(acl))
 }
 
 /// Returns the rule that decides in Kafka, for a principal that is no super user.

@@ -8,6 +8,7 @@ use super::AclOperation::{
 };
 use super::ResourceType::{self, Group, Topic, TransactionalId};
 use crate::config::mirrors::MIRROR_ID_PREFIX;
+use crate::config::queues::REDRIVE_GROUP_SUFFIX;
 use crate::config::{AuthorizerConfig, is_service_id};
 use crate::topic_name::{
     CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE,
@@ -22,11 +23,14 @@ const TOPICS: [&str; 5] =
 
 /// The requirement for an operation on a reserved resource.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Requirement {
+pub(super) enum Requirement<'a> {
     /// This operation on the cluster, whatever the resource's ACLs are. Only the nodes use the resource.
     OnCluster(AclOperation),
     /// An ACL with the exact name, unless the user is trusted. Other programs use the resource too.
     ExactName,
+    /// An ACL with the name or a prefix, unless the user is trusted or may configure this share group. The
+    /// resource belongs to that group's tenant, and not to all users.
+    OwnerOf(&'a str),
 }
 
 /// Returns `true` for a reserved topic, and for a name that collides with one. For example, a topic
@@ -44,12 +48,12 @@ pub fn is_reserved_operation(config: &AuthorizerConfig, operation: AclOperation,
 }
 
 /// Returns the requirement for an operation, or `None` if the ACLs apply as in Kafka.
-pub(super) fn requirement(
+pub(super) fn requirement<'a>(
     config: &AuthorizerConfig,
     operation: AclOperation,
     resource_type: ResourceType,
-    name: &str,
-) -> Option<Requirement> {
+    name: &'a str,
+) -> Option<Requirement<'a>> {
     match (resource_type, operation) {
         // The configs of a mirror's group are its settings.
         (Group, AlterConfigs) if name.starts_with(MIRROR_ID_PREFIX) => Some(Requirement::OnCluster(Alter)),
@@ -65,6 +69,8 @@ pub(super) fn requirement(
         (Topic, _) if is_reserved_topic(name) => Some(Requirement::ExactName),
         // A member of this group makes the built-in registry read-only.
         (Group, _) if config.registry_group_id.as_deref() == Some(name) => Some(Requirement::ExactName),
+        // A member of this group stops all redrives, and a commit makes them skip or repeat dead letters.
+        (Group, _) => name.strip_suffix(REDRIVE_GROUP_SUFFIX).map(Requirement::OwnerOf),
         _ => None,
     }
 }

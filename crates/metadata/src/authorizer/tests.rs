@@ -118,6 +118,22 @@ fn other_registry_keeps_its_wildcards_if_it_may_write_schemas_or_the_built_in_on
     assert!(!wildcard_allows(&[], Create, Topic, "_schemas"));
 }
 
+#[test]
+fn wildcard_changes_the_progress_of_redrives_only_for_a_user_who_may_configure_the_group() {
+    let may_join = |more: &str| {
+        let acls: AclsImage = ["READ *", more]
+            .into_iter()
+            .map(|text| acl_on(ResourceType::Group, &format!("ALLOW User:a * {text}")))
+            .collect();
+        decide(&AuthorizerConfig::default(), &acls, user_a("::1"), Read, ResourceType::Group, "bill.redrive")
+            .is_allowed()
+    };
+    assert!(!may_join("READ bill"));
+    assert!(may_join("READ bill.redrive"));
+    assert!(may_join("READ bill..."));
+    assert!(may_join("ALL bill"));
+}
+
 /// Hosts of ACLs, each with the entries of [`ADDRESSES`] that it matches.
 const HOSTS: [(&str, &[usize]); 12] = [
     ("*", &[0, 1, 2, 3]),

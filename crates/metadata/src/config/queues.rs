@@ -29,6 +29,8 @@ pub const BACKOFF_MODE: &str = "share.release.backoff.mode";
 pub const DELAY_ID_PREFIX: &str = "__ottla.delay.";
 /// The client id with which a node releases delayed records.
 pub const DELAY_CLIENT_ID: &str = "ottla-delay";
+/// The suffix that turns the id of a share group into that of the group with the progress of its redrives.
+pub const REDRIVE_GROUP_SUFFIX: &str = ".redrive";
 
 /// The topic configs that turn a feature on.
 pub const TOPIC_KEYS: [&str; 3] = [CONDITIONAL_APPEND, DELAY_SOURCE, DELAY_TARGET];

@@ -13,6 +13,7 @@ use ottla_client::{
 };
 use ottla_metadata::config::DEAD_LETTER_TOPIC;
 use ottla_metadata::config::flows::FLOW_USER;
+use ottla_metadata::config::queues::REDRIVE_GROUP_SUFFIX;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::queue_headers::DeadLetterCause::{Exhausted, Expired, Rejected};
@@ -499,7 +500,7 @@ fn missing_topic(topic: &str) -> String {
 }
 
 fn progress_group(group: &str) -> String {
-    format!("{group}.redrive")
+    format!("{group}{REDRIVE_GROUP_SUFFIX}")
 }
 
 fn is_missing_or_denied(code: ErrorCode) -> bool {
