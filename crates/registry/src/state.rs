@@ -22,6 +22,8 @@ pub struct State {
     versions: OrdMap<VersionKey, Version>,
     by_id: OrdSet<(i32, VersionKey)>,
     by_guid: OrdSet<(Guid, VersionKey)>,
+    /// The live versions of the default context, each under its id and under its GUID.
+    live: OrdSet<(SchemaId, VersionKey)>,
     /// Each referenced version with each version that refers to it.
     referrers: OrdSet<(VersionKey, VersionKey)>,
     /// By context. They never decrease.
@@ -94,7 +96,11 @@ impl State {
                 let numbers: Vec<_> =
                     self.versions(&subject).map(|it| it.number).filter(|it| *it <= last).collect();
                 for number in numbers {
-                    self.versions[&(Arc::clone(&subject), number)].is_deleted = true;
+                    let version = &mut self.versions[&(Arc::clone(&subject), number)];
+                    version.is_deleted = true;
+                    for entry in live_entries(version) {
+                        self.live.remove(&entry);
+                    }
                 }
             }
             (Key::ClearSubject(scope), Some(_)) => {
@@ -213,6 +219,16 @@ impl State {
         Box::new(keys.take_while(move |key| name.is_empty() || key.0 == name).map(|key| &self.versions[key]))
     }
 
+    /// Returns a live version in the default context that has the schema `id`: of `subject`, or of any subject
+    /// if that is empty. O(log n), however many versions are soft-deleted or in other contexts.
+    pub(crate) fn live_with_schema(&self, id: SchemaId, subject: &str) -> Option<&Version> {
+        let first = (Arc::<str>::from(subject), i32::MIN);
+        let (found, key) = self.live.range((id, first)..).next()?;
+
+        let is_match = *found == id && (subject.is_empty() || &*key.0 == subject);
+        is_match.then(|| &self.versions[key])
+    }
+
     /// Returns the versions that refer to `version`.
     pub(crate) fn referrers(&self, version: &Version) -> impl Iterator<Item = &Version> + use<'_> {
         let key = key_of(version);
@@ -300,6 +316,9 @@ impl State {
         self.raise_highest_id(version.context(), version.id);
         self.by_id.insert((version.id, key.clone()));
         self.by_guid.insert((version.schema.guid, key.clone()));
+        if !version.is_deleted && version.context() == DEFAULT_CONTEXT {
+            self.live.extend(live_entries(&version));
+        }
         for reference in &version.schema.references {
             self.referrers.insert((referenced(version.context(), reference), key.clone()));
         }
@@ -316,6 +335,9 @@ impl State {
         };
         self.by_id.remove(&(version.id, key.clone()));
         self.by_guid.remove(&(version.schema.guid, key.clone()));
+        for entry in live_entries(&version) {
+            self.live.remove(&entry);
+        }
         for reference in &version.schema.references {
             self.referrers.remove(&(referenced(version.context(), reference), key.clone()));
         }
@@ -341,10 +363,48 @@ fn key_of(version: &Version) -> VersionKey {
     (Arc::clone(&version.subject), version.number)
 }
 
+fn live_entries(version: &Version) -> [(SchemaId, VersionKey); 2] {
+    [SchemaId::Number(version.id), SchemaId::Guid(version.schema.guid)].map(|id| (id, key_of(version)))
+}
+
 fn first_key() -> VersionKey {
     (Arc::default(), i32::MIN)
 }
 
 fn referenced(context: &str, reference: &Reference) -> VersionKey {
     (subject::qualify(context, &reference.subject).into(), reference.version)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn replay(state: &mut State, kind: &str, subject: &str, value: Option<Value>) {
+        let key = json!({ "keytype": kind, "subject": subject, "version": 1 }).to_string();
+        let value = value.map(|value| value.to_string().into_bytes());
+        state.replay(key.as_bytes(), value.as_deref(), "").unwrap();
+    }
+
+    #[test]
+    fn index_of_live_versions_follows_every_kind_of_deletion() {
+        let version = |is_deleted: bool| json!({ "id": 7, "schema": "{}", "deleted": is_deleted });
+        let mut state = State::default();
+        for subject in [":.other:a", "a", "b", "c", "d"] {
+            replay(&mut state, "SCHEMA", subject, Some(version(false)));
+        }
+
+        replay(&mut state, "SCHEMA", "a", Some(version(true)));
+        replay(&mut state, "SCHEMA", "b", None);
+        replay(&mut state, "DELETE_SUBJECT", "c", Some(json!({ "version": 1 })));
+
+        let guid = state.version("d", 1).unwrap().schema.guid;
+        for id in [SchemaId::Number(7), SchemaId::Guid(guid)] {
+            let found =
+                ["", "a", "d"].map(|subject| state.live_with_schema(id, subject).map(|it| &*it.subject));
+            assert_eq!(found, [Some("d"), None, Some("d")]);
+        }
+        assert!(state.live_with_schema(SchemaId::Number(6), "").is_none());
+    }
 }

@@ -235,8 +235,7 @@ impl<'a> Checker<'a> {
 
     /// Returns a live version of `subject`, or of any subject if that is empty.
     fn find(&self, id: SchemaId, subject: &str) -> Result<&'a Version, Rejection> {
-        let mut versions = self.state.with_schema(id, subject);
-        let found = versions.find(|version| !version.is_deleted && version.context() == DEFAULT_CONTEXT);
+        let found = self.state.live_with_schema(id, subject);
 
         let subject = if subject.is_empty() { "any subject" } else { subject };
         found.ok_or_else(|| {
