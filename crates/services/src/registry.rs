@@ -90,7 +90,7 @@ struct Snapshot {
 }
 
 /// A request from another thread.
-type Call = (Request, Requester, Reservation, oneshot::Sender<Response>);
+type Call = (Request, Requester, Reservation, oneshot::Sender<(Response, Reservation)>);
 
 /// A function that binds a listener, given its name, its address, and whether it is optional. It returns
 /// `None` if an optional listener's port is taken.
@@ -159,7 +159,7 @@ impl SharedRegistry {
             let stopped = || Code::Store.error("the node is stopping");
             async {
                 sent?;
-                response.await.map_err(|_| stopped())
+                response.await.map(|(response, _reserved)| response).map_err(|_| stopped())
             }
             .await
             .unwrap_or_else(Response::from)
@@ -274,17 +274,23 @@ impl Service {
             let Some((request, requester, mut reserved, reply)) = calls.recv().await else { continue };
             let service = Arc::clone(self);
             running.spawn(async move {
-                let is_read = request.method == "GET";
-                let response = service.call(request, requester).await;
-                let room =
-                    service.shared.memory.grow(&mut reserved, if is_read { response.body.len() } else { 0 });
-                drop(reply.send(room.map_or_else(Response::from, |()| response)));
+                let response = service.call(request, requester, &mut reserved).await;
+                drop(reply.send((response, reserved)));
             });
             while running.try_join_next().is_some() {}
         }
     }
 
-    async fn call(self: &Arc<Self>, request: Request, requester: Requester) -> Response {
+    /// Returns the response to a request, for which it makes room in `reserved`.
+    async fn call(
+        self: &Arc<Self>,
+        request: Request,
+        requester: Requester,
+        reserved: &mut Reservation,
+    ) -> Response {
+        // Every other request can be repeated with the same result, even a registration.
+        let is_refusable = request.method != "DELETE";
+
         let result = timeout(CALL_TIMEOUT, self.respond(Arc::new((request, requester)))).await;
         let timed_out = || {
             let cause = self
@@ -296,7 +302,14 @@ impl Service {
             Code::Timeout
                 .error(format!("The operation timed out, and a change may still take effect: {cause}"))
         };
-        result.unwrap_or_else(|_| Err(timed_out())).unwrap_or_else(Response::from)
+        let response = result.unwrap_or_else(|_| Err(timed_out())).unwrap_or_else(Response::from);
+
+        let size = response.body.len();
+        if is_refusable && size > RequestMemory::BASE_SIZE {
+            return self.shared.memory.grow(reserved, size).map_or_else(Response::from, |()| response);
+        }
+        reserved.resize(size.max(reserved.amount()));
+        response
     }
 
     async fn respond(self: &Arc<Self>, call: Arc<(Request, Requester)>) -> Result<Response, ApiError> {
@@ -456,7 +469,7 @@ impl Api for Service {
     fn handle<'a>(
         self: Arc<Self>,
         request: ApiRequest,
-        _: &'a mut Reservation,
+        reserved: &'a mut Reservation,
     ) -> BoxFuture<'a, (Response, &'static str)> {
         Box::pin(async move {
             let media_type = request.media_type("content-type");
@@ -473,6 +486,7 @@ impl Api for Service {
                     self.call(
                         Request { method: request.head.method.to_string(), path, body },
                         request.requester,
+                        reserved,
                     )
                     .await
                 }
