@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ottla_client::BoxFuture;
+use ottla_protocol::budget::{Budget, Reservation};
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::{Cluster, QueryError};
 use ottla_security::http::{Endpoint, HttpError, RequestPath};
@@ -18,12 +19,15 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::api::{ApiError, Code, LIST_SIZE_MAX, MEDIA_TYPE, Request, Response};
 use crate::framing::SchemaId;
-use crate::record::Reference;
-use crate::schema::{IMPORT_COUNT_MAX, SchemaType, Source};
+use crate::record::{Reference, memory_of_value};
+use crate::schema::{IMPORT_COUNT_MAX, SOURCE_SIZE_MAX, SchemaType, Source};
 use crate::subject;
 
 /// The error of a request. A registry that cannot be reached has the code [`Code::Forwarding`].
 pub type RegistryError = ApiError;
+
+/// Estimated bytes that a caller holds for each byte of a response: the parsed result, and one copy.
+const RESPONSE_FACTOR: usize = 2;
 
 type Transport = dyn Fn(Outbound) -> BoxFuture<'static, Response> + Send + Sync;
 
@@ -34,9 +38,26 @@ struct Outbound {
     body: String,
 }
 
-/// A schema registry. Clones share their connections.
+/// A schema registry. Clones share their connections and their reservation.
 #[derive(Clone)]
-pub struct Registry(Arc<Transport>);
+pub struct Registry {
+    transport: Arc<Transport>,
+    memory: Option<Arc<Memory>>,
+}
+
+/// The memory of all that one client has read.
+struct Memory {
+    reserved: Mutex<Reservation>,
+    limit: usize,
+}
+
+/// The references of one schema that have been requested so far.
+#[derive(Default)]
+struct Imports {
+    names: BTreeSet<String>,
+    /// Size in bytes of their texts, including those that still wait for their own references.
+    size: usize,
+}
 
 /// A schema as the API returns it. The response for an id has neither a subject nor a version.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -75,7 +96,7 @@ impl Registry {
     fn with_transport(
         send: impl Fn(Outbound) -> BoxFuture<'static, Response> + Send + Sync + 'static,
     ) -> Self {
-        Self(Arc::new(send))
+        Self { transport: Arc::new(send), memory: None }
     }
 
     /// Returns the registry that the nodes of `cluster` have or name, with the rights of its user.
@@ -155,13 +176,43 @@ impl Registry {
     /// Returns the same registry, whose requests fail after `deadline`.
     #[must_use]
     pub fn with_deadline(self, deadline: Instant) -> Self {
-        Self::with_transport(move |request| {
-            let sending = (self.0)(request);
+        let Self { transport, memory } = self;
+        let timed = Self::with_transport(move |request| {
+            let sending = transport(request);
             Box::pin(async move {
                 let late = |_| Code::Forwarding.error("the schema registry did not respond in time").into();
                 timeout_at(deadline, sending).await.unwrap_or_else(late)
             })
-        })
+        });
+        Self { memory, ..timed }
+    }
+
+    /// Returns a client for one request of a user. All that it reads stays reserved in `budget` until its last
+    /// clone is dropped, so keep it as long as the results. Beyond `limit` bytes, reads fail with the status 429.
+    #[must_use]
+    pub fn with_budget(self, budget: &Budget, limit: usize) -> Self {
+        let memory = Memory { reserved: Mutex::new(budget.reserve(0)), limit };
+        Self { memory: Some(Arc::new(memory)), ..self }
+    }
+
+    /// Returns a client with the same budget, whose reservation is released separately.
+    pub(crate) fn with_own_reservation(&self) -> Self {
+        let Some(memory) = &self.memory else { return self.clone() };
+        let reserved = memory.reserved.lock().unwrap_or_else(PoisonError::into_inner);
+        self.clone().with_budget(reserved.budget(), memory.limit)
+    }
+
+    /// Adds `size` bytes to the reservation. Errors: the budget does not admit them.
+    fn reserve(&self, size: usize) -> Result<(), RegistryError> {
+        let Some(memory) = &self.memory else { return Ok(()) };
+        let mut reserved = memory.reserved.lock().unwrap_or_else(PoisonError::into_inner);
+
+        let total = reserved.amount() + size;
+        if reserved.try_resize(total, memory.limit) {
+            return Ok(());
+        }
+        let message = "the schemas of the requests in progress need too much memory; try again";
+        Err(Code::TooManyRequests.error(message))
     }
 
     /// Sends a request, whose `body` may be null, and parses the response.
@@ -174,10 +225,14 @@ impl Registry {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let request = Outbound { method: method.to_owned(), path: path.clone(), body };
         // Jobs block on this future, and a timer that they polled would panic at shutdown.
-        let sending = tokio::spawn((self.0)(request));
+        let sending = tokio::spawn((self.transport)(request));
         let Response { status, body } =
             sending.await.map_err(|error| Code::Forwarding.error(error.to_string()))?;
         if status == 200 {
+            // The result of a change must not be replaced with an error.
+            if method == "GET" {
+                self.reserve(RESPONSE_FACTOR * body.len())?;
+            }
             return serde_json::from_str(&body).map_err(|error| {
                 Code::Forwarding.error(format!("invalid response of the schema registry: {error}"))
             });
@@ -198,6 +253,13 @@ impl Registry {
         self.call("GET", path, &Value::Null).await
     }
 
+    /// Reads one schema. Its attributes can be a hundred times as large in memory as in the response.
+    async fn entry(&self, path: &RequestPath) -> Result<Entry, RegistryError> {
+        let entry: Entry = self.get(path).await?;
+        self.reserve(memory_of_value(&entry.metadata) + memory_of_value(&entry.rule_set))?;
+        Ok(entry)
+    }
+
     /// Returns the latest version of each subject that starts with `prefix`. Their texts may be missing.
     pub async fn subjects(&self, prefix: &str) -> Result<Vec<Entry>, RegistryError> {
         let mut path = RequestPath::new(&["schemas"]).with("latestOnly", true).with("brief", true);
@@ -209,7 +271,7 @@ impl Registry {
 
     /// Returns a version of a subject: a number, or `latest`.
     pub async fn version(&self, subject: &str, version: &str) -> Result<Entry, RegistryError> {
-        self.get(&RequestPath::new(&["subjects", subject, "versions", version])).await
+        self.entry(&RequestPath::new(&["subjects", subject, "versions", version])).await
     }
 
     /// Returns the compatibility level that applies to a subject.
@@ -221,36 +283,39 @@ impl Registry {
     /// Returns the schema that a record of `subject` names.
     pub async fn schema(&self, id: SchemaId, subject: &str) -> Result<Entry, RegistryError> {
         let (kind, number) = if let SchemaId::Number(number) = id { ("ids", number) } else { ("guids", 0) };
-        let entry: Entry =
-            self.get(&RequestPath::new(&["schemas", kind, &id.to_string()]).with("subject", subject)).await?;
+        let entry = self
+            .entry(&RequestPath::new(&["schemas", kind, &id.to_string()]).with("subject", subject))
+            .await?;
         Ok(Entry { subject: subject.to_owned(), id: number, ..entry })
     }
 
     /// Fetches the references of a schema.
     pub async fn source(&self, entry: &Entry) -> Result<Source, RegistryError> {
         let mut source = Source::new(entry.schema_type, &*entry.schema);
-        self.add_imports(entry, &mut BTreeSet::new(), &mut source).await?;
+        self.add_imports(entry, &mut Imports::default(), &mut source).await?;
         Ok(source)
     }
 
     fn add_imports<'a>(
         &'a self,
         entry: &'a Entry,
-        names: &'a mut BTreeSet<String>,
+        imports: &'a mut Imports,
         source: &'a mut Source,
     ) -> BoxFuture<'a, Result<(), RegistryError>> {
         Box::pin(async move {
             for Reference { name, subject, version } in &entry.references {
-                if !names.insert(name.clone()) {
+                if !imports.names.insert(name.clone()) {
                     continue;
                 }
-                if names.len() > IMPORT_COUNT_MAX || source.size() > LIST_SIZE_MAX {
+                if imports.names.len() > IMPORT_COUNT_MAX || imports.size > SOURCE_SIZE_MAX {
                     return Err(Code::TooLarge.error("the schema has too many references"));
                 }
                 let subject = subject::qualify(subject::split(&entry.subject).0, subject);
                 let path = RequestPath::new(&["subjects", &subject, "versions", &version.to_string()]);
-                let import: Entry = self.get(&path.with("deleted", true)).await?;
-                self.add_imports(&import, names, source).await?;
+                let import = self.entry(&path.with("deleted", true)).await?;
+                imports.size += import.schema.len();
+
+                self.add_imports(&import, imports, source).await?;
                 source.imports.push((name.clone(), import.schema.into()));
             }
             Ok(())

@@ -72,13 +72,28 @@ impl<'a> RecordFields<'a> {
 /// A schema id, and the indexes of a Protobuf message.
 type MessageType = (SchemaId, Vec<usize>);
 
+/// A schema with its references.
+#[derive(Clone)]
+struct Fetched {
+    source: HashedSource,
+    /// The client that has read the texts, which keeps their memory reserved.
+    _registry: Registry,
+}
+
+impl Fetched {
+    async fn new(registry: &Registry, entry: &Entry) -> Result<Self, RegistryError> {
+        let source = HashedSource::new(registry.source(entry).await?)?;
+        Ok(Self { source, _registry: registry.clone() })
+    }
+}
+
 /// A decoder of records, which fetches each schema once.
 pub struct Decoder {
     registry: Registry,
     workers: Workers,
     guessing: Guessing,
     style: JsonStyle,
-    schemas: BTreeMap<SchemaId, HashedSource>,
+    schemas: BTreeMap<SchemaId, Fetched>,
     /// The JSON texts of the last [`Self::decode_ahead`], by payload.
     ahead: BTreeMap<MessageType, BTreeMap<Vec<u8>, Bytes>>,
     misses: BTreeMap<SchemaId, String>,
@@ -129,7 +144,7 @@ impl Decoder {
         let mut size = 0;
         for ((id, indexes), payloads) in groups {
             let Some(schema) = self.schemas.get(&id) else { continue };
-            let mut outputs = self.workers.decode(schema, &indexes, self.style, payloads.clone());
+            let mut outputs = self.workers.decode(&schema.source, &indexes, self.style, payloads.clone());
             let texts = self.ahead.entry((id, indexes)).or_default();
 
             for payload in payloads {
@@ -221,7 +236,7 @@ impl Decoder {
 
     async fn schema(&mut self, id: SchemaId, topic: &str, part: Part) -> Result<HashedSource, String> {
         if let Some(schema) = self.schemas.get(&id) {
-            return Ok(schema.clone());
+            return Ok(schema.source.clone());
         }
         if let Some(reason) = self.misses.get(&id).or(self.outage.as_ref().map(|it| &it.message)) {
             return Err(reason.clone());
@@ -231,18 +246,19 @@ impl Decoder {
         }
 
         let loading = async {
-            let entry = self.registry.schema(id, &part.subject(topic)).await?;
-            Ok::<_, RegistryError>(HashedSource::new(self.registry.source(&entry).await?)?)
+            let registry = self.registry.with_own_reservation();
+            let entry = registry.schema(id, &part.subject(topic)).await?;
+            Fetched::new(&registry, &entry).await
         };
         let schema = loading.await.map_err(|error| self.record_failure(id, error))?;
 
         while self.schemas.len() >= SCHEMA_COUNT_MAX
-            || self.schemas.values().map(HashedSource::size).sum::<usize>() > SCHEMAS_SIZE_MAX
+            || self.schemas.values().map(|it| it.source.size()).sum::<usize>() > SCHEMAS_SIZE_MAX
         {
             self.schemas.pop_first();
         }
         self.schemas.insert(id, schema.clone());
-        Ok(schema)
+        Ok(schema.source)
     }
 
     /// Remembers why the schema `id` cannot be used, and returns the message.
@@ -264,26 +280,26 @@ pub struct Encoder {
     pub id: i32,
     /// The Protobuf message to encode, by default the first.
     pub message: Option<String>,
-    schema: HashedSource,
+    schema: Fetched,
     style: JsonStyle,
 }
 
 impl Encoder {
     /// Fetches the references of `entry`. Errors: one is missing, or they are too large.
     pub async fn new(registry: &Registry, entry: &Entry, style: JsonStyle) -> Result<Self, RegistryError> {
-        let schema = HashedSource::new(registry.source(entry).await?)?;
+        let schema = Fetched::new(registry, entry).await?;
         Ok(Self { id: entry.id, message: None, schema, style })
     }
 
     /// Returns the schema's format.
     #[must_use]
     pub fn schema_type(&self) -> SchemaType {
-        self.schema.schema_type()
+        self.schema.source.schema_type()
     }
 
     /// Starts converting JSON texts to keys or values. A worker gets many of them at once.
     pub fn encode<'a>(&'a self, workers: &'a Workers, texts: Vec<&'a [u8]>) -> EncodedFields<'a> {
-        let payloads = workers.encode(&self.schema, self.message.clone(), self.style, texts);
+        let payloads = workers.encode(&self.schema.source, self.message.clone(), self.style, texts);
         EncodedFields { id: self.id, payloads }
     }
 }

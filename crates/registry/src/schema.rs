@@ -24,7 +24,7 @@ pub const TEXT_SIZE_MAX: usize = 1_000_000;
 /// Maximum number of schemas that one refers to, directly or not.
 pub const IMPORT_COUNT_MAX: usize = 100;
 /// Maximum size in bytes of a schema with all its imports.
-const SOURCE_SIZE_MAX: usize = 4_000_000;
+pub(crate) const SOURCE_SIZE_MAX: usize = 4_000_000;
 /// Maximum nesting of the definitions in a schema.
 const NESTING_MAX: usize = 32;
 /// Maximum depth of a comparison, and of a payload.

@@ -13,6 +13,7 @@ use ottla_client::BoxFuture;
 use ottla_metadata::config::{AuthorizerConfig, BrokerConfig};
 use ottla_monitor::Monitor;
 use ottla_protocol::budget::{Budget, Reservation, Tenant};
+use ottla_registry::Registry;
 use ottla_registry::api::{self, ApiError, Code};
 
 /// The user on whose behalf a request runs.
@@ -59,6 +60,11 @@ impl RequestMemory {
     pub fn admit(&self, requester: &Requester, size: usize) -> Result<Reservation, ApiError> {
         let mut reserved = self.budget.of(&requester.tenant).reserve(0);
         self.grow(&mut reserved, Self::BODY_FACTOR * size).map(|()| reserved)
+    }
+
+    /// Returns the same registry, which reserves what it reads for `requester`.
+    pub(crate) fn charging(&self, registry: Registry, requester: &Requester) -> Registry {
+        registry.with_budget(&self.budget.of(&requester.tenant), self.limit)
     }
 
     /// Makes room for `size` bytes in a request's reservation. Errors: the user must wait.

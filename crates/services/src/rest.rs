@@ -212,11 +212,12 @@ impl Call<'_> {
         })
     }
 
-    /// Returns the registry with the rights of the request's user.
+    /// Returns the registry with the rights and the memory budget of the request's user.
     fn registry(&self) -> Registry {
         let registry = Arc::clone(&self.service.registry);
         let requester = self.request.requester.clone();
-        Registry::new(move |request| registry.call(request, requester.clone()))
+        let client = Registry::new(move |request| registry.call(request, requester.clone()));
+        self.service.memory.charging(client, &self.request.requester)
     }
 
     /// Returns the schema workers for one job of the request's user.

@@ -5,6 +5,7 @@ mod external;
 mod hostile;
 mod json_rules;
 mod log;
+mod memory;
 mod payloads;
 mod protobuf_rules;
 
