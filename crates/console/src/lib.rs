@@ -48,4 +48,5 @@ pub fn routes() -> Router {
         .fallback(view::not_found)
         .layer(axum::middleware::from_fn(view::error_pages))
         .layer(axum::middleware::from_fn(diagnosis::refresh))
+        .layer(axum::middleware::from_fn(memory::reserve_responses))
 }

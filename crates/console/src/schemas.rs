@@ -45,6 +45,9 @@ struct Detail {
     referenced_by: BTreeSet<String>,
     /// The existing topics of this subject and of those.
     topics: Vec<String>,
+    /// The client that has read all this, which keeps its memory reserved.
+    #[serde(skip)]
+    _registry: Registry,
 }
 
 #[derive(Deserialize)]
@@ -113,11 +116,13 @@ async fn load(
     let cluster = session.cluster.client().refresh(&names, AutoCreate::Forbidden).await?;
     let topics =
         names.into_iter().filter(|name| cluster.topics.contains_key(*name)).map(str::to_owned).collect();
-    Ok(Detail { compatibility: registry.level(subject).await?, entry, versions, base, referenced_by, topics })
+    let compatibility = registry.level(subject).await?;
+    Ok(Detail { entry, versions, base, compatibility, referenced_by, topics, _registry: registry })
 }
 
 async fn referrers(registry: &Registry, entry: &Entry) -> Result<BTreeSet<String>, RegistryError> {
-    let mut pending = vec![entry.clone()];
+    let mut pending =
+        vec![Entry { subject: entry.subject.clone(), version: entry.version, ..Entry::default() }];
     let mut subjects = BTreeSet::new();
     let mut ids = BTreeSet::new();
     while let Some(Entry { subject, version, .. }) = pending.pop() {
@@ -140,7 +145,10 @@ async fn register(session: Session, Json(new): Json<NewSchema>) -> Result<Json<V
     let registry = session.registry();
     let subject = new.subject.trim();
     // The form has no references, so a new version keeps those of the latest.
-    let latest = registry.version(subject, "latest").await.unwrap_or_default();
+    let latest = match registry.version(subject, "latest").await {
+        Err(error) if error.status() == 429 => return Err(error.into()),
+        found => found.unwrap_or_default(),
+    };
     let body =
         json!({ "schemaType": new.schema_type, "schema": new.schema, "references": latest.references });
     Ok(Json(registry.call("POST", &RequestPath::new(&["subjects", subject, "versions"]), &body).await?))

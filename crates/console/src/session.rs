@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use ottla_protocol::budget::Tenant;
 use ottla_registry::Registry;
 use ottla_registry::workers::Workers;
 use ottla_reports::Cluster;
@@ -24,12 +25,15 @@ pub struct Session {
     pub findings: RecentFindings,
     /// The user's share of the node's schema workers.
     pub workers: Workers,
+    /// The tenant that is charged for the request.
+    pub tenant: Tenant,
 }
 
 impl Session {
-    /// Returns the cluster's schema registry, with the user's rights.
+    /// Returns the cluster's schema registry, with the user's rights. What it reads stays reserved until it is
+    /// dropped.
     pub(crate) fn registry(&self) -> Registry {
-        Registry::of_cluster(&self.cluster)
+        crate::memory::charging(Registry::of_cluster(&self.cluster), &self.tenant)
     }
 }
 

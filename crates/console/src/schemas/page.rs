@@ -74,7 +74,7 @@ pub(super) async fn detail(
 
 fn render(
     session: &Session,
-    Detail { entry, versions, base, compatibility, referenced_by, topics }: &Detail,
+    Detail { entry, versions, base, compatibility, referenced_by, topics, .. }: &Detail,
 ) -> Markup {
     let url = url_of(&entry.subject);
     let query = format!("?subject={}", view::encode(&entry.subject));

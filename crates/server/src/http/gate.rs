@@ -213,9 +213,9 @@ pub(super) async fn add_session(
         let name = user.as_deref().unwrap_or(Principal::ANONYMOUS_NAME);
         let tenant =
             ottla_services::http::Requester::new(name, peer.address, &sources.config.authorizer).tenant;
-        let workers = Workers::new(&gate.workers, tenant);
+        let workers = Workers::new(&gate.workers, tenant.clone());
 
-        parts.extensions.insert(Session { cluster, user, is_read_only, findings, workers });
+        parts.extensions.insert(Session { cluster, user, is_read_only, findings, workers, tenant });
         Ok(next.run(Request::from_parts(parts, body.into())).await)
     };
     gate.console_slots.run(&peer, handler).await
