@@ -17,6 +17,8 @@ const LEVELS: [&str; 7] =
 /// Maximum number of links to versions, and of lines of a schema.
 const VERSION_COUNT_MAX: usize = 15;
 const LINE_COUNT_MAX: usize = 5_000;
+/// Maximum number of bytes of a schema that are shown or compared.
+const SHOWN_SIZE_MAX: usize = 256 << 10;
 /// Time after which a comparison settles for a longer list of differences.
 const DIFF_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -125,6 +127,8 @@ fn render(
         .render(field("Level", "BACKWARD: a new version must be able to read the data of the latest.", html! {
             select name="compatibility" { @for level in LEVELS { option selected[level == compatibility] { (level) } } }
         }));
+
+    let text = entry.indented();
     Page::detail(session, Section::Schemas, &entry.subject).actions(actions).render(html! {
         (view::tiles(html! {
             (view::tile("Version", entry.version, format::plural(versions.len(), "live version")))
@@ -134,7 +138,8 @@ fn render(
         }))
         (view::card("Usage", view::facts(&facts)))
         (view::card_with(&format!("Version {}", entry.version), picker, html! {
-            pre.schema #schema tabindex="0" { @for line in entry.indented().lines().take(LINE_COUNT_MAX) { span { (line) "\n" } } }
+            pre.schema #schema tabindex="0" { @for line in shown(&text).lines() { span { (line) "\n" } } }
+            @if is_cut(&text) { p.notice.info { "Only the start of this schema is shown. The JSON API returns all of it." } }
         }))
         @if let Some(base) = base { (view::card(&format!("Changes since version {}", base.version), differences(base, entry))) }
         (register_dialog(entry, &url))
@@ -142,13 +147,22 @@ fn render(
     })
 }
 
+/// Returns the start of a schema that fits on a page.
+fn shown(text: &str) -> &str {
+    let lines_size: usize = text.split_inclusive('\n').take(LINE_COUNT_MAX).map(str::len).sum();
+    &text[..text.floor_char_boundary(lines_size.min(SHOWN_SIZE_MAX))]
+}
+
+fn is_cut(text: &str) -> bool {
+    shown(text).len() < text.len()
+}
+
 /// Returns the changed lines, each group with three lines around it.
 fn differences(old: &Entry, new: &Entry) -> Markup {
     let texts = [old, new].map(Entry::indented);
     // A new last field would otherwise also change the line before it.
-    let [old, new] = texts
-        .each_ref()
-        .map(|text| Vec::from_iter(text.lines().map(|it| it.trim_end_matches(',')).take(LINE_COUNT_MAX)));
+    let [old, new] =
+        texts.each_ref().map(|text| Vec::from_iter(shown(text).lines().map(|it| it.trim_end_matches(','))));
     let operations = similar::capture_diff_slices_deadline(
         Algorithm::Myers,
         &old,
@@ -158,7 +172,8 @@ fn differences(old: &Entry, new: &Entry) -> Markup {
     let groups = similar::group_diff_ops(operations, 3);
     html! {
         pre.schema #changes tabindex="0" {
-            @if groups.is_empty() { span.muted { "The texts are equal." } }
+            @if texts.iter().any(|text| is_cut(text)) { span.muted { "Only the starts of the texts were compared.\n" } }
+            @else if groups.is_empty() { span.muted { "The texts are equal." } }
             @for (index, group) in groups.iter().enumerate() {
                 @if index > 0 { span.muted { "  …\n" } }
                 @for change in group.iter().flat_map(|operation| operation.iter_changes(&old, &new)) {
@@ -194,4 +209,23 @@ fn register_dialog(entry: &Entry, then: &str) -> Markup {
 
 pub(crate) fn url_of(subject: &str) -> String {
     format!("/schemas/view?subject={}", view::encode(subject))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deeply_nested_schema_does_not_multiply_the_size_of_its_page() {
+        let schema = format!("{}{}0{}", "[".repeat(30), "0,".repeat(200_000), "]".repeat(30));
+        let entry = Entry { schema, ..Entry::default() };
+
+        let dialog = register_dialog(&entry, "/").into_string();
+        assert!(dialog.contains(&entry.schema));
+        assert!(dialog.len() < 2 * entry.schema.len());
+
+        let changes = differences(&Entry::default(), &entry).into_string();
+        assert!(changes.contains("Only the starts"));
+        assert!(changes.len() < SHOWN_SIZE_MAX + 1_000);
+    }
 }

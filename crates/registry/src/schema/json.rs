@@ -129,14 +129,21 @@ pub fn compact_json(text: &str) -> String {
         .collect()
 }
 
-/// Spreads JSON over several lines. An object or a list that is short stays on one.
+/// Spreads JSON over several lines. An object or a list that is short stays on one. So does the whole
+/// text if the result would exceed 2 MiB, because deep nesting multiplies its size.
 pub(crate) fn indent_json(text: &str) -> String {
     const LINE_SIZE_MAX: usize = 80;
+    const INDENTED_SIZE_MAX: usize = 2 << 20;
+
     let text = compact_json(text);
     let mut out = String::new();
     let mut depth = 0_usize;
     let mut inline_end = 0;
     for (at, character, is_syntax) in scan(&text) {
+        if out.len() > INDENTED_SIZE_MAX {
+            return format!("{text}\n");
+        }
+
         let new_line = |depth: usize| format!("\n{}", "  ".repeat(depth.min(super::NESTING_MAX)));
         match character {
             _ if !is_syntax => out.push(character),
