@@ -19,6 +19,7 @@ pub mod record;
 pub mod schema;
 pub mod state;
 pub mod subject;
+pub mod turns;
 pub mod validation;
 pub mod workers;
 

@@ -12,7 +12,6 @@ mod quota;
 mod registry;
 mod rest;
 mod safe_mode;
-mod turns;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

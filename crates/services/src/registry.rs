@@ -10,6 +10,7 @@
 mod reader;
 mod writer;
 
+use ottla_registry::turns::{self, Turns};
 use ottla_registry::validation;
 use ottla_registry::workers::{WorkerPool, Workers};
 use ottla_reports::report::RegistryReport;
@@ -36,7 +37,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::turns::{self, Turns};
 use super::{Context, Definition};
 use crate::http::{Api, ApiRequest, Listener, RequestMemory, Requester};
 

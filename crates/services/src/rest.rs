@@ -18,11 +18,11 @@ use ottla_protocol::error::ErrorCode;
 use ottla_registry::Registry;
 use ottla_registry::api::{ApiError, Code, Response};
 use ottla_registry::schema::SchemaType;
+use ottla_registry::turns::Turns;
 use ottla_registry::workers::{self, Workers};
 use serde_json::{Value, json};
 
 use super::registry::SharedRegistry;
-use super::turns::Turns;
 use super::{Context, Definition};
 use crate::http::{Api, ApiRequest, RequestMemory, Requester};
 

@@ -182,7 +182,7 @@ impl Encoding {
         let workers = session.workers.with_timeout(ENCODING_TIMEOUT);
 
         let encode = move || encoder.encode(&workers, vec![text.as_bytes()]).next_field();
-        match crate::blocking::run_with_worker(encode).await? {
+        match crate::blocking::run_with_worker(&session.tenant, encode).await? {
             Ok(field) => Ok(Some(field)),
             Err(WorkError::Input(fault)) => {
                 Err(HttpError::bad_request(format!("{what} does not match {}: {fault}", entry.subject)))

@@ -4,23 +4,27 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use ottla_protocol::budget::Tenant;
-use ottla_registry::api::{ApiError, Code};
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
 
+use crate::api::{ApiError, Code};
+
 /// A queue in which a tenant's many requests wait behind each other, and not in front of other tenants.
-pub(super) struct Turns {
+pub struct Turns {
     all: Arc<Semaphore>,
     by_tenant: Mutex<BTreeMap<Tenant, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 /// One turn, which ends when it is dropped.
-pub(super) type Turn = (Option<OwnedSemaphorePermit>, OwnedMutexGuard<()>);
+pub type Turn = (Option<OwnedSemaphorePermit>, OwnedMutexGuard<()>);
 
 impl Turns {
+    /// Creates a queue in which `count` tenants may have a turn at once.
+    #[must_use]
     pub fn new(count: usize) -> Self {
         Self { all: Arc::new(Semaphore::new(count)), by_tenant: Mutex::default() }
     }
 
+    /// Waits for the tenant's turn.
     pub async fn take(&self, tenant: &Tenant) -> Turn {
         let own = {
             let mut by_tenant = self.by_tenant.lock().unwrap_or_else(PoisonError::into_inner);
@@ -48,7 +52,7 @@ impl Turns {
 /// Runs `work` as a job. The job holds the turn, because it keeps running if its request ends.
 ///
 /// Errors: the node is stopping.
-pub(super) async fn run_in<T: Send + 'static>(
+pub async fn run_in<T: Send + 'static>(
     turn: Arc<Turn>,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
