@@ -16,11 +16,11 @@ use std::sync::Arc;
 use ottla_metadata::authorizer::{AclOperation, CLUSTER_NAME, ResourceType};
 pub use ottla_reports::report::{RegistryQuery as Request, RegistryResponse as Response};
 use ottla_security::http::RequestPath;
+use ottla_security::json;
 use serde_json::{Value, json};
 
 pub use self::error::{ApiError, Code};
-use crate::record::{Record, Version};
-use crate::schema::value_count;
+use crate::record::{RECORD_VALUE_COUNT_MAX, Record, Version};
 use crate::state::State;
 use crate::subject::{self, DEFAULT_CONTEXT};
 use crate::workers::Workers;
@@ -88,7 +88,9 @@ pub fn needs(request: &Request) -> Needs {
 pub fn decide(state: &State, request: &Request, caller: &Caller<'_>, workers: &Workers) -> Decision {
     let target = Target::parse(&request.path);
     let mut call = Call { state, caller, target: &target, body: &request.body, workers, records: Vec::new() };
-    match call.route(&request.method) {
+    let reply = call.route(&request.method);
+
+    match check_replayable(&call.records).and(reply) {
         Ok(Reply::Json(value)) => {
             Decision { response: Response { status: 200, body: value.to_string() }, records: call.records }
         }
@@ -295,12 +297,12 @@ impl<'a> Call<'a> {
         found.ok_or_else(|| Code::VersionNotFound.error(format!("Version {text} not found.")))
     }
 
-    fn parse_body<T: serde::de::DeserializeOwned>(&self) -> Result<T, ApiError> {
-        if value_count(self.body) > BODY_VALUE_COUNT_MAX {
+    fn parse_body<T>(&self, parse: fn(&[u8]) -> Result<T, serde_json::Error>) -> Result<T, ApiError> {
+        if json::check_value_count(self.body.as_bytes(), BODY_VALUE_COUNT_MAX).is_err() {
             return Err(Code::TooLarge.error(format!("The body may have {BODY_VALUE_COUNT_MAX} JSON values")));
         }
 
-        serde_json::from_str(self.body).map_err(|error| {
+        parse(self.body.as_bytes()).map_err(|error| {
             let code = if error.is_data() { Code::Unprocessable } else { Code::BadRequest };
             code.error(format!("The body is invalid: {error}"))
         })
@@ -315,6 +317,15 @@ impl<'a> Call<'a> {
             "The registry is full: delete subjects permanently, or raise ottla.registry.memory.max.bytes",
         ))
     }
+}
+
+/// Errors: the replay would skip a record. It can be larger than the request, because it inherits metadata.
+fn check_replayable(records: &[Record]) -> Result<(), ApiError> {
+    for value in records.iter().filter_map(|record| record.value.as_deref()) {
+        json::check_value_count(value, RECORD_VALUE_COUNT_MAX)
+            .map_err(|error| Code::TooLarge.error(format!("Use less metadata and fewer rules: {error}")))?;
+    }
+    Ok(())
 }
 
 fn only_text(schema: Value) -> Reply {

@@ -11,8 +11,8 @@ use ottla_protocol::budget::{Budget, Reservation};
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::{Cluster, QueryError};
 use ottla_security::http::{Endpoint, HttpError, RequestPath};
+use ottla_security::json;
 use percent_encoding::percent_decode_str;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::api::{ApiError, Code, LIST_SIZE_MAX, MEDIA_TYPE, Request, Response};
 use crate::framing::SchemaId;
 use crate::record::{Reference, memory_of_value};
+use crate::response_body::ResponseBody;
 use crate::schema::{IMPORT_COUNT_MAX, SOURCE_SIZE_MAX, SchemaType, Source};
 use crate::subject;
 
@@ -78,10 +79,10 @@ pub struct Entry {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub schema: String,
     /// `metadata`, or null.
-    #[serde(skip_serializing_if = "Value::is_null")]
+    #[serde(skip_serializing_if = "Value::is_null", deserialize_with = "json::field")]
     pub metadata: Value,
     /// `ruleSet`, or null.
-    #[serde(skip_serializing_if = "Value::is_null")]
+    #[serde(skip_serializing_if = "Value::is_null", deserialize_with = "json::field")]
     pub rule_set: Value,
 }
 
@@ -216,7 +217,7 @@ impl Registry {
     }
 
     /// Sends a request, whose `body` may be null, and parses the response.
-    pub async fn call<T: DeserializeOwned>(
+    pub async fn call<T: ResponseBody>(
         &self,
         method: &str,
         path: &RequestPath,
@@ -233,11 +234,11 @@ impl Registry {
             if method == "GET" {
                 self.reserve(RESPONSE_FACTOR * body.len())?;
             }
-            return serde_json::from_str(&body).map_err(|error| {
+            return T::parse(&body).map_err(|error| {
                 Code::Forwarding.error(format!("invalid response of the schema registry: {error}"))
             });
         }
-        let error: Value = serde_json::from_str(&body).unwrap_or_default();
+        let error = Value::parse(&body).unwrap_or_default();
         let message = error["message"]
             .as_str()
             .map_or_else(|| format!("the schema registry returned the status {status}"), str::to_owned);
@@ -249,7 +250,7 @@ impl Registry {
     }
 
     /// Sends a `GET` request.
-    pub async fn get<T: DeserializeOwned>(&self, path: &RequestPath) -> Result<T, RegistryError> {
+    pub async fn get<T: ResponseBody>(&self, path: &RequestPath) -> Result<T, RegistryError> {
         self.call("GET", path, &Value::Null).await
     }
 
@@ -360,7 +361,7 @@ async fn query_cluster(cluster: &Cluster, request: &Request) -> Result<Response,
 
 fn is_from_safe_mode(response: &Response) -> bool {
     let has_code = |error: Value| error["error_code"] == Code::SafeMode as u32;
-    response.status == 503 && serde_json::from_str(&response.body).is_ok_and(has_code)
+    response.status == 503 && Value::parse(&response.body).is_ok_and(has_code)
 }
 
 fn or_default<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Vec<Reference>, D::Error> {

@@ -16,6 +16,7 @@ pub mod filter;
 pub mod framing;
 mod readable;
 pub mod record;
+mod response_body;
 pub mod schema;
 pub mod state;
 pub mod subject;
@@ -30,3 +31,4 @@ pub use ottla_security::http::RequestPath;
 
 pub use self::client::{Entry, Registry, RegistryError, config_path};
 pub use self::readable::{Decoded, Decoder, EncodedFields, Encoder, Guessing, RecordFields};
+pub use self::response_body::ResponseBody;

@@ -8,12 +8,16 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use md5::{Digest, Md5};
+use ottla_security::json;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::framing::Guid;
 use crate::schema::SchemaType;
 use crate::subject;
+
+/// Maximum number of JSON values in the value of a record.
+pub(crate) const RECORD_VALUE_COUNT_MAX: usize = 50_000;
 
 /// The header with the user whose share of the memory a record uses. A schema with it has the text that
 /// Ottla prints.
@@ -123,7 +127,7 @@ impl Key {
             subject: Option<String>,
             version: Option<i32>,
         }
-        let Fields { keytype, subject, version } = serde_json::from_slice(bytes)?;
+        let Fields { keytype, subject, version } = serde_json::from_slice::<Fields>(bytes)?;
         let name =
             || subject::qualify(subject::DEFAULT_CONTEXT, subject.as_deref().unwrap_or_default()).into();
         Ok(match (&*keytype, &subject, version) {
@@ -191,12 +195,16 @@ impl Version {
             schema: Arc<str>,
             schema_type: Option<SchemaType>,
             references: Option<Vec<Reference>>,
+            #[serde(default, deserialize_with = "json::optional_field")]
             metadata: Option<Box<Value>>,
+            #[serde(default, deserialize_with = "json::optional_field")]
             rule_set: Option<Box<Value>>,
             md5: Option<String>,
             deleted: Option<bool>,
         }
-        let it: Fields = serde_json::from_slice(value)?;
+
+        json::check_value_count(value, RECORD_VALUE_COUNT_MAX)?;
+        let it = serde_json::from_slice::<Fields>(value)?;
         let schema_type = it.schema_type.unwrap_or_default();
         let references = it.references.unwrap_or_default();
         let mut schema = Schema::new(schema_type, it.schema, references, [it.metadata, it.rule_set]);

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 pub use self::fault::Fault;
 pub use self::json::compact_json;
-pub(crate) use self::json::{indent_json, value_count};
+pub(crate) use self::json::indent_json;
 pub(crate) use self::protobuf::{read_indexes, without_schema};
 
 /// Maximum size in bytes of a schema's text.

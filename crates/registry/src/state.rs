@@ -5,10 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
+use ottla_security::json;
 use serde_json::Value;
 
 use crate::framing::{Guid, SchemaId};
-use crate::record::{Key, Record, Reference, Schema, Setting, Version, memory_of_value};
+use crate::record::{
+    Key, RECORD_VALUE_COUNT_MAX, Record, Reference, Schema, Setting, Version, memory_of_value,
+};
 use crate::schema::{Fault, IMPORT_COUNT_MAX, Source};
 use crate::subject::{self, DEFAULT_CONTEXT};
 use crate::workers::HashedSource;
@@ -70,17 +73,23 @@ impl State {
         let user =
             self.memory.get_key_value(user).map_or_else(|| user.into(), |(known, _)| Arc::clone(known));
         let number = |value: &[u8], name: &str| -> Result<i32, serde_json::Error> {
-            serde_json::from_value(
-                serde_json::from_slice::<Value>(value)?.get(name).cloned().unwrap_or_default(),
+            serde_json::from_value::<i32>(
+                json::parse(value, RECORD_VALUE_COUNT_MAX)?.get(name).cloned().unwrap_or_default(),
             )
         };
         match (key, value) {
             (Key::Schema(subject, number), None) => self.remove(&(subject, number)),
             (Key::Schema(subject, number), Some(value)) => {
-                self.insert(Version::parse(subject, number, value, user)?)?
+                match Version::parse(Arc::clone(&subject), number, value, user) {
+                    Ok(version) => self.insert(version)?,
+                    Err(error) => {
+                        self.reserve_skipped_id(&subject, value);
+                        return Err(error.into());
+                    }
+                }
             }
             (Key::Setting(kind, subject), value) => {
-                let value: Option<Value> = value.map(serde_json::from_slice).transpose()?;
+                let value = value.map(|text| json::parse(text, RECORD_VALUE_COUNT_MAX)).transpose()?;
                 if let Some(old) = self.settings.remove(&(kind, Arc::clone(&subject))) {
                     self.release(&old.user, old.size);
                 }
@@ -111,6 +120,18 @@ impl State {
             (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_), None) => {}
         }
         Ok(())
+    }
+
+    /// Keeps the id of a skipped version from being assigned again, since another registry may have served it.
+    fn reserve_skipped_id(&mut self, subject: &str, value: &[u8]) {
+        #[derive(serde::Deserialize)]
+        struct Fields {
+            id: i32,
+        }
+
+        if let Ok(Fields { id }) = serde_json::from_slice::<Fields>(value) {
+            self.raise_highest_id(subject::split(subject).0, id);
+        }
     }
 
     /// Returns the state before any record, except that no id of this one is assigned again.

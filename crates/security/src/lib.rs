@@ -4,6 +4,7 @@ mod configs;
 pub mod http;
 pub mod jaas;
 mod java_regex;
+pub mod json;
 pub mod jvm;
 pub mod kerberos;
 pub mod tls;

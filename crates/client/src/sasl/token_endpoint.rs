@@ -8,10 +8,13 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ottla_security::http::{Endpoint, HttpError};
-use serde_json::Value;
+use ottla_security::json;
 use tokio::sync::Mutex;
 
 use crate::error::AuthenticationError;
+
+/// Maximum number of JSON values in a response.
+const VALUE_COUNT_MAX: usize = 10_000;
 
 /// Maximum time for which a token is reused, which bounds the use of a revoked one.
 const REUSE_MAX: Duration = Duration::from_secs(3600);
@@ -60,7 +63,7 @@ impl State {
                 _ => AuthenticationError::Unavailable(reason),
             }
         })?;
-        let response: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let response = json::parse(&body, VALUE_COUNT_MAX).unwrap_or_default();
         let token = response["access_token"].as_str().or(response["id_token"].as_str()).ok_or_else(|| {
             AuthenticationError::Credentials("the token endpoint's response has no access_token".to_owned())
         })?;

@@ -4,11 +4,15 @@ use std::fmt;
 use std::str::FromStr;
 
 use ottla_metadata::config::StaticConfig;
+use ottla_security::json;
 use serde::{Deserialize, Serialize};
 
 use super::has_topic_ids;
 use crate::tree::Tree;
 use crate::znodes::paths;
+
+/// Maximum number of JSON values in the znode of the features.
+const VALUE_COUNT_MAX: usize = 10_000;
 
 /// A release of Apache Kafka with ZooKeeper, as major and minor version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -46,7 +50,7 @@ impl KafkaVersion {
 /// Returns `true` if a controller with `inter.broker.protocol.version` 3.3 or later has written `tree`.
 pub(super) fn has_protocol_3_3(tree: &Tree) -> bool {
     let features = tree.get(paths::FEATURE);
-    let features = features.and_then(|it| serde_json::from_slice::<serde_json::Value>(&it.data).ok());
+    let features = features.and_then(|znode| json::parse(&znode.data, VALUE_COUNT_MAX).ok());
     features.is_some_and(|it| it["version"] == 2)
 }
 

@@ -9,6 +9,7 @@ use anyhow::{Context, bail};
 use ottla_client::{ConsumerRecord, Header, Headers, Record, Timestamp};
 use ottla_protocol::record::reader::HEADER_COUNT_MAX;
 use ottla_reports::json::Bytes;
+use ottla_security::json;
 use serde_json::{Value, json};
 
 use super::base64;
@@ -49,7 +50,7 @@ fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
 /// The object's topic, partition and offset are ignored, because the command selects the destination. A value
 /// that is a JSON object or number is sent as its JSON text.
 pub fn from_json(line: &[u8], topic: &Arc<str>) -> anyhow::Result<Record> {
-    let object: Value = serde_json::from_slice(line).context("not a JSON object")?;
+    let object = json::parse_unbounded(line).context("not a JSON object")?;
     let Value::Object(fields) = object else { bail!("not a JSON object") };
     let mut record = Record::new(Arc::clone(topic));
     record.key = bytes_from_json(fields.get("key")).context("key")?.map(Into::into);

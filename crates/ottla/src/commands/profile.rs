@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail, ensure};
 use ottla_client::BootstrapList;
+use ottla_protocol::collect::CollectTree;
 use serde_json::{Value, json};
 
 use self::store::{NONE, Profiles};
@@ -172,7 +173,10 @@ fn shown(settings: &ConnectionSettings) -> anyhow::Result<BTreeMap<String, Value
     const PUBLIC: [&str; 7] =
         [".location", ".type", ".protocol", ".mechanism", ".algorithm", ".id", ".servers"];
     let hidden = || Value::from("(hidden)");
-    let mut shown: BTreeMap<String, Value> = serde_json::from_value(serde_json::to_value(settings)?)?;
+    let Value::Object(fields) = serde_json::to_value(settings)? else {
+        unreachable!("the settings are a struct")
+    };
+    let mut shown = fields.into_iter().collect_map();
     shown.retain(|key, value| key != "properties" && !value.is_null());
     shown.entry("sasl-password".to_owned()).and_modify(|password| *password = hidden());
     for property in &settings.properties {

@@ -13,6 +13,7 @@ use ottla_registry::workers::{Isolation, PoolSize, WorkerPool, Workers};
 use ottla_registry::{Entry, Registry, RegistryError, RequestPath, config_path};
 use ottla_reports::Cluster;
 use ottla_reports::format::counted;
+use ottla_security::json;
 use serde_json::{Value, json};
 
 use super::lookup;
@@ -298,7 +299,7 @@ impl Command {
             std::fs::File::open(file).and_then(|mut it| it.read_to_string(&mut text))
         };
         read.with_context(|| format!("cannot read {}", file.display()))?;
-        let is_avro = || serde_json::from_str::<Value>(&text).is_ok_and(|it| it["type"] == "record");
+        let is_avro = || json::parse_unbounded(text.as_bytes()).is_ok_and(|it| it["type"] == "record");
         let schema_type = match (format, file.extension().and_then(|it| it.to_str())) {
             (Some(SchemaFormat::Avro), _) | (None, Some("avsc" | "avro")) => SchemaType::Avro,
             (Some(SchemaFormat::Protobuf), _) | (None, Some("proto")) => SchemaType::Protobuf,

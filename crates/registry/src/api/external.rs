@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use super::{ApiError, Code, Request, Response, Target};
 use crate::subject::{self, DEFAULT_CONTEXT};
-use crate::{Entry, Registry};
+use crate::{Entry, Registry, ResponseBody};
 
 /// The parameters that are passed on. None of them selects a subject, or adds one to a response.
 const PASSED_PARAMETERS: [&str; 8] =
@@ -222,12 +222,17 @@ fn number(text: &str) -> Result<&str, ApiError> {
 }
 
 fn only_text(body: &str) -> Result<String, ApiError> {
-    Ok(parse::<Entry>(body)?.schema)
+    Ok(Entry::parse(body).map_err(|_| invalid_response())?.schema)
 }
 
-/// Errors: `body` has another shape. The parser's message is omitted, because it can quote a hidden name.
+/// Errors: `body` has another shape.
 fn parse<'a, T: Deserialize<'a>>(body: &'a str) -> Result<T, ApiError> {
-    serde_json::from_str(body).map_err(|_| Code::Forwarding.error("invalid response of the schema registry"))
+    serde_json::from_str::<T>(body).map_err(|_| invalid_response())
+}
+
+/// Returns an error without the parser's message, which can quote a hidden name.
+fn invalid_response() -> ApiError {
+    Code::Forwarding.error("invalid response of the schema registry")
 }
 
 fn no_schema(id: &str) -> ApiError {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::authorizer::AclOperation;
+use ottla_security::json;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -24,10 +25,18 @@ struct Body {
     schema: Option<String>,
     schema_type: Option<String>,
     references: Option<Vec<Reference>>,
+    #[serde(default, deserialize_with = "json::optional_field")]
     metadata: Option<Box<Value>>,
+    #[serde(default, deserialize_with = "json::optional_field")]
     rule_set: Option<Box<Value>>,
     id: Option<i32>,
     version: Option<i32>,
+}
+
+impl Body {
+    fn parse(text: &[u8]) -> Result<Self, serde_json::Error> {
+        serde_json::from_slice::<Self>(text)
+    }
 }
 
 /// The schema of a request.
@@ -42,7 +51,7 @@ struct Candidate {
 impl<'a> Call<'a> {
     pub(super) fn look_up(&self, name: &str) -> Result<Value, ApiError> {
         let subject = self.subject(name, AclOperation::Describe)?;
-        let body = self.parse_body()?;
+        let body = self.parse_body(Body::parse)?;
         let config = Config::of(self.state, &subject);
         let versions = self.versions(&subject, self.target.is_set("deleted"))?;
         let candidate = self.candidate(&subject, body, &config)?;
@@ -56,7 +65,7 @@ impl<'a> Call<'a> {
             return Err(Code::NotPermitted.error(reason));
         }
 
-        let body = self.parse_body()?;
+        let body = self.parse_body(Body::parse)?;
         let config = Config::of(self.state, &subject);
         let live = self.versions(&subject, false).unwrap_or_default();
         let versions = match version {
@@ -96,7 +105,7 @@ impl<'a> Call<'a> {
             );
         }
 
-        let body: Body = self.parse_body()?;
+        let body: Body = self.parse_body(Body::parse)?;
         if let Some(reason) = (self.caller.read_only_reason)() {
             // A serializer registers its schema at every start, and needs no change if that is stored.
             let known = self.find_verbatim(&subject, &body);
@@ -241,7 +250,7 @@ impl<'a> Call<'a> {
                 let unknown =
                     |_| Fault::new(format!("the schemaType is `{name}`, but must be AVRO, PROTOBUF or JSON"));
                 (
-                    serde_json::from_value(json!(name)).map_err(unknown)?,
+                    serde_json::from_value::<SchemaType>(json!(name)).map_err(unknown)?,
                     text.into(),
                     body.references.unwrap_or_default(),
                 )

@@ -2,7 +2,8 @@
 
 use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::collect::CollectTree;
-use serde_json::{Map, Value, json};
+use ottla_security::json;
+use serde_json::{Value, json};
 
 use super::{ApiError, Call, Code};
 use crate::record::{Key, Schema, Setting, Version, memory_of_value};
@@ -175,7 +176,9 @@ impl Call<'_> {
         if self.body.len() > CONFIG_SIZE_MAX {
             return Err(Code::Unprocessable.error(format!("A config may have {CONFIG_SIZE_MAX} bytes")));
         }
-        let mut changes: Map<String, Value> = self.parse_body()?;
+        let Value::Object(mut changes) = self.parse_body(json::parse_unbounded)? else {
+            return Err(Code::Unprocessable.error("The body must be an object"));
+        };
         changes.retain(|_, value| !value.is_null());
         let mut stored = self.state.setting(Setting::Config, scope).cloned().unwrap_or_else(|| json!({}));
         for (key, value) in &mut changes {
@@ -213,7 +216,8 @@ impl Call<'_> {
 
     pub(super) fn set_mode(&mut self, scope: &str) -> Result<Value, ApiError> {
         self.check_scope(scope)?;
-        let name = self.parse_body::<Value>()?["mode"].as_str().unwrap_or_default().to_uppercase();
+        let name =
+            self.parse_body(json::parse_unbounded)?["mode"].as_str().unwrap_or_default().to_uppercase();
         let invalid =
             || Code::InvalidMode.error("Invalid mode. Valid values are READWRITE, READONLY and IMPORT.");
         if Mode::parse(&name).ok_or_else(invalid)? == Mode::Import {

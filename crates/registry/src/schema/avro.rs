@@ -11,6 +11,7 @@ mod text;
 use std::collections::BTreeMap;
 
 use apache_avro::schema::{FixedSchema, InnerDecimalSchema, Schema};
+use ottla_security::json;
 use serde_json::{Value, json};
 
 use self::text::{Extras, Walk};
@@ -77,7 +78,8 @@ impl Avro {
         // As the fields of one record, each schema sees all names of those before it.
         for text in source.imports.iter().map(|(_, text)| text).chain([&source.text]) {
             walk.text.clear();
-            let structure = walk.visit(&serde_json::from_str(text).map_err(Fault::new)?, "", 0)?;
+            let structure =
+                walk.visit(&json::parse_unbounded(text.as_bytes()).map_err(Fault::new)?, "", 0)?;
             fields.push(json!({ "name": format!("f{}", fields.len()), "type": structure }));
         }
         let all = Schema::parse(json!({ "type": "record", "name": "_Ottla_", "fields": fields }));

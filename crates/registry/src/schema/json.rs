@@ -7,6 +7,7 @@ mod enforced;
 use std::cell::OnceCell;
 
 use boon::{Compiler, Draft, SchemaIndex, Schemas, SchemeUrlLoader, ValidationError};
+use ottla_security::json;
 use serde_json::{Value, json};
 
 use self::bundle::Bundle;
@@ -27,7 +28,7 @@ pub(super) struct JsonSchema {
 
 impl JsonSchema {
     pub fn parse(source: &Source) -> Result<Self, Fault> {
-        let root: Value = serde_json::from_str(&source.text).map_err(Fault::new)?;
+        let root = json::parse_unbounded(source.text.as_bytes()).map_err(Fault::new)?;
         let declared = root.get("$schema").and_then(Value::as_str).unwrap_or_default();
         let drafts = [
             ("draft-04", Draft::V4),
@@ -46,7 +47,7 @@ impl JsonSchema {
 
     /// Returns the text with the keys of each object in order.
     pub fn sorted_text(&self) -> String {
-        serde_json::from_str::<Value>(&self.text)
+        json::parse_unbounded(self.text.as_bytes())
             .map_or_else(|_| self.text.clone(), |value| value.to_string())
     }
 
@@ -107,13 +108,8 @@ pub(super) fn parse_payload(bytes: &[u8]) -> Result<Value, Fault> {
     if bytes.len() > PAYLOAD_SIZE_MAX {
         return Err(Fault::limit(format!("it has more than {PAYLOAD_SIZE_MAX} bytes")));
     }
-    serde_json::from_slice(bytes)
+    json::parse_unbounded(bytes)
         .map_err(|error| Fault::new(format!("it is not JSON, in which a string has quotes: {error}")))
-}
-
-/// Returns the number of values within the objects and lists of a JSON text. An empty one counts as one value.
-pub(crate) fn value_count(text: &str) -> usize {
-    scan(text).filter(|&(_, character, is_syntax)| is_syntax && matches!(character, '{' | '[' | ',')).count()
 }
 
 /// Removes the white space between the tokens of valid JSON. The order of keys and the digits of numbers

@@ -4,6 +4,7 @@ mod api;
 mod external;
 mod hostile;
 mod json_rules;
+mod json_trees;
 mod log;
 mod memory;
 mod payloads;

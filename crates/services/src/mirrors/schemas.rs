@@ -16,7 +16,7 @@ use super::sync::Round;
 
 /// Number of versions in one response.
 const PAGE_SIZE: usize = 500;
-/// Maximum size in bytes of all versions.
+/// Maximum estimated memory in bytes of all versions.
 const SIZE_MAX: usize = 256 << 20;
 
 /// Versions by id, subject and number. A schema has a higher id than its references.
@@ -90,7 +90,7 @@ async fn list(registry: &Registry, flags: &[&str]) -> anyhow::Result<Versions> {
         let path = flags.iter().fold(path, |path, flag| path.with(flag, true));
         let page: Vec<Entry> = registry.get(&path).await?;
         for entry in page {
-            size += 200 + serde_json::to_string(&entry)?.len();
+            size += entry.subject.len() + entry.memory();
             versions.insert((entry.id, entry.subject.clone(), entry.version), entry);
         }
         ensure!(size <= SIZE_MAX, "the source has more than {} MiB of schemas", SIZE_MAX >> 20);

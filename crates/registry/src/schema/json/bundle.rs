@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use boon::Draft;
+use ottla_security::json;
 use serde_json::{Map, Value, json};
 use url::Url;
 
@@ -74,7 +75,7 @@ pub(super) fn reference_to(index: usize) -> Value {
 impl Bundle {
     pub fn new(root: &Value, imports: &[(String, Arc<str>)], draft: Draft) -> Result<Self, Fault> {
         let parse = |(name, text): &(String, Arc<str>)| {
-            serde_json::from_str(text)
+            json::parse_unbounded(text.as_bytes())
                 .map_err(|error| Fault::new(format!("in the reference `{name}`: {error}")))
         };
         let documents: Vec<Value> = imports.iter().map(parse).collect::<Result<_, _>>()?;

@@ -13,12 +13,15 @@ use std::{fs, thread};
 
 use anyhow::{Context, bail, ensure};
 use ottla_security::http::Endpoint;
-use ottla_security::{Config, Configs};
+use ottla_security::{Config, Configs, json};
 use serde_json::Value;
 
 use self::key::PublicKey;
 use super::jaas::JaasEntry;
 use super::{SaslConfigs, list};
+
+/// Maximum number of JSON values in a key set.
+const VALUE_COUNT_MAX: usize = 10_000;
 
 const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
@@ -203,7 +206,7 @@ fn read(path: &Path) -> anyhow::Result<Vec<Key>> {
 
 /// Parses a key set. Keys for encryption are skipped.
 fn parse(json: &[u8]) -> anyhow::Result<Vec<Key>> {
-    let set: Value = serde_json::from_slice(json).context("the key set is not JSON")?;
+    let set = json::parse(json, VALUE_COUNT_MAX).context("the key set is not JSON")?;
     let for_signatures = |jwk: &Value| {
         let text = |name| jwk.get(name).and_then(Value::as_str).map(str::to_owned);
         let key = Key { id: text("kid"), algorithm: text("alg"), key: PublicKey::parse(jwk) };

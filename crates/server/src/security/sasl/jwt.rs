@@ -11,12 +11,15 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_broker::security::sasl::{Jwt, JwtError, JwtValidator};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::Timestamp;
-use ottla_security::Configs;
+use ottla_security::{Configs, json};
 use serde_json::{Map, Value};
 
 use super::jaas::JaasEntry;
 use super::jwks::Jwks;
 use super::{KAFKA_PACKAGE, SaslConfigs, list};
+
+/// Maximum number of JSON values in the header of a token, and in its claims.
+const VALUE_COUNT_MAX: usize = 10_000;
 
 const SIGNED_HANDLER: &str = "oauthbearer.OAuthBearerValidatorCallbackHandler";
 /// The name of the same class before Kafka 4.0.
@@ -189,7 +192,10 @@ struct Token<'a> {
 
 impl<'a> Token<'a> {
     fn parse(token: &'a str) -> Result<Self, JwtError> {
-        let object = |part: &str| serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok();
+        let object = |part: &str| match json::parse(&URL_SAFE_NO_PAD.decode(part).ok()?, VALUE_COUNT_MAX) {
+            Ok(Value::Object(members)) => Some(members),
+            _ => None,
+        };
         let parse = || {
             let (signed, signature) = token.rsplit_once('.')?;
             let (header, claims) = signed.split_once('.')?;
@@ -238,4 +244,27 @@ fn strings(claim: &Value) -> Option<Vec<&str>> {
 
 fn require(condition: bool, reason: &'static str) -> Result<(), JwtError> {
     if condition { Ok(()) } else { Err(JwtError::Invalid(reason)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn parse_claims(claims: &Value) -> Option<Value> {
+        let text = format!("e30.{}.", URL_SAFE_NO_PAD.encode(claims.to_string()));
+        Token::parse(&text).ok().map(|token| token.claims.into())
+    }
+
+    #[test]
+    fn json_in_a_string_of_a_token_is_not_parsed() {
+        let claims = json!({ "a": { "$serde_json::private::RawValue": "[]" } });
+        assert_eq!(parse_claims(&claims), Some(claims));
+    }
+
+    #[test]
+    fn token_with_too_many_json_values_is_refused() {
+        assert_eq!(parse_claims(&json!({ "a": vec![0; VALUE_COUNT_MAX] })), None);
+    }
 }
