@@ -1,6 +1,7 @@
 //! `cargo xtask tidy`: checks the project's rules that rustfmt and clippy cannot check.
 
 mod comments;
+mod json_trees;
 mod modules;
 mod record_readers;
 mod test_executables;
@@ -23,6 +24,7 @@ pub fn run() -> anyhow::Result<()> {
         ("server modules", modules::check_server(&files)),
         ("test executables", test_executables::check(&files)),
         ("record readers", record_readers::check(&files)),
+        ("JSON trees", json_trees::check(&files)),
         ("tuples", tuples::check(&files)),
         ("comment width", comments::check_width(&files)),
         ("vocabulary", vocabulary::check(&files)),
