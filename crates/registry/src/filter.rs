@@ -7,7 +7,7 @@
 //! Any user of the console can send a filter. Its size is therefore bounded, and each condition reads a key
 //! or a value once, without building a tree.
 
-mod lookup;
+pub(crate) mod lookup;
 mod parse;
 
 use std::borrow::Cow;
@@ -15,6 +15,9 @@ use std::cmp::Ordering;
 use std::str::FromStr;
 
 use self::parse::Parser;
+
+/// Number of bytes of a field that `contains` copies at a time.
+const WINDOW_SIZE: usize = 64 << 10;
 
 /// The parts of a record that a [`FieldPath`] can select.
 #[derive(Clone, Copy)]
@@ -135,15 +138,23 @@ impl Condition {
             Self::All(conditions) => conditions.iter().all(|it| it.holds(record)),
             Self::Not(condition) => !condition.holds(record),
             Self::Exists(path) => path.get(record).is_some(),
-            Self::Contains(path, text) => path
-                .get(record)
-                .is_some_and(|field| String::from_utf8_lossy(&field.to_ascii_lowercase()).contains(text)),
+            Self::Contains(path, text) => path.get(record).is_some_and(|field| contains(&field, text)),
             Self::Compares(path, accepted, literal) => {
                 let order = path.get(record).and_then(|field| literal.order_of(&field));
                 order.is_some_and(|order| accepted.contains(&order))
             }
         }
     }
+}
+
+/// Returns `true` if `field` in lower case contains `text`. The windows overlap by the length of `text`.
+fn contains(field: &[u8], text: &str) -> bool {
+    text.is_empty()
+        || (0..field.len()).step_by(WINDOW_SIZE).any(|start| {
+            let end = field.len().min(start + WINDOW_SIZE + text.len());
+            let window = field[start..end].to_ascii_lowercase();
+            window.utf8_chunks().any(|chunk| chunk.valid().contains(text))
+        })
 }
 
 impl Literal {
@@ -241,6 +252,13 @@ mod tests {
         ] {
             let error = filter.parse::<FieldFilter>().unwrap_err();
             assert!(error.contains(expected), "{filter}: {error}");
+        }
+    }
+
+    #[test]
+    fn text_is_found_across_windows() {
+        for start in WINDOW_SIZE - 4..=WINDOW_SIZE {
+            assert!(contains(("x".repeat(start) + "ZOë").as_bytes(), "zoë"), "{start}");
         }
     }
 }

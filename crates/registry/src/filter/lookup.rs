@@ -8,7 +8,7 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess,
 use serde_json::value::RawValue;
 
 /// Returns the field to which `steps` lead. Without steps, `document` need not be JSON.
-pub(super) fn find<'a>(document: &'a [u8], steps: &[String]) -> Option<Cow<'a, [u8]>> {
+pub(crate) fn find<'a>(document: &'a [u8], steps: &[String]) -> Option<Cow<'a, [u8]>> {
     let mut field = document;
     if !steps.is_empty() {
         let mut deserializer = serde_json::Deserializer::from_slice(document);
@@ -52,6 +52,11 @@ impl<'de> Visitor<'de> for Container<'_> {
         formatter.write_str("an object or an array")
     }
 
+    /// The default error quotes the whole string, in up to six times its size.
+    fn visit_str<E: serde::de::Error>(self, _: &str) -> Result<Self::Value, E> {
+        Err(E::custom("a string has no fields"))
+    }
+
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Self::Value, A::Error> {
         let mut found = None;
         while let Some(Name(name)) = members.next_key()? {
@@ -73,5 +78,17 @@ impl<'de> Visitor<'de> for Container<'_> {
         let Some(found) = elements.next_element_seed(Lookup(self.rest))? else { return Ok(None) };
         while elements.next_element::<IgnoredAny>()?.is_some() {}
         Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn step_into_a_string_does_not_quote_it() {
+        let mut deserializer = serde_json::Deserializer::from_str(r#""content""#);
+        let error = Lookup(&["a".to_owned()]).deserialize(&mut deserializer).unwrap_err();
+        assert!(!error.to_string().contains("content"), "{error}");
     }
 }
