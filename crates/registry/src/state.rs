@@ -8,6 +8,7 @@ use imbl::{OrdMap, OrdSet};
 use ottla_security::json;
 use serde_json::Value;
 
+use crate::filter::lookup;
 use crate::framing::{Guid, SchemaId};
 use crate::record::{
     Key, RECORD_VALUE_COUNT_MAX, Record, Reference, Schema, Setting, Version, memory_of_value,
@@ -15,6 +16,12 @@ use crate::record::{
 use crate::schema::{Fault, IMPORT_COUNT_MAX, Source};
 use crate::subject::{self, DEFAULT_CONTEXT};
 use crate::workers::HashedSource;
+
+/// Maximum size in bytes of a record's key, and of its user. Parsing can take six times the size of its input,
+/// because an error quotes a string with escapes.
+const KEY_SIZE_MAX: usize = 64 << 10;
+/// Maximum size in bytes of a record's value.
+const VALUE_SIZE_MAX: usize = 8 << 20;
 
 /// A subject and one of its versions.
 type VersionKey = (Arc<str>, i32);
@@ -50,10 +57,20 @@ struct StoredSetting {
 pub enum ReplayError {
     /// Its key or value is not what its type requires.
     #[error("it is malformed: {0}")]
-    Malformed(#[from] serde_json::Error),
+    Malformed(String),
+    /// This part of it exceeds this number of bytes.
+    #[error("its {0} is larger than {1} bytes")]
+    TooLarge(&'static str, usize),
     /// It gives this id, which is in use, to another schema.
     #[error("it gives the id {0} to a second schema")]
     IdInUse(i32),
+}
+
+impl From<serde_json::Error> for ReplayError {
+    /// Keeps only the start of the message, which can quote the whole record.
+    fn from(error: serde_json::Error) -> Self {
+        Self::Malformed(format!("{:.400}", error.to_string()))
+    }
 }
 
 impl State {
@@ -61,6 +78,32 @@ impl State {
     ///
     /// Errors: the record is skipped.
     pub fn replay(&mut self, key_bytes: &[u8], value: Option<&[u8]>, user: &str) -> Result<(), ReplayError> {
+        let result = self.replay_bounded(key_bytes, value, user);
+        if result.is_err()
+            && let Some((context, id)) = value.and_then(|value| skipped_id(key_bytes, value))
+        {
+            // Another registry may have served the id, so it must not be assigned again.
+            self.raise_highest_id(&context, id);
+        }
+        result
+    }
+
+    fn replay_bounded(
+        &mut self,
+        key_bytes: &[u8],
+        value: Option<&[u8]>,
+        user: &str,
+    ) -> Result<(), ReplayError> {
+        for (part, size, size_max) in [
+            ("key", key_bytes.len(), KEY_SIZE_MAX),
+            ("value", value.map_or(0, <[u8]>::len), VALUE_SIZE_MAX),
+            ("user", user.len(), KEY_SIZE_MAX),
+        ] {
+            if size > size_max {
+                return Err(ReplayError::TooLarge(part, size_max));
+            }
+        }
+
         let Some(key) = Key::parse(key_bytes)? else { return Ok(()) };
         if matches!(key, Key::Schema(..) | Key::Setting(..)) && key.to_bytes() != key_bytes {
             let spelling = (key.clone(), Bytes::copy_from_slice(key_bytes));
@@ -80,13 +123,7 @@ impl State {
         match (key, value) {
             (Key::Schema(subject, number), None) => self.remove(&(subject, number)),
             (Key::Schema(subject, number), Some(value)) => {
-                match Version::parse(Arc::clone(&subject), number, value, user) {
-                    Ok(version) => self.insert(version)?,
-                    Err(error) => {
-                        self.reserve_skipped_id(&subject, value);
-                        return Err(error.into());
-                    }
-                }
+                self.insert(Version::parse(subject, number, value, user)?)?;
             }
             (Key::Setting(kind, subject), value) => {
                 let value = value.map(|text| json::parse(text, RECORD_VALUE_COUNT_MAX)).transpose()?;
@@ -120,18 +157,6 @@ impl State {
             (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_), None) => {}
         }
         Ok(())
-    }
-
-    /// Keeps the id of a skipped version from being assigned again, since another registry may have served it.
-    fn reserve_skipped_id(&mut self, subject: &str, value: &[u8]) {
-        #[derive(serde::Deserialize)]
-        struct Fields {
-            id: i32,
-        }
-
-        if let Ok(Fields { id }) = serde_json::from_slice::<Fields>(value) {
-            self.raise_highest_id(subject::split(subject).0, id);
-        }
     }
 
     /// Returns the state before any record, except that no id of this one is assigned again.
@@ -396,6 +421,21 @@ fn referenced(context: &str, reference: &Reference) -> VersionKey {
     (subject::qualify(context, &reference.subject).into(), reference.version)
 }
 
+/// Returns the context and the id of a skipped version of any size, without parsing its other fields.
+fn skipped_id(key: &[u8], value: &[u8]) -> Option<(String, i32)> {
+    let field = |document, name: &str| lookup::find(document, &[name.to_owned()]);
+    if *field(key, "keytype")? != *b"SCHEMA" {
+        return None;
+    }
+    let id = str::from_utf8(&field(value, "id")?).ok()?.parse().ok()?;
+
+    // The context is at the start of the subject.
+    let name = field(key, "subject")?;
+    let start = String::from_utf8_lossy(&name[..name.len().min(KEY_SIZE_MAX)]);
+    let qualified = subject::qualify(DEFAULT_CONTEXT, &start);
+    Some((subject::split(&qualified).0.to_owned(), id))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -427,5 +467,20 @@ mod tests {
             assert_eq!(found, [Some("d"), None, Some("d")]);
         }
         assert!(state.live_with_schema(SchemaId::Number(6), "").is_none());
+    }
+
+    #[test]
+    fn oversized_version_is_skipped_and_keeps_its_id() {
+        for sizes in [[KEY_SIZE_MAX, 1, 1], [1, VALUE_SIZE_MAX, 1], [1, 1, KEY_SIZE_MAX + 1]] {
+            let [subject, schema, user] = sizes.map(|size| "x".repeat(size));
+            let key = Key::Schema(subject.into(), 1).to_bytes();
+            let value = format!(r#"{{"schema":"{schema}","id":7}}"#);
+            let mut state = State::default();
+
+            let result = state.replay(&key, Some(value.as_bytes()), &user);
+
+            assert!(matches!(result, Err(ReplayError::TooLarge(..))));
+            assert_eq!(state.highest_ids.get(DEFAULT_CONTEXT), Some(&7));
+        }
     }
 }
