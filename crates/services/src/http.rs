@@ -41,6 +41,7 @@ impl Requester {
 }
 
 /// The memory of the requests of one API. Its largest user is refused first.
+#[derive(Clone)]
 pub struct RequestMemory {
     budget: Budget,
     limit: usize,

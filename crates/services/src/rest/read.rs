@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use ottla_client::{
     AutoCreate, ConfigResource, IsolationLevel, OffsetSpec, Partition, TopicFetch, TopicPartition,
 };
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::reader::{ReadError, StoredRecord, complete_batches};
 use ottla_protocol::types::Offset;
@@ -21,11 +22,14 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use super::{Call, FORMATS, Format, from_client, from_code, partition_index, unavailable};
+use crate::http::RequestMemory;
 
 /// Default and maximum of `max_bytes`.
 const FETCH_SIZE_MAX: usize = 1 << 20;
 /// Maximum size in bytes of a decompressed batch, and of all that are decompressed before the last.
 const DECOMPRESSED_SIZE_MAX: usize = 16 << 20;
+/// Maximum size in bytes of a key that is returned as a string. Escapes can make it six times as long.
+const TEXT_KEY_SIZE_MAX: usize = 256 << 10;
 const WAIT_MAX: Duration = Duration::from_secs(20);
 /// Time between two fetches while a request waits. A long poll would hold up the user's other requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -109,7 +113,10 @@ impl Call<'_> {
         let reader = budgets.record_reader(&self.request.requester.tenant, DECOMPRESSED_SIZE_MAX);
 
         let decoder = Decoder::new(self.registry(), self.workers(), Guessing::Off, JsonStyle::Avro);
-        let mut page = Page { topic: name.to_owned(), index, format, decoder, text: String::new() };
+        let memory = self.service.memory.clone();
+        let reserved = self.reserved.budget().reserve(0);
+        let mut page =
+            Page { topic: name.to_owned(), index, format, decoder, text: String::new(), memory, reserved };
         let body = self.run_job(move || {
             let mut result = Ok(());
             let mut work_size = 0;
@@ -126,8 +133,9 @@ impl Call<'_> {
                         return Err(unavailable(error.to_string()));
                     }
                     Err(error) => {
-                        result =
-                            Err(format!("cannot read the batch at offset {}: {error}", header.last_offset()))
+                        let reason =
+                            format!("cannot read the batch at offset {}: {error}", header.last_offset());
+                        result = Err(Code::Unprocessable.error(reason));
                     }
                 }
                 let has_read_enough = work_size >= DECOMPRESSED_SIZE_MAX && !page.text.is_empty();
@@ -136,14 +144,17 @@ impl Call<'_> {
                 }
             }
             // The next request starts at the record that has failed, and gets the error.
-            match (result, page.decoder.outage()) {
-                (Err(reason), Some(_)) if page.text.is_empty() => Err(unavailable(reason)),
-                (Err(reason), None) if page.text.is_empty() => Err(Code::Unprocessable.error(reason)),
-                _ => Ok(format!("[{}]", page.text)),
+            if page.text.is_empty() {
+                result?;
             }
+            page.text.insert(0, '[');
+            page.text.push(']');
+            Ok((page.text, page.reserved))
         });
-        let body = body.await?;
+        let (body, reserved) = body.await?;
 
+        // The request's reservation takes over, because it lasts until the response has been sent.
+        drop(reserved);
         self.service.memory.grow(self.reserved, body.len())?;
         Ok(Response { status: 200, body })
     }
@@ -183,24 +194,43 @@ struct Page {
     format: Format,
     decoder: Decoder,
     text: String,
+    memory: RequestMemory,
+    /// Covers `text` and the record that is being added.
+    reserved: Reservation,
 }
 
 impl Page {
-    /// Errors: the record does not have the requested format.
-    fn add(&mut self, record: &StoredRecord<'_>) -> Result<(), String> {
+    /// Errors: the record does not have the requested format, or the user's memory is used up.
+    fn add(&mut self, record: &StoredRecord<'_>) -> Result<(), ApiError> {
+        // Base64 adds a third. The size of a decoded field is not known yet, but the workers bound it.
+        let size: usize = [record.key, record.value].into_iter().flatten().map(<[u8]>::len).sum();
+        self.memory.grow(&mut self.reserved, self.text.len() + size + size / 3)?;
+
         let [key, value] = [Part::Key, Part::Value].map(|part| {
-            self.field(part, record)
-                .map_err(|reason| format!("the {} at offset {}: {reason}", part.name(), record.offset))
+            self.field(part, record).map_err(|reason| {
+                let reason = format!("the {} at offset {}: {reason}", part.name(), record.offset);
+                if self.decoder.outage().is_some() {
+                    unavailable(reason)
+                } else {
+                    Code::Unprocessable.error(reason)
+                }
+            })
         });
         let key = key?;
         let value = value?;
+
         let separator = if self.text.is_empty() { "" } else { "," };
         let topic = &self.topic;
         let index = self.index;
         let offset = record.offset;
-        self.text += &format!(
-            r#"{separator}{{"topic":"{topic}","key":{key},"value":{value},"partition":{index},"offset":{offset}}}"#
-        );
+        let start = format!(r#"{separator}{{"topic":"{topic}","key":"#);
+        let end = format!(r#","partition":{index},"offset":{offset}}}"#);
+        let pieces = [start.as_str(), &key, r#","value":"#, &value, &end];
+
+        let added = pieces.iter().map(|piece| piece.len()).sum::<usize>() + "[]".len();
+        self.memory.grow(&mut self.reserved, self.text.len() + added)?;
+        self.text.reserve(added);
+        self.text.extend(pieces);
         Ok(())
     }
 
@@ -222,7 +252,7 @@ impl Page {
                 let decoded = Handle::current().block_on(self.decoder.decode(part, fields))?;
                 match decoded {
                     Some(decoded) => Ok(decoded.text),
-                    None if part == Part::Key => Ok(json!(String::from_utf8_lossy(bytes)).to_string()),
+                    None if part == Part::Key => text_key(bytes),
                     None => Err("it has no schema id".to_owned()),
                 }
             }
@@ -235,9 +265,28 @@ impl Page {
     }
 }
 
+/// Returns a key without a schema as a JSON string. Errors: it exceeds [`TEXT_KEY_SIZE_MAX`].
+fn text_key(bytes: &[u8]) -> Result<String, String> {
+    if bytes.len() > TEXT_KEY_SIZE_MAX {
+        return Err(format!("it has no schema id and exceeds {TEXT_KEY_SIZE_MAX} bytes; read it as binary"));
+    }
+    Ok(json!(String::from_utf8_lossy(bytes)).to_string())
+}
+
 fn partition_json(partition: &Partition) -> Value {
     let replicas = partition.replicas.iter().map(|id| {
         json!({ "broker": id.0, "leader": partition.leader == Some(*id), "in_sync": partition.isr.contains(id) })
     });
     json!({ "partition": partition.index, "leader": partition.leader.map_or(-1, |id| id.0), "replicas": replicas.collect::<Value>() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_small_key_is_escaped() {
+        assert_eq!(text_key(&[1]).unwrap(), r#""\u0001""#);
+        text_key(&vec![1; TEXT_KEY_SIZE_MAX + 1]).unwrap_err();
+    }
 }
