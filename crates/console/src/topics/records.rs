@@ -63,8 +63,7 @@ pub(super) fn routes() -> Router {
         .route("/api/v1/topics/{name}/records/deletion", get(deletion::preview))
         .route("/api/v1/topics/{name}/records/{partition}/{offset}", get(record_as_json))
         .route("/api/v1/topics/{name}/records/{partition}/{offset}/{part}", get(download))
-        .layer(middleware::map_response(budget::bound_large_response))
-        .layer(Extension(Admission::default()))
+        .layer(middleware::from_fn_with_state(budget::ScanLimit::default(), budget::admit_requests))
 }
 
 async fn scan_as_json(

@@ -97,6 +97,13 @@ impl Batch<'_> {
         budget: &Budget,
         select: impl FnOnce(&mut dyn Iterator<Item = Entry<'_>>, BatchInfo) -> T,
     ) -> Result<Option<(T, usize)>, Box<dyn Error>> {
+        // The reader bounds only what it decompresses, but `select` copies from any batch.
+        if self.size() > DECOMPRESSED_SIZE_MAX {
+            return Err(
+                format!("the batch exceeds {DECOMPRESSED_SIZE_MAX} bytes; use `ottla consume`").into()
+            );
+        }
+
         let has_headers = matches!(self.header, AnyHeader::Current(_));
         match self.header {
             AnyHeader::Current(_) => BatchView::first_of(self.bytes)?.verify_crc()?,

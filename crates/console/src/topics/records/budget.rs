@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use axum::Extension;
 use axum::body::{Body, HttpBody, to_bytes};
+use axum::extract::{Request, State};
 use axum::http::StatusCode;
+use axum::middleware::Next;
 use axum::response::Response;
 use bytes::Bytes;
 use serde::Serialize;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use crate::HttpError;
 use crate::blocking::SCAN_COUNT_MAX;
@@ -24,7 +25,17 @@ const ENCODED_SIZE_MAX: usize = 8 << 20;
 
 /// The limit on concurrent scans. Clones share it.
 #[derive(Clone)]
-pub(super) struct Admission(Arc<Semaphore>);
+pub(super) struct ScanLimit(Arc<Semaphore>);
+
+/// The admission of one request. It keeps its permit, so a request never waits while it holds records.
+#[derive(Clone)]
+pub(super) struct Admission {
+    limit: ScanLimit,
+    permit: Arc<OnceCell<Permit>>,
+}
+
+/// The permit that a request, its scan and its response share.
+type Permit = Arc<OwnedSemaphorePermit>;
 
 /// The reason why a scan ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -61,7 +72,7 @@ pub(super) struct Budget {
     /// Number of bytes of encoded records that the scan may still hold.
     pub encoded_size_left: usize,
     is_canceled: Arc<AtomicBool>,
-    _permit: OwnedSemaphorePermit,
+    _permit: Permit,
 }
 
 /// A guard that exhausts a [`Budget`] when it is dropped. It stops the work on the blocking pool when the
@@ -71,14 +82,20 @@ pub(super) struct CancelOnDrop(Arc<AtomicBool>);
 /// A response body that holds a permit.
 struct AdmittedBody {
     bytes: Bytes,
-    _permit: OwnedSemaphorePermit,
+    _permit: Permit,
 }
 
-/// Attaches a permit to a large response. Otherwise each slow client could keep one in memory.
-pub(super) async fn bound_large_response(
-    Extension(admission): Extension<Admission>,
-    response: Response,
+/// The middleware that gives each request its [`Admission`]. A large response keeps the permit. Otherwise each
+/// slow client could keep one in memory.
+pub(super) async fn admit_requests(
+    State(limit): State<ScanLimit>,
+    mut request: Request,
+    next: Next,
 ) -> Result<Response, HttpError> {
+    let admission = Admission { limit, permit: Arc::default() };
+    request.extensions_mut().insert(admission.clone());
+
+    let response = next.run(request).await;
     if response.body().size_hint().lower() <= LARGE_RESPONSE_SIZE {
         return Ok(response);
     }
@@ -95,19 +112,25 @@ impl AsRef<[u8]> for AdmittedBody {
     }
 }
 
-impl Default for Admission {
+impl Default for ScanLimit {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(SCAN_COUNT_MAX)))
     }
 }
 
 impl Admission {
-    /// Waits until another scan may run.
+    /// Waits until another scan may run, unless the request has its permit already.
     ///
     /// Errors: 429 if all permits stay in use.
-    pub async fn admit(&self) -> Result<OwnedSemaphorePermit, HttpError> {
+    pub async fn admit(&self) -> Result<Permit, HttpError> {
+        self.permit.get_or_try_init(|| self.limit.acquire()).await.cloned()
+    }
+}
+
+impl ScanLimit {
+    async fn acquire(&self) -> Result<Permit, HttpError> {
         let permit = tokio::time::timeout(ADMISSION_TIMEOUT, Arc::clone(&self.0).acquire_owned()).await;
-        permit.ok().and_then(Result::ok).ok_or_else(|| {
+        permit.ok().and_then(Result::ok).map(Arc::new).ok_or_else(|| {
             let message = format!("this node is already running {SCAN_COUNT_MAX} scans; try again shortly");
             HttpError::new(StatusCode::TOO_MANY_REQUESTS, message)
         })
@@ -116,7 +139,7 @@ impl Admission {
 
 impl Budget {
     /// Starts the clock of a scan.
-    pub fn start(bounds: Work, permit: OwnedSemaphorePermit) -> (Self, CancelOnDrop) {
+    pub fn start(bounds: Work, permit: Permit) -> (Self, CancelOnDrop) {
         let is_canceled = Arc::new(AtomicBool::new(false));
         let guard = CancelOnDrop(Arc::clone(&is_canceled));
         let used = Work::default();
@@ -166,5 +189,23 @@ impl Budget {
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn request_keeps_one_permit_after_its_scan() {
+        let limit = ScanLimit::default();
+        let admission = Admission { limit: limit.clone(), permit: Arc::default() };
+        for _ in 0..2 {
+            drop(admission.admit().await);
+            assert_eq!(limit.0.available_permits(), SCAN_COUNT_MAX - 1);
+        }
+
+        drop(admission);
+        assert_eq!(limit.0.available_permits(), SCAN_COUNT_MAX);
     }
 }

@@ -35,8 +35,6 @@ pub(super) async fn api(
     let Some(batch) = record.encoded else {
         return Err(HttpError::bad_request("a transaction marker cannot be sent again"));
     };
-    // The batch can be as large as the memory of a scan.
-    let _permit = admission.admit().await?;
     let key = record.key.map(|key| key.bytes);
     produce::append(&session, &resend.to_topic, resend.to_partition, key.as_deref(), batch.into()).await
 }
