@@ -84,7 +84,7 @@ fn check_complete(params: &ScanParams, page: &RecordPage) -> Result<(), HttpErro
     }
     match page.records.iter().find(|record| record.encoded.is_none()) {
         Some(record) => Err(HttpError::bad_request(format!(
-            "the record at offset {} of partition {} is larger than {}; export it with \
+            "the record at offset {} of partition {} is larger than {}, or its columns are; export it with \
              `ottla consume --json`",
             record.offset,
             record.partition,

@@ -57,7 +57,8 @@ pub(super) fn csv_heading(columns: &[FieldPath]) -> Vec<u8> {
     format!("time,partition,offset,key,{rest}\r\n").into_bytes()
 }
 
-/// Returns a line of CSV (RFC 4180) for a decoded record, or `None` if it exceeds [`RECORD_SIZE_MAX`].
+/// Returns a line of CSV (RFC 4180) for a decoded record, or `None` if it or the sum of its columns exceeds
+/// [`RECORD_SIZE_MAX`].
 pub(super) fn csv(partition: i32, entry: &Entry<'_>, columns: &[FieldPath]) -> Option<Vec<u8>> {
     if !fits(entry) {
         return None;
@@ -68,7 +69,17 @@ pub(super) fn csv(partition: i32, entry: &Entry<'_>, columns: &[FieldPath]) -> O
     if columns.is_empty() {
         cells.extend([cell(entry.value), cell(Some(&serde_json::to_vec(&headers(entry)).ok()?))]);
     }
-    entry.with_fields(partition, |it| cells.extend(columns.iter().map(|path| cell(path.get(it).as_deref()))));
+
+    // Several columns can select the same bytes.
+    let mut size_left = RECORD_SIZE_MAX;
+    entry.with_fields(partition, |fields| {
+        for path in columns {
+            let field = path.get(fields);
+            size_left = size_left.checked_sub(field.as_deref().map_or(0, <[u8]>::len))?;
+            cells.push(cell(field.as_deref()));
+        }
+        Some(())
+    })?;
     Some((cells.join(",") + "\r\n").into_bytes())
 }
 
@@ -96,4 +107,19 @@ fn cell(field: Option<&[u8]>) -> String {
     let is_formula = start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
         && !text.parse::<f64>().is_ok_and(f64::is_finite);
     format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_share_the_limit_of_a_record() {
+        let value = vec![b'x'; RECORD_SIZE_MAX / 2 + 1];
+        let entry = Entry { offset: 0, timestamp: 0, key: None, value: Some(&value), headers: None };
+        let line = |columns| csv(0, &entry, &FieldPath::parse_list(columns).unwrap());
+
+        assert!(line("value,offset").is_some());
+        assert!(line("value,value").is_none());
+    }
 }
