@@ -5,14 +5,12 @@
 use crate::source::SourceFile;
 
 /// The paths below `crates/` that may parse one.
-const EXCEPTIONS: [&str; 5] = [
+const EXCEPTIONS: [&str; 4] = [
     "security/src/json.rs",
     // Files in the node's own directories.
     "replication/src/quorum/election_state.rs",
     "storage/src/clean_shutdown.rs",
     "storage/src/incarnation.rs",
-    // Objects in the cluster's bucket (SECURITY.md, "Known limits").
-    "storage/src/remote/manifest.rs",
 ];
 
 /// The texts that precede the type of a parsed value. The last is an extractor of `axum`.

@@ -50,7 +50,7 @@ struct Manifest {
     segment_indexes: IndexPositions,
     compression: bool,
     #[serde(default, skip_serializing)]
-    encryption: Option<serde_json::Value>,
+    encryption: Option<serde::de::IgnoredAny>,
     #[serde(default)]
     remote_log_segment_metadata: Option<Description>,
 }
@@ -90,13 +90,35 @@ struct Position {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Description {
-    remote_log_segment_id: serde_json::Value,
+    remote_log_segment_id: DescribedId,
     start_offset: i64,
     end_offset: i64,
     max_timestamp_ms: i64,
     broker_id: i32,
     event_timestamp_ms: i64,
     segment_leader_epochs: BTreeMap<i32, i64>,
+}
+
+/// The id of a segment in its [`Description`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct DescribedId {
+    id: String,
+    topic_id_partition: TopicIdPartition,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct TopicIdPartition {
+    topic_id: String,
+    topic_partition: TopicPartition,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct TopicPartition {
+    partition: i32,
+    topic: String,
 }
 
 /// The contents of the `.indexes` object, in Kafka's file formats.
@@ -163,13 +185,13 @@ pub(super) fn encode(
         compression: false,
         encryption: None,
         remote_log_segment_metadata: Some(Description {
-            remote_log_segment_id: serde_json::json!({
-                "topicIdPartition": {
-                    "topicId": id.topic_id.to_string(),
-                    "topicPartition": { "topic": &**topic, "partition": id.partition },
+            remote_log_segment_id: DescribedId {
+                id: segment.id.to_string(),
+                topic_id_partition: TopicIdPartition {
+                    topic_id: id.topic_id.to_string(),
+                    topic_partition: TopicPartition { partition: id.partition, topic: topic.to_string() },
                 },
-                "id": segment.id.to_string(),
-            }),
+            },
             start_offset: segment.start_offset.0,
             end_offset: segment.end_offset.0 - 1,
             max_timestamp_ms: segment.max_timestamp.0,
@@ -332,12 +354,8 @@ impl RemoteStorage {
             is_complete.then_some(bytes).ok_or_else(|| RemoteError::corrupt(&from(LOG), "it is truncated"))
         })?;
         self.store.put(&to(INDEXES), self.store.get(&from(INDEXES), None)?)?;
-        if let Some(id) = manifest
-            .remote_log_segment_metadata
-            .as_mut()
-            .and_then(|it| it.remote_log_segment_id.get_mut("id"))
-        {
-            *id = copy.id.to_string().into();
+        if let Some(description) = &mut manifest.remote_log_segment_metadata {
+            description.remote_log_segment_id.id = copy.id.to_string();
         }
         self.store.put(&to(MANIFEST), serde_json::to_vec(&manifest).expect("a manifest is valid JSON").into())
     }
