@@ -21,6 +21,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_protocol::budget::Budget;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -58,6 +59,9 @@ pub struct ConnectionOptions {
     pub in_flight_max: usize,
     /// Maximum response size in bytes (256 MiB).
     pub response_size_max: usize,
+    /// The budget in which a response above 2 MiB is reserved before it is read, and the limit of that budget in
+    /// bytes (`None`). A response that does not fit closes the connection.
+    pub response_budget: Option<(Budget, usize)>,
     /// Whether responses are decoded without the limits for untrusted input (`true`).
     pub is_broker_trusted: bool,
     /// The TLS settings (`None`: plaintext). TLS runs over TCP or over `transport`.
@@ -94,6 +98,7 @@ impl Default for ConnectionOptions {
             request_timeout: Duration::from_secs(30),
             in_flight_max: 64,
             response_size_max: 256 << 20,
+            response_budget: None,
             is_broker_trusted: true,
             tls: None,
             transport: None,

@@ -143,6 +143,10 @@ pub enum CloseReason {
         /// The limit.
         size_max: usize,
     },
+    /// A response of this size in bytes does not fit into
+    /// [`response_budget`](crate::ConnectionOptions::response_budget).
+    #[error("no memory is free for a response of {0} bytes")]
+    NoMemory(usize),
     /// The SASL session could not be renewed.
     #[error("re-authentication failed: {0}")]
     Reauthentication(Box<AuthenticationError>),

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ottla_client::{BoxFuture, ClientOptions, Impersonation};
+use ottla_protocol::budget::{Budget, Tenant};
 use ottla_reports::Cluster;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep, timeout};
@@ -36,6 +37,8 @@ pub struct Clusters<S = ()> {
     client_id: &'static str,
     /// Maximum number of clients. Each has up to one connection to every broker.
     count_max: usize,
+    /// Bytes of the large responses of all clients. A fetch returns a whole batch, whatever size it asks for.
+    responses: Budget,
 }
 
 struct Entry<S> {
@@ -50,7 +53,7 @@ struct Entry<S> {
 impl<S: Clone + Default + Send> Clusters<S> {
     /// Creates an empty cache of at most `count_max` clients, which send `client_id`.
     pub fn new(client_id: &'static str, count_max: usize) -> Self {
-        Self { entries: Mutex::default(), client_id, count_max }
+        Self { entries: Mutex::default(), client_id, count_max, responses: Budget::default() }
     }
 
     /// Returns the cluster with the rights of `user`, or with those of this node if that is `None`.
@@ -64,7 +67,16 @@ impl<S: Clone + Default + Send> Clusters<S> {
         Box::pin(async move {
             let cell = self.cell(user.clone(), sources.route());
             let connect = || async {
-                sources.connect(|options| configure(options, self.client_id, user)).await.map(Cluster::new)
+                let tenant =
+                    user.as_ref().map_or(Tenant::Unknown, |user| Tenant::User(Arc::clone(&user.user)));
+                let budget = self.responses.of(&tenant);
+                let limit = sources.budgets.process_memory.for_responses();
+
+                let connecting = sources.connect(|options| {
+                    configure(options, self.client_id, user);
+                    options.connection.response_budget = Some((budget, limit));
+                });
+                connecting.await.map(Cluster::new)
             };
             let reason = match timeout(REQUEST_TIMEOUT, cell.get_or_try_init(connect)).await {
                 Ok(Ok(cluster)) => return Ok(cluster.clone()),

@@ -6,6 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes, BytesMut};
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::budget::{Budget, Reservation};
 use ottla_protocol::frame::{FRAME_LENGTH_SIZE, begin_request, decode_response_head, end_frame};
 use ottla_protocol::messages::{Message, Request};
 use ottla_protocol::wire::{DecodeError, Reader, Writer};
@@ -23,6 +24,8 @@ const READ_SIZE_MIN: usize = 4 << 10;
 const READ_SIZE_MAX: usize = 1 << 20;
 /// Number of bytes by which the buffer may always grow for an incomplete frame.
 const GROWTH_MIN: usize = 64 << 10;
+/// Maximum size in bytes of a frame that needs no reservation.
+const UNRESERVED_SIZE_MAX: usize = 2 << 20;
 /// An empty buffer is freed if it is more than this many times as large as the recent frames need.
 const EXCESS_FACTOR_MAX: usize = 8;
 /// The first bytes of a TLS alert record: its content type and major version.
@@ -49,11 +52,27 @@ pub(super) struct FrameDecoder {
     /// Buffer space that suits the recent frames, in bytes.
     wanted_size: usize,
     size_max: usize,
+    /// The budget for large frames, and its limit.
+    budget: Option<(Budget, usize)>,
+    /// The reservation of the frame that is arriving, if it needs one.
+    reservation: Option<Reservation>,
+}
+
+/// A frame that stays reserved for as long as anything refers to it.
+struct ReservedFrame {
+    bytes: Bytes,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for ReservedFrame {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 impl FrameDecoder {
-    pub(super) fn new(size_max: usize) -> Self {
-        Self { buffer: BytesMut::new(), wanted_size: READ_SIZE_MIN, size_max }
+    pub(super) fn new(size_max: usize, budget: Option<(Budget, usize)>) -> Self {
+        Self { buffer: BytesMut::new(), wanted_size: READ_SIZE_MIN, size_max, budget, reservation: None }
     }
 
     /// Reads the next response frame, without its length prefix. Reuses the previous frame's memory if it was
@@ -69,7 +88,10 @@ impl FrameDecoder {
             // Grow the buffer in proportion to the bytes received, because the length prefix is untrusted.
             let reserve_size = match self.frame_end()? {
                 Some(end) if end <= arrived => return Poll::Ready(Ok(self.take(end))),
-                Some(end) => (end - arrived).min(arrived.max(read_size).max(GROWTH_MIN)),
+                Some(end) => {
+                    self.maybe_reserve(end)?;
+                    (end - arrived).min(arrived.max(read_size).max(GROWTH_MIN))
+                }
                 None => read_size,
             };
             if arrived == 0 {
@@ -104,12 +126,29 @@ impl FrameDecoder {
         }
     }
 
+    /// Reserves and allocates a large frame that ends at `end`, if there is a budget. Errors: it does not fit.
+    fn maybe_reserve(&mut self, end: usize) -> Result<(), CloseReason> {
+        let Some((budget, limit)) = &self.budget else { return Ok(()) };
+        if end <= UNRESERVED_SIZE_MAX || self.reservation.is_some() {
+            return Ok(());
+        }
+
+        self.reservation = Some(budget.try_reserve(end, *limit).ok_or(CloseReason::NoMemory(end))?);
+        self.buffer.reserve(end - self.buffer.len());
+        Ok(())
+    }
+
     fn take(&mut self, end: usize) -> Bytes {
         // Reserve twice the recent frame size, because a frame that outgrows the buffer is copied. Decay
         // slowly after smaller frames.
         self.wanted_size = (2 * end).max(self.wanted_size - self.wanted_size / 8).max(READ_SIZE_MIN);
         self.buffer.advance(FRAME_LENGTH_SIZE);
-        self.buffer.split_to(end - FRAME_LENGTH_SIZE).freeze()
+        let bytes = self.buffer.split_to(end - FRAME_LENGTH_SIZE).freeze();
+        let Some(reservation) = self.reservation.take() else { return bytes };
+
+        // The buffer must not keep the frame's allocation beyond its reservation.
+        self.buffer = BytesMut::from(&self.buffer[..]);
+        Bytes::from_owner(ReservedFrame { bytes, _reservation: reservation })
     }
 }
 
@@ -165,7 +204,7 @@ mod tests {
 
     /// Decodes frames of `sizes` bytes, one at a time. Returns the capacity that then waits for the next one.
     fn capacity_after(sizes: impl IntoIterator<Item = u32>) -> usize {
-        let mut decoder = FrameDecoder::new(usize::MAX);
+        let mut decoder = FrameDecoder::new(usize::MAX, None);
         let cx = &mut Context::from_waker(Waker::noop());
         for size in sizes {
             let body = vec![7; size as usize];
@@ -186,5 +225,22 @@ mod tests {
     fn buffer_of_a_large_response_is_freed_after_many_small_ones() {
         assert!(capacity_after([10 << 20].into_iter().chain([100; 5])) >= 10 << 20);
         assert!(capacity_after([10 << 20].into_iter().chain([100; 100])) <= 32 << 10);
+    }
+
+    #[test]
+    fn large_frame_is_reserved_until_it_is_dropped() {
+        let budget = Budget::default();
+        let size = 3_u32 << 20;
+        let frame = [&size.to_be_bytes()[..], &vec![7; size as usize]].concat();
+        let read = || {
+            let mut decoder = FrameDecoder::new(usize::MAX, Some((budget.clone(), 4 << 20)));
+            decoder.poll_next(&mut &frame[..], &mut Context::from_waker(Waker::noop()))
+        };
+
+        let first = read();
+        assert!(matches!(read(), Poll::Ready(Err(CloseReason::NoMemory(_)))));
+
+        drop(first);
+        assert!(matches!(read(), Poll::Ready(Ok(bytes)) if bytes == frame[4..]));
     }
 }

@@ -57,7 +57,7 @@ impl Stream {
         let mut stream = Self {
             reader,
             writer,
-            responses: FrameDecoder::new(options.response_size_max),
+            responses: FrameDecoder::new(options.response_size_max, options.response_budget.clone()),
             correlation_id: 0,
             renew_at: None,
             client_id: options.client_id.clone(),
