@@ -92,7 +92,13 @@ impl Sources {
         }
         let broker_fields = broker_fields(&read(&format!("{CONFIG}/broker.rs"))?);
         let synonyms = synonyms(&read(&format!("{CONFIG}/table.rs"))?);
-        Ok(Self { readers, constants: read(&format!("{CONFIG}/queues.rs"))?, broker_fields, synonyms })
+
+        let mut constants = read(&format!("{CONFIG}.rs"))?;
+        for module in ["flows", "queues"] {
+            constants += &read(&format!("{CONFIG}/{module}.rs"))?;
+        }
+
+        Ok(Self { readers, constants, broker_fields, synonyms })
     }
 
     fn wrong_marks(&self, declarations: &str, table: &str) -> Vec<String> {
