@@ -8,8 +8,8 @@ use ottla_protocol::record::RecordView;
 
 /// The schemas that a node has read so far.
 pub trait SchemaValidator: Send + Sync + fmt::Debug {
-    /// Checks the records of a batch that `tenant` has produced. Unless the rules need only ids, this blocks for
-    /// a worker, and so belongs in a job. No other method blocks.
+    /// Checks the records of a batch that `tenant` has produced. Unless the rules need only ids, this blocks
+    /// for a worker, and so belongs in a job. No other method blocks.
     fn check(
         &self,
         rules: &SchemaRules,

@@ -59,8 +59,8 @@ pub struct ConnectionOptions {
     pub in_flight_max: usize,
     /// Maximum response size in bytes (256 MiB).
     pub response_size_max: usize,
-    /// The budget in which a response above 2 MiB is reserved before it is read, and the limit of that budget in
-    /// bytes (`None`). A response that does not fit closes the connection.
+    /// The budget in which a response above 2 MiB is reserved before it is read, and the limit of that budget
+    /// in bytes (`None`). A response that does not fit closes the connection.
     pub response_budget: Option<(Budget, usize)>,
     /// Whether responses are decoded without the limits for untrusted input (`true`).
     pub is_broker_trusted: bool,

@@ -30,8 +30,8 @@ pub struct Session {
 }
 
 impl Session {
-    /// Returns the cluster's schema registry, with the user's rights. What it reads stays reserved until it is
-    /// dropped.
+    /// Returns the cluster's schema registry, with the user's rights. What it reads stays reserved until it
+    /// is dropped.
     pub(crate) fn registry(&self) -> Registry {
         crate::memory::charging(Registry::of_cluster(&self.cluster), &self.tenant)
     }

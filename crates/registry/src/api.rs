@@ -29,8 +29,8 @@ use crate::workers::Workers;
 pub const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 /// Maximum size in bytes of the body of a request.
 pub const BODY_SIZE_MAX: usize = 2 << 20;
-/// Maximum number of JSON values in the body of a request, of which the schema is one. The node parses the body
-/// itself, and a value may take 700 bytes.
+/// Maximum number of JSON values in the body of a request, of which the schema is one. The node parses the
+/// body itself, and a value may take 700 bytes.
 const BODY_VALUE_COUNT_MAX: usize = 10_000;
 /// Maximum size in bytes of a list of schemas.
 pub const LIST_SIZE_MAX: usize = 16 << 20;

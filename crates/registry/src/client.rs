@@ -188,8 +188,9 @@ impl Registry {
         Self { memory, ..timed }
     }
 
-    /// Returns a client for one request of a user. All that it reads stays reserved in `budget` until its last
-    /// clone is dropped, so keep it as long as the results. Beyond `limit` bytes, reads fail with the status 429.
+    /// Returns a client for one request of a user. All that it reads stays reserved in `budget` until its
+    /// last clone is dropped, so keep it as long as the results. Beyond `limit` bytes, reads fail with the
+    /// status 429.
     #[must_use]
     pub fn with_budget(self, budget: &Budget, limit: usize) -> Self {
         let memory = Memory { reserved: Mutex::new(budget.reserve(0)), limit };

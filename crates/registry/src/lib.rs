@@ -7,8 +7,8 @@
 //!  Registry (a client) ──► Decoder, Encoder ──► the console, the command line, the HTTP producer
 //! ```
 //!
-//! [`state`], [`api`] and [`validation`] do no I/O of their own. The service in `ottla-services` connects them to
-//! the topic. Whatever needs a parsed schema goes through [`workers`].
+//! [`state`], [`api`] and [`validation`] do no I/O of their own. The service in `ottla-services` connects
+//! them to the topic. Whatever needs a parsed schema goes through [`workers`].
 
 pub mod api;
 mod client;

@@ -312,8 +312,8 @@ pub struct EncodedFields<'a> {
 }
 
 impl EncodedFields<'_> {
-    /// Returns the next key or value, which starts with the schema id. It blocks, and may be called once for each
-    /// text.
+    /// Returns the next key or value, which starts with the schema id. It blocks, and may be called once for
+    /// each text.
     ///
     /// Errors: the text does not fit the schema, the schema is unusable, or no worker is available.
     pub fn next_field(&mut self) -> Result<Vec<u8>, WorkError> {

@@ -1,8 +1,8 @@
 //! Schemas of the three formats: parsing, comparing, and the payloads that they describe.
 //!
-//! Hostile input can make the libraries exhaust the memory, the stack or the CPU. So a node and a command call
-//! [`Source::parse`] and the methods of [`Parsed`] only in a [worker](crate::workers). The limits here are the
-//! cheap and exact ones, which give a clearer error.
+//! Hostile input can make the libraries exhaust the memory, the stack or the CPU. So a node and a command
+//! call [`Source::parse`] and the methods of [`Parsed`] only in a [worker](crate::workers). The limits here
+//! are the cheap and exact ones, which give a clearer error.
 
 mod avro;
 mod fault;

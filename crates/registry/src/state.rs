@@ -17,8 +17,8 @@ use crate::schema::{Fault, IMPORT_COUNT_MAX, Source};
 use crate::subject::{self, DEFAULT_CONTEXT};
 use crate::workers::HashedSource;
 
-/// Maximum size in bytes of a record's key, and of its user. Parsing can take six times the size of its input,
-/// because an error quotes a string with escapes.
+/// Maximum size in bytes of a record's key, and of its user. Parsing can take six times the size of its
+/// input, because an error quotes a string with escapes.
 const KEY_SIZE_MAX: usize = 64 << 10;
 /// Maximum size in bytes of a record's value.
 const VALUE_SIZE_MAX: usize = 8 << 20;
@@ -265,8 +265,8 @@ impl State {
         Box::new(keys.take_while(move |key| name.is_empty() || key.0 == name).map(|key| &self.versions[key]))
     }
 
-    /// Returns a live version in the default context that has the schema `id`: of `subject`, or of any subject
-    /// if that is empty. O(log n), however many versions are soft-deleted or in other contexts.
+    /// Returns a live version in the default context that has the schema `id`: of `subject`, or of any
+    /// subject if that is empty. O(log n), however many versions are soft-deleted or in other contexts.
     pub(crate) fn live_with_schema(&self, id: SchemaId, subject: &str) -> Option<&Version> {
         let first = (Arc::<str>::from(subject), i32::MIN);
         let (found, key) = self.live.range((id, first)..).next()?;

@@ -1,9 +1,9 @@
 //! Parsing of JSON into a [`Value`].
 //!
-//! The `Deserialize` of `Value` is not safe for untrusted input. With the feature `raw_value`, which dependencies
-//! enable, it takes an object whose first key is `$serde_json::private::RawValue` for JSON in a string, and
-//! parses that with a new recursion limit. So a text can overflow the stack, or pass for another document.
-//! Here, that key is like any other. `cargo xtask tidy` rejects the other ways to parse a `Value`.
+//! The `Deserialize` of `Value` is not safe for untrusted input. With the feature `raw_value`, which
+//! dependencies enable, it takes an object whose first key is `$serde_json::private::RawValue` for JSON in a
+//! string, and parses that with a new recursion limit. So a text can overflow the stack, or pass for another
+//! document. Here, that key is like any other. `cargo xtask tidy` rejects the other ways to parse a `Value`.
 
 use std::fmt;
 
@@ -25,7 +25,8 @@ pub fn parse_unbounded(text: &[u8]) -> Result<Value, Error> {
     serde_json::from_slice(text).map(|Tree(value)| value)
 }
 
-/// Reads a field, for `#[serde(deserialize_with)]`. The caller must [bound](check_value_count) the whole text.
+/// Reads a field, for `#[serde(deserialize_with)]`. The caller must [bound](check_value_count) the whole
+/// text.
 pub fn field<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Value, D::Error> {
     deserializer.deserialize_any(TreeVisitor)
 }
@@ -36,7 +37,8 @@ pub fn optional_field<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opti
     Ok(if value.is_null() { None } else { Some(Box::new(value)) })
 }
 
-/// Counts the values within the objects and lists of a text, without allocating. An empty one counts as one value.
+/// Counts the values within the objects and lists of a text, without allocating. An empty one counts as one
+/// value.
 ///
 /// Errors: there are more than `value_count_max`.
 pub fn check_value_count(text: &[u8], value_count_max: usize) -> Result<(), Error> {

@@ -17,8 +17,8 @@ use crate::runtime::supervisor::{Hosting, Supervisor};
 /// descriptor budgets as if it were alone in the process. It has an HTTP listener only if the options
 /// configure one, or if it is ephemeral.
 ///
-/// It has no binary to start, so its schema workers are threads without limits on memory and CPU time. A hostile
-/// schema or payload can therefore abort the program. Do not let untrusted clients reach it.
+/// It has no binary to start, so its schema workers are threads without limits on memory and CPU time. A
+/// hostile schema or payload can therefore abort the program. Do not let untrusted clients reach it.
 ///
 /// ```no_run
 /// use ottla_server::{EmbeddedBroker, Options};

@@ -52,7 +52,8 @@ const CLIENT_ID: &str = "ottla-registry";
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time after which a read uses the schemas that the node has, although there may be newer ones.
 const STALE_READ_AFTER: Duration = Duration::from_secs(2);
-/// Time after which a request starts no call to a worker. The last call then still ends within [`CALL_TIMEOUT`].
+/// Time after which a request starts no call to a worker. The last call then still ends within
+/// [`CALL_TIMEOUT`].
 const WORKERS_TIMEOUT: Duration = Duration::from_millis(5_500);
 /// Maximum number of requests that are decided at once. Each is of another tenant, and may wait for a worker.
 const JOB_COUNT_MAX: usize = 8;

@@ -126,7 +126,8 @@ impl FrameDecoder {
         }
     }
 
-    /// Reserves and allocates a large frame that ends at `end`, if there is a budget. Errors: it does not fit.
+    /// Reserves and allocates a large frame that ends at `end`, if there is a budget. Errors: it does not
+    /// fit.
     fn maybe_reserve(&mut self, end: usize) -> Result<(), CloseReason> {
         let Some((budget, limit)) = &self.budget else { return Ok(()) };
         if end <= UNRESERVED_SIZE_MAX || self.reservation.is_some() {

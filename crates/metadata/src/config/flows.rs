@@ -60,8 +60,8 @@ pub(crate) struct FlowConfig {
     pub kind: ConfigResourceType,
     /// The key that names the other end of the flow, or lists several.
     pub key: &'static str,
-    /// Returns `true` for a key and a value that can make an existing flow copy or store more, and so need the
-    /// same rights.
+    /// Returns `true` for a key and a value that can make an existing flow copy or store more, and so need
+    /// the same rights.
     pub is_extended_by: fn(&str, &str) -> bool,
     /// `true` if the resource stores a [`FlowUser`]. Invariant: at most one row of each `kind` has one.
     pub has_user: bool,

@@ -128,8 +128,9 @@ impl FlowChange<'_> {
                 ),
             )),
             _ if self.starts_flow() => sender(access),
-            // A user who extends a flow must not do so with the rights of the stored user, and so replaces that
-            // user. A super user does not: its rights would then serve a target that a tenant has chosen.
+            // A user who extends a flow must not do so with the rights of the stored user, and so replaces
+            // that user. A super user does not: its rights would then serve a target that a tenant has
+            // chosen.
             _ if self.key_to_authorize().is_some() && !access.is_super_user() => sender(access),
             _ => Ok(old.map(str::to_owned)),
         }

@@ -405,7 +405,7 @@ fn dead_letter_topic_needs_write_and_stores_a_user_that_cannot_be_forged() {
     scenario.store_config(&ConfigResource::topic("dlq.eve.later"), "ottla.delay.target", Some("secret"));
     let name = |topic| (DEAD_LETTER_TOPIC, SET, Some(topic));
     let copy = |value| (DEAD_LETTER_COPY, SET, Some(value));
-    let as_nobody = (FLOW_USER, SET, Some("none"));
+    let without_user = (FLOW_USER, SET, Some("none"));
     let as_bob = (FLOW_USER, SET, Some("User:bob from 10.0.0.1"));
 
     // The sender, its changes, their error code, and the stored user afterwards.
@@ -420,8 +420,8 @@ fn dead_letter_topic_needs_write_and_stores_a_user_that_cannot_be_forged() {
         ("eve", vec![(FLOW_USER, SET, Some("User:eve from 10.0.0.1"))], 29, "bob"),
         ("eve", vec![name("dlq.eve"), as_bob], 0, "eve"),
         ("eve", vec![as_bob], 44, "eve"),
-        ("eve", vec![as_nobody], 44, "eve"),
-        ("admin", vec![name("dlq.bob"), as_nobody], 0, ""),
+        ("eve", vec![without_user], 44, "eve"),
+        ("admin", vec![name("dlq.bob"), without_user], 0, ""),
         ("admin", vec![name("dlq.bob")], 0, "admin"),
         ("bob", vec![as_bob], 0, "bob"),
         ("admin", vec![name("dlq.bob"), copy("true")], 0, "bob"),

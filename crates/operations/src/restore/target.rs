@@ -363,8 +363,8 @@ fn acl(acl: &AclBackup) -> Acl {
     }
 }
 
-/// Returns the changes that restore each config. A dead-letter topic is set together with its user, because the
-/// controller would otherwise store the user of the restore.
+/// Returns the changes that restore each config. A dead-letter topic is set together with its user, because
+/// the controller would otherwise store the user of the restore.
 fn config_changes(configs: &BTreeMap<String, String>) -> BTreeMap<&str, Vec<ConfigChange>> {
     let user = configs.get(FLOW_USER).map_or(NO_FLOW_USER, String::as_str);
 

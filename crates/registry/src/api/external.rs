@@ -1,7 +1,7 @@
 //! The reads that a node passes to an external registry with its own credentials.
 //!
 //! That registry knows nothing of the user, and may interpret a request differently from this one. So the
-//! user's text is never sent: a request is built anew from the parts that were authorized, and only for the
+//! user's text is never sent: a request is rebuilt from the parts that were authorized, and only for the
 //! routes and parameters listed here. The subjects that a response names are authorized too.
 
 use ottla_security::http::RequestPath;

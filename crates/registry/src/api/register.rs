@@ -16,7 +16,8 @@ use crate::state::State;
 use crate::subject;
 use crate::workers::{Form, HashedSource, WorkError, Workers};
 
-/// Maximum time that a registration spends on finding its schema among those that another registry has printed.
+/// Maximum time that a registration spends on finding its schema among those that another registry has
+/// printed.
 const FOREIGN_SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Deserialize)]
@@ -284,7 +285,8 @@ impl<'a> Call<'a> {
         Ok(Candidate { schema, source, fingerprint: printed.fingerprint, is_normalized })
     }
 
-    /// Returns the newest live version of `subject` that has exactly the content of `body`. It parses no schema.
+    /// Returns the newest live version of `subject` that has exactly the content of `body`. It parses no
+    /// schema.
     fn find_verbatim(&self, subject: &str, body: &Body) -> Option<&'a Version> {
         self.state.versions(subject).rfind(|version| {
             let stored = &version.schema;

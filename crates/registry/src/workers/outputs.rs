@@ -1,8 +1,8 @@
 //! One operation on many inputs: its division into slices, and the search for an input that ends a worker.
 //!
 //! A worker that ends may have been filled by another tenant, or by the other inputs of the slice. So its end
-//! is a verdict only if it was new and had one input. Otherwise the slice is repeated, one input at a time and
-//! starting in a new worker.
+//! is a verdict only if it was new and had one input. Otherwise the slice is repeated, one input at a time
+//! and starting in a new worker.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -169,8 +169,8 @@ impl<'a> Outputs<'a> {
         let blame_input = |failure| Setback::Failed(failure, is_input_alone.then(|| self.culprit(slice[0])));
 
         for schema in &self.schemas {
-            // The second schema of a comparison is never alone. If it were blamed, a tenant could have another
-            // tenant's schema refused, by comparing it with one that almost fills a worker.
+            // The second schema of a comparison is never alone. If it were blamed, a tenant could have
+            // another tenant's schema refused, by comparing it with one that almost fills a worker.
             let is_schema_alone = lease.has_new_worker();
 
             match lease.call(|worker| worker.load(schema)) {

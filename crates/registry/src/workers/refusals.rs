@@ -1,4 +1,5 @@
-//! The inputs that have exceeded a limit alone in a new worker. They are refused without a worker for a while.
+//! The inputs that have exceeded a limit alone in a new worker. They are refused without a worker for a
+//! while.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};

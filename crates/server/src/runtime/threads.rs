@@ -290,7 +290,8 @@ impl Threads {
     ) -> anyhow::Result<()> {
         let config = &self.config;
         let shard = ShardSetup {
-            // Without a registry, a shard rejects the records of topics that validate, with a retriable error.
+            // Without a registry, a shard rejects the records of topics that validate, with a retriable
+            // error.
             schemas: if config.node.is_in_safe_mode { None } else { Some(Arc::clone(&self.registry) as _) },
             secret_seed: secret_seed()?,
             id: ShardId(id),

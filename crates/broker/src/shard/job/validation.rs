@@ -31,7 +31,8 @@ pub struct ValidationJob {
     pub(crate) batches: Vec<(Bytes, Arc<EffectiveTopicConfig>)>,
     /// Memory for one large batch, and the size in bytes that the batch may decompress to within it.
     pub(crate) large_reservation: Option<(Reservation, usize)>,
-    /// In [`Lane::Decoding`], the memory for a batch while it waits for a worker, and the limit of that budget.
+    /// In [`Lane::Decoding`], the memory for a batch while it waits for a worker, and the limit of that
+    /// budget.
     pub(crate) check_reservation: Option<(Reservation, usize)>,
     pub(crate) schemas: Option<Arc<dyn SchemaValidator>>,
     /// The state of the schemas for the first batch. It is `Stale` for the others.
@@ -126,8 +127,8 @@ impl ValidationJob {
                 .ok_or(Obstacle::Large)?,
         };
 
-        // The reservation of a large batch is for the worst case, and keeps all other large batches waiting. So it
-        // is exchanged for one of the actual size before the batch waits for a worker.
+        // The reservation of a large batch is for the worst case, and keeps all other large batches waiting.
+        // So it is exchanged for one of the actual size before the batch waits for a worker.
         let mut reserve = |bytes: usize| {
             let Some((reservation, limit)) = &mut self.check_reservation else { return true };
             let fits = bytes <= reservation.amount() || reservation.try_resize(bytes, *limit);
@@ -151,7 +152,8 @@ impl ValidationJob {
 
 /// Checks the schemas of a batch that is otherwise valid. Returns `None` if they must be refreshed first.
 ///
-/// `reserve` gets the bytes that the batch holds during the check, and returns `false` if they are not available.
+/// `reserve` gets the bytes that the batch holds during the check, and returns `false` if they are not
+/// available.
 pub(crate) fn check_schemas<'a>(
     result: Validation<'a>,
     bytes: &[u8],

@@ -85,8 +85,8 @@ struct AdmittedBody {
     _permit: Permit,
 }
 
-/// The middleware that gives each request its [`Admission`]. A large response keeps the permit. Otherwise each
-/// slow client could keep one in memory.
+/// The middleware that gives each request its [`Admission`]. A large response keeps the permit. Otherwise
+/// each slow client could keep one in memory.
 pub(super) async fn admit_requests(
     State(limit): State<ScanLimit>,
     mut request: Request,

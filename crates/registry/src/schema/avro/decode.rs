@@ -7,8 +7,8 @@ use crate::schema::{Fault, JsonStyle, PAYLOAD_SIZE_MAX, check_depth, read_zigzag
 
 /// Largest scale of a decimal that is shown as digits. It is the number of digits of an `i128`.
 pub(super) const SCALE_MAX: usize = 38;
-/// Maximum number of items in the arrays of a payload that take no bytes, such as nulls. Without it, ten bytes
-/// could stand for 2^62 items.
+/// Maximum number of items in the arrays of a payload that take no bytes, such as nulls. Without it, ten
+/// bytes could stand for 2^62 items.
 const EMPTY_ITEM_COUNT_MAX: usize = 100_000;
 
 impl Avro {

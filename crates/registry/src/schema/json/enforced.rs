@@ -10,8 +10,8 @@ use serde_json::{Map, Value, json};
 
 use super::bundle::{reference_to, visit_mut};
 
-/// Maximum size in bytes of a compiled pattern. The validator refuses 10 MiB, and translates a pattern slightly
-/// differently from [`is_supported`].
+/// Maximum size in bytes of a compiled pattern. The validator refuses 10 MiB, and translates a pattern
+/// slightly differently from [`is_supported`].
 const PATTERN_SIZE_MAX: usize = 8 << 20;
 /// Highest count of a repetition that is left as it is, because a failed pattern gives the clearer message.
 const SMALL_COUNT_MAX: u32 = 16;
@@ -44,8 +44,8 @@ pub(super) fn for_payloads(mut definitions: Vec<Value>) -> Vec<Value> {
     definitions
 }
 
-/// Returns the definitions with which the schema itself is checked. They have no `pattern`, so a schema can be
-/// registered, compared and used for decoding whatever its patterns cost.
+/// Returns the definitions with which the schema itself is checked. They have no `pattern`, so a schema can
+/// be registered, compared and used for decoding whatever its patterns cost.
 pub(super) fn for_schema_check(mut definitions: Vec<Value>) -> Vec<Value> {
     visit_mut(&mut definitions, &mut |keywords| {
         if keywords.get("pattern").is_some_and(Value::is_string) {
@@ -56,8 +56,8 @@ pub(super) fn for_schema_check(mut definitions: Vec<Value>) -> Vec<Value> {
     definitions
 }
 
-/// Escapes the characters that JavaScript takes literally, but the validator rejects: a hyphen after a class, as
-/// in `[\w-.]`, and a brace that starts no count, as in `^{[a-z]+}$`. Source: ECMA-262, annex B.1.2.
+/// Escapes the characters that JavaScript takes literally, but the validator rejects: a hyphen after a class,
+/// as in `[\w-.]`, and a brace that starts no count, as in `^{[a-z]+}$`. Source: ECMA-262, annex B.1.2.
 fn escape_literals(pattern: &str) -> String {
     let is_count = |text: &str| {
         text.starts_with(|first: char| first.is_ascii_digit())
@@ -89,8 +89,8 @@ fn escape_literals(pattern: &str) -> String {
     out
 }
 
-/// Moves each pattern with a counted repetition to a definition of its own. The validator then compiles it once,
-/// and not once for each property that uses it.
+/// Moves each pattern with a counted repetition to a definition of its own. The validator then compiles it
+/// once, and not once for each property that uses it.
 fn share_counted_patterns(definitions: &mut Vec<Value>) {
     let first_index = definitions.len();
     let mut indexes = BTreeMap::new();

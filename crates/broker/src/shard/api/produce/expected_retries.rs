@@ -1,8 +1,8 @@
 //! The batches of idempotent producers that were rejected only because of an overload.
 //!
 //! A log accepts any sequence from a producer that it does not know. If that producer's first batch times out
-//! and its second is appended, the retry of the first is out of order, and the client must drop or reorder it.
-//! So the later batches wait for the retry.
+//! and its second is appended, the retry of the first is out of order, and the client must drop or reorder
+//! it. So the later batches wait for the retry.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -229,7 +229,8 @@ fn prepare_job(apis: &Apis<'_>, connection: ConnectionId, now: Now) -> Option<Va
     let memory = apis.cx.budgets.process_memory;
     let mut count = PLAIN_BATCHES_MAX;
 
-    // A few threads bound the memory of the plain jobs, but every tenant may have a job that waits for a worker.
+    // A few threads bound the memory of the plain jobs, but every tenant may have a job that waits for a
+    // worker.
     let mut check_reservation = None;
     if lane != Lane::Plain {
         let limit = memory.for_schema_checks();
