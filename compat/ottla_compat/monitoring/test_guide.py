@@ -19,6 +19,7 @@ TESTED_IN_RUST = {
     "mirror_failed": "mirrors.rs",
     "missing_log_dir": "backups.rs",
     "safe_mode": "schemas.rs",
+    "schema_input_refused": "schema_workers.rs",
     "unreadable_record": "isolation.rs",
 }
 # The findings whose remedy has no `ottla` command that changes something.
@@ -26,8 +27,8 @@ WITHOUT_COMMAND = """
     balancer_failing cannot_create_topic cluster_id_mismatch delay_blocked delay_late disk_offline
     disk_stalled duplicate_node_id early_fence false_fence mirror_not_synchronized no_controller
     queue_configs_ignored quorum_unknown registry_lost_schemas registry_skipped_records registry_unavailable
-    repaired_log skewed_partition slow_consumer under_min_isr undiagnosed_node unreachable_node upload_failing
-    upload_stuck
+    repaired_log schema_workers_unavailable skewed_partition slow_consumer under_min_isr undiagnosed_node
+    unreachable_node upload_failing upload_stuck
 """.split()
 # The findings that report a past event for a fixed time, so that no command ends them.
 PAST_EVENTS = ["lost_records"]
