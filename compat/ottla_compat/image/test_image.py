@@ -39,6 +39,9 @@ def test_image_without_options_serves_the_host_and_stops_cleanly(host, user):
     container = host.create("ottla", PORTS, user=user).start().wait_until_healthy()
     client.assert_serves(BOOTSTRAP)
     assert client.output(container.exec("id", "-u")).strip() == (user or "1000").split(":")[0]
+    # This needs a schema worker.
+    register = "echo '{}' | ottla schema register a-value - --type json"
+    assert "registered" in client.output(container.exec("sh", "-c", register))
     assert container.stop() == 0
     assert "node stopped" in container.logs()
 

@@ -91,6 +91,8 @@ def test_service_serves_in_its_sandbox_and_restarts_after_a_crash(host):
     assert show(host, "StatusText") == "serving"
     check_round_trip(host)
     output(host, "ottla health; ottla diagnose")
+    # This needs a schema worker, which sets its own limits inside the sandbox.
+    output(host, "echo '{}' | ottla schema register a-value - --type json")
 
     pid = show(host, "MainPID")
     status = dict(line.split(":\t", 1) for line in output(host, f"cat /proc/{pid}/status").splitlines())
