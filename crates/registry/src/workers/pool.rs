@@ -6,6 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ottla_protocol::budget::Tenant;
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::report::WorkersReport;
 
 use super::refusals::{Culprit, Refusals};
@@ -110,6 +111,7 @@ impl WorkerPool {
     /// Creates a pool. It starts neither a process nor a thread before its first use.
     #[must_use]
     pub fn new(isolation: Isolation, size: PoolSize) -> Self {
+        let failure_counts = Failure::LABELS.into_iter().map(|label| (label, 0)).collect_map();
         let state = State {
             scheduler: Scheduler::new(size.worker_count),
             waiters: BTreeMap::new(),
@@ -118,7 +120,7 @@ impl WorkerPool {
             has_idle_checker: false,
             refusals: Refusals::default(),
             last_problem: None,
-            report: WorkersReport::default(),
+            report: WorkersReport { failure_counts, ..WorkersReport::default() },
         };
         Self { isolation, size, state: Arc::new(Mutex::new(state)) }
     }

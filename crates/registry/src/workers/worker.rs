@@ -47,6 +47,9 @@ pub(super) enum Limit {
 }
 
 impl Failure {
+    /// All results of [`Self::label`]. Each counter starts at 0, so that its first increase is visible.
+    pub const LABELS: [&str; 5] = ["memory", "stack", "cpu", "panic", "external"];
+
     /// Returns the label of the metric `ottla_schema_worker_failures_total`.
     pub const fn label(&self) -> &'static str {
         match self {
