@@ -145,7 +145,7 @@ fn objects_seed(random: &mut Random) -> Vec<u8> {
         r#"{{"version":"1","compression":false,"segmentIndexes":{{{positions}}},
 "chunkIndex":{{"type":"fixed","originalChunkSize":{size},"originalFileSize":{size},
 "transformedChunkSize":{size},"finalTransformedChunkSize":{size}}},
-"remoteLogSegmentMetadata":{{"remoteLogSegmentId":0,"startOffset":0,"endOffset":{last},
+"remoteLogSegmentMetadata":{{"remoteLogSegmentId":{{}},"startOffset":0,"endOffset":{last},
 "maxTimestampMs":{last},"brokerId":1,"eventTimestampMs":0,"segmentLeaderEpochs":{{"1":0}}}}}}"#
     );
     [manifest.into_bytes(), indexes, log].join(SEPARATOR)
