@@ -10,3 +10,4 @@ pub mod divergence;
 pub mod gaps;
 pub mod partition;
 pub mod quorum;
+pub mod standing;

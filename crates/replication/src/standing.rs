@@ -1,0 +1,152 @@
+//! The decision whether a replica's log may be used. docs/design/replicas.md has it as a table.
+//!
+//! A broker that stopped cleanly, or was only killed, stays in the ELR. If its partition directory or its
+//! segments were removed meanwhile, it would be elected, and the intact replicas would truncate their logs to
+//! match. So such a log is quarantined: it stays closed, and serves neither clients nor followers, until the
+//! metadata shows that the controller has been notified with AssignReplicasToDirs (docs/decisions/0019).
+//!
+//! ```text
+//!   the disk ─────► Evidence ──┐
+//!                              ├──► standing() ──► Standing ──► open, serve, report
+//!   the metadata ─► Role ──────┘        ▲              │
+//!                                       └── previous ──┘
+//! ```
+
+mod role;
+#[cfg(test)]
+mod tests;
+
+pub use role::{Directory, Leadership, Membership, Role, Successor};
+
+/// The facts that the disk has last shown about a replica's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Evidence {
+    /// The log has not been opened since the broker started.
+    Unopened,
+    /// The log shows no loss, or it has been put to use despite one.
+    Intact,
+    /// The oldest segments of a replicated log were removed, and not by retention.
+    LacksOldest,
+    /// The log shows signs of a loss, but a crash can leave the same signs.
+    MayLackRecords {
+        /// `true` if [`Self::LacksOldest`] applies too.
+        lacks_oldest: bool,
+    },
+    /// The log ends below its checkpointed recovery point.
+    LacksSynced {
+        /// `true` if [`Self::LacksOldest`] applies too.
+        lacks_oldest: bool,
+    },
+    /// The partition directory does not exist.
+    DirectoryMissing {
+        /// `true` if the checkpoint has a recovery point above 0. Otherwise the partition may be new.
+        was_synced: bool,
+    },
+    /// The log cannot be accessed at all.
+    Inaccessible(Reason),
+}
+
+impl Evidence {
+    /// Returns `true` if the oldest segments were removed, whatever else the log lacks.
+    #[must_use]
+    pub const fn lacks_oldest(self) -> bool {
+        match self {
+            Self::LacksOldest => true,
+            Self::MayLackRecords { lacks_oldest } | Self::LacksSynced { lacks_oldest } => lacks_oldest,
+            Self::Unopened | Self::Intact | Self::DirectoryMissing { .. } | Self::Inaccessible(_) => false,
+        }
+    }
+}
+
+/// The reason for which a log cannot be accessed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// The log exists, but has failed to open.
+    Unreadable,
+    /// The log could not be created.
+    CreationFailed,
+    /// The log directory has failed.
+    DiskFailed,
+    /// The log directory is missing, and may return with the only copy of committed records.
+    DiskMissing,
+    /// The log was closed permanently, because the replica is deleted or the broker stops.
+    Stopped,
+}
+
+/// The use that a broker may make of a replica's log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// The controller trusts the log from before this start, so opening it includes a check for losses.
+    Unchecked,
+    /// The log may be opened, read and written. An open log has no other standing.
+    Serve,
+    /// The log may lack records, and stays closed so that another electable replica leads.
+    GiveWay,
+    /// The log lacks synced records, and stays closed even if the partition is offline as a result.
+    ReportLost,
+    /// The log lacks its oldest segments. It stays closed until it is redundant, or is elected nevertheless.
+    AwaitLeader,
+    /// The log lacks its oldest segments and is redundant. Opening it empties it.
+    FetchAgain,
+    /// The replica is offline.
+    AwaitOperator(Reason),
+}
+
+impl Standing {
+    /// Returns the first standing of a replica of a broker that is starting.
+    #[must_use]
+    pub fn at_start(role: Role) -> Self {
+        // A starting broker is in the ISR of a partition with a leader only if the partition is new.
+        let is_new = role.leadership != Leadership::None && role.membership == Membership::Isr;
+
+        if role.is_trusted() && !is_new { Self::Unchecked } else { Self::Serve }
+    }
+
+    /// Returns `true` if the log lacks records and stays closed until the controller no longer relies on it.
+    #[must_use]
+    pub const fn is_quarantined(self) -> bool {
+        matches!(self, Self::GiveWay | Self::ReportLost | Self::AwaitLeader)
+    }
+}
+
+/// Returns the standing of a replica after its evidence or its role has changed.
+#[must_use]
+pub fn standing(previous: Standing, evidence: Evidence, role: Role) -> Standing {
+    if let Evidence::Inaccessible(reason) = evidence {
+        return Standing::AwaitOperator(reason);
+    }
+
+    // A check that has ended never resumes. A replica that becomes electable again has either caught up with
+    // a leader, or was chosen by a controller that knew of the loss.
+    let is_in_check = matches!(previous, Standing::Unchecked | Standing::GiveWay | Standing::ReportLost);
+    if is_in_check && let Some(standing) = continue_check(evidence, role) {
+        return standing;
+    }
+
+    // A replica without its oldest segments must not rejoin the ISR: as a later leader, it would make the
+    // other replicas delete theirs.
+    if !evidence.lacks_oldest() || role.leadership == Leadership::Local {
+        Standing::Serve
+    } else if role.is_redundant() {
+        Standing::FetchAgain
+    } else {
+        Standing::AwaitLeader
+    }
+}
+
+/// Returns the standing of a log that the controller trusted at the start, or `None` if its check ends.
+fn continue_check(evidence: Evidence, role: Role) -> Option<Standing> {
+    match evidence {
+        Evidence::Unopened => role.is_trusted().then_some(Standing::Unchecked),
+        Evidence::MayLackRecords { .. } | Evidence::DirectoryMissing { was_synced: false } => {
+            (role.is_trusted() && role.is_replaceable()).then_some(Standing::GiveWay)
+        }
+        Evidence::LacksSynced { .. } | Evidence::DirectoryMissing { was_synced: true } => {
+            let is_leaving_isr = role.membership == Membership::Isr && role.is_replaceable();
+
+            // While a stranded replica is reported as lost, an unclean election picks one of the others.
+            (role.is_trusted() || role.is_stranded() || is_leaving_isr).then_some(Standing::ReportLost)
+        }
+        Evidence::Intact | Evidence::LacksOldest | Evidence::Inaccessible(_) => None,
+    }
+}
