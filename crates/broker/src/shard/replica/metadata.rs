@@ -11,13 +11,14 @@ use ottla_metadata::image::{PartitionRegistration, TopicImage};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId};
+use ottla_replication::standing::{Evidence, Reason};
 use ottla_storage::io::StorageError;
 use ottla_storage::log::{OpenContext, Unlink, delete_replica, mark_stray};
 use ottla_storage::partition_metadata::{self, PartitionMetadata};
 use ottla_storage::recovery::OnCorruption;
 
 use super::checkpoints::checkpoint_interval;
-use super::partition::{LogState, Partition, Replicas};
+use super::partition::{LogState, Partition, Replicas, role_of};
 use super::sweeps::Task;
 use super::tiered::report_missing_remote_storage;
 use super::{ReplicaEvent, ReplicaManager};
@@ -125,6 +126,9 @@ impl ReplicaManager {
                 self.unopened.push_back(id);
             }
             self.apply_registration(cx, id, registration, now);
+            if let Some(partition) = self.partitions.get(&id) {
+                partition.debug_assert_standing();
+            }
         }
     }
 
@@ -146,6 +150,7 @@ impl ReplicaManager {
         partition.set_replicas(replicas, now.mono);
         let was_quarantined = partition.is_quarantined();
         partition.update_log_check(registration, cx.identity.node_id);
+        partition.set_role(role_of(registration, cx.identity.node_id));
         let is_flush_needed = partition.flush_if_exposed();
         partition.set_redundant(
             !leads && registration.has_leader() && !may_lead(registration, cx.identity.node_id),
@@ -244,6 +249,9 @@ impl ReplicaManager {
         };
         let mut partition =
             Partition::new(id, Arc::clone(&topic.name), log_dir, topic_config, state, high_watermark);
+        if is_held {
+            partition.set_evidence(Evidence::Inaccessible(Reason::DiskMissing));
+        }
         match found {
             Some(found) => partition.restore_cleaner_checkpoint(found.cleaned_up_to),
             None if self.logs.dirs().has_lost(registration.directory(cx.identity.node_id)) => {

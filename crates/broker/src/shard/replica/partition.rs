@@ -13,12 +13,14 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Timestamp};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
+use ottla_replication::standing::{Evidence, Reason};
 use ottla_storage::conditions::KeyWrites;
 use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::log::{FlushTicket, Flushed, JournalTicket, Log, LogFence, OpenContext};
 use ottla_storage::recovery::unsynced_size;
 use remote::RemoteReplica;
 use replicas::LeaderLog;
+use standing::Decision;
 
 use super::verification::Verifications;
 use crate::config::source::EffectiveTopicConfig;
@@ -32,10 +34,12 @@ mod log_check;
 mod log_job;
 pub(crate) mod remote;
 mod replicas;
+mod standing;
 mod waiters;
 
 pub(crate) use log_check::LogCheck;
 pub(crate) use replicas::Replicas;
+pub(crate) use standing::role_of;
 pub(crate) use waiters::PartitionWaiters;
 
 /// Time for which the readers of a corrupt range get a retriable error, if another replica may provide it.
@@ -92,6 +96,9 @@ pub(crate) struct Partition {
     /// The remote segments; `None` unless the topic is tiered.
     remote: Option<Box<RemoteReplica>>,
     log: LogState,
+    /// The standing. Invariant: it is `Serve` if the log is open or busy, and `AwaitOperator` if and only if
+    /// the log is offline.
+    decision: Decision,
     /// The fence of the job that opens the log or has it.
     log_job: Option<LogFence>,
     /// The earliest time at which such a job may start.
@@ -172,6 +179,7 @@ impl Partition {
             high_watermark,
             cleaned_up_to: None,
             replicas: None,
+            decision: Decision::new(&log),
             log,
             log_job: None,
             next_log_job: Monotonic(0),
@@ -377,6 +385,7 @@ impl Partition {
 
     /// Returns the log if it is open.
     pub fn log_if_open(&mut self) -> Option<&mut Log> {
+        self.debug_assert_standing();
         if self.lacks_remote_storage() {
             return None;
         }
@@ -393,6 +402,7 @@ impl Partition {
 
     /// Removes the log permanently, because the partition is deleted or the shard stops.
     pub fn take_log(&mut self) -> LogState {
+        self.set_evidence(Evidence::Inaccessible(Reason::Stopped));
         std::mem::replace(&mut self.log, LogState::Offline(None))
     }
 
@@ -436,6 +446,7 @@ impl Partition {
         }
         self.log = LogState::Offline(None);
         self.log_job = None;
+        self.set_evidence(Evidence::Inaccessible(Reason::DiskFailed));
     }
 
     /// Logs a failed read of the local log, and returns the error for the reader.

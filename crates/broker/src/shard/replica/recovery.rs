@@ -56,20 +56,24 @@ impl ReplicaManager {
     /// Starts the data-loss check of each log whose partition this broker is still eligible to lead. No log
     /// may have been opened yet.
     pub(super) fn begin_log_checks(&mut self, cx: &ShardContext) {
+        if has_bug(Bug::TrustMissingLog) {
+            return;
+        }
+
         // The loss of a whole log directory is reported separately.
         for partition in self.partitions.values_mut().filter(|partition| !partition.has_lost_log()) {
+            let recovery_point =
+                self.logs.dirs().previous_recovery_point(partition.topic(), partition.id().partition);
+            partition.begin_log_check(recovery_point);
+
             let LogState::Closed { is_new, .. } = *partition.log_state() else { continue };
             let registration = cx.image.topics.partition(partition.id());
             let check =
                 registration.and_then(|registration| LogCheck::at_start(registration, cx.identity.node_id));
-            let Some(check) = check.filter(|_| !has_bug(Bug::TrustMissingLog)) else { continue };
-            let recovery_point =
-                self.logs.dirs().previous_recovery_point(partition.topic(), partition.id().partition);
-            partition.set_log_check(if is_new {
-                check.missing(recovery_point)
-            } else {
-                Some(check.found(recovery_point))
-            });
+            partition.set_log_check(check.and_then(|check| {
+                if is_new { check.missing(recovery_point) } else { Some(check.found(recovery_point)) }
+            }));
+            partition.debug_assert_standing();
         }
     }
 

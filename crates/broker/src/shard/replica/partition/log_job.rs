@@ -17,6 +17,7 @@ use ottla_metadata::topic_name::is_internal;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{TopicId, TopicPartition};
+use ottla_replication::standing::{Evidence, Reason};
 use ottla_storage::io::Disk;
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
 use ottla_storage::log::{Log, LogFence, OpenContext, Patch};
@@ -176,8 +177,10 @@ impl Partition {
             self.disk_failure = Some(error);
         }
         let OpenContext { recovery_point, log_start_offset, .. } = *open;
+        let reason = if *is_new { Reason::CreationFailed } else { Reason::Unreadable };
         self.log =
             LogState::Offline((!is_new).then_some(KeptCheckpoints { recovery_point, log_start_offset }));
+        self.set_evidence(Evidence::Inaccessible(reason));
     }
 
     const fn on_corruption(&self) -> OnCorruption {
@@ -252,9 +255,14 @@ impl Partition {
         self.lacks_oldest_segments =
             report.lacks_oldest_segments && !report.started_over && self.replicas.is_some();
         self.log_check = self.log_check.and_then(|it| it.opened(&report));
+        self.set_evidence(self.evidence_in(&report));
+        self.debug_assert_standing();
         let is_held = self.is_quarantined() || (self.lacks_oldest_segments && !self.is_leader);
         let Some(mut log) = log.filter(|_| !is_held) else { return };
         self.lacks_oldest_segments = false;
+
+        // Any loss is accepted from here on, so that a later change of the role does not close the log.
+        self.set_evidence(Evidence::Intact);
         if let Some(offset) = self.cleaned_up_to {
             log.restore_cleaned_up_to(offset);
         }

@@ -1,0 +1,164 @@
+//! The inputs of a replica's standing: its evidence and its role (docs/design/replicas.md).
+//!
+//! Only this module changes them, and it decides the standing again after every change.
+
+use ottla_metadata::image::PartitionRegistration;
+use ottla_protocol::types::{BrokerId, DirectoryId, Offset};
+use ottla_replication::standing::{
+    Directory, Evidence, Leadership, Membership, Reason, Role, Standing, Successor, standing,
+};
+use ottla_storage::recovery::RecoveryReport;
+
+use super::{LogCheck, LogState, Partition};
+
+/// A replica's standing, with the inputs from which it was decided.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Decision {
+    standing: Standing,
+    evidence: Evidence,
+    role: Role,
+}
+
+impl Decision {
+    /// Returns the decision for a replica whose registration has not been applied yet.
+    pub(super) fn new(log: &LogState) -> Self {
+        let evidence = match log {
+            LogState::Closed { .. } => Evidence::Unopened,
+            LogState::Open(_) | LogState::Busy { .. } => Evidence::Intact,
+            LogState::Offline(_) => Evidence::Inaccessible(Reason::DiskFailed),
+        };
+        let role = Role::default();
+
+        Self { standing: standing(Standing::Serve, evidence, role), evidence, role }
+    }
+
+    fn decide(&mut self) {
+        self.standing = standing(self.standing, self.evidence, self.role);
+    }
+}
+
+impl Partition {
+    /// Returns the use that may be made of the log.
+    pub fn standing(&self) -> Standing {
+        self.decision.standing
+    }
+
+    /// Applies a change of the partition's registration.
+    pub fn set_role(&mut self, role: Role) {
+        self.decision.role = role;
+        self.decision.decide();
+    }
+
+    /// Applies new facts about the log, which replace the earlier ones.
+    pub fn set_evidence(&mut self, evidence: Evidence) {
+        self.decision.evidence = evidence;
+        self.decision.decide();
+    }
+
+    /// Begins the check of the log from before this start, if the controller trusts that log.
+    /// `recovery_point` is the checkpointed one, from before the start lowered it.
+    pub fn begin_log_check(&mut self, recovery_point: Offset) {
+        let LogState::Closed { is_new, .. } = self.log else { return };
+
+        self.decision.standing = Standing::at_start(self.decision.role);
+        if is_new {
+            self.set_evidence(Evidence::DirectoryMissing { was_synced: recovery_point > Offset::ZERO });
+        }
+    }
+
+    /// Returns the evidence in the report of opening the log.
+    pub(super) fn evidence_in(&self, report: &RecoveryReport) -> Evidence {
+        // A log that has started over is about to fetch its oldest records, and a sole replica never can.
+        let lacks_oldest =
+            report.lacks_oldest_segments && !report.started_over && !self.decision.role.is_sole;
+
+        if report.lacks_synced_records {
+            Evidence::LacksSynced { lacks_oldest }
+        } else if report.may_lack_records {
+            Evidence::MayLackRecords { lacks_oldest }
+        } else if lacks_oldest {
+            Evidence::LacksOldest
+        } else {
+            Evidence::Intact
+        }
+    }
+
+    /// Panics if the standing differs from the flags, in a build with debug assertions.
+    #[track_caller]
+    pub fn debug_assert_standing(&self) {
+        debug_assert!(
+            self.flags_agree(),
+            "the standing of {} differs from its flags: {:?}, log={:?}, log_check={:?}, \
+             lacks_oldest_segments={}, is_redundant={}, is_leader={}, has_lost_log={}",
+            self.name(),
+            self.decision,
+            std::mem::discriminant(&self.log),
+            self.log_check,
+            self.lacks_oldest_segments,
+            self.is_redundant,
+            self.is_leader,
+            self.has_lost_log,
+        );
+    }
+
+    fn flags_agree(&self) -> bool {
+        let actual = self.standing();
+        let is_unreadable = actual == Standing::AwaitOperator(Reason::Unreadable);
+        match &self.log {
+            LogState::Offline(kept) => {
+                return matches!(actual, Standing::AwaitOperator(_)) && is_unreadable == kept.is_some();
+            }
+            LogState::Open(_) | LogState::Busy { .. } if actual != Standing::Serve => return false,
+            _ => {}
+        }
+
+        let expected = match self.log_check.map(LogCheck::directory_to_report) {
+            Some(None) => Standing::Unchecked,
+            Some(Some(directory)) if directory == DirectoryId::LOST => Standing::ReportLost,
+            Some(Some(_)) => Standing::GiveWay,
+            None if self.is_quarantined() => Standing::AwaitLeader,
+            None if self.lacks_oldest_segments && !self.is_leader => Standing::FetchAgain,
+            None => Standing::Serve,
+        };
+        actual == expected
+            && self.decision.role.is_redundant() == self.is_redundant
+            && self.decision.evidence.lacks_oldest() == self.lacks_oldest_segments
+    }
+}
+
+/// Returns the role of the replica on the broker `local`.
+pub(crate) fn role_of(registration: &PartitionRegistration, local: BrokerId) -> Role {
+    let leadership = if registration.leader == local {
+        Leadership::Local
+    } else if registration.has_leader() {
+        Leadership::Other
+    } else {
+        Leadership::None
+    };
+
+    let membership = if registration.isr.contains(&local) {
+        Membership::Isr
+    } else if registration.elr.contains(&local) {
+        Membership::Elr
+    } else if registration.last_known_elr.contains(&local) {
+        Membership::LastKnownElr
+    } else {
+        Membership::None
+    };
+
+    let directory = match registration.directory(local) {
+        Some(DirectoryId::LOST) => Directory::Lost,
+        Some(DirectoryId::UNASSIGNED | DirectoryId::MIGRATING) | None => Directory::Unknown,
+        Some(_) => Directory::Known,
+    };
+
+    let successor = if registration.other_electable_replica(local).is_some() {
+        Successor::Electable
+    } else if registration.last_known_elr.iter().any(|id| *id != local) {
+        Successor::LastKnown
+    } else {
+        Successor::None
+    };
+
+    Role { is_sole: registration.replicas.len() < 2, leadership, membership, directory, successor }
+}
