@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{ApiState, Apis, delayed};
-use context::ShardContext;
+use context::{Action, ShardContext};
 use coordinator::group_pages::OffsetsCollector;
 use coordinator::{CoordinatorEvent, CoordinatorRuntime};
 use job::remote::RemoteReader;
@@ -439,24 +439,28 @@ impl Shard {
     /// has expired, because another broker may coordinate them.
     #[must_use]
     pub fn group_page(&self, cursor: GroupPageCursor, now: Now) -> GroupPage {
-        if self.cx.is_session_expired(now) {
-            GroupPage::default()
-        } else {
+        if self.cx.may(Action::ReportStatus, now) {
             self.coordinators.group_page(cursor)
+        } else {
+            GroupPage::default()
         }
     }
 
     /// Returns the summary of a share partition's state, or `None` unless this shard coordinates it.
     #[must_use]
     pub fn share_summary(&self, key: &SharePartitionKey, now: Now) -> Option<StateSummary> {
-        self.coordinators.share_summary(&self.cx, key).filter(|_| !self.cx.is_session_expired(now))
+        if self.cx.may(Action::ReportStatus, now) {
+            self.coordinators.share_summary(&self.cx, key)
+        } else {
+            None
+        }
     }
 
     /// Returns the readable range of a partition, with a lookup of the first record at `offset`. Returns
     /// `None` unless this shard leads the partition, its log is open and its high watermark is current.
     #[must_use]
     pub fn readable_range(&self, id: PartitionId, offset: Option<Offset>, now: Now) -> Option<ReadableRange> {
-        self.replicas.readable_range(id, offset).filter(|_| !self.cx.is_session_expired(now))
+        if self.cx.may(Action::ReportStatus, now) { self.replicas.readable_range(id, offset) } else { None }
     }
 
     /// Returns a page of the loaded share partitions, after the key `after`. The page after the last is
@@ -470,7 +474,7 @@ impl Shard {
     /// over a partition that it leads there.
     #[must_use]
     pub fn leased_image(&self, now: Now) -> Option<&Arc<MetadataImage>> {
-        Some(&self.cx.image).filter(|_| self.cx.has_lease(now) && self.cx.session != Session::ENDLESS)
+        self.cx.may(Action::ReportLeaderships, now).then_some(&self.cx.image)
     }
 
     /// Returns a copy of the shard's metrics.

@@ -38,8 +38,11 @@ use crate::shard::rpc::fan_out::{CoordinatorRequest, SubResponse};
 use crate::shard::rpc::fetch::TopicKey;
 use crate::shard::rpc::outbound::OutboundRequestKind;
 
+mod lease;
 mod topic_creation;
 mod traffic;
+
+pub(crate) use lease::Action;
 
 /// Responses of coordinators up to this size, in bytes, are never rejected for lack of memory.
 const SMALL_RESPONSE_SIZE: usize = 16 << 10;
@@ -88,11 +91,6 @@ pub(crate) struct ShardContext {
     /// since the last heartbeat.
     pub pause_check_at: Option<Monotonic>,
 }
-
-/// Minimum delay of a [check](ShardContext::check_pause) that counts as a pause.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
-/// Time that a heartbeat may take. Until then, no check is needed.
-const HEARTBEAT_LATENCY: Duration = Duration::from_millis(250);
 
 impl ShardContext {
     /// Returns the shard that owns a partition. The partitions of one topic are spread evenly.
@@ -153,47 +151,6 @@ impl ShardContext {
         self.image.topics.partition(id).is_some_and(|partition| partition.isr.contains(&broker))
     }
 
-    /// Returns `true` if the broker has been without a controller for `broker.session.timeout.ms`.
-    pub fn is_session_expired(&self, now: Now) -> bool {
-        self.session.expires_at <= now.mono
-    }
-
-    /// Returns `true` unless the controller may have fenced this broker.
-    pub fn has_lease(&self, now: Now) -> bool {
-        self.session.lease_expires_at > now.mono
-    }
-
-    /// Returns `true` if this process was paused since its last heartbeat, so that another one may have its
-    /// id. A broker that has only lost its controller keeps serving, as in Kafka.
-    pub fn may_be_replaced(&self, now: Now) -> bool {
-        self.pause_check_at.is_none_or(|at| now.mono > at && now.mono.since(at) >= PAUSE_MIN)
-    }
-
-    /// Handles a heartbeat response, or a change of the active controller.
-    pub fn set_session(&mut self, session: Session, now: Now) {
-        let is_renewed = session.expires_at != self.session.expires_at && session.expires_at > now.mono;
-        self.session = session;
-        if is_renewed {
-            self.schedule_pause_check(now);
-        }
-    }
-
-    /// Records whether the shard has missed `pause_check_at`.
-    pub fn check_pause(&mut self, now: Now) {
-        if self.may_be_replaced(now) {
-            self.pause_check_at = None;
-        } else if self.pause_check_at <= Some(now.mono) {
-            self.schedule_pause_check(now);
-        }
-    }
-
-    fn schedule_pause_check(&mut self, now: Now) {
-        let interval = Duration::from_millis(self.config.node.heartbeat_interval_ms.max(0) as u64);
-        let has_session = self.session != Session::ENDLESS;
-        self.pause_check_at =
-            Some(if has_session { now.mono + interval + HEARTBEAT_LATENCY } else { Monotonic::NEVER });
-    }
-
     /// Returns the error for a client's offset or epoch beyond the end of a log, or `None` for the API's
     /// usual result.
     ///
@@ -201,7 +158,7 @@ impl ShardContext {
     /// would make a consumer reset its position, so the client gets a retriable error. Kafka lacks this
     /// check.
     pub fn beyond_log_end_error(&self, now: Now) -> Option<ErrorCode> {
-        (!self.has_lease(now)).then_some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        (!self.may(Action::ReportLogEnd, now)).then_some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
     }
 
     /// Returns the indexes of the partitions of `topic` that this broker leads.

@@ -24,7 +24,7 @@ use ottla_storage::remote::{RemoteLog, RemoteSearch};
 use super::Apis;
 use super::delayed::DelayedOperation;
 use crate::request::{RequestContext, RequestOrigin};
-use crate::shard::context::{ShardContext, millis};
+use crate::shard::context::{Action, ShardContext, millis};
 use crate::shard::job::remote::TieredSearch;
 use crate::shard::job::{Job, ResponseIndex};
 use crate::shard::purgatory::DelayedOperationId;
@@ -201,7 +201,8 @@ fn find(
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     // A registry concludes from this end that a schema does not exist, and a successor may have more.
-    if requested.timestamp == LATEST && !cx.has_lease(now) && **partition.topic() == *SCHEMAS {
+    if requested.timestamp == LATEST && !cx.may(Action::ReportLogEnd, now) && **partition.topic() == *SCHEMAS
+    {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     // Opening the log initializes the high watermark.

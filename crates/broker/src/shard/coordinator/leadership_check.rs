@@ -34,7 +34,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 
 use super::{Coordinator, CoordinatorRequestPart, CoordinatorRuntime};
 use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
-use crate::shard::context::ShardContext;
+use crate::shard::context::{Action, ShardContext};
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::fan_out::SubResponse;
 use crate::shard::rpc::outbound::OutboundRequestKind;
@@ -152,7 +152,7 @@ impl CoordinatorRuntime {
             return Some(part);
         }
         let epoch = Self::leader_epoch_of(replicas, id);
-        let has_lease = cx.has_lease(now);
+        let is_current = cx.may(Action::ConfirmAssignment, now);
         let confirmations = &mut self.confirmations;
         let has_round = confirmations.rounds.contains_key(&id);
         let state = confirmations.epoch_state(id, epoch);
@@ -161,7 +161,7 @@ impl CoordinatorRuntime {
             return None;
         }
         let is_confirmed = state.confirmed.is_some_and(|began| now.mono.since(began) <= CONFIRMATION_TTL);
-        if is_heartbeat && is_confirmed && has_lease {
+        if is_heartbeat && is_confirmed && is_current {
             return Some(part);
         }
         let expects_timeout = state.timed_out.as_ref().is_some_and(|(ended, earlier_electable)| {
@@ -356,7 +356,8 @@ impl CoordinatorRuntime {
             replica_count >= ISOLATION_REPLICAS_MIN && electable.values().any(|is_in_sync| *is_in_sync);
         // Without an in-sync follower, silence is normal. But the controller may then elect a replica from
         // the ELR.
-        let may_be_fenced = replica_count >= ISOLATION_REPLICAS_MIN && !cx.has_lease(now);
+        let may_be_fenced =
+            replica_count >= ISOLATION_REPLICAS_MIN && !cx.may(Action::ConfirmAssignment, now);
         let epoch = Self::leader_epoch_of(replicas, id);
         let state = self.confirmations.epoch_state(id, epoch);
         let is_unknown =

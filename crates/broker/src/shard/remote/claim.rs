@@ -15,7 +15,7 @@ use ottla_storage::remote::{RemoteError, RemoteErrorKind};
 
 use super::{RemoteLogManager, SETUP_INTERVAL, start_job};
 use crate::log_throttle::LogThrottle;
-use crate::shard::context::ShardContext;
+use crate::shard::context::{Action, ShardContext};
 use crate::shard::job::remote::{ClaimStep, RemoteWork};
 
 /// Maximum time between two renewals of a broker's token.
@@ -147,7 +147,7 @@ impl RemoteLogManager {
         let step = match claim.state {
             _ if cx.id.0 != 0 => ClaimStep::Check,
             // This process may have been replaced.
-            _ if cx.is_session_expired(now) => return,
+            _ if !cx.may(Action::ClaimBucket, now) => return,
             State::Overtaken { session_expires_at: at }
                 if at == cx.session.expires_at && at != Monotonic::NEVER =>
             {
@@ -241,7 +241,7 @@ impl RemoteLogManager {
     /// Returns the owner with which to change the store, unless this broker may have been replaced.
     pub(super) fn owner(&self, cx: &ShardContext, now: Now) -> Option<Owner> {
         let is_held = matches!(self.claim.state, State::Held { .. });
-        self.claim.owner.clone().filter(|_| is_held && cx.has_lease(now) && !cx.is_stopping)
+        self.claim.owner.clone().filter(|_| is_held && cx.may(Action::ChangeBucket, now) && !cx.is_stopping)
     }
 
     /// Returns the time from which objects may be deleted.

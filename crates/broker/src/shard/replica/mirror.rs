@@ -11,7 +11,7 @@ use ottla_storage::append::{AppendError, FollowerContext};
 use ottla_storage::log::Log;
 
 use super::ReplicaManager;
-use crate::shard::context::ShardContext;
+use crate::shard::context::{Action, ShardContext};
 
 /// Maximum number of open transactions of a mirrored log. They never expire, so a source could otherwise fill
 /// the memory. The limit is much lower while the broker has too many producers.
@@ -27,7 +27,7 @@ impl ReplicaManager {
     ) -> Result<MirrorPosition, ErrorCode> {
         let is_led = |it: &&mut super::Partition| it.is_leader() && it.leader_epoch() == leader_epoch;
         let partition = self.partitions.get_mut(&id).filter(is_led).filter(|it| it.is_mirror());
-        let partition = partition.filter(|_| !cx.is_stopping && !cx.may_be_replaced(now));
+        let partition = partition.filter(|_| !cx.is_stopping && cx.may(Action::Mirror, now));
         let partition = partition.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         let is_allowed = match (&action, partition.topic_config().topic.mirror_state) {
             (MirrorAction::Describe, _) => true,

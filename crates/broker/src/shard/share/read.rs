@@ -21,7 +21,7 @@ use ottla_storage::remote::RemoteRecords;
 use super::partitions::{self, EntryState};
 use super::{Delayed, SharePartitionManager, summaries};
 use crate::request::RequestId;
-use crate::shard::context::ShardContext;
+use crate::shard::context::{Action, ShardContext};
 use crate::shard::job::Job;
 use crate::shard::job::remote::RemoteReader;
 use crate::shard::job::summaries::is_aborted;
@@ -240,7 +240,7 @@ fn read_one(
         }
     };
     // A successor may have delivered later records of the same keys.
-    if active.is_key_ordered() && partition.replicas().is_some() && !cx.has_lease(now) {
+    if active.is_key_ordered() && partition.replicas().is_some() && !cx.may(Action::DeliverInKeyOrder, now) {
         return Ok(Read::Nothing);
     }
     // Opening the log initializes the high watermark.

@@ -17,7 +17,7 @@ use ottla_storage::validation::{BatchRejection, RejectedRecord};
 use super::Pending;
 use crate::shard::api::Apis;
 use crate::shard::api::verification::{self, Operation, VerificationResult};
-use crate::shard::context::{ShardContext, millis};
+use crate::shard::context::{Action, ShardContext};
 use crate::shard::job::validation::Validation;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::Partition;
@@ -96,7 +96,7 @@ fn append_to(
     let partition = apis.replicas.partition_mut(id).ok_or_else(|| missing(apis.cx))?;
     // For a mirror topic, the connection's shard has a newer image, in which it is promoted.
     let is_writable = partition.is_leader() && !partition.is_mirror();
-    if !is_writable || apis.cx.may_be_replaced(now) || is_isolated(apis.cx, partition, now) {
+    if !is_writable || !apis.cx.may(Action::Acknowledge(partition), now) {
         return Err(Rejection::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
     let topic_config = partition.topic_config();
@@ -241,17 +241,6 @@ fn check_conditions(
         batch.set_conflict(conflict);
     }
     Ok(())
-}
-
-/// Returns `true` if this leader has lost both the controller and its in-sync followers. One of them has
-/// probably replaced it, and would discard the records that it acknowledges with `acks=1`.
-fn is_isolated(cx: &ShardContext, partition: &Partition, now: Now) -> bool {
-    !cx.has_lease(now)
-        && cx.config.node.failure_detection.is_some_and(|time| {
-            let time = time.max(2 * millis(cx.config.replication.fetch_wait_ms_max.into()));
-            let leader = partition.replicas().and_then(|replicas| replicas.leading());
-            leader.is_some_and(|leader| leader.is_isolated_for(time, now.mono))
-        })
 }
 
 /// Checks that the first batch of a transaction still has a valid verification guard, and that it does not
