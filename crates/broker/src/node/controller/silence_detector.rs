@@ -7,7 +7,8 @@
 //!   it a heartbeat, and of its predecessor's.
 //! * It has not responded to a probe of its listener either.
 //! * This controller was running meanwhile, and has received heartbeats from most other brokers.
-//! * No broker of another rack was fenced within the last session timeout.
+//! * No broker of another rack was fenced within the last session timeout. If all unfenced brokers share one
+//!   rack, each counts as a rack of its own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -253,8 +254,13 @@ impl SilenceDetector {
         if self.clock < watch.promised_until.max(watch.silent_since + watch.threshold) {
             return None;
         }
+
+        // The brokers of a rack may fail together, so only those of other racks show that this controller is
+        // not isolated. If there is no other rack, each broker counts as its own, as it does without racks.
+        let has_other_rack = cluster.unfenced_brokers().any(|other| other.rack != broker.rack);
         let is_other = |id: BrokerId, rack: &Option<Arc<str>>| {
-            id != broker.id && (rack.is_none() || *rack != broker.rack)
+            let fails_together = has_other_rack && rack.is_some() && *rack == broker.rack;
+            id != broker.id && !fails_together
         };
         let others = || cluster.unfenced_brokers().filter(|other| is_other(other.id, &other.rack));
         let is_heard = |other: &&Arc<BrokerRegistration>| {

@@ -89,6 +89,18 @@ fn only_one_broker_or_rack_is_fenced_early() {
 }
 
 #[test]
+fn one_rack_for_all_brokers_counts_as_no_rack() {
+    let mut cluster = Cluster::steady(&FIVE, |id| with_two_brokers(id, "broker.rack=a\n"));
+    [4, 5].into_iter().for_each(|id| cluster.hang(id));
+
+    let first = cluster.time_until_fenced(1);
+    assert!((750..1_300).contains(&first), "{first} ms");
+
+    let second = first + cluster.time_until_fenced(2);
+    assert!((8_000..9_100).contains(&second), "{second} ms");
+}
+
+#[test]
 fn controller_that_has_lost_most_brokers_blames_none() {
     let mut cluster = Cluster::steady(&[1, 2, 3, 4], |id| {
         let roles = if id == 1 { "broker,controller" } else { "broker" };
