@@ -13,9 +13,9 @@ use crate::messages::ErrorCode;
 
 /// First transaction version in which each transaction has its own producer epoch.
 /// Source: KIP-890.
-const EPOCH_BUMP_FROM: i16 = 2;
+pub(super) const EPOCH_BUMP_FROM: i16 = 2;
 
-/// The logged state of a transactional id, and its last producer epoch.
+/// The logged state of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Metadata {
     pub(super) state: TransactionState,
@@ -26,7 +26,7 @@ pub(super) struct Metadata {
     pub(super) next_producer_id: ProducerId,
     /// [`ProducerEpoch::NONE`] until the first InitProducerId is committed.
     pub(super) producer_epoch: ProducerEpoch,
-    /// The previous epoch, which distinguishes a retry from a fenced producer. Not logged.
+    /// The previous epoch, which distinguishes a retry from a fenced producer.
     pub(super) last_producer_epoch: ProducerEpoch,
     pub(super) timeout_ms: i32,
     /// Partitions of the transaction. In a prepared state, only those whose marker is not written yet.

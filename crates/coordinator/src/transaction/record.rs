@@ -9,7 +9,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{Offset, ProducerEpoch, ProducerId, TopicPartition};
 use ottla_protocol::wire::{DecodeError, Reader};
 
-use super::metadata::Metadata;
+use super::metadata::{EPOCH_BUMP_FROM, Metadata};
 use super::state::TransactionState;
 use crate::host::Record;
 use crate::messages::{PartitionsSchema, TransactionLogKey, TransactionLogValue};
@@ -67,6 +67,11 @@ fn value(metadata: &Metadata) -> TransactionLogValue {
     let partitions = topics
         .into_iter()
         .map(|(topic, partition_ids)| PartitionsSchema { topic: topic.to_owned(), partition_ids });
+
+    // InitProducerId writes the state Empty. No other state needs the field: see `last_producer_epoch`.
+    let is_empty = metadata.state == TransactionState::Empty;
+    let last_epoch = if is_empty { metadata.last_producer_epoch } else { ProducerEpoch::NONE };
+
     TransactionLogValue {
         producer_id: metadata.producer_id.0,
         previous_producer_id: metadata.previous_producer_id.0,
@@ -74,10 +79,11 @@ fn value(metadata: &Metadata) -> TransactionLogValue {
         producer_epoch: metadata.producer_epoch.0,
         transaction_timeout_ms: metadata.timeout_ms,
         transaction_status: metadata.state.id(),
-        transaction_partitions: (metadata.state != TransactionState::Empty).then(|| partitions.collect()),
+        transaction_partitions: (!is_empty).then(|| partitions.collect()),
         transaction_last_update_timestamp_ms: metadata.last_update_timestamp.0,
         transaction_start_timestamp_ms: metadata.start_timestamp.0,
         client_transaction_version: metadata.client_transaction_version,
+        ottla_last_producer_epoch: last_epoch.0,
         ..TransactionLogValue::default()
     }
 }
@@ -109,6 +115,7 @@ pub(super) fn decode(
 }
 
 fn metadata(value: TransactionLogValue, state: TransactionState) -> Metadata {
+    let last_producer_epoch = last_producer_epoch(&value, state);
     let topics = value.transaction_partitions.unwrap_or_default();
     let partitions = topics.into_iter().flat_map(|PartitionsSchema { topic, partition_ids }| {
         let topic = Arc::<str>::from(topic);
@@ -120,11 +127,34 @@ fn metadata(value: TransactionLogValue, state: TransactionState) -> Metadata {
         previous_producer_id: ProducerId(value.previous_producer_id),
         next_producer_id: ProducerId(value.next_producer_id),
         producer_epoch: ProducerEpoch(value.producer_epoch),
-        last_producer_epoch: ProducerEpoch::NONE,
+        last_producer_epoch,
         timeout_ms: value.transaction_timeout_ms,
         partitions: partitions.collect_set(),
         start_timestamp: Timestamp(value.transaction_start_timestamp_ms),
         last_update_timestamp: Timestamp(value.transaction_last_update_timestamp_ms),
         client_transaction_version: value.client_transaction_version,
+    }
+}
+
+/// Returns the epoch that a producer still has if it has missed the response to the last bump.
+///
+/// The bump of an InitProducerId is stored in a tagged field, which Kafka skips, and which version 0 lacks.
+/// The bump at the end of a transaction follows from Kafka's own fields. Source: KAFKA-20357.
+fn last_producer_epoch(value: &TransactionLogValue, state: TransactionState) -> ProducerEpoch {
+    let has_ended = matches!(
+        state,
+        TransactionState::PrepareCommit
+            | TransactionState::PrepareAbort
+            | TransactionState::CompleteCommit
+            | TransactionState::CompleteAbort
+    );
+    if !has_ended || value.client_transaction_version < EPOCH_BUMP_FROM {
+        return ProducerEpoch(value.ottla_last_producer_epoch);
+    }
+
+    match value.producer_epoch {
+        // The transaction has used the last epoch of the previous producer id.
+        0 => ProducerEpoch(i16::MAX - 1),
+        epoch => ProducerEpoch(epoch.saturating_sub(1)),
     }
 }

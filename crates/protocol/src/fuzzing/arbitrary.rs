@@ -6301,6 +6301,11 @@ impl Arbitrary for messages::transaction_log_value::TransactionLogValue {
             } else {
                 0
             },
+            ottla_last_producer_epoch: if version >= 1 {
+                if random.bool() { random.i16() } else { -1 }
+            } else {
+                -1
+            },
         }
     }
 }

@@ -32,6 +32,8 @@ pub struct TransactionLogValue {
     pub transaction_start_timestamp_ms: i64,
     /// `ClientTransactionVersion`, from version 1, tag 2.
     pub client_transaction_version: i16,
+    /// `OttlaLastProducerEpoch`, from version 1, tag 10000, default -1.
+    pub ottla_last_producer_epoch: i16,
 }
 
 impl Default for TransactionLogValue {
@@ -48,6 +50,7 @@ impl Default for TransactionLogValue {
             transaction_last_update_timestamp_ms: 0,
             transaction_start_timestamp_ms: 0,
             client_transaction_version: 0,
+            ottla_last_producer_epoch: -1,
         }
     }
 }
@@ -71,6 +74,7 @@ impl Message for TransactionLogValue {
             transaction_last_update_timestamp_ms: reader.i64()?,
             transaction_start_timestamp_ms: reader.i64()?,
             client_transaction_version: 0,
+            ottla_last_producer_epoch: -1,
         };
         for _ in 0..reader.tagged_field_count()? {
             let field = reader.tagged_field()?;
@@ -79,6 +83,7 @@ impl Message for TransactionLogValue {
                 1 => this.next_producer_id = reader.i64()?,
                 2 => this.client_transaction_version = reader.i16()?,
                 3 => this.next_producer_epoch = reader.i16()?,
+                10000 => this.ottla_last_producer_epoch = reader.i16()?,
                 _ => reader.skip_tagged_field(&field),
             }
             reader.end_tagged_field(&field)?;
@@ -102,11 +107,13 @@ impl Message for TransactionLogValue {
         let has_next_producer_id = self.next_producer_id != -1;
         let has_client_transaction_version = self.client_transaction_version != 0;
         let has_next_producer_epoch = self.next_producer_epoch != -1;
+        let has_ottla_last_producer_epoch = self.ottla_last_producer_epoch != -1;
         writer.unsigned_varint(
             u32::from(has_previous_producer_id)
                 + u32::from(has_next_producer_id)
                 + u32::from(has_client_transaction_version)
-                + u32::from(has_next_producer_epoch),
+                + u32::from(has_next_producer_epoch)
+                + u32::from(has_ottla_last_producer_epoch),
         );
         if has_previous_producer_id {
             let start = writer.begin_tagged_field(0);
@@ -126,6 +133,11 @@ impl Message for TransactionLogValue {
         if has_next_producer_epoch {
             let start = writer.begin_tagged_field(3);
             writer.i16(self.next_producer_epoch);
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_last_producer_epoch {
+            let start = writer.begin_tagged_field(10000);
+            writer.i16(self.ottla_last_producer_epoch);
             writer.end_tagged_field(start);
         }
     }

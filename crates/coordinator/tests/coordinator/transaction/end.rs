@@ -148,8 +148,8 @@ fn prepared_transaction_completes_after_restart() {
         commit 1000/0           => ok 1000/1
         restart                 =>
         commit 1000/0           => ok 1000/1
-        # After a restart, the producer's previous epoch is unknown.
-        init as=1000/0          => PRODUCER_FENCED
+        # After a restart, the producer's previous epoch is still known.
+        init as=1000/0          => writes x Empty 1000/1; ok 1000/1
         init as=1000/1          => writes x Empty 1000/2; ok 1000/2
     ",
     );

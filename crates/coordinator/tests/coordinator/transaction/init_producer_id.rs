@@ -53,6 +53,21 @@ fn reinit_bumps_epoch_and_retry_returns_same_epoch() {
 }
 
 #[test]
+fn restart_keeps_retry_apart_from_fenced_producer() {
+    check(
+        r"
+        init                    => writes x Empty 1000/0; ok 1000/0
+        init as=1000/0          => writes x Empty 1000/1; ok 1000/1
+        restart                 =>
+        init as=1000/0          => writes x Empty 1000/1; ok 1000/1
+        init                    => writes x Empty 1000/2; ok 1000/2
+        restart                 =>
+        init as=1000/1          => PRODUCER_FENCED
+    ",
+    );
+}
+
+#[test]
 fn expired_id_gets_new_producer_id() {
     check(
         r"
