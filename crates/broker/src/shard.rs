@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{ApiState, Apis, delayed};
-use context::{Action, ShardContext};
+use context::{Action, PauseDetector, ShardContext};
 use coordinator::group_pages::OffsetsCollector;
 use coordinator::{CoordinatorEvent, CoordinatorRuntime};
 use job::remote::RemoteReader;
@@ -219,7 +219,7 @@ impl Shard {
             secrets: SecretRandom::new(setup.secret_seed),
             is_stopping: false,
             session: Session::ENDLESS,
-            pause_check_at: Some(Monotonic::NEVER),
+            pauses: PauseDetector::default(),
         };
         let mut shard = Self {
             api: ApiState::new(&cx, setup.seed),
@@ -425,8 +425,7 @@ impl Shard {
         } else {
             Monotonic(0)
         };
-        let replicas =
-            self.replicas.next_deadline(&self.cx).min(self.cx.pause_check_at.unwrap_or(Monotonic::NEVER));
+        let replicas = self.replicas.next_deadline(&self.cx).min(self.cx.pauses.deadline());
         requests.min(coordinators).min(remote).min(replicas)
     }
 

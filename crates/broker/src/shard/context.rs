@@ -15,7 +15,7 @@ use ottla_protocol::budget::{Reservation, Tenant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Response;
 use ottla_protocol::random::{Random, SecretRandom};
-use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, PartitionId};
 use ottla_storage::io::Disk;
 use ottla_storage::remote::RemoteStorage;
@@ -39,10 +39,12 @@ use crate::shard::rpc::fetch::TopicKey;
 use crate::shard::rpc::outbound::OutboundRequestKind;
 
 mod lease;
+mod pauses;
 mod topic_creation;
 mod traffic;
 
 pub(crate) use lease::Action;
+pub(crate) use pauses::PauseDetector;
 
 /// Responses of coordinators up to this size, in bytes, are never rejected for lack of memory.
 const SMALL_RESPONSE_SIZE: usize = 16 << 10;
@@ -87,9 +89,7 @@ pub(crate) struct ShardContext {
     pub is_stopping: bool,
     /// The broker's session with the controller.
     pub session: Session,
-    /// The time at which the shard must next run to show that it is not paused, or `None` if it was paused
-    /// since the last heartbeat.
-    pub pause_check_at: Option<Monotonic>,
+    pub pauses: PauseDetector,
 }
 
 impl ShardContext {

@@ -256,6 +256,11 @@ impl Cluster {
         self.brokers.values().map(BrokerHost::poll_deadline).chain(nodes).min().unwrap_or(Monotonic::NEVER)
     }
 
+    /// Advances the clock while no machine runs.
+    pub fn pause_all_for(&mut self, duration: Duration) {
+        self.set_time(self.now.mono + duration);
+    }
+
     fn set_time(&mut self, at: Monotonic) {
         // Steps of less than a millisecond must add up on the wall clock too.
         let mono = at.max(self.now.mono);

@@ -12,8 +12,8 @@ use super::{ShardContext, millis};
 use crate::message::Session;
 use crate::shard::replica::partition::Partition;
 
-/// Minimum delay of a [check](ShardContext::check_pause) that counts as a pause.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
+/// Time after a pause for which a leader without in-sync followers waits for the controller.
+const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
 /// Time that a heartbeat may take. Until then, no check is needed.
 const HEARTBEAT_LATENCY: Duration = Duration::from_millis(250);
 
@@ -44,7 +44,9 @@ impl ShardContext {
     /// Returns `true` if this process is current enough for `action`.
     pub fn may(&self, action: Action<'_>, now: Now) -> bool {
         match action {
-            Action::Acknowledge(partition) => !self.may_be_replaced(now) && !self.is_isolated(partition, now),
+            Action::Acknowledge(partition) => {
+                !self.awaits_confirmation(partition, now) && !self.is_isolated(partition, now)
+            }
             Action::Mirror => !self.may_be_replaced(now),
             Action::ReportLogEnd
             | Action::ConfirmAssignment
@@ -59,25 +61,27 @@ impl ShardContext {
     pub fn set_session(&mut self, session: Session, now: Now) {
         let is_renewed = session.expires_at != self.session.expires_at && session.expires_at > now.mono;
         self.session = session;
+
+        self.check_pause(now);
         if is_renewed {
-            self.schedule_pause_check(now);
+            let heartbeat_due_at = self.heartbeat_due_at(now);
+            self.pauses.on_renewal(session.lease_expires_at, heartbeat_due_at, now.mono);
         }
     }
 
-    /// Records whether the shard has missed `pause_check_at`.
+    /// Records whether the shard was paused until now.
     pub fn check_pause(&mut self, now: Now) {
-        if self.may_be_replaced(now) {
-            self.pause_check_at = None;
-        } else if self.pause_check_at <= Some(now.mono) {
-            self.schedule_pause_check(now);
-        }
+        let heartbeat_due_at = self.heartbeat_due_at(now);
+        self.pauses.check(self.session.lease_expires_at, heartbeat_due_at, now.mono);
     }
 
-    fn schedule_pause_check(&mut self, now: Now) {
+    fn heartbeat_due_at(&self, now: Now) -> Monotonic {
+        if self.session == Session::ENDLESS {
+            return Monotonic::NEVER;
+        }
+
         let interval = Duration::from_millis(self.config.node.heartbeat_interval_ms.max(0) as u64);
-        let has_session = self.session != Session::ENDLESS;
-        self.pause_check_at =
-            Some(if has_session { now.mono + interval + HEARTBEAT_LATENCY } else { Monotonic::NEVER });
+        now.mono + interval + HEARTBEAT_LATENCY
     }
 
     /// Returns `true` if the broker has been without a controller for `broker.session.timeout.ms`.
@@ -93,7 +97,24 @@ impl ShardContext {
     /// Returns `true` if this process was paused since its last heartbeat, so that another one may have its
     /// id. A broker that has only lost its controller keeps serving, as in Kafka.
     fn may_be_replaced(&self, now: Now) -> bool {
-        self.pause_check_at.is_none_or(|at| now.mono > at && now.mono.since(at) >= PAUSE_MIN)
+        self.pauses.has_long_pause(now.mono)
+    }
+
+    /// Returns `true` if this leader may have been replaced during a pause, and neither the controller nor an
+    /// in-sync follower has confirmed it since.
+    fn awaits_confirmation(&self, partition: &Partition, now: Now) -> bool {
+        let Some(resumed_at) = self.pauses.resumed_at(now.mono) else { return false };
+
+        // Only another process with this broker's id can take over a sole replica.
+        let Some(replicas) = partition.replicas() else { return self.may_be_replaced(now) };
+
+        if replicas.in_sync_followers().next().is_some() {
+            return !replicas.is_followed_after(resumed_at);
+        }
+
+        // The controller may have elected a replica from the ELR. No follower can rule that out, and the
+        // cluster may have no quorum, so the wait is limited.
+        self.may_be_replaced(now) || now.mono < resumed_at + CONTROLLER_WAIT
     }
 
     /// Returns `true` if this leader has lost both the controller and its in-sync followers. One of them has

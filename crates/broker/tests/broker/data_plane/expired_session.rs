@@ -83,6 +83,16 @@ fn paused_leader_accepts_no_record_until_its_next_heartbeat() {
 }
 
 #[test]
+fn sole_replica_without_lease_accepts_records_after_a_short_pause() {
+    let mut host = start();
+    let session = Session { expires_at: host.now.mono + SESSION, lease_expires_at: host.now.mono };
+    host.handle_all(|| ShardInput::Session(session));
+
+    host.advance(Duration::from_secs(2));
+    assert_eq!(produced(&host.call(&produce(1, batch(host.now, &["c"])))), (0, 2));
+}
+
+#[test]
 fn leader_with_expired_session_keeps_serving_its_log() {
     let mut host = start();
     (0..9).for_each(|_| host.advance(SESSION / 9));

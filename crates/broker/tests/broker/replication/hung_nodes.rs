@@ -27,6 +27,26 @@ fn leader_without_lease_and_followers_rejects_records() {
 }
 
 #[test]
+fn paused_leader_without_lease_waits_for_a_fetch_that_was_sent_after_the_pause() {
+    on_three_brokers(&[], |cluster| {
+        let error = |cluster: &mut Cluster| {
+            let ticket = produce(cluster, 1, 1, &["b"]);
+            produced(cluster, ticket).unwrap().0
+        };
+        acknowledged(cluster, 1, &["a"]);
+        cluster.expire_session(1);
+        cluster.advance(millis(1_000));
+
+        cluster.pause_all_for(millis(1_200));
+        cluster.advance(millis(50));
+        assert_eq!(error(cluster), NOT_LEADER, "the first fetch may have waited in the socket");
+
+        cluster.advance(millis(1_000));
+        assert_eq!(error(cluster), 0, "the followers confirm the leader without a controller");
+    });
+}
+
+#[test]
 fn leader_without_lease_returns_no_end_of_the_schemas() {
     on_three_brokers(&[], |cluster| {
         cluster.controller().create_ok(assigned("_schemas", &[&[1, 2, 3]]));

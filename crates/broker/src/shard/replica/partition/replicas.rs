@@ -32,6 +32,17 @@ impl LeaderLog {
     }
 }
 
+/// The last fetch of a follower.
+#[derive(Clone, Copy, Debug)]
+struct LastFetch {
+    follower: BrokerId,
+    connection: ConnectionId,
+    /// The time at which the leader handled it. It may have waited in the socket for any time before.
+    handled_at: Monotonic,
+    /// A time after which the follower is known to have sent this fetch or an earlier one.
+    sent_after: Option<Monotonic>,
+}
+
 /// The assignment and the leader state of a replicated partition. A partition with one replica has none.
 #[derive(Debug)]
 pub(crate) struct Replicas {
@@ -43,8 +54,8 @@ pub(crate) struct Replicas {
     active: Vec<(BrokerId, BrokerEpoch)>,
     /// The leader state, if this broker leads and the log is open.
     leader: Option<Leader>,
-    /// The connection on which each follower fetched last.
-    fetched_on: Vec<(BrokerId, ConnectionId)>,
+    /// The last fetch of each follower.
+    last_fetches: Vec<LastFetch>,
     /// Followers' fetches that wait for records.
     pub waiters: Vec<DelayedOperationId>,
     /// The log end offset at the last check of `waiters`.
@@ -76,7 +87,7 @@ impl Replicas {
             lag_max: lag_max(config),
             active: Vec::new(),
             leader: None,
-            fetched_on: Vec::new(),
+            last_fetches: Vec::new(),
             waiters: Vec::new(),
             waiters_seen: Offset::ZERO,
             is_shrinking_to_one: registration.replicas.len() < registration.removing_replicas.len() + 2,
@@ -103,7 +114,7 @@ impl Replicas {
         self.waiters_seen = before.waiters_seen;
         if before.assignment.leader_epoch == self.assignment.leader_epoch {
             self.leader = before.leader;
-            self.fetched_on = before.fetched_on;
+            self.last_fetches = before.last_fetches;
             if let Some(leader) = &mut self.leader {
                 leader.on_assignment(self.assignment.clone(), now);
             }
@@ -189,19 +200,41 @@ impl Replicas {
         now: Monotonic,
     ) -> Result<(), ErrorCode> {
         self.leader.as_mut().ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?.on_follower_fetch(fetch, now)?;
-        match self.fetched_on.iter_mut().find(|(id, _)| *id == fetch.broker) {
-            Some((_, last)) => *last = connection,
-            None => self.fetched_on.push((fetch.broker, connection)),
+
+        let follower = fetch.broker;
+        let Some(last) = self.last_fetches.iter_mut().find(|last| last.follower == follower) else {
+            self.last_fetches.push(LastFetch { follower, connection, handled_at: now, sent_after: None });
+            return Ok(());
+        };
+
+        // On one connection, a follower sends a fetch only after the response to the previous one. After a
+        // timeout it uses a new connection, so several fetches may have waited for a paused leader.
+        if last.connection == connection {
+            last.sent_after = Some(last.handled_at);
         }
+        last.connection = connection;
+        last.handled_at = now;
         Ok(())
+    }
+
+    /// Returns the ISR without this broker.
+    pub fn in_sync_followers(&self) -> impl Iterator<Item = BrokerId> + '_ {
+        let isr = self.leader.as_ref().map_or(self.assignment.isr.as_slice(), Leader::isr);
+        isr.iter().copied().filter(|id| *id != self.local)
+    }
+
+    /// Returns `true` if an in-sync follower has sent this broker a fetch after `time`.
+    pub fn is_followed_after(&self, time: Monotonic) -> bool {
+        let mut recent = self.last_fetches.iter().filter(|last| last.sent_after >= Some(time));
+        recent.any(|last| self.in_sync_followers().any(|id| id == last.follower))
     }
 
     /// Handles connections that are `closed`. Returns `true` if a follower's last fetch used one.
     pub fn disconnected(&mut self, closed: &BTreeSet<ConnectionId>, now: Monotonic) -> bool {
         let Some(leader) = &mut self.leader else { return false };
         let mut is_any = false;
-        for (id, _) in self.fetched_on.iter().filter(|(_, last)| closed.contains(last)) {
-            leader.on_follower_disconnected(*id, now);
+        for last in self.last_fetches.iter().filter(|last| closed.contains(&last.connection)) {
+            leader.on_follower_disconnected(last.follower, now);
             is_any = true;
         }
         is_any
