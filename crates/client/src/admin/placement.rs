@@ -44,22 +44,25 @@ impl Admin {
         &'a self,
         moves: &'a [(TopicPartition, Option<Vec<BrokerId>>)],
     ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, Error>> {
-        self.reassign(moves, false)
+        self.reassign(moves, false, true)
     }
 
     /// Like [`Admin::reassign_partitions`], for the result of a planner, which Ottla's balancer may change
-    /// again.
+    /// again. Without `allow_replication_factor_change`, a move that would change the number of replicas
+    /// fails with `INVALID_REPLICATION_FACTOR`, if the cluster supports that check (KIP-860).
     pub fn reassign_planned_partitions<'a>(
         &'a self,
         moves: &'a [(TopicPartition, Option<Vec<BrokerId>>)],
+        allow_replication_factor_change: bool,
     ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, Error>> {
-        self.reassign(moves, true)
+        self.reassign(moves, true, allow_replication_factor_change)
     }
 
     fn reassign<'a>(
         &'a self,
         moves: &'a [(TopicPartition, Option<Vec<BrokerId>>)],
         ottla_is_planned: bool,
+        allow_replication_factor_change: bool,
     ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, Error>> {
         Box::pin(async move {
             let mut topics: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
@@ -77,7 +80,7 @@ impl Admin {
                 |(name, partitions): (&str, _)| ReassignableTopic { name: name.to_owned(), partitions };
             let request = AlterPartitionReassignmentsRequest {
                 timeout_ms: self.timeout_ms(),
-                allow_replication_factor_change: true,
+                allow_replication_factor_change,
                 ottla_is_planned,
                 topics: topics.into_iter().map(topic).collect(),
             };

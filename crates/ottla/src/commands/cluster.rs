@@ -14,6 +14,7 @@ mod reassignments;
 mod rebalance;
 mod remove;
 mod status;
+mod targets;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};

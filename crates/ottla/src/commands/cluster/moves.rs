@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use ottla_balancer::planner::Move;
 use ottla_client::{Admin, ElectionType, Reassignment, Topic, TopicPartition};
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
-use ottla_reports::format::counted;
+use ottla_reports::format::{counted, plural};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::outcome::Outcome;
@@ -27,12 +28,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const DOWN_MAX: Duration = Duration::from_secs(30);
 
 /// Waits for reassignments that are already in progress, because a new plan depends on their result. A dry
-/// run only warns. Reassignments to `leaving`, a broker that is being drained, are canceled.
-pub async fn wait_for_existing(
-    admin: &Admin,
-    options: MoveOptions,
-    leaving: Option<BrokerId>,
-) -> anyhow::Result<()> {
+/// run only warns.
+pub async fn wait_for_existing(admin: &Admin, options: MoveOptions) -> anyhow::Result<()> {
     if options.mode.is_dry_run {
         if !admin.list_reassignments().await?.is_empty() {
             eprintln!("warning: reassignments are in progress, and their result may change this plan");
@@ -55,9 +52,37 @@ pub async fn wait_for_existing(
                 ongoing.len()
             );
         }
-        down_brokers.cancel_stuck(admin, &ongoing, leaving).await?;
+        down_brokers.cancel_stuck(admin, &ongoing, None).await?;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Cancels the moves to `leaving`, a broker that is being drained, and waits for the other reassignments of
+/// its partitions. It does not wait for those that start meanwhile, because the balancer may go on for hours.
+pub async fn settle_existing(admin: &Admin, leaving: BrokerId) -> anyhow::Result<()> {
+    let mut awaited = admin.list_reassignments().await?;
+    awaited.retain(|it| it.replicas.contains(&leaving));
+    // To cancel these would revert a change of the replication factor. The drain gives them another target.
+    awaited.retain(|it| !it.adding.contains(&leaving) || it.adding.len() == it.removing.len());
+    if !awaited.is_empty() {
+        eprintln!(
+            "waiting for {} already in progress; `ottla cluster reassignments` lists or cancels them",
+            plural(awaited.len(), "reassignment")
+        );
+    }
+
+    let mut down_brokers = DownBrokers::default();
+    while !awaited.is_empty() {
+        down_brokers.cancel_stuck(admin, &awaited, Some(leaving)).await?;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let ongoing = admin.list_reassignments().await?;
+        awaited.retain(|it| ongoing.contains(it));
+    }
+
+    if admin.list_reassignments().await?.is_empty() {
+        bandwidth::remove_stale_throttles(admin).await?;
+    }
+    Ok(())
 }
 
 /// The downtime of destination brokers. A reassignment to such a broker cannot complete.
@@ -103,6 +128,8 @@ impl DownBrokers {
                     eprintln!("{partition}: reassignment canceled because broker {broker} {reason}");
                     canceled.push(partition);
                 }
+                // It has completed meanwhile.
+                Err(error) if error.code() == Some(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS) => {}
                 Err(error) => {
                     eprintln!(
                         "{partition}: broker {broker} {reason}, and the reassignment cannot be canceled: \
@@ -210,10 +237,11 @@ async fn execute<'a>(
 /// Starts reassignments, and returns those that the controller has accepted.
 async fn start<'a>(admin: &Admin, steps: &[&'a Move]) -> anyhow::Result<Vec<&'a Move>> {
     let targets: Vec<_> = steps.iter().map(|step| (step.partition.clone(), Some(step.to.clone()))).collect();
+    let changes_factor = steps.iter().any(|step| step.to.len() != step.from.len());
     let results = match steps {
         [] => Vec::new(),
         _ if steps.iter().all(|step| step.is_pinned) => admin.reassign_partitions(&targets).await?,
-        _ => admin.reassign_planned_partitions(&targets).await?,
+        _ => admin.reassign_planned_partitions(&targets, changes_factor).await?,
     };
     let mut started = Vec::new();
     for (partition, result) in results {
@@ -223,6 +251,17 @@ async fn start<'a>(admin: &Admin, steps: &[&'a Move]) -> anyhow::Result<Vec<&'a 
         }
     }
     Ok(started)
+}
+
+/// Returns `true` if a partition's `replicas` show that `step` has completed.
+fn has_taken_effect(step: &Move, replicas: &[BrokerId]) -> bool {
+    if replicas == step.to {
+        return true;
+    }
+
+    // The balancer may already have moved the partition again, unless it is pinned.
+    let has_removed = step.from.iter().all(|id| step.to.contains(id) || !replicas.contains(id));
+    !step.is_pinned && has_removed && replicas != step.from && replicas.len() >= step.to.len()
 }
 
 /// Checks that the reassignments `ended` have reached their targets, because another client may have canceled
@@ -236,7 +275,7 @@ async fn verify_and_elect(
 ) -> anyhow::Result<()> {
     // A topic that was deleted meanwhile needs nothing more.
     let is_done = |topics: &[Arc<Topic>], step: &Move| {
-        find_partition(topics, &step.partition).is_none_or(|found| found.replicas == step.to)
+        find_partition(topics, &step.partition).is_none_or(|found| has_taken_effect(step, &found.replicas))
     };
     let topics = wait_for_metadata(admin, |topics| ended.iter().all(|step| is_done(topics, step))).await?;
     let (moved, undone): (Vec<&Move>, Vec<&Move>) =

@@ -14,7 +14,7 @@ use ottla_reports::health::MIN_ISR;
 
 use super::outcome::Outcome;
 use super::status::loads;
-use super::{ClusterAdmin, cordon, elections, moves};
+use super::{ClusterAdmin, cordon, elections, moves, targets};
 use crate::cli::MoveOptions;
 use crate::commands::broker::status::{self, BrokerState, BrokerStatus};
 use crate::commands::output::{print_json, print_table, table};
@@ -25,11 +25,11 @@ impl ClusterAdmin {
         replicas: Option<u16>,
         options: MoveOptions,
     ) -> anyhow::Result<ExitCode> {
-        moves::wait_for_existing(&self.admin, options, None).await?;
+        moves::wait_for_existing(&self.admin, options).await?;
         let brokers = self.brokers().await?;
         let topics = self.admin.list_topics().await?;
         let replicas = usize::from(replicas.unwrap_or(0));
-        let mut partitions = loaded(&brokers, &topics);
+        let mut partitions = loaded(&brokers, targets::of_cluster(&self.admin).await?);
         let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
         let pinned = self.pinned_partitions(&names).await?;
         for step in &mut partitions {
@@ -115,7 +115,7 @@ impl ClusterAdmin {
             Err(_) if loads(&self.admin.list_topics().await?).contains_key(&node) => None,
             found => Some(found?),
         };
-        moves::wait_for_existing(&self.admin, options, Some(node)).await?;
+
         // The plan is checked first, so that a broker that cannot be drained is not cordoned.
         let plan = self.plan_drain(node, &brokers, replicas).await?;
         if options.mode.is_dry_run {
@@ -123,15 +123,23 @@ impl ClusterAdmin {
             self.print_message(&format!("would cordon and empty broker {node}"))?;
             return self.finish(&outcome, options);
         }
+
+        // The cordon comes before any move, so that the balancer adds no more replicas to the broker.
         let others = brokers.iter().filter(|it| it.id != node && it.state() == BrokerState::Up).count();
         if let Some(broker) = broker {
             self.print_message(&cordon::cordon(&self.admin, broker, others).await?)?;
         }
         let mut outcome = Outcome::default();
         while outcome.is_complete() {
+            moves::settle_existing(&self.admin, node).await?;
+
             // Plan again, because new partitions may have been assigned to the broker meanwhile.
             let plan = self.plan_drain(node, &brokers, replicas).await?;
             if plan.is_empty() {
+                // A move of the balancer or of another client may still be taking a replica off the broker.
+                if loads(&self.admin.list_topics().await?).contains_key(&node) {
+                    continue;
+                }
                 self.print_message(&self.next_step(node).await)?;
                 break;
             }
@@ -150,16 +158,16 @@ impl ClusterAdmin {
         replicas: Option<usize>,
     ) -> anyhow::Result<Vec<Move>> {
         let topics = self.admin.list_topics().await?;
-        let plan =
-            planner::drain(node, &infos(brokers), loaded(brokers, &topics), replicas).map_err(|error| {
-                let other = match error.possible {
-                    0 => format!("delete the topic with `ottla topic delete {}`", error.partition.topic),
-                    count => {
-                        format!("keep fewer replicas with `ottla cluster drain {node} --replicas {count}`")
-                    }
-                };
-                too_few_brokers(&error, brokers, Some(node), &other)
-            })?;
+        let partitions = loaded(brokers, targets::of_cluster(&self.admin).await?);
+        let plan = planner::drain(node, &infos(brokers), partitions, replicas).map_err(|error| {
+            let other = match error.possible {
+                0 => format!("delete the topic with `ottla topic delete {}`", error.partition.topic),
+                count => {
+                    format!("keep fewer replicas with `ottla cluster drain {node} --replicas {count}`")
+                }
+            };
+            too_few_brokers(&error, brokers, Some(node), &other)
+        })?;
         self.check_min_isr(&plan, &topics).await?;
         check_shrinks(&plan)?;
         Ok(plan)
@@ -195,18 +203,12 @@ impl ClusterAdmin {
         factor: usize,
         options: MoveOptions,
     ) -> anyhow::Result<Outcome> {
-        moves::wait_for_existing(&self.admin, options, None).await?;
+        moves::wait_for_existing(&self.admin, options).await?;
         let brokers = self.brokers().await?;
-        let topics = self.admin.list_topics().await?;
-        let plan =
-            planner::resize(topic, factor, &infos(&brokers), loaded(&brokers, &topics)).map_err(|error| {
-                too_few_brokers(
-                    &error,
-                    &brokers,
-                    None,
-                    &format!("use --replication-factor {}", error.possible),
-                )
-            })?;
+        let partitions = loaded(&brokers, targets::of_cluster(&self.admin).await?);
+        let plan = planner::resize(topic, factor, &infos(&brokers), partitions).map_err(|error| {
+            too_few_brokers(&error, &brokers, None, &format!("use --replication-factor {}", error.possible))
+        })?;
         check_shrinks(&plan)?;
         self.apply_plan(plan, options).await
     }
@@ -292,15 +294,17 @@ fn check_shrinks(plan: &[Move]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns all partitions for the planner, each with the size of its largest replica.
-fn loaded(brokers: &[BrokerStatus], topics: &[Arc<Topic>]) -> Vec<Move> {
+/// Returns `partitions` for the planner, each with the size of its largest replica.
+fn loaded(brokers: &[BrokerStatus], partitions: Vec<Move>) -> Vec<Move> {
     let mut sizes = BTreeMap::new();
     for replica in brokers.iter().flat_map(|it| it.dirs.iter().flatten()).flat_map(|dir| &dir.replicas) {
         let size = sizes.entry(&replica.partition).or_insert(0);
         *size = replica.size_bytes.max(0).unsigned_abs().max(*size);
     }
-    let all = topics.iter().flat_map(|topic| elections::unchanged(topic));
-    all.map(|step| Move { size: sizes.get(&step.partition).copied().unwrap_or(0), ..step }).collect()
+    partitions
+        .into_iter()
+        .map(|step| Move { size: sizes.get(&step.partition).copied().unwrap_or(0), ..step })
+        .collect()
 }
 
 fn infos(brokers: &[BrokerStatus]) -> Vec<BrokerInfo> {
