@@ -173,7 +173,8 @@ impl Balancer {
         self.usage.brokers.retain(|id, _| cluster.is_active(*id));
         let open =
             cluster.brokers.values().filter(|broker| broker.is_active() && broker.has_uncordoned_dir());
-        let accepting = open.map(|broker| broker.id).collect_set();
+        let cordoned = NumberSet::parse(&step.config.cordoned_brokers);
+        let accepting = open.map(|broker| broker.id).filter(|id| !cordoned.contains(id.0)).collect_set();
         if accepting != self.accepting {
             // The plan and the history were for another cluster.
             self.accepting = accepting;

@@ -37,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::config::NumberSet;
-use crate::image::MAINTENANCE_BROKERS;
+use crate::image::{CORDONED_BROKERS, MAINTENANCE_BROKERS};
 
 pub use access::{AllowAll, MutationQuota, QuotaExceeded, TopicAccess, Unlimited};
 pub use acls::{describe_acls, reject_create_acls, reject_delete_acls};
@@ -305,7 +305,8 @@ impl Controller {
         let is_internal = |id: &TopicId| {
             self.latest.topics.by_id(*id).is_some_and(|topic| topic_name::is_internal(&topic.name))
         };
-        if !changes.brokers.is_empty() || changes.topics.keys().any(is_internal) {
+        let is_cordon = matches!(record, MetadataRecord::Config(config) if config.name == CORDONED_BROKERS);
+        if is_cordon || !changes.brokers.is_empty() || changes.topics.keys().any(is_internal) {
             self.tasks.check_internal_topics();
         }
         if let MetadataRecord::Config(config) = record

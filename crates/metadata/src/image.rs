@@ -15,7 +15,8 @@ pub use cluster::{
     BrokerEpoch, BrokerRegistration, ClusterImage, ControllerRegistration, Endpoint, SecurityProtocol,
 };
 pub use configs::{
-    ConfigMap, ConfigResource, ConfigResourceType, ConfigsImage, MAINTENANCE_BROKERS, PINNED_PARTITIONS,
+    CORDONED_BROKERS, ConfigMap, ConfigResource, ConfigResourceType, ConfigsImage, MAINTENANCE_BROKERS,
+    PINNED_PARTITIONS,
 };
 pub use features::FeaturesImage;
 use ottla_protocol::time::Timestamp;

@@ -2,7 +2,7 @@
 
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, StaticConfig};
 use ottla_metadata::features::{MetadataVersion, OTTLA_VERSION};
-use ottla_metadata::image::{ConfigResource, MAINTENANCE_BROKERS, PINNED_PARTITIONS};
+use ottla_metadata::image::{CORDONED_BROKERS, ConfigResource, MAINTENANCE_BROKERS, PINNED_PARTITIONS};
 use ottla_metadata::testkit::{Scenario, assigned, topic};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData, TopicData};
@@ -199,6 +199,18 @@ fn dead_broker_is_replaced_after_half_an_hour_and_gets_its_share_when_it_returns
     cluster.set_fenced(4, false);
     cluster.run(60);
     assert!(cluster.loads("a").split(' ').all(|it| it.starts_with(['7', '8'])), "{}", cluster.loads("a"));
+}
+
+#[test]
+fn broker_that_is_listed_as_cordoned_gets_no_replicas() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.controller.store_config(&ConfigResource::cluster_default(), CORDONED_BROKERS, Some("4"));
+    cluster.join(4);
+    cluster.controller.create_ok(topic("b", 12, 1));
+    cluster.run(60);
+
+    assert_eq!(cluster.loads("a"), "4/4 4/4 4/4 0/0");
+    assert_eq!(cluster.loads("b"), "4/4 4/4 4/4 0/0");
 }
 
 #[test]

@@ -108,6 +108,8 @@ section! {
         replace_after_ms: i64 = key("ottla.balancer.replace.after.ms", Long, Text("1800000"), AtLeast(-1.0), ClusterWide, "time for which a broker is down before its replicas are rebuilt on the others; -1 = never", Implemented);
         moves_max: i32 = key("ottla.balancer.concurrent.moves", Int, Text("4"), AtLeast(1.0), ClusterWide, "maximum number of partitions that the balancer copies at a time", Implemented);
         bytes_per_second_max: i64 = key("ottla.balancer.throttled.rate", Long, Text("104857600"), AtLeast(1.0), ClusterWide, "bytes/s at which a broker copies new replicas that are neither pinned nor throttled otherwise, while the balancer is enabled", Implemented);
+        /// `ottla.cordoned.brokers`.
+        cordoned_brokers: Vec<String> = key("ottla.cordoned.brokers", List, Text(""), Numbers, ClusterWide, "ids of the brokers that get no new replicas; `ottla cluster drain` sets it where it cannot set cordoned.log.dirs", Implemented);
         /// `ottla.maintenance.brokers`.
         maintenance_brokers: Vec<String> = key("ottla.maintenance.brokers", List, Text(""), Numbers, ClusterWide, "ids of the brokers that lead only what no other replica can, and whose replicas are not rebuilt; `ottla cluster maintenance` sets it", Implemented);
         /// `ottla.balancer.full.brokers`.

@@ -10,7 +10,7 @@ use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch};
 use super::Controller;
 use super::placement::UsableBroker;
 use crate::api_error::ApiError;
-use crate::image::{LeaderRecoveryState, PartitionRegistration};
+use crate::image::{CORDONED_BROKERS, LeaderRecoveryState, PartitionRegistration};
 
 impl Controller {
     /// Validates the manual assignment of one partition. `replication_factor` is that of the preceding
@@ -95,7 +95,9 @@ impl Controller {
     /// are reported as fenced.
     pub(super) fn uncordoned_brokers(&self) -> impl Iterator<Item = UsableBroker> {
         let with_cordoned = self.metadata_version().is_cordoned_log_dirs_supported();
-        let brokers = self.latest.cluster.brokers.values();
+        let listed = self.broker_set(CORDONED_BROKERS);
+        let brokers =
+            self.latest.cluster.brokers.values().filter(move |broker| !listed.contains(broker.id.0));
         brokers.filter(move |broker| !with_cordoned || broker.has_uncordoned_dir()).map(|broker| {
             UsableBroker {
                 id: broker.id,

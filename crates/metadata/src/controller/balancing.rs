@@ -64,7 +64,7 @@ impl Controller {
             == Some(ConfigValue::Boolean(true))
     }
 
-    fn broker_set(&self, key: &str) -> NumberSet {
+    pub(super) fn broker_set(&self, key: &str) -> NumberSet {
         match broker_def(key).and_then(|def| self.layers().value(def)) {
             Some(ConfigValue::List(items)) => NumberSet::parse(items),
             _ => NumberSet::default(),

@@ -102,12 +102,21 @@ impl Controller {
             None => self.cancel_reassignment(topic, index, partition),
             Some(target) => {
                 self.check_manual_assignment(target, None)?;
+                // A drain may have cordoned a broker since the balancer has decided.
+                if epoch >= 0 && self.adds_cordoned_broker(partition, target) {
+                    return Err(ErrorCode::INVALID_UPDATE_VERSION.into());
+                }
                 if !allow_replication_factor_change {
                     check_replication_factor(partition, target.len())?;
                 }
                 Ok(self.change_reassignment(topic, index, partition, target))
             }
         }
+    }
+
+    fn adds_cordoned_broker(&self, partition: &PartitionRegistration, target: &[i32]) -> bool {
+        let mut added = target.iter().copied().map(BrokerId).filter(|id| !partition.replicas.contains(id));
+        added.any(|id| self.uncordoned_brokers().all(|broker| broker.id != id))
     }
 
     pub(super) fn change_reassignment(

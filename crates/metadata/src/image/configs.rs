@@ -14,6 +14,8 @@ use crate::config::queues::DELAY_TARGET;
 
 /// The topic config that lists the partitions that the balancer leaves alone.
 pub const PINNED_PARTITIONS: &str = "ottla.balancer.pinned.partitions";
+/// The cluster config that lists the brokers that are cordoned without `cordoned.log.dirs`.
+pub const CORDONED_BROKERS: &str = "ottla.cordoned.brokers";
 /// The cluster config that lists the brokers in maintenance.
 pub const MAINTENANCE_BROKERS: &str = "ottla.maintenance.brokers";
 
@@ -138,6 +140,13 @@ impl ConfigsImage {
     #[must_use]
     pub fn get_or_empty(&self, resource: &ConfigResource) -> ConfigMap {
         self.get(resource).cloned().unwrap_or_default()
+    }
+
+    /// Returns the broker ids in the dynamic cluster config `key`, such as [`MAINTENANCE_BROKERS`].
+    #[must_use]
+    pub fn listed_brokers(&self, key: &str) -> NumberSet {
+        let list = self.get(&ConfigResource::cluster_default()).and_then(|configs| configs.get(key));
+        NumberSet::parse(list.into_iter().flat_map(|list| list.split(',')))
     }
 
     /// Returns the partitions of `topic` that the balancer leaves alone.

@@ -1,7 +1,7 @@
 //! The replication state of partitions according to a metadata image.
 
 use ottla_metadata::image::{
-    BrokerRegistration, ConfigResource, LeaderRecoveryState, MetadataImage, TopicImage,
+    BrokerRegistration, CORDONED_BROKERS, ConfigResource, LeaderRecoveryState, MetadataImage, TopicImage,
 };
 use ottla_metadata::topic_name;
 use ottla_protocol::collect::CollectTree;
@@ -43,6 +43,7 @@ impl<'a> Replication<'a> {
 
     /// Returns the cluster as the image shows it, without disks and configs. O(partitions).
     pub fn snapshot(self, quorum: Quorum, is_visible: &'a dyn Fn(&str) -> bool) -> Snapshot<'a> {
+        let cordoned = self.image.configs.listed_brokers(CORDONED_BROKERS);
         let maintenance = crate::balancer::brokers_in_maintenance(self.image);
         let broker = |registration: &BrokerRegistration| Broker {
             state: match (registration.fenced, registration.in_controlled_shutdown) {
@@ -50,7 +51,7 @@ impl<'a> Replication<'a> {
                 (false, true) => BrokerState::ShuttingDown,
                 (false, false) => BrokerState::Up,
             },
-            is_cordoned: !registration.has_uncordoned_dir(),
+            is_cordoned: !registration.has_uncordoned_dir() || cordoned.contains(registration.id.0),
             is_in_maintenance: maintenance.contains(registration.id.0),
             rack: registration.rack.as_deref().map(str::to_owned),
             ..Broker::default()

@@ -2,6 +2,7 @@
 //! features.
 
 mod bandwidth;
+mod broker_lists;
 mod cordon;
 mod elections;
 pub mod features;

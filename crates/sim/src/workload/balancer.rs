@@ -26,6 +26,7 @@ pub async fn run(context: ClientContext) {
         replace_after_ms: sim.range(0, 20_000) as i64,
         moves_max: sim.range(1, 8) as i32,
         bytes_per_second_max: i64::MAX,
+        cordoned_brokers: Vec::new(),
         maintenance_brokers: Vec::new(),
         full_brokers: Vec::new(),
     };

@@ -8,7 +8,7 @@ use ottla_client::{
     Error, LogDir, RequestError,
 };
 use ottla_metadata::config::NumberSet;
-use ottla_metadata::image::MAINTENANCE_BROKERS;
+use ottla_metadata::image::{CORDONED_BROKERS, MAINTENANCE_BROKERS};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::report::{DiskReport, DiskState};
@@ -177,7 +177,9 @@ impl BrokerStatus {
     pub fn state(&self) -> BrokerState {
         match (&self.dirs, &self.error) {
             _ if self.is_fenced => BrokerState::Fenced,
-            (Some(dirs), _) if is_cordoned(dirs) => BrokerState::Cordoned,
+            (Some(dirs), _) if is_cordoned(dirs) || self.is_listed_in(CORDONED_BROKERS) => {
+                BrokerState::Cordoned
+            }
             (None, Some(error)) if error.code().is_none() => BrokerState::Unreachable,
             _ => BrokerState::Up,
         }
@@ -220,7 +222,12 @@ impl BrokerStatus {
 
     /// Returns `true` if the broker has reported that it is in maintenance.
     pub fn is_in_maintenance(&self) -> bool {
-        let list = self.value::<String>(MAINTENANCE_BROKERS).unwrap_or_default();
+        self.is_listed_in(MAINTENANCE_BROKERS)
+    }
+
+    /// Returns `true` if the broker has reported its own id in the config `key`.
+    fn is_listed_in(&self, key: &str) -> bool {
+        let list = self.value::<String>(key).unwrap_or_default();
         NumberSet::parse(list.split(',')).contains(self.id.0)
     }
 

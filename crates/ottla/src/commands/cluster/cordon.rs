@@ -1,5 +1,8 @@
 //! Cordoning of brokers. A cordoned broker keeps its replicas, but gets no new ones.
 //!
+//! Kafka's `cordoned.log.dirs` needs a running broker and `metadata.version` 4.3. Otherwise the broker is
+//! listed in `ottla.cordoned.brokers`.
+//!
 //! Source: KIP-1066.
 
 use std::process::ExitCode;
@@ -7,11 +10,12 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use ottla_client::{Admin, ConfigChange, ConfigResource, ConfigSource, Error};
+use ottla_metadata::image::CORDONED_BROKERS;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use serde_json::json;
 
-use super::ClusterAdmin;
+use super::{ClusterAdmin, broker_lists};
 use crate::cli::Mode;
 use crate::commands::broker::status::{self, BrokerState, BrokerStatus, is_cordoned};
 use crate::commands::output::print_json;
@@ -34,6 +38,7 @@ impl ClusterAdmin {
             );
         }
         if !mode.is_dry_run {
+            broker_lists::set_listed(&self.admin, CORDONED_BROKERS, node, false).await?;
             uncordon(&self.admin, node, broker.state() == BrokerState::Fenced).await?;
         }
         // A rebalance that follows must already see the change.
@@ -54,35 +59,66 @@ impl ClusterAdmin {
     }
 }
 
-/// Cordons a broker, and returns a human-readable result. `others` is the number of other brokers that accept
-/// new replicas.
-pub async fn cordon(admin: &Admin, broker: &BrokerStatus, others: usize) -> Result<String, Error> {
+/// Cordons `broker`, which is one of `brokers`, and returns a human-readable result.
+///
+/// Errors: a request fails, or the broker does not apply the cordon.
+pub async fn cordon(
+    admin: &Admin,
+    broker: &BrokerStatus,
+    brokers: &[BrokerStatus],
+) -> anyhow::Result<String> {
     let id = broker.id;
     let not_cordoned = format!("broker {id} cannot be cordoned, and may get new replicas");
-    if broker.state() == BrokerState::Fenced {
-        return Ok(format!("{not_cordoned}: it is down"));
-    }
+    let others = brokers.iter().filter(|it| it.id != id && it.state() == BrokerState::Up).count();
     if others == 0 {
         return Ok(format!("{not_cordoned}: no other broker accepts replicas"));
     }
-    let change = ConfigChange::set(CORDONED_LOG_DIRS, "*");
-    match admin.alter_configs(&ConfigResource::Broker(id), &[change]).await {
-        Err(error) if is_unsupported(&error) => return Ok(format!("{not_cordoned}: {error}")),
-        result => result?,
+
+    let is_down = broker.state() == BrokerState::Fenced;
+    let obstacle = match broker.config(CORDONED_LOG_DIRS) {
+        _ if is_down => Some("it is down".to_owned()),
+        // Kafka describes a key that it does not know as sensitive, or not at all.
+        Some(config) if !config.is_sensitive => cordon_log_dirs(admin, id).await?,
+        _ => Some(format!("it does not report {CORDONED_LOG_DIRS}")),
+    };
+    if let Some(obstacle) = obstacle {
+        // Kafka would store the key and ignore it. No balancer runs while a broker of Kafka does.
+        let mut running = brokers.iter().filter(|it| it.state() != BrokerState::Fenced);
+        if !running.all(|it| it.config(CORDONED_BROKERS).is_some_and(|config| !config.is_sensitive)) {
+            return Ok(format!("{not_cordoned}: {obstacle}"));
+        }
+        broker_lists::set_listed(admin, CORDONED_BROKERS, id, true).await?;
     }
-    if !wait_until_cordoned(admin, id, true).await? {
-        return Ok(format!("{not_cordoned}: it did not apply {CORDONED_LOG_DIRS}"));
-    }
+
+    ensure!(
+        is_down || wait_until_cordoned(admin, id, true).await?,
+        "broker {id} has not applied its cordon\n  Fix what `ottla cluster` reports, and run this command \
+         again."
+    );
     Ok(format!(
         "broker {id} is cordoned: it gets no new replicas, so a new topic can have {others} at most; \
          `ottla cluster uncordon {id}` reverts this"
     ))
 }
 
+/// Sets `cordoned.log.dirs` of a running broker. Returns the reason if the cluster does not support that.
+async fn cordon_log_dirs(admin: &Admin, id: BrokerId) -> Result<Option<String>, Error> {
+    let change = ConfigChange::set(CORDONED_LOG_DIRS, "*");
+    match admin.alter_configs(&ConfigResource::Broker(id), &[change]).await {
+        Err(error) if is_unsupported(&error) => Ok(Some(error.to_string())),
+        result => result.map(|()| None),
+    }
+}
+
+async fn reports_cordon(admin: &Admin, id: BrokerId) -> Result<bool, Error> {
+    let listed = broker_lists::read(admin, &ConfigResource::Broker(id), CORDONED_BROKERS).await?;
+    Ok(listed.contains(id.0) || is_cordoned(&admin.describe_log_dirs(id).await?))
+}
+
 /// Waits until a broker reports the state `expected`. Returns `false` after the API timeout.
 async fn wait_until_cordoned(admin: &Admin, id: BrokerId, expected: bool) -> Result<bool, Error> {
     let confirmed = async {
-        while is_cordoned(&admin.describe_log_dirs(id).await?) != expected {
+        while reports_cordon(admin, id).await? != expected {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(true)
@@ -90,7 +126,7 @@ async fn wait_until_cordoned(admin: &Admin, id: BrokerId, expected: bool) -> Res
     tokio::time::timeout(admin.client().options().api_timeout, confirmed).await.unwrap_or(Ok(false))
 }
 
-/// Removes the cordon that [`cordon`] has set, if any.
+/// Removes the `cordoned.log.dirs` that [`cordon`] has set, if any.
 pub async fn uncordon(admin: &Admin, id: BrokerId, is_fenced: bool) -> Result<(), Error> {
     let resource = ConfigResource::Broker(id);
     let changes = [ConfigChange::delete(CORDONED_LOG_DIRS)];

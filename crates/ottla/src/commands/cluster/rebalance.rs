@@ -125,9 +125,8 @@ impl ClusterAdmin {
         }
 
         // The cordon comes before any move, so that the balancer adds no more replicas to the broker.
-        let others = brokers.iter().filter(|it| it.id != node && it.state() == BrokerState::Up).count();
         if let Some(broker) = broker {
-            self.print_message(&cordon::cordon(&self.admin, broker, others).await?)?;
+            self.print_message(&cordon::cordon(&self.admin, broker, &brokers).await?)?;
         }
         let mut outcome = Outcome::default();
         while outcome.is_complete() {
