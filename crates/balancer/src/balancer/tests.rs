@@ -11,6 +11,7 @@ use ottla_protocol::messages::broker_registration_request::Feature;
 use ottla_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
+use ottla_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 
 use super::*;
 
@@ -211,6 +212,25 @@ fn broker_that_is_listed_as_cordoned_gets_no_replicas() {
 
     assert_eq!(cluster.loads("a"), "4/4 4/4 4/4 0/0");
     assert_eq!(cluster.loads("b"), "4/4 4/4 4/4 0/0");
+}
+
+#[test]
+fn removed_broker_leaves_no_mark_on_its_id() {
+    let mut cluster = Cluster::new(3, 1);
+    let own = ConfigResource::broker(BrokerId(4));
+    cluster.join(4);
+    cluster.controller.store_config(&ConfigResource::cluster_default(), MAINTENANCE_BROKERS, Some("3,4"));
+    cluster.controller.store_config(&ConfigResource::cluster_default(), CORDONED_BROKERS, Some("4"));
+    cluster.controller.store_config(&own, "follower.replication.throttled.rate", Some("1"));
+    cluster.set_fenced(4, true);
+
+    let request = UnregisterBrokerRequest { broker_id: 4 };
+    cluster.controller.run(|controller, _| controller.unregister_broker(&request));
+
+    let configs = &cluster.controller.image().configs;
+    assert_eq!(configs.listed_brokers(MAINTENANCE_BROKERS).to_string(), "3");
+    assert!(configs.listed_brokers(CORDONED_BROKERS).is_empty());
+    assert_eq!(configs.get(&own).and_then(|it| it.keys().next()), None);
 }
 
 #[test]

@@ -10,10 +10,17 @@ use ottla_protocol::messages::metadata_record::MetadataRecord;
 use super::Controller;
 use super::placement::UsableBroker;
 use crate::config::{ConfigValue, NumberSet, broker_def};
-use crate::image::{ConfigResource, MAINTENANCE_BROKERS, PINNED_PARTITIONS};
+use crate::image::{
+    BrokerRegistration, CORDONED_BROKERS, ConfigResource, MAINTENANCE_BROKERS, PINNED_PARTITIONS,
+};
 
 /// Maximum size in bytes of the list of a topic's pinned partitions. Beyond it, all of them are pinned.
 const PINNED_SIZE_MAX: usize = 30_000;
+
+const FULL_BROKERS: &str = "ottla.balancer.full.brokers";
+
+/// The cluster configs that list broker ids.
+const BROKER_LISTS: &[&str] = &[CORDONED_BROKERS, FULL_BROKERS, MAINTENANCE_BROKERS];
 
 impl Controller {
     /// Returns the record that pins these partitions of `topic`, if the balancer is enabled and they are not
@@ -39,7 +46,7 @@ impl Controller {
     /// Removes the brokers whose disks are nearly full, if the others suffice for `factor` replicas in as
     /// many racks.
     pub(super) fn avoid_full_brokers(&self, brokers: Vec<UsableBroker>, factor: i16) -> Vec<UsableBroker> {
-        let full = self.broker_set("ottla.balancer.full.brokers");
+        let full = self.broker_set(FULL_BROKERS);
         if full.is_empty() || !self.is_balancer_enabled() {
             return brokers;
         }
@@ -51,6 +58,40 @@ impl Controller {
         };
         let others: Vec<_> = brokers.iter().filter(|broker| !full.contains(broker.id.0)).cloned().collect();
         if spread(&others) == spread(&brokers) { others } else { brokers }
+    }
+
+    /// Returns the records that delete what the configs say about a broker that is being unregistered. The
+    /// next node to join may get its id.
+    pub(super) fn forget_broker(&self, broker: &BrokerRegistration) -> Vec<MetadataRecord> {
+        let record = |resource: &ConfigResource, name: &str, value: Option<String>| {
+            MetadataRecord::from(ConfigRecord {
+                resource_type: resource.kind.id(),
+                resource_name: resource.name.to_string(),
+                name: name.to_owned(),
+                value,
+            })
+        };
+
+        let mut records = Vec::new();
+        for key in BROKER_LISTS {
+            let listed = self.latest.configs.listed_brokers(key);
+            if listed.contains(broker.id.0) {
+                let others = listed.without(broker.id.0);
+                let value = (!others.is_empty()).then(|| others.to_string());
+                records.push(record(&ConfigResource::cluster_default(), key, value));
+            }
+        }
+
+        // Kafka keeps the broker's own configs, and so does a cluster that is operated by hand like Kafka. A
+        // running broker registers again, and still needs them.
+        let own = ConfigResource::broker(broker.id);
+        if broker.fenced
+            && self.is_balancer_enabled()
+            && let Some(configs) = self.latest.configs.get(&own)
+        {
+            records.extend(configs.keys().map(|name| record(&own, name, None)));
+        }
+        records
     }
 
     /// Reads `ottla.maintenance.brokers`, and schedules the elections that it needs.

@@ -443,6 +443,7 @@ impl Controller {
         let mut records = self.leader_and_isr_updates(transition, |_, partition| {
             partition.isr.contains(&id) || partition.elr.contains(&id)
         });
+        records.extend(self.forget_broker(broker));
         records.push(UnregisterBrokerRecord { broker_id: id.0, broker_epoch: broker.epoch.0 }.into());
         Outcome::in_order(records, UnregisterBrokerResponse::default())
     }
