@@ -16,7 +16,7 @@ pub use cluster::{
 };
 pub use configs::{
     CORDONED_BROKERS, ConfigMap, ConfigResource, ConfigResourceType, ConfigsImage, MAINTENANCE_BROKERS,
-    PINNED_PARTITIONS,
+    PINNED_PARTITIONS, SLOW_BROKERS,
 };
 pub use features::FeaturesImage;
 use ottla_protocol::time::Timestamp;

@@ -110,6 +110,8 @@ section! {
         bytes_per_second_max: i64 = key("ottla.balancer.throttled.rate", Long, Text("104857600"), AtLeast(1.0), ClusterWide, "bytes/s at which a broker copies new replicas that are neither pinned nor throttled otherwise, while the balancer is enabled", Implemented);
         /// `ottla.cordoned.brokers`.
         cordoned_brokers: Vec<String> = key("ottla.cordoned.brokers", List, Text(""), Numbers, ClusterWide, "ids of the brokers that get no new replicas; `ottla cluster drain` sets it where it cannot set cordoned.log.dirs", Implemented);
+        /// `ottla.maintenance.slow.brokers`.
+        slow_brokers: Vec<String> = key("ottla.maintenance.slow.brokers", List, Text(""), Numbers, ClusterWide, "ids of the brokers that stay out of each ISR that has min.insync.replicas, and at least 2, without them; `ottla cluster maintenance --slow` sets it", Implemented);
         /// `ottla.maintenance.brokers`.
         maintenance_brokers: Vec<String> = key("ottla.maintenance.brokers", List, Text(""), Numbers, ClusterWide, "ids of the brokers that lead only what no other replica can, and whose replicas are not rebuilt; `ottla cluster maintenance` sets it", Implemented);
         /// `ottla.balancer.full.brokers`.

@@ -12,6 +12,7 @@ use super::placement::UsableBroker;
 use crate::config::{ConfigValue, NumberSet, broker_def};
 use crate::image::{
     BrokerRegistration, CORDONED_BROKERS, ConfigResource, MAINTENANCE_BROKERS, PINNED_PARTITIONS,
+    SLOW_BROKERS,
 };
 
 /// Maximum size in bytes of the list of a topic's pinned partitions. Beyond it, all of them are pinned.
@@ -20,7 +21,7 @@ const PINNED_SIZE_MAX: usize = 30_000;
 const FULL_BROKERS: &str = "ottla.balancer.full.brokers";
 
 /// The cluster configs that list broker ids.
-const BROKER_LISTS: &[&str] = &[CORDONED_BROKERS, FULL_BROKERS, MAINTENANCE_BROKERS];
+const BROKER_LISTS: &[&str] = &[CORDONED_BROKERS, FULL_BROKERS, MAINTENANCE_BROKERS, SLOW_BROKERS];
 
 impl Controller {
     /// Returns the record that pins these partitions of `topic`, if the balancer is enabled and they are not

@@ -16,6 +16,8 @@ use crate::config::queues::DELAY_TARGET;
 pub const PINNED_PARTITIONS: &str = "ottla.balancer.pinned.partitions";
 /// The cluster config that lists the brokers that are cordoned without `cordoned.log.dirs`.
 pub const CORDONED_BROKERS: &str = "ottla.cordoned.brokers";
+/// The cluster config that lists the brokers that stay out of the ISRs that do not need them.
+pub const SLOW_BROKERS: &str = "ottla.maintenance.slow.brokers";
 /// The cluster config that lists the brokers in maintenance.
 pub const MAINTENANCE_BROKERS: &str = "ottla.maintenance.brokers";
 

@@ -87,11 +87,15 @@ The broker keeps its replicas, and keeps them in sync while it runs. The cluster
 
 Examples:
   ottla cluster maintenance 3
+  ottla cluster maintenance 3 --slow
   ottla cluster maintenance 3 --end")]
     Maintenance {
         /// The node.
         #[command(flatten)]
         options: NodeOptions,
+        /// Also take the broker out of each ISR that keeps enough replicas, so that writes do not wait for it
+        #[arg(long, conflicts_with = "end")]
+        slow: bool,
         /// End the maintenance, and give the broker its leaderships back
         #[arg(long)]
         end: bool,

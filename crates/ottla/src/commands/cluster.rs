@@ -64,8 +64,8 @@ impl ClusterAdmin {
             }
             ClusterCommand::Move(target) => self.move_partition(target).await,
             ClusterCommand::Release { topics, mode } => self.release(&topics, mode).await,
-            ClusterCommand::Maintenance { options, end } => {
-                self.maintenance(BrokerId(options.node), end, options.mode).await
+            ClusterCommand::Maintenance { options, slow, end } => {
+                self.maintenance(BrokerId(options.node), slow, end, options.mode).await
             }
             ClusterCommand::Uncordon(options) => self.uncordon(BrokerId(options.node), options.mode).await,
             ClusterCommand::Remove(options) => self.remove(BrokerId(options.node), options.mode).await,

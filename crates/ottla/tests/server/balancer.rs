@@ -36,6 +36,7 @@ async fn joining_nodes_get_their_share_except_for_what_an_operator_has_placed() 
     cluster.prints("cluster maintenance 3", "broker 3 is in maintenance");
     assert_eq!(cluster.json("cluster")["brokers"][2]["leaders"], 0);
     cluster.shell.prints("cluster", "", "waiting, because broker 3 is in maintenance").await;
+    cluster.prints("cluster maintenance 3 --slow", "broker 3 is in no ISR");
     cluster.prints("cluster maintenance 3 --end", "has left maintenance");
     wait_for_leaders(&cluster, json!([2, 2, 2])).await;
 }

@@ -123,6 +123,8 @@ pub struct Leader {
     /// `high_watermark <= log_end`.
     high_watermark: Offset,
     followers: Vec<Follower>,
+    /// See [`Self::set_slow_followers`].
+    slow_followers: Vec<BrokerId>,
     isr: InSyncReplicas,
 }
 
@@ -148,6 +150,7 @@ impl Leader {
             synced_end,
             high_watermark,
             followers,
+            slow_followers: Vec::new(),
             isr: InSyncReplicas::new(assignment.isr),
         };
         leader.maybe_advance_high_watermark(now);
@@ -267,6 +270,9 @@ impl Leader {
         follower.fetch_broker_epoch = Some(fetch.broker_epoch);
         follower.disconnected_at = None;
         self.maybe_expand_isr(fetch.broker);
+        if self.isr.committed().iter().any(|id| self.is_excluded(*id, self.isr.committed())) {
+            self.maybe_shrink_isr(at);
+        }
         self.maybe_advance_high_watermark(at);
         Ok(())
     }
@@ -285,7 +291,7 @@ impl Leader {
         let joins = |it: &Follower| {
             it.id == id && it.log_end >= required_offset && has_deleted(it) && it.is_eligible()
         };
-        if self.followers.iter().any(joins) {
+        if self.followers.iter().any(joins) && !self.is_excluded(id, self.isr.committed()) {
             let mut members = self.isr.committed().to_vec();
             members.push(id);
             self.propose(members);
@@ -302,7 +308,7 @@ impl Leader {
         self.isr.propose(members.into_iter().map(|id| (id, epoch_of(id))).collect());
     }
 
-    /// Proposes removing lagging and disconnected followers from the ISR. Call it every half
+    /// Proposes removing lagging, disconnected and slow followers from the ISR. Call it every half
     /// `replica.lag.time.max.ms`, and [`RECONNECT_TIMEOUT`] after [`Self::on_follower_disconnected`].
     /// Source: Kafka `Partition.maybeShrinkIsr`.
     pub fn maybe_shrink_isr(&mut self, now: Monotonic) {
@@ -316,7 +322,10 @@ impl Leader {
             let without_lagging = members(&lags);
             let is_disconnected =
                 |id: &BrokerId| self.follower(*id).is_some_and(|it| it.is_disconnected(now));
-            let connected = members(&|id| lags(id) || is_disconnected(id));
+            let mut connected = members(&|id| lags(id) || is_disconnected(id));
+            while let Some(index) = connected.iter().position(|id| self.is_excluded(*id, &connected)) {
+                connected.remove(index);
+            }
             // A disconnected follower may return soon, so keep it if removing it would make `acks=all` writes
             // fail.
             self.propose(if connected.len() >= self.effective_min_isr() {
@@ -342,6 +351,20 @@ impl Leader {
         if let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == id) {
             follower.active_epoch = active_epoch;
         }
+    }
+
+    /// Sets the followers that an operator has declared slow. They keep fetching, but are in the ISR only
+    /// while it needs them. Takes effect with the next fetch or [`Self::maybe_shrink_isr`].
+    pub fn set_slow_followers(&mut self, ids: Vec<BrokerId>) {
+        assert!(!ids.contains(&self.local), "the leader stays in the ISR");
+        self.slow_followers = ids;
+    }
+
+    /// Returns `true` if `id` is a slow follower, and `isr` is large enough without it.
+    fn is_excluded(&self, id: BrokerId, isr: &[BrokerId]) -> bool {
+        // Even if `min.insync.replicas` is 1, the partition must survive the loss of its leader.
+        self.slow_followers.contains(&id)
+            && isr.iter().filter(|member| **member != id).count() >= self.effective_min_isr().max(2)
     }
 
     /// Applies new values of `min.insync.replicas` and `replica.lag.time.max.ms`.
@@ -436,6 +459,7 @@ impl Leader {
             let counts = || {
                 self.isr.may_contain(follower.id)
                     || (follower.is_eligible()
+                        && !self.is_excluded(follower.id, self.isr.committed())
                         && !follower.is_disconnected(now)
                         && follower.is_caught_up(self.log_end, self.lag_max, now))
             };

@@ -131,6 +131,10 @@ impl Outage {
 
 fn under_replicated(cluster: &Snapshot<'_>, id: BrokerId, affected: &Affected) -> Finding {
     let remedy = match cluster.is_up(id) {
+        true if cluster.brokers.get(&id).is_some_and(|it| it.is_in_maintenance) => format!(
+            "A broker in maintenance with --slow stays out of the ISRs. When the work is done, run `ottla \
+             cluster maintenance {id} --end`."
+        ),
         true => {
             "A restarted broker catches up by itself. If this one does not, check its disks, its network \
                  and the replication throttle `follower.replication.throttled.rate`."

@@ -27,6 +27,7 @@ pub async fn run(context: ClientContext) {
         moves_max: sim.range(1, 8) as i32,
         bytes_per_second_max: i64::MAX,
         cordoned_brokers: Vec::new(),
+        slow_brokers: Vec::new(),
         maintenance_brokers: Vec::new(),
         full_brokers: Vec::new(),
     };

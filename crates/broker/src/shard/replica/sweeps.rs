@@ -122,6 +122,12 @@ impl ReplicaManager {
             }
             Task::Configs => {
                 self.configure(cx, ids.iter().copied(), now);
+                for id in ids {
+                    let replicas = self.partitions.get_mut(id).and_then(|it| it.replicas_mut());
+                    if replicas.is_some_and(|replicas| replicas.update_slow_followers(&cx.config)) {
+                        self.check_lag(cx, *id, now);
+                    }
+                }
                 self.release_lost_replicas(cx, ids.iter().copied(), now);
             }
             Task::Reports => self.report_partitions(cx, ids.iter().copied()),

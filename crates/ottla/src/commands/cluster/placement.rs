@@ -7,13 +7,13 @@ use anyhow::{Context, bail, ensure};
 use ottla_balancer::planner::Move;
 use ottla_client::{ConfigChange, ConfigResource, ElectionType, Error};
 use ottla_metadata::config::NumberSet;
-use ottla_metadata::image::{MAINTENANCE_BROKERS, PINNED_PARTITIONS};
+use ottla_metadata::image::{MAINTENANCE_BROKERS, PINNED_PARTITIONS, SLOW_BROKERS};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::{ids, list_partitions, plural};
 use serde_json::json;
 
-use super::{ClusterAdmin, elections, wait_for_metadata};
+use super::{ClusterAdmin, broker_lists, elections, wait_for_metadata};
 use crate::cli::{Mode, MoveTarget, TopicPartitions};
 use crate::commands::broker::status::{self, BrokerState};
 use crate::commands::output::print_json;
@@ -139,35 +139,81 @@ impl ClusterAdmin {
     pub(super) async fn maintenance(
         &self,
         node: BrokerId,
+        is_slow: bool,
         ends: bool,
         mode: Mode,
     ) -> anyhow::Result<ExitCode> {
         let resource = ConfigResource::BrokerDefault;
-        let configs = self.admin.describe_configs(&resource).await?;
-        let list = configs.iter().filter(|it| it.name == MAINTENANCE_BROKERS).flat_map(|it| &it.value);
-        let before = NumberSet::parse(list.flat_map(|list| list.split(',')));
+        let before = broker_lists::read(&self.admin, &resource, MAINTENANCE_BROKERS).await?;
+        let slow = broker_lists::read(&self.admin, &resource, SLOW_BROKERS).await?;
+        let was_slow = slow.contains(node.0);
         if !(ends && before.contains(node.0)) {
             status::find(&status::of_cluster(&self.admin).await?, node)?;
         }
-        if ends && !before.contains(node.0) && !self.is_json {
+        if ends && !before.contains(node.0) && !was_slow && !self.is_json {
             self.print_message(&format!("nothing to do: broker {node} is not in maintenance"))?;
             return Ok(ExitCode::SUCCESS);
         }
         let after = if ends { before.without(node.0) } else { before.with([node.0..=node.0]) };
-        let change = match after.is_empty() {
-            true => ConfigChange::delete(MAINTENANCE_BROKERS),
-            false => ConfigChange::set(MAINTENANCE_BROKERS, after.to_string()),
-        };
-        if !mode.is_dry_run {
-            self.admin.alter_configs(&resource, &[change]).await?;
+        let mut changes = vec![broker_lists::change(MAINTENANCE_BROKERS, &after)];
+        if is_slow {
+            changes.push(broker_lists::change(SLOW_BROKERS, &slow.with([node.0..=node.0])));
+        } else if ends && was_slow {
+            changes.push(broker_lists::change(SLOW_BROKERS, &slow.without(node.0)));
         }
+        if !mode.is_dry_run {
+            self.admin.alter_configs(&resource, &changes).await?;
+        }
+
         let exit = if ends {
+            if was_slow && !mode.is_dry_run {
+                self.await_isr_return(node).await?;
+            }
             self.end_maintenance(node, mode).await?
         } else {
             self.await_handover(node, &after, mode).await?
         };
+        if is_slow {
+            self.await_isr_exit(node, mode).await?;
+        }
         mode.finish();
         Ok(exit)
+    }
+
+    /// Waits until `node` has left the ISRs that do not need it, and prints those in which it remains.
+    async fn await_isr_exit(&self, node: BrokerId, mode: Mode) -> anyhow::Result<()> {
+        let min_isrs = self.min_isrs(&self.admin.list_topics().await?).await?;
+        let can_leave = |step: &Move| {
+            let min_isr = min_isrs.get(&*step.partition.topic).copied().unwrap_or(1);
+            step.isr.len() > min_isr.max(2)
+        };
+        let in_sync = |topics: &[std::sync::Arc<ottla_client::Topic>]| -> Vec<Move> {
+            let all = topics.iter().flat_map(|topic| elections::unchanged(topic));
+            all.filter(|step| step.isr.contains(&node)).collect()
+        };
+        let topics = wait_for_metadata(&self.admin, |topics| {
+            mode.is_dry_run || !in_sync(topics).iter().any(can_leave)
+        })
+        .await?;
+
+        let mut kept = in_sync(&topics);
+        if mode.is_dry_run {
+            kept.retain(|step| !can_leave(step));
+        }
+        let kept: Vec<String> = kept.iter().map(|step| step.partition.to_string()).collect();
+        let is = mode.select("is", "would be");
+        self.print_message(&match kept.len() {
+            0 => format!("broker {node} {is} in no ISR"),
+            _ => format!("broker {node} {is} still in the ISR of {}", list_partitions(&kept)),
+        })?;
+        Ok(())
+    }
+
+    /// Gives `node` time to rejoin the ISRs of the partitions that it is to lead again.
+    async fn await_isr_return(&self, node: BrokerId) -> Result<(), Error> {
+        let is_ready = |step: Move| step.to[0] != node || step.isr.contains(&node);
+        wait_for_metadata(&self.admin, |topics| elections::not_preferred(topics).all(is_ready)).await?;
+        Ok(())
     }
 
     /// Waits until `node` leads only what no replica outside of `maintenance` can.

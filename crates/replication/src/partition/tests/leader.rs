@@ -142,6 +142,33 @@ fn fetch_from_non_replica_is_rejected() {
 }
 
 #[test]
+fn slow_follower_is_in_isr_only_while_it_is_needed() {
+    check(
+        r"
+        replicas 1,2,3 min=2              => isr=1,2,3 high_watermark=0
+        slow 3; fetch 3 @0                => proposes isr=1,2
+        append 5; fetch 2 @5              =>                  # it can still be elected
+        accepted                          => isr=1,2 high_watermark=5
+        fetch 3 @5                        =>
+        fenced 2; assigned isr=1          => isr=1
+        fetch 3 @5                        => proposes isr=1,3
+        accepted; after 1s                => isr=1,3
+    ",
+    );
+}
+
+#[test]
+fn slow_followers_do_not_leave_leader_alone() {
+    check(
+        r"
+        replicas 1,2,3 min=1              => isr=1,2,3 high_watermark=0
+        slow 2,3; fetch 3 @0              => proposes isr=1,3
+        accepted; after 1s                => isr=1,3
+    ",
+    );
+}
+
+#[test]
 fn rejected_isr_change_is_rolled_back() {
     check(
         r"

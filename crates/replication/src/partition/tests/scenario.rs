@@ -8,6 +8,7 @@
 //! append 5                  fetch 2 @5 [start=2] [epoch=102]
 //! after 11s                 advances time and checks the followers' lag
 //! disconnected 2            closes the follower's connection
+//! slow 2,3                  sets the slow followers
 //! fenced 2    registered 2 [epoch=205]
 //! accepted    rejected INELIGIBLE_REPLICA               the controller's response to the last proposal
 //! assigned replicas=1,2 isr=1,2                         a change that the controller initiates
@@ -118,6 +119,7 @@ impl Scenario {
                 self.leader.maybe_shrink_isr(self.now);
             }
             "disconnected" => self.leader.on_follower_disconnected(id(), now),
+            "slow" => self.leader.set_slow_followers(ids(words[1])),
             "fenced" => self.leader.set_active_epoch(id(), None),
             "registered" => {
                 self.leader.set_active_epoch(id(), Some(epoch().unwrap_or_else(|| registration(id()))));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::config::{BrokerConfig, NumberSet};
 use ottla_metadata::image::{MetadataImage, PartitionRegistration};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
@@ -52,6 +52,10 @@ pub(crate) struct Replicas {
     lag_max: Duration,
     /// Registrations of the brokers that may be in sync.
     active: Vec<(BrokerId, BrokerEpoch)>,
+    /// The target of the reassignment in progress, or empty.
+    target: Vec<BrokerId>,
+    /// The followers that stay out of the ISR unless it needs them.
+    slow: Vec<BrokerId>,
     /// The leader state, if this broker leads and the log is open.
     leader: Option<Leader>,
     /// The last fetch of each follower.
@@ -75,6 +79,8 @@ impl Replicas {
         if registration.replicas.len() < 2 {
             return None;
         }
+        let is_target =
+            |id: &BrokerId| registration.is_reassigning() && !registration.removing_replicas.contains(id);
         let mut replicas = Self {
             local: config.node.id,
             assignment: Assignment {
@@ -86,6 +92,8 @@ impl Replicas {
             isr_size_min: isr_size_min(topic_config),
             lag_max: lag_max(config),
             active: Vec::new(),
+            target: registration.replicas.iter().copied().filter(is_target).collect(),
+            slow: Vec::new(),
             leader: None,
             last_fetches: Vec::new(),
             waiters: Vec::new(),
@@ -93,7 +101,24 @@ impl Replicas {
             is_shrinking_to_one: registration.replicas.len() < registration.removing_replicas.len() + 2,
         };
         replicas.active = replicas.find_active(image);
+        replicas.slow = replicas.find_slow(config);
         Some(Box::new(replicas))
+    }
+
+    fn find_slow(&self, config: &BrokerConfig) -> Vec<BrokerId> {
+        let listed = NumberSet::parse(&config.balancer.slow_brokers);
+        let others = self.assignment.replicas.iter().copied().filter(|id| *id != self.local);
+        // A reassignment may need all of its target in the ISR to complete.
+        others.filter(|id| listed.contains(id.0) && !self.target.contains(id)).collect()
+    }
+
+    /// Applies `ottla.maintenance.slow.brokers`. Returns `true` if the slow followers have changed.
+    pub fn update_slow_followers(&mut self, config: &BrokerConfig) -> bool {
+        let slow = self.find_slow(config);
+        let has_changed = slow != self.slow;
+        self.slow = slow;
+        self.update_followers();
+        has_changed
     }
 
     fn find_active(&self, image: &MetadataImage) -> Vec<(BrokerId, BrokerEpoch)> {
@@ -118,12 +143,13 @@ impl Replicas {
             if let Some(leader) = &mut self.leader {
                 leader.on_assignment(self.assignment.clone(), now);
             }
-            self.update_active_epochs();
+            self.update_followers();
         }
     }
 
-    fn update_active_epochs(&mut self) {
+    fn update_followers(&mut self) {
         let Some(leader) = &mut self.leader else { return };
+        leader.set_slow_followers(self.slow.clone());
         for id in &self.assignment.replicas {
             let active = self.active.iter().find(|(active, _)| active == id);
             leader.set_active_epoch(*id, active.map(|(_, epoch)| *epoch));
@@ -133,7 +159,7 @@ impl Replicas {
     /// Applies registrations, unregistrations and fencing of brokers.
     pub fn brokers_changed(&mut self, image: &MetadataImage) {
         self.active = self.find_active(image);
-        self.update_active_epochs();
+        self.update_followers();
     }
 
     /// Applies changed configs.
@@ -163,7 +189,7 @@ impl Replicas {
                 synced_end: log.synced_end,
             };
             self.leader.insert(Leader::new(setup, now)).set_log_start(log.start);
-            self.update_active_epochs();
+            self.update_followers();
         }
         self.leader.as_ref().map_or(high_watermark, Leader::high_watermark)
     }
