@@ -26,6 +26,8 @@ pub struct Assignment {
     pub partition_epoch: i32,
     /// All replicas, including the leader.
     pub replicas: Vec<BrokerId>,
+    /// Those of `replicas` that a reassignment is adding.
+    pub adding: Vec<BrokerId>,
     /// The in-sync replicas.
     pub isr: Vec<BrokerId>,
 }

@@ -186,7 +186,10 @@ impl PartitionChange<'_> {
         if !self.elr_enabled {
             return;
         }
-        if self.isr.len() >= self.min_isr.min(self.replicas.len()) {
+
+        // As on the leader, which commits records with an ISR of this size, adding replicas do not count.
+        let replication_factor = self.replicas.len().saturating_sub(self.adding.len()).max(1);
+        if self.isr.len() >= self.min_isr.min(replication_factor) {
             self.elr.clear();
             return;
         }

@@ -537,6 +537,18 @@ fn elr_depends_on_replica_count_of_each_partition() {
 }
 
 #[test]
+fn adding_replica_does_not_join_elr_while_the_leader_commits_alone() {
+    let mut scenario = Scenario::new(&[1, 2, 3]);
+    scenario.create_ok(with_configs(assigned("a", &[&[1]]), &[("min.insync.replicas", Some("2"))]));
+    reassign_partition(&mut scenario, 0, Some(&[1, 2, 3]), true);
+    let proposal = proposal(&scenario, &[1, 2]);
+    assert_eq!(alter(&mut scenario, 1, proposal), 0);
+
+    set_fenced(&mut scenario, 2, true);
+    assert_eq!(electable(&scenario, 0), "1 / 1 / ");
+}
+
+#[test]
 fn reassignment_does_not_complete_with_isr_below_minimum() {
     let mut scenario = Scenario::new(&[1, 2, 3]);
     scenario.create_ok(with_configs(assigned("a", &[&[1, 2]]), &[("min.insync.replicas", Some("2"))]));

@@ -125,6 +125,8 @@ pub struct Leader {
     followers: Vec<Follower>,
     /// See [`Self::set_slow_followers`].
     slow_followers: Vec<BrokerId>,
+    /// The replicas that a reassignment is certainly still adding.
+    adding: Vec<BrokerId>,
     isr: InSyncReplicas,
 }
 
@@ -151,6 +153,7 @@ impl Leader {
             high_watermark,
             followers,
             slow_followers: Vec::new(),
+            adding: assignment.adding,
             isr: InSyncReplicas::new(assignment.isr),
         };
         leader.maybe_advance_high_watermark(now);
@@ -177,9 +180,12 @@ impl Leader {
         self.isr.committed().len() >= self.effective_min_isr()
     }
 
-    /// Returns `min.insync.replicas`, capped at the number of replicas.
+    /// Returns `min.insync.replicas`, capped at the number of replicas that are not being added.
+    ///
+    /// It must never be below the controller's value, which keeps an ELR while the ISR is smaller than that.
     fn effective_min_isr(&self) -> usize {
-        self.isr_size_min.min(self.followers.len() + 1)
+        let replication_factor = (self.followers.len() + 1).saturating_sub(self.adding.len());
+        self.isr_size_min.min(replication_factor.max(1))
     }
 
     /// Returns the ISR that the controller has committed.
@@ -378,9 +384,16 @@ impl Leader {
     /// change with a stale partition epoch is ignored.
     pub fn on_assignment(&mut self, assignment: Assignment, now: Monotonic) {
         assert_eq!(assignment.leader_epoch, self.leader_epoch, "a new leader epoch needs a new Leader");
-        if assignment.partition_epoch <= self.partition_epoch {
+        if assignment.partition_epoch < self.partition_epoch {
             return;
         }
+
+        // An AlterPartition response may have delivered this change, but without the adding replicas.
+        self.adding = assignment.adding;
+        if assignment.partition_epoch == self.partition_epoch {
+            return;
+        }
+
         self.partition_epoch = assignment.partition_epoch;
         self.followers.retain(|follower| assignment.replicas.contains(&follower.id));
         for id in assignment.replicas.iter().filter(|id| **id != self.local) {
@@ -398,6 +411,11 @@ impl Leader {
     /// Handles a successful AlterPartition response: the controller has applied the change, now or earlier.
     /// Source: Kafka `Partition.handleAlterPartitionUpdate`.
     pub fn on_alter_partition_success(&mut self, partition_epoch: i32, isr: Vec<BrokerId>, now: Monotonic) {
+        // The change may have completed the reassignment, which only the metadata log will show.
+        if partition_epoch > self.partition_epoch && self.adding.iter().all(|id| isr.contains(id)) {
+            self.adding.clear();
+        }
+
         // The metadata log may already have delivered this change and later ones.
         if partition_epoch >= self.partition_epoch {
             self.partition_epoch = partition_epoch;

@@ -223,10 +223,10 @@ impl Partition<'_> {
         self.replicas.len().saturating_sub(self.adding.len())
     }
 
-    /// Returns the effective minimum size of the ISR. Source: Kafka `Partition.effectiveMinIsr`.
+    /// Returns the effective minimum size of the ISR. Unlike in Kafka, adding replicas do not raise it.
     #[must_use]
     pub fn min_isr(&self) -> usize {
-        self.configured_min_isr.min(self.replicas.len())
+        self.configured_min_isr.min(self.replication_factor().max(1))
     }
 
     /// Returns the replicas outside the ISR, except those that a reassignment is adding.

@@ -673,7 +673,7 @@ impl Partition {
     /// Returns `true` if acks=all writes wait for a local flush: the topic requires it, or no other replica
     /// provides the durability.
     fn waits_for_flush(&self) -> bool {
-        let is_alone = self.replicas.as_ref().is_none_or(|replicas| replicas.is_shrinking_to_one);
+        let is_alone = self.replicas.as_ref().is_none_or(|replicas| replicas.has_sole_replica);
         self.topic_config.ack_waits_for_sync
             || (is_alone && self.topic_config.topic.ack_durability == AckDurability::Auto)
     }

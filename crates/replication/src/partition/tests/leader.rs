@@ -62,6 +62,16 @@ fn nothing_is_committed_below_min_isr() {
 }
 
 #[test]
+fn adding_replica_does_not_raise_min_isr() {
+    check(
+        r"
+        replicas 1,2 isr=1 adding=2 min=2 => isr=1 high_watermark=0
+        append 3                          => high_watermark=3
+    ",
+    );
+}
+
+#[test]
 fn min_isr_is_capped_at_replica_count() {
     check(
         r"

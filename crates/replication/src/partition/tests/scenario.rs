@@ -75,6 +75,7 @@ impl Scenario {
             partition_epoch: 0,
             isr: get(words, "isr").map_or_else(|| replicas.clone(), ids),
             replicas,
+            adding: get(words, "adding").map_or_else(Vec::new, ids),
         };
         let log_end = Offset(number("end", 0));
         let now = Monotonic(0) + Duration::from_secs(1000);

@@ -64,8 +64,8 @@ pub(crate) struct Replicas {
     pub waiters: Vec<DelayedOperationId>,
     /// The log end offset at the last check of `waiters`.
     pub waiters_seen: Offset,
-    /// Whether a reassignment is in progress that leaves a single replica.
-    pub is_shrinking_to_one: bool,
+    /// Whether a reassignment is in progress that begins or ends with a single replica.
+    pub has_sole_replica: bool,
 }
 
 impl Replicas {
@@ -81,12 +81,14 @@ impl Replicas {
         }
         let is_target =
             |id: &BrokerId| registration.is_reassigning() && !registration.removing_replicas.contains(id);
+        let changing_count = registration.adding_replicas.len().max(registration.removing_replicas.len());
         let mut replicas = Self {
             local: config.node.id,
             assignment: Assignment {
                 leader_epoch: registration.leader_epoch,
                 partition_epoch: registration.partition_epoch,
                 replicas: registration.replicas.clone(),
+                adding: registration.adding_replicas.clone(),
                 isr: registration.isr.clone(),
             },
             isr_size_min: isr_size_min(topic_config),
@@ -98,7 +100,7 @@ impl Replicas {
             last_fetches: Vec::new(),
             waiters: Vec::new(),
             waiters_seen: Offset::ZERO,
-            is_shrinking_to_one: registration.replicas.len() < registration.removing_replicas.len() + 2,
+            has_sole_replica: registration.replicas.len() < changing_count + 2,
         };
         replicas.active = replicas.find_active(image);
         replicas.slow = replicas.find_slow(config);
@@ -268,9 +270,11 @@ impl Replicas {
 
     /// Returns `true` if the ISR is large enough for writes with acks=all.
     pub fn are_enough(&self) -> bool {
+        let Assignment { replicas, adding, isr, .. } = &self.assignment;
+        let replication_factor = replicas.len().saturating_sub(adding.len()).max(1);
         match &self.leader {
             Some(leader) => leader.has_enough_replicas(),
-            None => self.assignment.isr.len() >= self.isr_size_min.min(self.assignment.replicas.len()),
+            None => isr.len() >= self.isr_size_min.min(replication_factor),
         }
     }
 
