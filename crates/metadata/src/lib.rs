@@ -9,6 +9,7 @@ pub mod bootstrap;
 pub mod config;
 pub mod controller;
 pub mod delta;
+pub mod disk_space;
 pub mod features;
 pub mod image;
 pub mod record;

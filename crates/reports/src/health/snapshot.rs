@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_metadata::disk_space;
 use ottla_protocol::types::BrokerId;
 
 use super::affected::Affected;
@@ -191,7 +192,7 @@ impl Disk {
     /// `ottla.disk.reserve.bytes`. As on the shards, that is at most a twentieth.
     #[must_use]
     pub fn reserve(configured_bytes: u64, total_bytes: u64) -> u64 {
-        configured_bytes.min(total_bytes / 20)
+        disk_space::reserve(configured_bytes, total_bytes)
     }
 
     /// Returns `true` if the disk is full, almost full, or filling up.

@@ -36,7 +36,8 @@ impl ShardContext {
         }
     }
 
-    fn is_adding_replica(&self, id: PartitionId, broker: BrokerId) -> bool {
+    /// Returns `true` if a reassignment is adding the replica on `broker`.
+    pub fn is_adding_replica(&self, id: PartitionId, broker: BrokerId) -> bool {
         self.image.topics.partition(id).is_some_and(|partition| partition.adding_replicas.contains(&broker))
     }
 }

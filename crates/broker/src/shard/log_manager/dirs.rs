@@ -1,9 +1,11 @@
 //! The log directories as a shard sees them: the directory of each replica, and the placement of new ones.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_metadata::disk_space;
 use ottla_protocol::types::{DirectoryId, Offset, TopicId};
 use ottla_storage::io::{Disk, DiskSpace, StorageError};
 use ottla_storage::journal::Journal;
@@ -207,6 +209,20 @@ impl LogDirs {
             (dir.is_stalled, dir.is_nearly_full, dir.replica_count, distance(*dir_index))
         });
         Placement::Online(best.or_else(|| online().next()).map_or(0, |(dir_index, _)| dir_index))
+    }
+
+    /// Returns the directory with the most room for moves, of those that accept replicas. The planner expects
+    /// a moved replica there.
+    #[must_use]
+    pub fn roomiest(&self, disk: &Arc<dyn Disk>) -> Option<usize> {
+        let all = self.dirs.iter().enumerate();
+        let open = all.filter(|(_, dir)| !dir.is_offline && !dir.is_stalled && !dir.is_cordoned);
+        let ranked = open.filter_map(|(dir_index, dir)| {
+            let space = disk.space(&dir.path).ok()?;
+            let room = disk_space::room_for_moves(space.total, space.usable);
+            Some((Reverse(room), dir.replica_count, dir_index))
+        });
+        ranked.min().map(|(.., dir_index)| dir_index)
     }
 
     /// Returns `true` if the metadata assigns a replica to a directory that this broker no longer has.

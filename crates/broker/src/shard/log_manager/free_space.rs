@@ -7,14 +7,13 @@
 
 use std::time::Duration;
 
+use ottla_metadata::disk_space;
 use ottla_protocol::time::Monotonic;
 use ottla_storage::io::DiskSpace;
 
 use super::LogManager;
 use crate::shard::context::ShardContext;
 
-/// The reserve is at most the size of the file system divided by this number.
-const RESERVE_DIVISOR: u64 = 20;
 /// Maximum age of a measurement: other processes write to the disk too.
 const CACHE_TTL: Duration = Duration::from_secs(1);
 
@@ -61,6 +60,19 @@ impl LogManager {
         !current.is_full
     }
 
+    /// Returns `true` if a replica that is being added may append `size` bytes in the log directory at
+    /// `dir_index`. That leaves space for producers. Costs one `statvfs`.
+    pub(crate) fn has_space_for_copy(&self, cx: &ShardContext, dir_index: usize, size: usize) -> bool {
+        if self.log_dirs.get(dir_index).is_stalled {
+            return false;
+        }
+
+        // If the free space is unknown, attempt the write, which fails on a full disk.
+        let Ok(space) = self.log_dirs.space(&cx.disk, dir_index) else { return true };
+        let reserve = disk_space::reserve(cx.config.log_manager.disk_reserve_bytes, space.total);
+        disk_space::has_space_for_copy(reserve, space.usable, size as u64)
+    }
+
     /// Returns `true` if the log directory at `dir_index` works, and rejects produced records.
     pub(super) fn is_full(&mut self, cx: &ShardContext, dir_index: usize, now: Monotonic) -> bool {
         let dir = self.log_dirs.get(dir_index);
@@ -81,7 +93,7 @@ impl LogManager {
         let unknown = DiskSpace { total: 0, usable: u64::MAX };
         let space = self.log_dirs.space(&cx.disk, dir_index).unwrap_or(unknown);
         self.log_dirs.set_space(dir_index, space);
-        let reserve = cx.config.log_manager.disk_reserve_bytes.min(space.total / RESERVE_DIVISOR);
+        let reserve = disk_space::reserve(cx.config.log_manager.disk_reserve_bytes, space.total);
         // Hysteresis: a little more than the reserve must be free again, so that the state does not flap with
         // every file.
         let needed = if before.is_full { reserve + reserve / 8 } else { reserve };

@@ -268,7 +268,7 @@ impl ReplicaManager {
         now: Now,
     ) -> Next {
         let records = data.records.as_deref().filter(|records| !records.is_empty());
-        let is_rejected = records.is_some() && !self.follower_may_append(cx, id, now);
+        let is_rejected = records.is_some_and(|it| !self.follower_may_append(cx, id, it.len(), now));
         let Some(partition) = self.partitions.get_mut(&id).filter(|partition| !partition.is_leader()) else {
             return Next::Forget;
         };

@@ -325,7 +325,7 @@ impl ReplicaManager {
     }
 
     /// Chooses the log directory for a new replica: the assigned one, else the preferred one, else the least
-    /// used.
+    /// used. For a replica that a reassignment adds, that is the one with the most room.
     fn choose_log_dir(
         &mut self,
         cx: &ShardContext,
@@ -335,6 +335,11 @@ impl ReplicaManager {
     ) -> Placement {
         let assigned = registration.directory(cx.identity.node_id);
         let preferred = self.logs.dirs_mut().take_preferred(&topic.name, id.partition);
+        let is_adding = registration.adding_replicas.contains(&cx.identity.node_id);
+        let preferred = match preferred {
+            None if is_adding => self.logs.dirs().roomiest(&cx.disk),
+            other => other,
+        };
         match preferred.filter(|_| assigned.is_none_or(|id| id == DirectoryId::UNASSIGNED)) {
             Some(dir_index) => Placement::Online(dir_index),
             None => self.logs.dirs().choose(assigned, cx.id),

@@ -101,15 +101,25 @@ impl ReplicaManager {
     pub(super) fn is_fetch_paused(&mut self, cx: &ShardContext, id: PartitionId, now: Now) -> bool {
         let Some(partition) = self.partitions.get(&id) else { return false };
         (self.logs.dirs().get(partition.log_dir()).is_stalled || partition.is_fetch_paused(now.mono))
-            && !self.follower_may_append(cx, id, now)
+            && !self.follower_may_append(cx, id, 0, now)
     }
 
-    /// Returns `true` if a follower may append. Only one in the ISR may use a disk's reserve: producers wait
-    /// for it.
-    pub(super) fn follower_may_append(&mut self, cx: &ShardContext, id: PartitionId, now: Now) -> bool {
+    /// Returns `true` if a follower may append `size` bytes. Only one in the ISR may use a disk's reserve:
+    /// producers wait for it. One that is being added stops before the disk rejects their records.
+    pub(super) fn follower_may_append(
+        &mut self,
+        cx: &ShardContext,
+        id: PartitionId,
+        size: usize,
+        now: Now,
+    ) -> bool {
         let Some(partition) = self.partitions.get(&id) else { return false };
-        self.logs.has_free_space(cx, partition.log_dir(), 0, now.mono)
-            || cx.is_in_sync(id, cx.identity.node_id)
+        let local = cx.identity.node_id;
+        if cx.is_adding_replica(id, local) && !cx.is_in_sync(id, local) {
+            return self.logs.has_space_for_copy(cx, partition.log_dir(), size);
+        }
+
+        self.logs.has_free_space(cx, partition.log_dir(), 0, now.mono) || cx.is_in_sync(id, local)
     }
 
     /// The change that removes this broker from the ISR; `None` unless it leads and has a successor.

@@ -1,0 +1,34 @@
+//! The definition of a full disk, which the brokers, the planner and the diagnosis share.
+//!
+//! All sizes are in bytes, and are of the file system of one log directory. The limits are ordered, so that a
+//! planned move can complete, and no move takes the last space from producers:
+//!
+//! | free space | below it |
+//! |---|---|
+//! | twice the largest reserve | no move is planned ([`room_for_moves`]) |
+//! | 1.5 times the reserve | a new replica stops copying ([`has_space_for_copy`]) |
+//! | the [`reserve`] | produced records are rejected |
+
+/// Returns the largest reserve that a file system of size `total` can have.
+#[must_use]
+pub const fn reserve_max(total: u64) -> u64 {
+    total / 20
+}
+
+/// Returns the space that producers must leave free. `configured` is `ottla.disk.reserve.bytes`.
+#[must_use]
+pub fn reserve(configured: u64, total: u64) -> u64 {
+    configured.min(reserve_max(total))
+}
+
+/// Returns `true` if a replica that is being added may take `size` of the `usable` bytes.
+#[must_use]
+pub const fn has_space_for_copy(reserve: u64, usable: u64, size: u64) -> bool {
+    usable.saturating_sub(size) > reserve.saturating_add(reserve / 2)
+}
+
+/// Returns the space that plans may fill. It holds for any reserve, which each broker configures for itself.
+#[must_use]
+pub const fn room_for_moves(total: u64, usable: u64) -> u64 {
+    usable.saturating_sub(2 * reserve_max(total))
+}
