@@ -2,17 +2,21 @@
 //!
 //! ```text
 //! at most one broker or rack down for long ──► rebuild
-//! all brokers up, a disk above 85 %        ──► shed
-//! all replicas in sync                     ──► balance, and elect the preferred leaders
+//! a disk above 85 %                        ──► shed
+//! no replica is catching up                ──► balance, and elect the preferred leaders
 //! ```
+//!
+//! It pursues the first of these goals for which it finds moves. It waits only for what makes progress.
 //!
 //! It has no durable state. The metadata has the reassignments in progress, and a successor plans again once
 //! they are complete.
 
+mod space;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +27,7 @@ use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsRespons
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerId, TopicPartition};
 
-use crate::planner::{self, BrokerInfo, DISK_FULL_RATIO, DISK_SHED_RATIO, Disk, Move, Tolerance};
+use crate::planner::{self, DISK_FULL_RATIO, DISK_SHED_RATIO, Move, Tolerance};
 use crate::survey::{Survey, find};
 use crate::usage::Usage;
 use crate::{Obstacle, Progress, Reason, Requests, Status};
@@ -40,6 +44,8 @@ const HISTORY_TIME: Duration = Duration::from_secs(3600);
 const CANCEL_DELAY: Duration = Duration::from_secs(60);
 /// Time without progress after which a move is canceled. Its source may be corrupt.
 const STALL_TIME_MAX: Duration = Duration::from_secs(900);
+/// Time without progress after which other moves no longer wait for a move or for a lagging broker.
+const STALL_TIME_MIN: Duration = Duration::from_secs(30);
 /// Time after shedding in which the brokers delete the files, so that the disk still appears full.
 const SHED_DELAY: Duration = Duration::from_secs(120);
 
@@ -64,15 +70,22 @@ pub struct Balancer {
     accepting: BTreeSet<BrokerId>,
     down_since: BTreeMap<BrokerId, Monotonic>,
     plan: Option<Plan>,
-    /// The goal of the last planning, unless the brokers have changed since.
-    planned_for: Option<Reason>,
+    /// The goals of the last planning, unless the brokers have changed since.
+    planned_for: Vec<Reason>,
+    /// The cause for which the last planning rebuilt nothing.
+    rebuild_obstacle: Option<Obstacle>,
+    /// The smallest lag of each lagging broker, as replicas and their missing bytes, and its time.
+    least_lag: BTreeMap<BrokerId, ((usize, u64), Monotonic)>,
     /// The brokers that each partition has left, and when.
     history: BTreeMap<TopicPartition, Vec<(BrokerId, Monotonic)>>,
     /// The smallest rest of each reassignment in progress, and its time.
     least_remaining: BTreeMap<TopicPartition, (u64, Monotonic)>,
     next_measurement: Monotonic,
     next_plan: Monotonic,
-    next_shed: Monotonic,
+    /// The earliest time of a plan for even loads, which needs a measurement of a cluster at rest.
+    next_balancing: Monotonic,
+    /// The brokers that have shed replicas, and the time from which they may do so again.
+    next_shed: BTreeMap<BrokerId, Monotonic>,
     next_step: Monotonic,
     status: Status,
 }
@@ -86,6 +99,14 @@ struct Step<'a> {
     now: Monotonic,
 }
 
+impl Step<'_> {
+    /// Returns `true` if something that last made progress at `since` is not worth waiting for.
+    fn is_stalled(&self, since: Monotonic) -> bool {
+        // Only measurements show progress.
+        self.now.since(since) >= STALL_TIME_MIN.max(self.interval.saturating_mul(3))
+    }
+}
+
 impl Balancer {
     /// Creates a balancer that knows nothing. `elects_all` is `auto.leader.rebalance.enable`.
     #[must_use]
@@ -96,12 +117,15 @@ impl Balancer {
             accepting: BTreeSet::new(),
             down_since: BTreeMap::new(),
             plan: None,
-            planned_for: None,
+            planned_for: Vec::new(),
+            rebuild_obstacle: None,
+            least_lag: BTreeMap::new(),
             history: BTreeMap::new(),
             least_remaining: BTreeMap::new(),
             next_measurement: Monotonic(0),
             next_plan: Monotonic(0),
-            next_shed: Monotonic(0),
+            next_balancing: Monotonic(0),
+            next_shed: BTreeMap::new(),
             next_step: Monotonic(0),
             status: Status::default(),
         }
@@ -145,10 +169,11 @@ impl Balancer {
             Step { image, config, survey, interval: millis(config.interval_ms).saturating_mul(scale), now };
         let mut requests = Requests::default();
         self.track_brokers(&step, &mut requests);
+        self.track_lag(&step);
         self.cancel_stuck_moves(&step, &mut requests);
         self.prune_plan(&step);
-        self.status.obstacle = match self.goal(&step) {
-            Ok(reason) => self.pursue(&reason, &step, &mut requests),
+        self.status.obstacle = match self.goals(&step) {
+            Ok(goals) => self.pursue(&goals, &step, &mut requests),
             Err(obstacle) => {
                 self.next_plan = self.next_plan.max(now + step.interval);
                 Some(obstacle)
@@ -170,6 +195,7 @@ impl Balancer {
         for id in step.survey.down.keys() {
             self.down_since.entry(*id).or_insert(now);
         }
+        self.next_shed.retain(|_, at| *at > now);
         self.usage.brokers.retain(|id, _| cluster.is_active(*id));
         let open =
             cluster.brokers.values().filter(|broker| broker.is_active() && broker.has_uncordoned_dir());
@@ -181,7 +207,7 @@ impl Balancer {
             self.plan = None;
             self.next_plan = now + step.interval;
             self.history.clear();
-            self.planned_for = None;
+            self.planned_for.clear();
         }
         if self.next_measurement > now {
             return;
@@ -207,8 +233,26 @@ impl Balancer {
         }
     }
 
-    /// Cancels the moves that make no progress, or go to brokers that stay down, unless an operator has
-    /// placed them.
+    fn track_lag(&mut self, step: &Step<'_>) {
+        self.least_lag.retain(|id, _| step.survey.lagging.contains_key(id));
+        for (id, replicas) in &step.survey.lagging {
+            let missing = replicas.iter().map(|(it, state)| self.usage.missing(*id, &state.replicas, it));
+            let current = ((replicas.len(), missing.sum::<u64>()), step.now);
+            let least = self.least_lag.entry(*id).or_insert(current);
+            *least = current.min(*least);
+        }
+    }
+
+    /// Returns the partitions whose reassignments make progress.
+    fn progressing(&self, step: &Step<'_>) -> BTreeSet<TopicPartition> {
+        let all = step.survey.reassigning.iter().map(|(partition, _)| partition);
+        all.filter(|it| self.least_remaining.get(*it).is_none_or(|(_, since)| !step.is_stalled(*since)))
+            .cloned()
+            .collect_set()
+    }
+
+    /// Cancels the moves that make no progress, no longer fit, or go to brokers that stay down, unless an
+    /// operator has placed them.
     fn cancel_stuck_moves(&mut self, step: &Step<'_>, requests: &mut Requests) {
         let delay = replace_after(step.config).map_or(CANCEL_DELAY, |it| it.min(CANCEL_DELAY));
         for (partition, state) in &step.survey.reassigning {
@@ -221,7 +265,9 @@ impl Balancer {
                 .least_remaining
                 .get(partition)
                 .is_some_and(|(_, since)| step.now.since(*since) >= STALL_TIME_MAX);
-            let is_stuck = is_stalled || state.adding_replicas.iter().any(is_lost);
+            let is_stuck = is_stalled
+                || self.is_out_of_space(partition, state)
+                || state.adding_replicas.iter().any(is_lost);
             if is_stuck && is_safe && !is_pinned(step.image, partition) {
                 // The next plan must not repeat the move.
                 let left = state.adding_replicas.iter().map(|id| (*id, step.now));
@@ -233,36 +279,38 @@ impl Balancer {
 
     /// Removes the moves that have started or no longer apply, and ends a plan that is complete.
     fn prune_plan(&mut self, step: &Step<'_>) {
+        let progressing = self.progressing(step);
         let Some(plan) = &mut self.plan else { return };
         plan.queue.retain(|planned| {
             let state = find(step.image, &planned.partition);
             state.is_some_and(|it| it.replicas == planned.from && !it.is_reassigning() && it.has_leader())
                 && !is_pinned(step.image, &planned.partition)
         });
-        self.next_plan = step.now + step.interval;
-        if matches!(plan.reason, Reason::FullDisk(_)) {
-            self.next_shed = step.now + SHED_DELAY;
+        if let Reason::FullDisk(id) = plan.reason {
+            self.next_shed.insert(id, step.now + SHED_DELAY);
         }
-        let is_own = |(partition, _): &(TopicPartition, _)| plan.started.contains(partition);
-        let is_complete = plan.queue.is_empty() && !step.survey.reassigning.iter().any(is_own);
+
+        let is_complete = plan.queue.is_empty() && progressing.is_disjoint(&plan.started);
         // The reassignments of an operator change the loads that the plan was for.
-        let is_overtaken = plan.reason == Reason::Uneven && !step.survey.reassigning.iter().all(is_own);
+        let is_overtaken = plan.reason == Reason::Uneven && !progressing.is_subset(&plan.started);
         if is_complete || is_overtaken {
             self.plan = None;
+            // The next plan needs a measurement that shows the result of this one.
+            self.next_plan = step.now + step.interval;
         }
     }
 
-    /// Returns the most urgent reason to move replicas that the cluster's state allows.
-    fn goal(&self, step: &Step<'_>) -> Result<Reason, Obstacle> {
+    /// Returns the reasons to move replicas that the cluster's state allows, the most urgent first.
+    fn goals(&self, step: &Step<'_>) -> Result<Vec<Reason>, Obstacle> {
         let cluster = &step.image.cluster;
-        let survey = &step.survey;
         if let Some(broker) = cluster.unfenced_brokers().find(|broker| !broker.is_ottla()) {
             return Err(Obstacle::Kafka(broker.id));
         }
         let maintenance = NumberSet::parse(&step.config.maintenance_brokers);
         let dead = self.dead_brokers(step, &maintenance)?;
+        let in_maintenance = cluster.brokers.keys().find(|id| maintenance.contains(id.0));
         if dead.is_empty()
-            && let Some(id) = cluster.brokers.keys().find(|id| maintenance.contains(id.0))
+            && let Some(id) = in_maintenance
         {
             return Err(Obstacle::Maintenance(*id));
         }
@@ -273,20 +321,35 @@ impl Balancer {
         if !cluster.brokers.keys().filter(|id| cluster.is_active(**id)).all(is_measured) {
             return Err(Obstacle::Measuring);
         }
+
+        let is_broker_expected_back = in_maintenance.is_some() || dead.len() < step.survey.down.len();
+        let mut goals = Vec::new();
         if !dead.is_empty() {
-            return Ok(Reason::Dead(dead));
+            goals.push(Reason::Dead(dead));
         }
-        let is_shedding = self.plan.as_ref().and_then(|plan| match plan.reason {
-            Reason::FullDisk(id) => Some(id),
-            _ => None,
-        });
-        let full = is_shedding
-            .or_else(|| self.full_disks().next().filter(|_| self.next_shed <= step.now).map(|it| it.0));
-        // A broker cannot catch up on a full disk.
-        match survey.lagging.iter().find(|id| Some(**id) != full) {
-            Some(id) => Err(Obstacle::CatchingUp(*id)),
-            None => Ok(full.map_or(Reason::Uneven, Reason::FullDisk)),
+        if is_broker_expected_back {
+            return Ok(goals);
         }
+
+        for (id, usage) in &self.usage.brokers {
+            let is_shedding = self.plan.as_ref().is_some_and(|plan| plan.reason == Reason::FullDisk(*id));
+            let is_full = usage.disks.iter().any(|disk| disk.ratio(0) > DISK_FULL_RATIO);
+            if is_shedding || (is_full && !self.next_shed.contains_key(id)) {
+                goals.push(Reason::FullDisk(*id));
+            }
+        }
+        goals.push(Reason::Uneven);
+        Ok(goals)
+    }
+
+    /// Returns the work in progress for which even loads can wait. A rebuild or a full disk cannot.
+    fn obstacle_to_balancing(&self, step: &Step<'_>) -> Option<Obstacle> {
+        if let Some((id, _)) = self.least_lag.iter().find(|(_, (_, since))| !step.is_stalled(*since)) {
+            return Some(Obstacle::CatchingUp(*id));
+        }
+
+        let count = self.progressing(step).len();
+        (self.plan.is_none() && count > 0).then_some(Obstacle::Reassignments(count))
     }
 
     /// Returns the brokers whose replicas are to be rebuilt, which are none if all brokers are up.
@@ -311,79 +374,77 @@ impl Balancer {
         }
     }
 
-    /// Returns the disks above [`DISK_FULL_RATIO`], each with its broker and its index there.
-    fn full_disks(&self) -> impl Iterator<Item = (BrokerId, usize, Disk)> {
-        let all = self.usage.brokers.iter();
-        let disks = all
-            .flat_map(|(id, usage)| usage.disks.iter().enumerate().map(|(index, disk)| (*id, index, *disk)));
-        disks.filter(|(.., disk)| disk.ratio(0) > DISK_FULL_RATIO)
+    /// Plans for `goals` if that is due, and starts the next moves.
+    fn pursue(&mut self, goals: &[Reason], step: &Step<'_>, requests: &mut Requests) -> Option<Obstacle> {
+        self.plan.take_if(|plan| !goals.contains(&plan.reason));
+        if !matches!(goals.first(), Some(Reason::Dead(_))) {
+            self.rebuild_obstacle = None;
+        }
+
+        let obstacle = self.obstacle_to_balancing(step);
+        if obstacle.is_some() {
+            self.next_balancing = step.now + step.interval;
+        }
+        if self.next_plan <= step.now {
+            self.next_plan = step.now + step.interval;
+            self.plan_most_urgent(goals, step);
+        }
+
+        let reason = self.plan.as_ref().map(|plan| &plan.reason);
+        let is_rebuild = matches!(reason, Some(Reason::Dead(_)));
+        let is_urgent = reason.is_some_and(|it| *it != Reason::Uneven);
+        if obstacle.is_some() && !is_urgent {
+            return self.rebuild_obstacle.clone().or(obstacle);
+        }
+
+        self.drop_moves_without_room(step);
+        self.start_moves(step, requests);
+        if obstacle.is_none() && !is_rebuild && goals.contains(&Reason::Uneven) {
+            let is_wanted = |it: &&TopicPartition| self.elects_all || self.history.contains_key(it);
+            requests.elect(step.survey.misled.iter().filter(is_wanted).take(ELECTIONS_MAX));
+        }
+
+        let is_undecided = self.plan.is_none() && self.planned_for != goals;
+        self.rebuild_obstacle.clone().or(is_undecided.then_some(Obstacle::Measuring))
     }
 
-    /// Plans for `reason` if that is due, and starts the next moves.
-    fn pursue(&mut self, reason: &Reason, step: &Step<'_>, requests: &mut Requests) -> Option<Obstacle> {
-        self.plan.take_if(|plan| plan.reason != *reason);
-        let survey = &step.survey;
-        let is_rebuild = matches!(reason, Reason::Dead(_));
-        if self.plan.is_none() && !is_rebuild && !survey.reassigning.is_empty() {
-            self.next_plan = step.now + step.interval;
-            return Some(Obstacle::Reassignments(survey.reassigning.len()));
-        }
-        if self.plan.is_none() && self.next_plan <= step.now {
-            self.next_plan = step.now + step.interval;
-            self.plan = self.make_plan(reason.clone(), step);
-            self.planned_for = Some(reason.clone());
-            if self.plan.is_none()
-                && survey.reassigning.is_empty()
-                && let Reason::Dead(dead) = reason
-            {
-                return dead.first().map(|id| Obstacle::Irreplaceable(*id, survey.down[id]));
+    /// Plans for the first of `goals` that has moves, unless the current plan is at least as urgent.
+    fn plan_most_urgent(&mut self, goals: &[Reason], step: &Step<'_>) {
+        self.planned_for.clear();
+        for goal in goals {
+            let is_pursued =
+                self.plan.as_ref().is_some_and(|it| discriminant(&it.reason) == discriminant(goal));
+            if is_pursued || (*goal == Reason::Uneven && self.next_balancing > step.now) {
+                return;
+            }
+
+            let plan = self.make_plan(goal.clone(), step);
+            self.planned_for.push(goal.clone());
+            if let Reason::Dead(dead) = goal {
+                self.rebuild_obstacle =
+                    if plan.is_some() { None } else { self.obstacle_to_rebuild(dead, step) };
+            }
+            if plan.is_some() {
+                self.plan = plan;
+                return;
             }
         }
-        self.start_moves(step, requests);
-        if !is_rebuild {
-            let is_wanted = |it: &&TopicPartition| self.elects_all || self.history.contains_key(it);
-            requests.elect(survey.misled.iter().filter(is_wanted).take(ELECTIONS_MAX));
-        }
-        if self.plan.is_none() && self.planned_for.as_ref() != Some(reason) {
-            return Some(Obstacle::Measuring);
-        }
-        let previous = self.status.obstacle.clone();
-        previous.filter(|it| is_rebuild && self.plan.is_none() && matches!(it, Obstacle::Irreplaceable(..)))
     }
 
-    fn make_plan(&mut self, mut reason: Reason, step: &Step<'_>) -> Option<Plan> {
-        let info = |broker: &Arc<ottla_metadata::image::BrokerRegistration>| BrokerInfo {
-            id: broker.id,
-            rack: broker.rack.as_deref().map(str::to_owned),
-            accepts_replicas: self.accepting.contains(&broker.id),
-            disk: self
-                .usage
-                .brokers
-                .get(&broker.id)
-                .map_or_else(Disk::default, |it| it.disks.iter().copied().sum()),
-        };
-        let brokers: Vec<_> = step.image.cluster.brokers.values().map(info).collect();
+    fn make_plan(&self, reason: Reason, step: &Step<'_>) -> Option<Plan> {
+        let brokers = self.brokers(step);
         let mut queue = match &reason {
             Reason::Dead(dead) => {
                 planner::rebuild(&dead.iter().copied().collect_set(), &brokers, self.partitions(step))
             }
             Reason::Uneven => {
-                planner::rebalance(&brokers, self.partitions(step), 0, Tolerance::Steady).ok()?
+                let mut partitions = self.partitions(step);
+                for partition in &mut partitions {
+                    partition.is_pinned |= !partition.is_in_sync();
+                }
+                planner::rebalance(&brokers, partitions, 0, Tolerance::Steady).ok()?
             }
-            Reason::FullDisk(_) => {
-                self.next_shed = step.now + SHED_DELAY;
-                let shed = |(id, index, disk): (BrokerId, usize, Disk)| {
-                    let excess = disk.used.saturating_sub((disk.total as f64 * DISK_SHED_RATIO) as u64);
-                    let replicas = &self.usage.brokers.get(&id)?.replicas;
-                    let is_on_disk =
-                        |it: &TopicPartition| replicas.get(it).is_some_and(|it| it.disk == index);
-                    let moves = planner::shed(id, excess, is_on_disk, &brokers, self.partitions(step));
-                    (!moves.is_empty()).then_some((id, moves))
-                };
-                let (id, moves) = self.full_disks().find_map(shed)?;
-                reason = Reason::FullDisk(id);
-                moves
-            }
+            Reason::FullDisk(id) => self.shed(*id, &brokers, step)?,
         };
         // Partitions with the fewest intact copies are rebuilt first, and small ones do not wait for large
         // ones.
@@ -424,11 +485,17 @@ impl Balancer {
     }
 
     fn start_moves(&mut self, step: &Step<'_>, requests: &mut Requests) {
+        let progressing = self.progressing(step);
         let Some(plan) = &mut self.plan else { return };
-        let copying =
-            step.survey.reassigning.iter().filter(|(partition, _)| plan.started.contains(partition));
-        let mut count = copying.clone().count();
-        let mut traffic: u64 = copying.map(|(partition, _)| self.usage.traffic(partition)).sum();
+
+        // Only one round of stalled moves gives way, so that a common cause does not start them all.
+        let moves_max = step.config.moves_max.unsigned_abs() as usize;
+        let own = step.survey.reassigning.iter().filter(|(it, _)| self.history.contains_key(it));
+        let stalled_count = own.filter(|(it, _)| !progressing.contains(it)).count();
+        let copying = progressing.intersection(&plan.started);
+        let mut count = copying.clone().count() + stalled_count.saturating_sub(moves_max);
+        let mut traffic: u64 = copying.map(|partition| self.usage.traffic(partition)).sum();
+
         let mut reordered = 0;
         for planned in &plan.queue {
             if planned.copies() == 0 {
@@ -440,7 +507,7 @@ impl Balancer {
                 // A new replica catches up only with the bandwidth that the live traffic leaves.
                 let has_bandwidth =
                     traffic + planned.traffic <= step.config.bytes_per_second_max.unsigned_abs() / 2;
-                if count >= step.config.moves_max.unsigned_abs() as usize || (count > 0 && !has_bandwidth) {
+                if count >= moves_max || (count > 0 && !has_bandwidth) {
                     continue;
                 }
                 count += 1;

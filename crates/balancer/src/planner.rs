@@ -13,6 +13,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use ottla_metadata::disk_space;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{BrokerId, TopicPartition};
 
@@ -26,12 +27,10 @@ pub const DISK_SHED_RATIO: f64 = 0.80;
 /// Part of a disk up to which balancing fills it. The distance to the others keeps shed replicas from
 /// returning.
 const DISK_ACCEPT_RATIO: f64 = 0.75;
-/// Part of a disk that nothing may fill.
-const DISK_RATIO_MAX: f64 = 0.97;
 /// Difference between a broker's count and the mean, as a part of that, which [`Tolerance::Steady`] accepts.
 const COUNT_TOLERANCE: f64 = 0.1;
 
-/// The size and the usage of one or several disks, in bytes. The size is 0 if it is unknown.
+/// The size and the usage of the disk of one log directory, in bytes. The size is 0 if it is unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Disk {
     /// The size.
@@ -53,14 +52,27 @@ impl Disk {
     pub fn ratio(self, added: u64) -> f64 {
         if self.total == 0 { 0.0 } else { self.used.saturating_add(added) as f64 / self.total as f64 }
     }
-}
 
-impl std::iter::Sum for Disk {
-    fn sum<I: Iterator<Item = Self>>(disks: I) -> Self {
-        disks.fold(Self::default(), |sum, it| Self {
-            total: sum.total.saturating_add(it.total),
-            used: sum.used.saturating_add(it.used),
-        })
+    /// Returns the bytes that moves may add, which are unlimited if the size is unknown.
+    #[must_use]
+    pub const fn room(self) -> u64 {
+        if self.total == 0 { u64::MAX } else { disk_space::room_for_moves(self.total, self.usable()) }
+    }
+
+    /// Returns the one of a broker's `disks` on which it creates a moved replica.
+    #[must_use]
+    pub fn roomiest(disks: impl Iterator<Item = Self>) -> Self {
+        disks.filter(|disk| disk.total > 0).max_by_key(|disk| disk.room()).unwrap_or_default()
+    }
+
+    /// Returns `true` if a broker with any reserve copies `size` more bytes to this disk.
+    pub(crate) const fn has_space_for_copy(self, size: u64) -> bool {
+        self.total == 0
+            || disk_space::has_space_for_copy(disk_space::reserve_max(self.total), self.usable(), size)
+    }
+
+    const fn usable(self) -> u64 {
+        self.total.saturating_sub(self.used)
     }
 }
 
@@ -82,7 +94,7 @@ pub struct BrokerInfo {
     pub rack: Option<String>,
     /// `false` if the broker is down or cordoned.
     pub accepts_replicas: bool,
-    /// All its disks together.
+    /// The disk that gets its new replicas ([`Disk::roomiest`]).
     pub disk: Disk,
 }
 
@@ -128,6 +140,11 @@ impl Move {
     /// Returns the brokers that get a replica.
     pub fn added(&self) -> impl Iterator<Item = BrokerId> {
         self.to.iter().copied().filter(|broker| !self.from.contains(broker))
+    }
+
+    /// Returns `true` if the partition has a leader, and all its replicas are in sync.
+    pub(crate) fn is_in_sync(&self) -> bool {
+        self.leader.is_some() && self.from.iter().all(|id| self.isr.contains(id))
     }
 
     /// Returns the number of replicas that must be copied.
@@ -190,7 +207,7 @@ pub fn rebuild(dead: &BTreeSet<BrokerId>, brokers: &[BrokerInfo], partitions: Ve
             let is_replaceable = to.contains(&from) && leader.is_some() && !isr.contains(&from) && !is_pinned;
             if is_replaceable
                 && let Some(to) = planner.best_target(index, Some(from))
-                && planner.disk_ratio(to, index) <= DISK_RATIO_MAX
+                && planner.fits(to, index)
             {
                 planner.transfer(Transfer { index, from, to });
             }
@@ -211,7 +228,10 @@ pub fn shed(
     let mut planner = Planner::new(brokers, partitions);
     let mut candidates = planner.largest_first();
     candidates.retain(|index| {
-        planner.partitions[*index].size > 0 && is_on_disk(&planner.partitions[*index].partition)
+        let step = &planner.partitions[*index];
+        // While others lag, the controller may have to keep an in-sync replica, so its move frees nothing.
+        let can_complete = step.is_in_sync() || (step.leader.is_some() && !step.isr.contains(&from));
+        step.size > 0 && can_complete && is_on_disk(&step.partition)
     });
     // A replica that is much larger than needed moves only if the smaller ones do not suffice.
     let fitting = candidates.iter().map(|index| (*index, 2));
@@ -281,6 +301,8 @@ struct Planner {
     /// Replica count of each broker that accepts new replicas.
     load: BTreeMap<BrokerId, usize>,
     disks: BTreeMap<BrokerId, Disk>,
+    /// Bytes that each broker can still take. A replica that leaves adds none, as it is deleted only later.
+    room: BTreeMap<BrokerId, u64>,
     /// The bytes and the traffic of the replicas, and later of the leaderships.
     weights: Weights,
     partitions: Vec<Move>,
@@ -303,7 +325,8 @@ impl Planner {
         let racks = brokers.iter().filter_map(|info| Some((info.id, info.rack.clone()?))).collect_map();
         let disks = brokers.iter().map(|info| (info.id, info.disk)).collect_map();
         let weights = Weights::new(Role::Replica, load.keys().copied(), &partitions);
-        Self { racks, load, disks, weights, partitions }
+        let room = brokers.iter().map(|info| (info.id, info.disk.room())).collect_map();
+        Self { racks, load, disks, room, weights, partitions }
     }
 
     /// Returns the indexes of the partitions by descending weight.
@@ -315,7 +338,17 @@ impl Planner {
         indexes
     }
 
-    /// Returns the used part of a broker's disks, with a replica of the partition at `index`.
+    /// Returns `true` if a broker has room for a replica of the partition at `index`.
+    fn fits(&self, broker: BrokerId, index: usize) -> bool {
+        self.room.get(&broker).is_some_and(|room| self.partitions[index].size < *room)
+    }
+
+    fn take_room(&mut self, broker: BrokerId, index: usize) {
+        let size = self.partitions[index].size;
+        self.room.entry(broker).and_modify(|room| *room = room.saturating_sub(size));
+    }
+
+    /// Returns the used part of a broker's disk, with a replica of the partition at `index`.
     fn disk_ratio(&self, broker: BrokerId, index: usize) -> f64 {
         self.disks.get(&broker).map_or(0.0, |disk| disk.ratio(self.partitions[index].size))
     }
@@ -375,7 +408,7 @@ impl Planner {
     fn best_target(&self, index: usize, removed: Option<BrokerId>) -> Option<BrokerId> {
         let candidates = self.load.keys().copied().filter(|id| !self.partitions[index].to.contains(id));
         candidates.min_by_key(|id| {
-            let is_full = self.disk_ratio(*id, index) > DISK_RATIO_MAX;
+            let is_full = !self.fits(*id, index);
             let racks = Reverse(self.rack_count(index, removed, Some(*id)));
             let weight = self.weights.rank(&self.partitions[index], *id);
             (is_full, racks, self.disk_ratio(*id, index) > DISK_FULL_RATIO, weight, self.load[id])
@@ -388,6 +421,7 @@ impl Planner {
         let Move { to: replicas, is_pinned, .. } = &self.partitions[index];
         replicas.contains(&from)
             && !replicas.contains(&to)
+            && self.fits(to, index)
             && !is_pinned
             && self.rack_count(index, Some(from), Some(to)) >= self.rack_count(index, None, None)
     }
@@ -396,7 +430,7 @@ impl Planner {
     fn can_transfer(&self, transfer @ Transfer { index, from, to }: Transfer) -> bool {
         // Brokers may share a file system, whose usage a move does not change.
         let has_space = || {
-            let shared = (self.disk_ratio(from, index) + 0.01).min(DISK_RATIO_MAX);
+            let shared = self.disk_ratio(from, index) + 0.01;
             self.disk_ratio(to, index) <= DISK_ACCEPT_RATIO.max(shared)
         };
         self.may_transfer(transfer) && !self.partitions[index].left.contains(&to) && has_space()
@@ -420,6 +454,7 @@ impl Planner {
     fn transfer(&mut self, Transfer { index, from, to }: Transfer) {
         self.partitions[index].to.iter_mut().filter(|id| **id == from).for_each(|id| *id = to);
         self.load.entry(from).and_modify(|load| *load -= 1);
+        self.take_room(to, index);
         self.load.entry(to).and_modify(|load| *load += 1);
         let step = &self.partitions[index];
         self.weights.transfer(step, Some(from), to);
@@ -444,6 +479,7 @@ impl Planner {
                 });
             };
             self.partitions[index].to.push(target);
+            self.take_room(target, index);
             self.load.entry(target).and_modify(|load| *load += 1);
             self.weights.transfer(&self.partitions[index], None, target);
         }

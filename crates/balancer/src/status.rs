@@ -31,6 +31,8 @@ pub enum Obstacle {
     SeveralDown(Vec<BrokerId>),
     /// This many replicas of a dead broker cannot be rebuilt.
     Irreplaceable(BrokerId, usize),
+    /// This many replicas of a dead broker remain, and the other disks are too full for them.
+    NoSpace(BrokerId, usize),
     /// This broker has replicas that are out of sync.
     CatchingUp(BrokerId),
     /// This many reassignments are in progress that this balancer has not started.
@@ -100,6 +102,9 @@ impl fmt::Display for Obstacle {
             Self::SeveralDown(ids) => write!(f, "{} down, so nothing is rebuilt", brokers_are(ids)),
             Self::Irreplaceable(id, count) => {
                 write!(f, "broker {id} is dead, and {count} of its replicas cannot be rebuilt")
+            }
+            Self::NoSpace(id, count) => {
+                write!(f, "{}: the other disks have too little space", Self::Irreplaceable(*id, *count))
             }
             Self::CatchingUp(id) => write!(f, "broker {id} is catching up"),
             Self::Reassignments(count) => write!(f, "reassignments are in progress ({count})"),

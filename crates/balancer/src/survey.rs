@@ -1,6 +1,6 @@
 //! The facts about a cluster that one step of the balancer needs, from one pass over its partitions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_metadata::image::{MetadataImage, PartitionRegistration};
@@ -12,8 +12,8 @@ pub struct Survey<'a> {
     pub partition_count: usize,
     /// The brokers that have replicas and are not active, with the number of those. They may be unregistered.
     pub down: BTreeMap<BrokerId, usize>,
-    /// The active brokers with a replica that is out of sync, and is not being added.
-    pub lagging: BTreeSet<BrokerId>,
+    /// The replicas of each active broker that are behind a leader, and are not being added.
+    pub lagging: BTreeMap<BrokerId, Vec<(TopicPartition, &'a PartitionRegistration)>>,
     pub reassigning: Vec<(TopicPartition, &'a PartitionRegistration)>,
     /// The partitions whose preferred replica could lead, and does not.
     pub misled: Vec<TopicPartition>,
@@ -33,8 +33,8 @@ impl<'a> Survey<'a> {
                 {
                     if !image.cluster.is_active(*id) {
                         *survey.down.entry(*id).or_default() += 1;
-                    } else if !partition.adding_replicas.contains(id) {
-                        survey.lagging.insert(*id);
+                    } else if partition.has_leader() && !partition.adding_replicas.contains(id) {
+                        survey.lagging.entry(*id).or_default().push((name(), partition));
                     }
                 }
                 let preferred = partition.preferred_leader();

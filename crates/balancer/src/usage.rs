@@ -30,6 +30,8 @@ pub struct BrokerUsage {
     pub has_traffic: bool,
     /// The disks of its online log directories.
     pub disks: Vec<Disk>,
+    /// The one of them on which it creates a moved replica.
+    pub destination: Disk,
     pub replicas: BTreeMap<TopicPartition, Replica>,
 }
 
@@ -70,6 +72,11 @@ impl Usage {
             }
             usage.disks.push(Disk::described(dir.total_bytes, dir.usable_bytes));
         }
+
+        let open = response.results.iter().filter(|dir| dir.error_code == 0 && !dir.is_cordoned);
+        usage.destination =
+            Disk::roomiest(open.map(|dir| Disk::described(dir.total_bytes, dir.usable_bytes)));
+
         if let Some(before) = before.filter(|before| before.at < now) {
             let elapsed = now.since(before.at);
             for (partition, replica) in usage.replicas.iter().filter(|(partition, _)| is_leader(partition)) {
@@ -100,6 +107,17 @@ impl Usage {
     /// Returns the size in bytes of the largest of these replicas.
     pub fn size(&self, replicas: &[BrokerId], partition: &TopicPartition) -> u64 {
         replicas.iter().map(|id| self.size_on(*id, partition)).max().unwrap_or(0)
+    }
+
+    /// Returns the bytes that the replica on `broker` has less than the largest of `replicas`.
+    pub fn missing(&self, broker: BrokerId, replicas: &[BrokerId], partition: &TopicPartition) -> u64 {
+        self.size(replicas, partition).saturating_sub(self.size_on(broker, partition))
+    }
+
+    /// Returns the disk of a broker's replica, if that was measured.
+    pub fn disk_of(&self, broker: BrokerId, partition: &TopicPartition) -> Option<Disk> {
+        let usage = self.brokers.get(&broker)?;
+        usage.disks.get(usage.replicas.get(partition)?.disk).copied()
     }
 
     /// Returns the bytes per second that are appended to a partition.

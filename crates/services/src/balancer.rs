@@ -159,7 +159,10 @@ fn report(status: &Status, error: Option<String>) -> BalancerReport {
     BalancerReport {
         reason: status.reason.as_ref().map(ToString::to_string),
         waiting_for: status.obstacle.as_ref().map(ToString::to_string),
-        is_rebuild_blocked: matches!(status.obstacle, Some(Obstacle::Irreplaceable(..))),
+        is_rebuild_blocked: matches!(
+            status.obstacle,
+            Some(Obstacle::Irreplaceable(..) | Obstacle::NoSpace(..))
+        ),
         error,
         moves: moves.collect(),
         moving_count: status.moves.len(),

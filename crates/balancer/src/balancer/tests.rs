@@ -262,6 +262,52 @@ fn only_replicas_on_a_dead_broker_stay_there() {
 }
 
 #[test]
+fn rebuild_stops_before_the_disks_are_full_and_says_so() {
+    let mut cluster = Cluster::new(4, 3);
+    // Each broker has 9 replicas. With 12, it would be within its reserve.
+    cluster.disks.extend((1..=4).map(|id| (id, 12 * SIZE + SIZE / 2)));
+    cluster.set_fenced(4, true);
+    cluster.run(2000);
+
+    assert_eq!(cluster.loads("a").matches("11/").count(), 3, "{}", cluster.loads("a"));
+    assert!(cluster.obstacle().ends_with("too little space"), "{}", cluster.obstacle());
+}
+
+#[test]
+fn offline_partitions_of_a_dead_broker_do_not_stop_balancing() {
+    let mut cluster = Cluster::new(3, 1);
+    cluster.set_fenced(3, true);
+    cluster.join(4);
+    cluster.run(2000);
+    assert!(cluster.loads("a").ends_with("4/0 2/2"), "{}", cluster.loads("a"));
+}
+
+#[test]
+fn full_disks_shed_to_a_new_broker_although_their_replicas_lag() {
+    let mut cluster = Cluster::new(3, 3);
+    cluster.disks.extend((1..=3).map(|id| (id, 12 * SIZE)));
+    cluster.run(30);
+    let full = cluster.log_dirs(BrokerId(1));
+    for id in [1, 2] {
+        cluster.set_fenced(id, true);
+        cluster.set_fenced(id, false);
+    }
+
+    cluster.join(4);
+    let request = (0..30).find_map(|_| {
+        cluster.balancer.on_log_dirs(
+            cluster.controller.image(),
+            BrokerId(1),
+            &full,
+            cluster.controller.now.mono,
+        );
+        cluster.step().reassign
+    });
+    let target = request.unwrap().topics[0].partitions[0].replicas.clone().unwrap();
+    assert!(target.contains(&3) && target.contains(&4), "{target:?}");
+}
+
+#[test]
 fn placed_replicas_stay_until_they_are_released() {
     let mut cluster = Cluster::new(2, 2);
     cluster.controller.create_ok(assigned("b", &[&[1][..]; 24]));

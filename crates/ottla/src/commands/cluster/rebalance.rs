@@ -307,14 +307,17 @@ fn loaded(brokers: &[BrokerStatus], partitions: Vec<Move>) -> Vec<Move> {
 }
 
 fn infos(brokers: &[BrokerStatus]) -> Vec<BrokerInfo> {
-    let info = |broker: &BrokerStatus| BrokerInfo {
-        id: broker.id,
-        rack: broker.rack.clone(),
-        accepts_replicas: broker.state() == BrokerState::Up,
-        disk: (broker.dirs.iter().flatten())
-            .map(|dir| Disk::described(dir.total_bytes.unwrap_or(-1), dir.usable_bytes.unwrap_or(-1)))
-            .sum(),
-    };
+    let info =
+        |broker: &BrokerStatus| BrokerInfo {
+            id: broker.id,
+            rack: broker.rack.clone(),
+            accepts_replicas: broker.state() == BrokerState::Up,
+            disk: Disk::roomiest(
+                broker.dirs.iter().flatten().map(|dir| {
+                    Disk::described(dir.total_bytes.unwrap_or(-1), dir.usable_bytes.unwrap_or(-1))
+                }),
+            ),
+        };
     brokers.iter().map(info).collect()
 }
 
