@@ -43,7 +43,7 @@ mod pauses;
 mod topic_creation;
 mod traffic;
 
-pub(crate) use lease::Action;
+pub(crate) use lease::{Action, Followers};
 pub(crate) use pauses::PauseDetector;
 
 /// Responses of coordinators up to this size, in bytes, are never rejected for lack of memory.

@@ -10,18 +10,29 @@ use ottla_protocol::time::{Monotonic, Now};
 
 use super::{ShardContext, millis};
 use crate::message::Session;
-use crate::shard::replica::partition::Partition;
 
 /// Time after a pause for which a leader without in-sync followers waits for the controller.
 const CONTROLLER_WAIT: Duration = Duration::from_secs(2);
 /// Time that a heartbeat may take. Until then, no check is needed.
 const HEARTBEAT_LATENCY: Duration = Duration::from_millis(250);
 
+/// The knowledge of a leader about its followers, which can confirm it without the controller.
+pub(crate) trait Followers {
+    /// Returns `true` if the ISR has a follower.
+    fn has_any_in_sync(&self) -> bool;
+
+    /// Returns `true` if an in-sync follower has sent a fetch after `time`.
+    fn has_fetch_sent_after(&self, time: Monotonic) -> bool;
+
+    /// Returns `true` if the leader has in-sync followers, and none has fetched for `duration`.
+    fn are_silent_for(&self, duration: Duration, now: Monotonic) -> bool;
+}
+
 /// An action that is wrong if this process has a successor.
 #[derive(Clone, Copy)]
 pub(crate) enum Action<'a> {
-    /// Accept a producer's records for a partition that this broker leads.
-    Acknowledge(&'a Partition),
+    /// Accept a producer's records for a partition that this broker leads. A sole replica has no followers.
+    Acknowledge(Option<&'a dyn Followers>),
     /// Handle a request of a mirror, which can copy discarded records again.
     Mirror,
     /// Report that no records exist beyond the end of a local log.
@@ -44,8 +55,8 @@ impl ShardContext {
     /// Returns `true` if this process is current enough for `action`.
     pub fn may(&self, action: Action<'_>, now: Now) -> bool {
         match action {
-            Action::Acknowledge(partition) => {
-                !self.awaits_confirmation(partition, now) && !self.is_isolated(partition, now)
+            Action::Acknowledge(followers) => {
+                !self.awaits_confirmation(followers, now) && !self.is_isolated(followers, now)
             }
             Action::Mirror => !self.may_be_replaced(now),
             Action::ReportLogEnd
@@ -102,14 +113,14 @@ impl ShardContext {
 
     /// Returns `true` if this leader may have been replaced during a pause, and neither the controller nor an
     /// in-sync follower has confirmed it since.
-    fn awaits_confirmation(&self, partition: &Partition, now: Now) -> bool {
+    fn awaits_confirmation(&self, followers: Option<&dyn Followers>, now: Now) -> bool {
         let Some(resumed_at) = self.pauses.resumed_at(now.mono) else { return false };
 
         // Only another process with this broker's id can take over a sole replica.
-        let Some(replicas) = partition.replicas() else { return self.may_be_replaced(now) };
+        let Some(followers) = followers else { return self.may_be_replaced(now) };
 
-        if replicas.in_sync_followers().next().is_some() {
-            return !replicas.is_followed_after(resumed_at);
+        if followers.has_any_in_sync() {
+            return !followers.has_fetch_sent_after(resumed_at);
         }
 
         // The controller may have elected a replica from the ELR. No follower can rule that out, and the
@@ -119,14 +130,14 @@ impl ShardContext {
 
     /// Returns `true` if this leader has lost both the controller and its in-sync followers. One of them has
     /// probably replaced it, and would discard the records that it acknowledges with `acks=1`.
-    fn is_isolated(&self, partition: &Partition, now: Now) -> bool {
+    fn is_isolated(&self, followers: Option<&dyn Followers>, now: Now) -> bool {
         if self.has_lease(now) {
             return false;
         }
 
         let Some(detection_time) = self.config.node.failure_detection else { return false };
         let fetch_wait = millis(self.config.replication.fetch_wait_ms_max.into());
-        let leader = partition.replicas().and_then(|replicas| replicas.leading());
-        leader.is_some_and(|leader| leader.is_isolated_for(detection_time.max(2 * fetch_wait), now.mono))
+        followers
+            .is_some_and(|followers| followers.are_silent_for(detection_time.max(2 * fetch_wait), now.mono))
     }
 }

@@ -17,7 +17,7 @@ use ottla_storage::validation::{BatchRejection, RejectedRecord};
 use super::Pending;
 use crate::shard::api::Apis;
 use crate::shard::api::verification::{self, Operation, VerificationResult};
-use crate::shard::context::{Action, ShardContext};
+use crate::shard::context::{Action, Followers, ShardContext};
 use crate::shard::job::validation::Validation;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::Partition;
@@ -96,7 +96,8 @@ fn append_to(
     let partition = apis.replicas.partition_mut(id).ok_or_else(|| missing(apis.cx))?;
     // For a mirror topic, the connection's shard has a newer image, in which it is promoted.
     let is_writable = partition.is_leader() && !partition.is_mirror();
-    if !is_writable || !apis.cx.may(Action::Acknowledge(partition), now) {
+    let followers = partition.replicas().map(|replicas| replicas as &dyn Followers);
+    if !is_writable || !apis.cx.may(Action::Acknowledge(followers), now) {
         return Err(Rejection::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
     let topic_config = partition.topic_config();

@@ -14,6 +14,7 @@ use ottla_replication::partition::{Assignment, IsrChange};
 
 use crate::config::source::EffectiveTopicConfig;
 use crate::request::ConnectionId;
+use crate::shard::context::Followers;
 use crate::shard::purgatory::DelayedOperationId;
 
 /// The offsets of the leader's own log.
@@ -66,6 +67,21 @@ pub(crate) struct Replicas {
     pub waiters_seen: Offset,
     /// Whether a reassignment is in progress that begins or ends with a single replica.
     pub has_sole_replica: bool,
+}
+
+impl Followers for Replicas {
+    fn has_any_in_sync(&self) -> bool {
+        self.in_sync_followers().next().is_some()
+    }
+
+    fn has_fetch_sent_after(&self, time: Monotonic) -> bool {
+        let mut recent = self.last_fetches.iter().filter(|last| last.sent_after >= Some(time));
+        recent.any(|last| self.in_sync_followers().any(|id| id == last.follower))
+    }
+
+    fn are_silent_for(&self, duration: Duration, now: Monotonic) -> bool {
+        self.leading().is_some_and(|leader| leader.is_isolated_for(duration, now))
+    }
 }
 
 impl Replicas {
@@ -249,12 +265,6 @@ impl Replicas {
     pub fn in_sync_followers(&self) -> impl Iterator<Item = BrokerId> + '_ {
         let isr = self.leader.as_ref().map_or(self.assignment.isr.as_slice(), Leader::isr);
         isr.iter().copied().filter(|id| *id != self.local)
-    }
-
-    /// Returns `true` if an in-sync follower has sent this broker a fetch after `time`.
-    pub fn is_followed_after(&self, time: Monotonic) -> bool {
-        let mut recent = self.last_fetches.iter().filter(|last| last.sent_after >= Some(time));
-        recent.any(|last| self.in_sync_followers().any(|id| id == last.follower))
     }
 
     /// Handles connections that are `closed`. Returns `true` if a follower's last fetch used one.
