@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::config::{BrokerConfig, NumberSet};
+use ottla_metadata::features::OTTLA_VERSION;
 use ottla_metadata::image::{MetadataImage, PartitionRegistration};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
@@ -104,7 +105,7 @@ impl Replicas {
                 leader_epoch: registration.leader_epoch,
                 partition_epoch: registration.partition_epoch,
                 replicas: registration.replicas.clone(),
-                adding: registration.adding_replicas.clone(),
+                adding: uncounted_replicas(registration, image),
                 isr: registration.isr.clone(),
             },
             isr_size_min: isr_size_min(topic_config),
@@ -305,4 +306,15 @@ fn isr_size_min(topic_config: &EffectiveTopicConfig) -> usize {
 
 fn lag_max(config: &BrokerConfig) -> Duration {
     Duration::from_millis(u64::try_from(config.replication.lag_ms_max).unwrap_or(0))
+}
+
+/// Returns the adding replicas that do not count toward the required ISR.
+///
+/// A controller that runs Kafka may count them. It would then keep a replica in the ELR, and could elect it,
+/// while this leader commits records without it. So they count as long as such a controller is registered.
+fn uncounted_replicas(registration: &PartitionRegistration, image: &MetadataImage) -> Vec<BrokerId> {
+    let mut controllers = image.cluster.controllers.values();
+    let are_all_ottla = controllers.all(|controller| controller.features.contains_key(OTTLA_VERSION));
+
+    if are_all_ottla { registration.adding_replicas.clone() } else { Vec::new() }
 }
