@@ -382,6 +382,9 @@ pub fn feature_by_name(name: &str) -> Option<&'static Feature> {
 /// The feature with which Ottla's nodes register. It is never finalized, and Kafka's controllers only store
 /// it.
 pub const OTTLA_VERSION: &str = "ottla.version";
+/// The level of [`OTTLA_VERSION`] from which a controller does not count adding replicas toward the required
+/// ISR. It is the latest level.
+pub const OTTLA_VERSION_UNCOUNTED_ADDING: i16 = 2;
 /// The feature whose maximum level is a broker's `ottla.failure.detection.ms`. A broker without it is fenced
 /// only when its session expires.
 pub const FAILURE_DETECTION: &str = "ottla.failure.detection.ms";

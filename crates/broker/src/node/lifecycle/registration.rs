@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use ottla_metadata::config::{BrokerConfig, Listener};
-use ottla_metadata::features::{FAILURE_DETECTION, OTTLA_VERSION, VersionRange, supported_features};
+use ottla_metadata::features::{
+    FAILURE_DETECTION, OTTLA_VERSION, OTTLA_VERSION_UNCOUNTED_ADDING, VersionRange, supported_features,
+};
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use ottla_protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use ottla_protocol::messages::{broker_registration_request, controller_registration_request};
@@ -92,7 +94,10 @@ pub fn claim(node: &JoiningNode<'_>) -> BrokerRegistrationRequest {
 fn features(failure_detection: Option<Duration>) -> impl Iterator<Item = (&'static str, VersionRange)> {
     let up_to = |max| VersionRange { min: 0, max };
     let millis = failure_detection.map(|time| i16::try_from(time.as_millis()).unwrap_or(i16::MAX));
-    let own = [Some((OTTLA_VERSION, up_to(1))), millis.map(|millis| (FAILURE_DETECTION, up_to(millis)))];
+    let own = [
+        Some((OTTLA_VERSION, up_to(OTTLA_VERSION_UNCOUNTED_ADDING))),
+        millis.map(|millis| (FAILURE_DETECTION, up_to(millis))),
+    ];
     supported_features().into_iter().chain(own.into_iter().flatten())
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::config::{BrokerConfig, NumberSet};
-use ottla_metadata::features::OTTLA_VERSION;
+use ottla_metadata::features::{OTTLA_VERSION, OTTLA_VERSION_UNCOUNTED_ADDING};
 use ottla_metadata::image::{MetadataImage, PartitionRegistration};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
@@ -310,11 +310,17 @@ fn lag_max(config: &BrokerConfig) -> Duration {
 
 /// Returns the adding replicas that do not count toward the required ISR.
 ///
-/// A controller that runs Kafka may count them. It would then keep a replica in the ELR, and could elect it,
-/// while this leader commits records without it. So they count as long as such a controller is registered.
+/// A controller that runs Kafka or an older Ottla may count them. It would then keep a replica in the ELR,
+/// and could elect it, while this leader commits records without it. So they count as long as such a
+/// controller is registered.
 fn uncounted_replicas(registration: &PartitionRegistration, image: &MetadataImage) -> Vec<BrokerId> {
     let mut controllers = image.cluster.controllers.values();
-    let are_all_ottla = controllers.all(|controller| controller.features.contains_key(OTTLA_VERSION));
+    let are_all_current = controllers.all(|controller| {
+        controller
+            .features
+            .get(OTTLA_VERSION)
+            .is_some_and(|levels| levels.max >= OTTLA_VERSION_UNCOUNTED_ADDING)
+    });
 
-    if are_all_ottla { registration.adding_replicas.clone() } else { Vec::new() }
+    if are_all_current { registration.adding_replicas.clone() } else { Vec::new() }
 }
