@@ -64,6 +64,10 @@ impl Controller {
     /// Returns the records that delete what the configs say about a broker that is being unregistered. The
     /// next node to join may get its id.
     pub(super) fn forget_broker(&self, broker: &BrokerRegistration) -> Vec<MetadataRecord> {
+        /// The configs of a broker that a drain or a move sets.
+        const MARKS: [&str; 3] =
+            ["cordoned.log.dirs", "leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+
         let record = |resource: &ConfigResource, name: &str, value: Option<String>| {
             MetadataRecord::from(ConfigRecord {
                 resource_type: resource.kind.id(),
@@ -90,7 +94,9 @@ impl Controller {
             && self.is_balancer_enabled()
             && let Some(configs) = self.latest.configs.get(&own)
         {
-            records.extend(configs.keys().map(|name| record(&own, name, None)));
+            // A fenced broker may only be restarting, so it keeps its listeners and key stores.
+            let marks = configs.keys().filter(|name| MARKS.contains(&&name[..]));
+            records.extend(marks.map(|name| record(&own, name, None)));
         }
         records
     }
