@@ -1,6 +1,5 @@
 //! The log directories as a shard sees them: the directory of each replica, and the placement of new ones.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -211,18 +210,23 @@ impl LogDirs {
         Placement::Online(best.or_else(|| online().next()).map_or(0, |(dir_index, _)| dir_index))
     }
 
-    /// Returns the directory with the most room for moves, of those that accept replicas. The planner expects
-    /// a moved replica there.
+    /// Returns a directory with about the most room for moves, of those that accept replicas. The planner
+    /// expects a moved replica there.
     #[must_use]
     pub fn roomiest(&self, disk: &Arc<dyn Disk>) -> Option<usize> {
         let all = self.dirs.iter().enumerate();
         let open = all.filter(|(_, dir)| !dir.is_offline && !dir.is_stalled && !dir.is_cordoned);
-        let ranked = open.filter_map(|(dir_index, dir)| {
+        let rooms = open.filter_map(|(dir_index, dir)| {
             let space = disk.space(&dir.path).ok()?;
             let room = disk_space::room_for_moves(space.total, space.usable);
-            Some((Reverse(room), dir.replica_count, dir_index))
+            Some((room, dir.replica_count, dir_index))
         });
-        ranked.min().map(|(.., dir_index)| dir_index)
+        let rooms: Vec<_> = rooms.collect();
+
+        // Many replicas may be added before any has copied a byte, so similar disks take turns.
+        let room_max = rooms.iter().map(|(room, ..)| *room).max()?;
+        let similar = rooms.into_iter().filter(|(room, ..)| *room >= room_max / 4 * 3);
+        similar.min_by_key(|(_, replica_count, _)| *replica_count).map(|(.., dir_index)| dir_index)
     }
 
     /// Returns `true` if the metadata assigns a replica to a directory that this broker no longer has.
