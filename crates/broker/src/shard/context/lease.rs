@@ -119,12 +119,18 @@ impl ShardContext {
         // Only another process with this broker's id can take over a sole replica.
         let Some(followers) = followers else { return self.may_be_replaced(now) };
 
-        if followers.has_any_in_sync() {
-            return !followers.has_fetch_sent_after(resumed_at);
+        if followers.has_fetch_sent_after(resumed_at) {
+            return false;
         }
 
-        // The controller may have elected a replica from the ELR. No follower can rule that out, and the
-        // cluster may have no quorum, so the wait is limited.
+        // Without failure detection, a short pause cannot have cost the leadership, and a leader keeps
+        // accepting records although its followers are down.
+        if followers.has_any_in_sync() && self.config.node.failure_detection.is_some() {
+            return true;
+        }
+
+        // The controller may have elected another replica, also from the ELR. But the cluster may have no
+        // quorum, so the wait is limited.
         self.may_be_replaced(now) || now.mono < resumed_at + CONTROLLER_WAIT
     }
 
