@@ -369,8 +369,9 @@ impl Leader {
     /// Returns `true` if `id` is a slow follower, and `isr` is large enough without it.
     fn is_excluded(&self, id: BrokerId, isr: &[BrokerId]) -> bool {
         // Even if `min.insync.replicas` is 1, the partition must survive the loss of its leader.
-        self.slow_followers.contains(&id)
-            && isr.iter().filter(|member| **member != id).count() >= self.effective_min_isr().max(2)
+        // An adding replica is no substitute, because its move may be canceled.
+        let others = isr.iter().filter(|member| **member != id && !self.adding.contains(member));
+        self.slow_followers.contains(&id) && others.count() >= self.effective_min_isr().max(2)
     }
 
     /// Applies new values of `min.insync.replicas` and `replica.lag.time.max.ms`.
