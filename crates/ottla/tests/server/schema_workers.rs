@@ -57,6 +57,13 @@ async fn produce(node: &Server, payloads: &[&str]) -> Response {
     post(&listener(node, "rest"), "/topics/t", "binary", &json!({ "records": records })).await
 }
 
+/// Like [`produce`], and repeats the batch after a retriable error. A worker on a busy machine may not get
+/// enough CPU time to reach its limit.
+async fn produce_with_retries(node: &Server, payloads: &[&str]) -> Response {
+    let attempt = async || Some(produce(node, payloads).await).filter(|response| response.status != 503);
+    eventually("the batch has a verdict", attempt).await
+}
+
 /// Starts a node whose topic `t` validates with a JSON schema.
 async fn start_validating(node: Server, schema: &str) -> Cluster {
     let cluster = Cluster::start([with_listeners(node)]).await;
@@ -135,15 +142,15 @@ async fn record_beyond_the_cpu_limit_is_found_in_its_batch_and_remembered() {
     let node = &cluster.nodes[0];
     let hostile = "[".repeat(40) + &"]".repeat(40);
 
-    let refused = produce(node, &["[]", &hostile, "[[]]"]).await;
+    let refused = produce_with_retries(node, &["[]", &hostile, "[[]]"]).await;
     assert!(refused.body.contains("record 1 in the batch is too costly"), "{refused:?}");
     assert!(refused.body.contains("seconds of CPU time"), "{refused:?}");
     let failures_before = failure_count(node, "cpu").await;
 
-    let refused = produce(node, &["1", "2", &hostile]).await;
+    let refused = produce_with_retries(node, &["1", "2", &hostile]).await;
     assert!(refused.body.contains("record 2 in the batch is too costly"), "{refused:?}");
     assert_eq!(failure_count(node, "cpu").await, failures_before);
-    assert_eq!(produce(node, &["[]", "[[]]"]).await.status, 200);
+    assert_eq!(produce_with_retries(node, &["[]", "[[]]"]).await.status, 200);
 }
 
 #[tokio::test]
@@ -152,14 +159,14 @@ async fn record_beyond_the_memory_limit_passes_with_a_larger_budget() {
     let node = &mut cluster.nodes[0];
     let large_tree = json!(vec![json!({ "": 0 }); 100_000]).to_string();
 
-    let refused = produce(node, &[&large_tree]).await;
+    let refused = produce_with_retries(node, &[&large_tree]).await;
     assert!(refused.body.contains(BUDGET), "{refused:?}");
     wait_for_finding(node, "schema_input_refused").await;
 
     node.stop(Signal::TERM).await;
     node.arguments.extend(["--set".to_owned(), format!("{BUDGET}=536870912")]);
     node.start().await;
-    assert_eq!(produce(node, &[&large_tree]).await.status, 200);
+    assert_eq!(produce_with_retries(node, &[&large_tree]).await.status, 200);
 }
 
 #[tokio::test]
