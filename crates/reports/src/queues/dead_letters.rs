@@ -360,9 +360,8 @@ impl DeadLetters {
                     continue;
                 }
 
-                let contents = letter
-                    .contents()
-                    .filter(|_| self.trusts(&letter) && topics.contains(&letter.source.topic));
+                let may_send = self.trusts(&letter) && topics.contains(&letter.source.topic);
+                let contents = if may_send { letter.contents() } else { None };
                 if obstacle.is_some() || (contents.is_none() && !may_skip) {
                     obstacle.get_or_insert_with(|| self.obstacle(&letter));
                     unsent.push((letter.letter.partition, letter.letter.offset));

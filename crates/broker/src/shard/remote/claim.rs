@@ -241,7 +241,11 @@ impl RemoteLogManager {
     /// Returns the owner with which to change the store, unless this broker may have been replaced.
     pub(super) fn owner(&self, cx: &ShardContext, now: Now) -> Option<Owner> {
         let is_held = matches!(self.claim.state, State::Held { .. });
-        self.claim.owner.clone().filter(|_| is_held && cx.may(Action::ChangeBucket, now) && !cx.is_stopping)
+        if !is_held || cx.is_stopping || !cx.may(Action::ChangeBucket, now) {
+            return None;
+        }
+
+        self.claim.owner.clone()
     }
 
     /// Returns the time from which objects may be deleted.

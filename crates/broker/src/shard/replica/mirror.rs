@@ -25,9 +25,12 @@ impl ReplicaManager {
         MirrorRequest { partition: id, leader_epoch, action }: MirrorRequest,
         now: Now,
     ) -> Result<MirrorPosition, ErrorCode> {
+        if cx.is_stopping || !cx.may(Action::Mirror, now) {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+
         let is_led = |it: &&mut super::Partition| it.is_leader() && it.leader_epoch() == leader_epoch;
         let partition = self.partitions.get_mut(&id).filter(is_led).filter(|it| it.is_mirror());
-        let partition = partition.filter(|_| !cx.is_stopping && cx.may(Action::Mirror, now));
         let partition = partition.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         let is_allowed = match (&action, partition.topic_config().topic.mirror_state) {
             (MirrorAction::Describe, _) => true,
