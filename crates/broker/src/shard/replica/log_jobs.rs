@@ -106,5 +106,5 @@ impl ReplicaManager {
 /// Returns `true` if a job has left the log closed for a reason that ended while the job ran: the log had to
 /// be quarantined.
 fn must_reopen(partition: &Partition) -> bool {
-    matches!(partition.log_state(), LogState::Closed { .. }) && !partition.is_quarantined()
+    matches!(partition.log_state(), LogState::Closed { .. }) && !partition.standing().is_quarantined()
 }

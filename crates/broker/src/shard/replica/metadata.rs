@@ -10,7 +10,7 @@ use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::{PartitionRegistration, TopicImage};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Now;
-use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId};
+use ottla_protocol::types::{DirectoryId, Offset, PartitionId};
 use ottla_replication::standing::{Evidence, Reason};
 use ottla_storage::io::StorageError;
 use ottla_storage::log::{OpenContext, Unlink, delete_replica, mark_stray};
@@ -47,7 +47,7 @@ impl ReplicaManager {
         for topic in image.topics.iter() {
             self.apply_partitions(cx, topic, topic.partitions.keys(), Removal::Stray, now);
         }
-        self.begin_log_checks(cx);
+        self.begin_log_checks();
         self.resume_moves(cx, now);
         self.recover_large_logs(cx, now);
         self.open_coordinator_logs(cx, now);
@@ -126,9 +126,6 @@ impl ReplicaManager {
                 self.unopened.push_back(id);
             }
             self.apply_registration(cx, id, registration, now);
-            if let Some(partition) = self.partitions.get(&id) {
-                partition.debug_assert_standing();
-            }
         }
     }
 
@@ -148,14 +145,10 @@ impl ReplicaManager {
         let had_followers = partition.replicas().is_some();
         let has_followers = replicas.is_some();
         partition.set_replicas(replicas, now.mono);
-        let was_quarantined = partition.is_quarantined();
-        partition.update_log_check(registration, cx.identity.node_id);
+        let was_quarantined = partition.standing().is_quarantined();
         partition.set_role(role_of(registration, cx.identity.node_id));
         let is_flush_needed = partition.flush_if_exposed();
-        partition.set_redundant(
-            !leads && registration.has_leader() && !may_lead(registration, cx.identity.node_id),
-        );
-        if was_quarantined && (leads || !partition.is_quarantined()) {
+        if was_quarantined && (leads || !partition.standing().is_quarantined()) {
             self.unopened.push_back(id);
         }
         if leads && is_new_epoch {
@@ -437,11 +430,4 @@ impl ReplicaManager {
             _ => remove(&dir),
         }
     }
-}
-
-/// Returns `true` if the controller may elect this broker: it is in the ISR, or in the ELR and its log is not
-/// reported as lost.
-pub(super) fn may_lead(registration: &PartitionRegistration, id: BrokerId) -> bool {
-    registration.isr.contains(&id)
-        || (registration.elr.contains(&id) && registration.directory(id) != Some(DirectoryId::LOST))
 }

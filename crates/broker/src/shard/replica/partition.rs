@@ -7,13 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::config::{AckDurability, BrokerConfig};
-use ottla_metadata::image::PartitionRegistration;
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Timestamp};
-use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
-use ottla_replication::standing::{Evidence, Reason};
+use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
+use ottla_replication::standing::{Evidence, Reason, Standing};
 use ottla_storage::conditions::KeyWrites;
 use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::log::{FlushTicket, Flushed, JournalTicket, Log, LogFence, OpenContext};
@@ -30,14 +29,12 @@ use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::rpc::fetch::ReaderKind;
 
 mod key_writes;
-mod log_check;
 mod log_job;
 pub(crate) mod remote;
 mod replicas;
 mod standing;
 mod waiters;
 
-pub(crate) use log_check::LogCheck;
 pub(crate) use replicas::Replicas;
 pub(crate) use standing::role_of;
 pub(crate) use waiters::PartitionWaiters;
@@ -123,8 +120,6 @@ pub(crate) struct Partition {
     delete_waiters: Vec<(Offset, DelayedOperationId)>,
     /// `true` if the fetcher has more to report to the leader once the log is flushed.
     is_fetcher_waiting: bool,
-    /// Present while the controller still trusts the log that this replica had before the broker started.
-    log_check: Option<LogCheck>,
     /// Fetches that wait for records.
     fetch_waiters: Vec<DelayedOperationId>,
     /// Time of the last access to the log.
@@ -132,12 +127,6 @@ pub(crate) struct Partition {
     /// A disk failure while opening or reading the log. The `ReplicaManager` has yet to take the directory
     /// offline.
     disk_failure: Option<StorageError>,
-    /// `true` if another broker leads and this replica is not electable, so that it holds no record's only
-    /// copy.
-    is_redundant: bool,
-    /// `true` while the log is closed because its oldest segments were removed. As a leader it would make the
-    /// other replicas delete theirs, so it waits until it can be fetched again, or is elected nevertheless.
-    lacks_oldest_segments: bool,
     /// The time at which the log was found to be corrupt, until it is repaired.
     corrupt_since: Option<Monotonic>,
     /// `true` if `retention.bytes` was lowered since the free space was last checked.
@@ -192,12 +181,9 @@ impl Partition {
             produce_waiters: VecDeque::new(),
             delete_waiters: Vec::new(),
             is_fetcher_waiting: false,
-            log_check: None,
             fetch_waiters: Vec::new(),
             last_used: Monotonic(0),
             disk_failure: None,
-            is_redundant: false,
-            lacks_oldest_segments: false,
             corrupt_since: None,
             has_lowered_retention: false,
             is_log_validated: false,
@@ -332,21 +318,6 @@ impl Partition {
         self.has_lost_log = true;
     }
 
-    /// Returns the check of the log from before this start, while the controller still trusts that log.
-    pub fn log_check(&self) -> Option<LogCheck> {
-        self.log_check
-    }
-
-    /// Begins the check of the log from before this start.
-    pub fn set_log_check(&mut self, check: Option<LogCheck>) {
-        self.log_check = check;
-    }
-
-    /// Advances or ends the check of the log after a change of the partition.
-    pub fn update_log_check(&mut self, registration: &PartitionRegistration, local: BrokerId) {
-        self.log_check = self.log_check.and_then(|check| check.updated(registration, local));
-    }
-
     /// Takes the disk failure for which the log directory must go offline.
     pub fn take_disk_failure(&mut self) -> Option<StorageError> {
         self.disk_failure.take()
@@ -377,20 +348,26 @@ impl Partition {
         format!("{}-{}", self.topic, self.id.partition)
     }
 
-    /// Returns `true` if the log lacks records and stays closed until the controller no longer relies on it.
-    pub fn is_quarantined(&self) -> bool {
-        self.log_check.is_some_and(LogCheck::is_quarantined)
-            || (self.lacks_oldest_segments && !self.is_redundant && !self.is_leader)
-    }
-
     /// Returns the log if it is open.
+    ///
+    /// Panics if an open log has another standing than `Serve`. Every append and every fetch gets the log
+    /// from this function.
     pub fn log_if_open(&mut self) -> Option<&mut Log> {
-        self.debug_assert_standing();
         if self.lacks_remote_storage() {
             return None;
         }
+
+        let standing = self.standing();
         match &mut self.log {
-            LogState::Open(log) => Some(log),
+            LogState::Open(log) => {
+                assert!(
+                    matches!(standing, Standing::Serve),
+                    "log {:?} is open: {:?}",
+                    self.id,
+                    self.decision
+                );
+                Some(log)
+            }
             LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline(_) => None,
         }
     }
@@ -488,12 +465,6 @@ impl Partition {
     /// Records that the log has no corrupt range.
     pub fn mark_intact(&mut self) {
         self.corrupt_since = None;
-    }
-
-    /// Sets whether other replicas hold every committed record. If they do, a log that lacks some is fetched
-    /// again from the leader.
-    pub fn set_redundant(&mut self, is_redundant: bool) {
-        self.is_redundant = is_redundant;
     }
 
     /// Makes the replica the leader in `epoch`. Without other replicas, every written record is committed.
@@ -826,12 +797,12 @@ impl Partition {
 
     /// Returns `true` if the log exists but has failed to open, though its disk works.
     pub fn is_unreadable(&self) -> bool {
-        matches!(self.log, LogState::Offline(Some(_))) && self.disk_failure.is_none()
+        self.standing() == Standing::AwaitOperator(Reason::Unreadable) && self.disk_failure.is_none()
     }
 
     /// Returns `true` unless the log is known to be unusable.
     pub fn is_online(&self) -> bool {
-        !matches!(self.log, LogState::Offline(_)) && !self.lacks_remote_storage()
+        !matches!(self.standing(), Standing::AwaitOperator(_)) && !self.lacks_remote_storage()
     }
 }
 

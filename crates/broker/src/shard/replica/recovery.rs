@@ -9,7 +9,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 use ottla_storage::log::Log;
 
-use super::partition::{LogCheck, LogState};
+use super::partition::LogState;
 use super::sweeps::Task;
 use super::{OPEN_SLICE, ReplicaManager};
 use crate::shard::context::ShardContext;
@@ -55,7 +55,7 @@ impl ReplicaManager {
 
     /// Starts the data-loss check of each log whose partition this broker is still eligible to lead. No log
     /// may have been opened yet.
-    pub(super) fn begin_log_checks(&mut self, cx: &ShardContext) {
+    pub(super) fn begin_log_checks(&mut self) {
         if has_bug(Bug::TrustMissingLog) {
             return;
         }
@@ -65,15 +65,6 @@ impl ReplicaManager {
             let recovery_point =
                 self.logs.dirs().previous_recovery_point(partition.topic(), partition.id().partition);
             partition.begin_log_check(recovery_point);
-
-            let LogState::Closed { is_new, .. } = *partition.log_state() else { continue };
-            let registration = cx.image.topics.partition(partition.id());
-            let check =
-                registration.and_then(|registration| LogCheck::at_start(registration, cx.identity.node_id));
-            partition.set_log_check(check.and_then(|check| {
-                if is_new { check.missing(recovery_point) } else { Some(check.found(recovery_point)) }
-            }));
-            partition.debug_assert_standing();
         }
     }
 

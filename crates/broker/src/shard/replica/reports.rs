@@ -8,10 +8,10 @@ use std::sync::Arc;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 use ottla_protocol::types::{DirectoryId, PartitionId};
+use ottla_replication::standing::Standing;
 
 use super::ReplicaManager;
-use super::metadata::may_lead;
-use super::partition::LogCheck;
+use super::partition::role_of;
 use crate::message::NodeMessage;
 use crate::shard::context::ShardContext;
 use crate::shard::rpc::ShardEffect;
@@ -90,8 +90,10 @@ impl ReplicaManager {
     /// Reports those of the partitions whose logs are quarantined, unless the controller knows of them.
     pub(super) fn report_quarantined_replicas(&mut self, cx: &mut ShardContext, ids: &[PartitionId]) {
         let mut replicas = Vec::new();
-        for partition in
-            ids.iter().filter_map(|id| self.partitions.get(id)).filter(|partition| partition.is_quarantined())
+        for partition in ids
+            .iter()
+            .filter_map(|id| self.partitions.get(id))
+            .filter(|partition| partition.standing().is_quarantined())
         {
             let Some(registration) = cx.image.topics.partition(partition.id()) else { continue };
             replicas.extend(
@@ -126,23 +128,32 @@ impl ReplicaManager {
     ) -> Option<DirectoryId> {
         let partition = self.partitions.get(&id)?;
         let known = registration.directory(cx.identity.node_id)?;
-        if partition.is_unreadable() {
-            // The replica leaves the ISR and the ELR, as one that may lack records does.
-            let local = cx.identity.node_id;
-            if may_lead(registration, local) && registration.other_electable_replica(local).is_some() {
-                return (known != DirectoryId::UNASSIGNED).then_some(DirectoryId::UNASSIGNED);
-            }
-        } else if !partition.is_online() {
+        let role = role_of(registration, cx.identity.node_id);
+        let if_changed = |directory: DirectoryId| (known != directory).then_some(directory);
+
+        if !partition.is_online() && !partition.is_unreadable() {
             // A leader cannot resign, but the controller replaces one whose directory is lost. The last
             // in-sync replica stays the leader: it must remain electable for the time after tiered storage is
             // disabled.
             let must_hand_over =
                 partition.lacks_remote_storage() && partition.is_leader() && registration.isr.len() > 1;
-            return (must_hand_over && known != DirectoryId::LOST).then_some(DirectoryId::LOST);
+            return if must_hand_over { if_changed(DirectoryId::LOST) } else { None };
         }
-        if let Some(directory) = partition.log_check().and_then(LogCheck::directory_to_report) {
-            return (known != directory).then_some(directory);
+
+        match partition.standing() {
+            Standing::ReportLost => return if_changed(DirectoryId::LOST),
+            Standing::GiveWay => return if_changed(DirectoryId::UNASSIGNED),
+            // An unreadable replica leaves the ISR and the ELR, as one that may lack records does.
+            Standing::AwaitOperator(_) if role.is_electable() && role.is_replaceable() => {
+                return if_changed(DirectoryId::UNASSIGNED);
+            }
+            Standing::AwaitOperator(_)
+            | Standing::Unchecked
+            | Standing::Serve
+            | Standing::AwaitLeader
+            | Standing::FetchAgain => {}
         }
+
         if partition.has_lost_log()
             && registration.replicas.len() > 1
             && self.logs.dirs().has_lost(Some(known))

@@ -17,7 +17,7 @@ use ottla_metadata::topic_name::is_internal;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{TopicId, TopicPartition};
-use ottla_replication::standing::{Evidence, Reason};
+use ottla_replication::standing::{Evidence, Reason, Standing};
 use ottla_storage::io::Disk;
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
 use ottla_storage::log::{Log, LogFence, OpenContext, Patch};
@@ -73,7 +73,7 @@ impl Partition {
     pub fn awaits_first_open(&self) -> bool {
         matches!(self.log, LogState::Closed { is_new: false, .. })
             && self.next_log_job == Monotonic(0)
-            && !(self.has_log_job() || self.lacks_remote_storage() || self.is_quarantined())
+            && self.may_open_log()
     }
 
     /// Hands the log to a job if one of its operations has failed because it would block.
@@ -183,9 +183,20 @@ impl Partition {
         self.set_evidence(Evidence::Inaccessible(reason));
     }
 
-    const fn on_corruption(&self) -> OnCorruption {
+    fn may_open_log(&self) -> bool {
+        match self.standing() {
+            Standing::Unchecked | Standing::Serve | Standing::FetchAgain => {
+                !self.has_log_job() && !self.lacks_remote_storage()
+            }
+            Standing::GiveWay | Standing::ReportLost | Standing::AwaitLeader | Standing::AwaitOperator(_) => {
+                false
+            }
+        }
+    }
+
+    fn on_corruption(&self) -> OnCorruption {
         match self.replicas {
-            Some(_) => OnCorruption::Keep { is_redundant: self.is_redundant },
+            Some(_) => OnCorruption::Keep { is_redundant: self.role().is_redundant() },
             None => OnCorruption::KeepAll,
         }
     }
@@ -193,7 +204,7 @@ impl Partition {
     /// Returns the arguments for opening the log, or `None` if it must not be opened.
     fn open_task(&self, now: Now) -> Option<OpenTask> {
         let LogState::Closed { partition_dir, open, .. } = &self.log else { return None };
-        if self.lacks_remote_storage() || self.is_quarantined() || self.has_log_job() {
+        if !self.may_open_log() {
             return None;
         }
         let on_corruption = self.on_corruption();
@@ -201,8 +212,8 @@ impl Partition {
             partition_dir: partition_dir.clone(),
             config: Arc::clone(&self.topic_config.log),
             context: OpenContext { now, on_corruption, ..open.clone() },
-            closes_incomplete: self.log_check.is_some(),
-            end_min: self.log_check.and_then(|check| check.end_min(open, self.high_watermark)),
+            closes_incomplete: self.standing() == Standing::Unchecked,
+            end_min: self.end_min(open),
         })
     }
 
@@ -245,21 +256,21 @@ impl Partition {
             let event = event.as_ref().map(LogEvent::as_field);
             tracing::error!(event, partition, %end_offset, %recovery_point, "log has lost synced records");
         }
-        if report.lacks_oldest_segments && !self.lacks_oldest_segments {
+        if report.lacks_oldest_segments && !self.evidence().lacks_oldest() {
             tracing::warn!(
                 partition = self.name(),
                 "the oldest segments were removed; they are fetched again if another replica has them. To free \
                  space, use `ottla topic delete-records`"
             );
         }
-        self.lacks_oldest_segments =
-            report.lacks_oldest_segments && !report.started_over && self.replicas.is_some();
-        self.log_check = self.log_check.and_then(|it| it.opened(&report));
+
         self.set_evidence(self.evidence_in(&report));
-        self.debug_assert_standing();
-        let is_held = self.is_quarantined() || (self.lacks_oldest_segments && !self.is_leader);
-        let Some(mut log) = log.filter(|_| !is_held) else { return };
-        self.lacks_oldest_segments = false;
+        if self.standing() != Standing::Serve {
+            return;
+        }
+
+        // The job may have closed the log for a role that has changed since. It is then opened again.
+        let Some(mut log) = log else { return };
 
         // Any loss is accepted from here on, so that a later change of the role does not close the log.
         self.set_evidence(Evidence::Intact);

@@ -7,9 +7,10 @@ use ottla_protocol::types::{BrokerId, DirectoryId, Offset};
 use ottla_replication::standing::{
     Directory, Evidence, Leadership, Membership, Reason, Role, Standing, Successor, standing,
 };
+use ottla_storage::log::OpenContext;
 use ottla_storage::recovery::RecoveryReport;
 
-use super::{LogCheck, LogState, Partition};
+use super::{LogState, Partition};
 
 /// A replica's standing, with the inputs from which it was decided.
 #[derive(Clone, Copy, Debug)]
@@ -17,6 +18,9 @@ pub(super) struct Decision {
     standing: Standing,
     evidence: Evidence,
     role: Role,
+    /// The checkpointed recovery point, if it was above the high watermark. After a clean stop it is the log
+    /// end.
+    recovery_point_at_stop: Offset,
 }
 
 impl Decision {
@@ -29,7 +33,12 @@ impl Decision {
         };
         let role = Role::default();
 
-        Self { standing: standing(Standing::Serve, evidence, role), evidence, role }
+        Self {
+            standing: standing(Standing::Serve, evidence, role),
+            evidence,
+            role,
+            recovery_point_at_stop: Offset::ZERO,
+        }
     }
 
     fn decide(&mut self) {
@@ -41,6 +50,16 @@ impl Partition {
     /// Returns the use that may be made of the log.
     pub fn standing(&self) -> Standing {
         self.decision.standing
+    }
+
+    /// Returns the facts that the disk has last shown about the log.
+    pub(super) fn evidence(&self) -> Evidence {
+        self.decision.evidence
+    }
+
+    /// Returns the role in the last applied registration.
+    pub(super) fn role(&self) -> Role {
+        self.decision.role
     }
 
     /// Applies a change of the partition's registration.
@@ -60,10 +79,25 @@ impl Partition {
     pub fn begin_log_check(&mut self, recovery_point: Offset) {
         let LogState::Closed { is_new, .. } = self.log else { return };
 
+        self.decision.recovery_point_at_stop = recovery_point;
         self.decision.standing = Standing::at_start(self.decision.role);
         if is_new {
             self.set_evidence(Evidence::DirectoryMissing { was_synced: recovery_point > Offset::ZERO });
         }
+    }
+
+    /// Returns the offset that the log must reach when it is opened, or `None` if it is not checked or has no
+    /// other replica to give way to.
+    pub(super) fn end_min(&self, open: &OpenContext) -> Option<Offset> {
+        if self.standing() != Standing::Unchecked || !self.role().is_replaceable() {
+            return None;
+        }
+
+        // A follower learns the high watermark late, so it may have stopped with committed records above its
+        // own.
+        let end_at_stop =
+            if open.had_clean_shutdown { self.decision.recovery_point_at_stop } else { Offset::ZERO };
+        Some(self.high_watermark.max(end_at_stop))
     }
 
     /// Returns the evidence in the report of opening the log.
@@ -81,48 +115,6 @@ impl Partition {
         } else {
             Evidence::Intact
         }
-    }
-
-    /// Panics if the standing differs from the flags, in a build with debug assertions.
-    #[track_caller]
-    pub fn debug_assert_standing(&self) {
-        debug_assert!(
-            self.flags_agree(),
-            "the standing of {} differs from its flags: {:?}, log={:?}, log_check={:?}, \
-             lacks_oldest_segments={}, is_redundant={}, is_leader={}, has_lost_log={}",
-            self.name(),
-            self.decision,
-            std::mem::discriminant(&self.log),
-            self.log_check,
-            self.lacks_oldest_segments,
-            self.is_redundant,
-            self.is_leader,
-            self.has_lost_log,
-        );
-    }
-
-    fn flags_agree(&self) -> bool {
-        let actual = self.standing();
-        let is_unreadable = actual == Standing::AwaitOperator(Reason::Unreadable);
-        match &self.log {
-            LogState::Offline(kept) => {
-                return matches!(actual, Standing::AwaitOperator(_)) && is_unreadable == kept.is_some();
-            }
-            LogState::Open(_) | LogState::Busy { .. } if actual != Standing::Serve => return false,
-            _ => {}
-        }
-
-        let expected = match self.log_check.map(LogCheck::directory_to_report) {
-            Some(None) => Standing::Unchecked,
-            Some(Some(directory)) if directory == DirectoryId::LOST => Standing::ReportLost,
-            Some(Some(_)) => Standing::GiveWay,
-            None if self.is_quarantined() => Standing::AwaitLeader,
-            None if self.lacks_oldest_segments && !self.is_leader => Standing::FetchAgain,
-            None => Standing::Serve,
-        };
-        actual == expected
-            && self.decision.role.is_redundant() == self.is_redundant
-            && self.decision.evidence.lacks_oldest() == self.lacks_oldest_segments
     }
 }
 
