@@ -28,13 +28,14 @@ use crate::zookeeper::ZooKeeperSettings;
 
 /// The defaults of a partial configuration, besides [`REPLICATION_DEFAULTS`]: a combined broker and
 /// controller.
-const ZERO_CONFIGURATION: [(&str, &str); 7] = [
+const ZERO_CONFIGURATION: [(&str, &str); 8] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
     ("controller.listener.names", "CONTROLLER"),
     ("log.dirs", "ottla-data"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("ottla.balancer.enable", "true"),
+    ("ottla.scrubber.enable", "true"),
     ("ottla.registry.listener", "localhost:8081"),
 ];
 /// The defaults with which the replication factor follows the number of nodes.

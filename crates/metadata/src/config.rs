@@ -34,8 +34,8 @@ pub use broker::{
     DelayConfig, DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig,
     MetadataLogConfig, MigrationPolicy, MirrorConfig, MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles,
     QuorumConfig, QuorumVoter, QuotaConfig, QuotaWindows, RegistryConfig, RemoteMetadataTopicConfig,
-    RemoteStorageConfig, ReplicationConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig,
-    TopicDefaults, TransactionConfig,
+    RemoteStorageConfig, ReplicationConfig, ScrubberConfig, ShareCoordinatorConfig, ShareGroupConfig,
+    StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};

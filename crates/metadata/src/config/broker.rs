@@ -17,7 +17,7 @@ use super::{ConfigDef, Listener, TokenSecret, TopicConfig};
 use crate::topic_name::INTERNAL_TOPICS;
 
 /// The keys that the sections declare.
-pub(super) const SECTION_KEYS: [&[ConfigDef]; 24] = [
+pub(super) const SECTION_KEYS: [&[ConfigDef]; 25] = [
     BalancerConfig::KEYS,
     MonitorConfig::KEYS,
     NodeConfig::KEYS,
@@ -28,6 +28,7 @@ pub(super) const SECTION_KEYS: [&[ConfigDef]; 24] = [
     DelegationTokenConfig::KEYS,
     TopicDefaults::KEYS,
     LogManagerConfig::KEYS,
+    ScrubberConfig::KEYS,
     RemoteStorageConfig::KEYS,
     MetadataLogConfig::KEYS,
     QuorumConfig::KEYS,
@@ -67,6 +68,8 @@ pub struct BrokerConfig {
     pub topic_config: TopicConfig,
     /// Intervals and limits of background work on logs.
     pub log_manager: LogManagerConfig,
+    /// The background verification of logs.
+    pub scrubber: ScrubberConfig,
     /// Tiered storage.
     pub remote_storage: RemoteStorageConfig,
     /// The metadata log and its snapshots.
@@ -413,6 +416,16 @@ section! {
         disk_reserve_bytes: u64 = key("ottla.disk.reserve.bytes", Long, Text("1073741824"), AtLeast(0.0), ClusterWide, "free space on a log directory's file system that is reserved for the broker's own writes and not available to producers; at most 5% of the file system", Implemented);
         journal_file_bytes: u64 = key("ottla.journal.file.bytes", Long, Text("16777216"), Between(4096.0, 1073741824.0), ReadOnly, "size of each of the two journal files of a log directory, but at most 1/64 of its file system; the file system is synced whenever one is full", Implemented);
         move_bytes_per_second_max: i64 = key("replica.alter.log.dirs.io.max.bytes.per.second", Long, Text("9223372036854775807"), AtLeast(0.0), ClusterWide, "throttle for moves between log directories, bytes/s", Implemented);
+    }
+}
+
+section! {
+    /// The background verification of logs (docs/decisions/0072).
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct ScrubberConfig from keys {
+        is_enabled: bool = key("ottla.scrubber.enable", Boolean, Text("false"), Any, ClusterWide, "read all logs in the background, to find and repair corruption; true by default for a node without process.roles or zookeeper.connect", Implemented);
+        interval_ms: i64 = key("ottla.scrubber.interval.ms", Long, Text("604800000"), AtLeast(100.0), ClusterWide, "time from the start of one pass of the scrubber to the start of the next; a pass that takes longer is overdue", Implemented);
+        bytes_per_second_max: u64 = key("ottla.scrubber.io.max.bytes.per.second", Long, Text("8388608"), AtLeast(65536.0), ClusterWide, "bytes/s that the scrubber of a broker reads, from all log directories together", Implemented);
     }
 }
 

@@ -10,7 +10,8 @@ use super::{
     DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig,
     MirrorConfig, MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter,
     QuotaConfig, RegistryConfig, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig,
-    ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
+    ScrubberConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults,
+    TransactionConfig,
 };
 use crate::config::listeners::parse_protocol_map;
 use crate::config::section::Keys;
@@ -47,6 +48,7 @@ impl BrokerConfig {
             remote_storage: RemoteStorageConfig::read(layers)?,
             metadata_log: MetadataLogConfig::read(layers)?,
             replication: ReplicationConfig::read(layers)?,
+            scrubber: ScrubberConfig::read(layers)?,
             balancer: BalancerConfig::read(layers)?,
             groups: GroupCoordinatorConfig::read(layers)?,
             consumer_groups: ConsumerGroupConfig::read(layers)?,
