@@ -360,7 +360,7 @@ impl RemoteStorage {
         self.store.put(&to(MANIFEST), serde_json::to_vec(&manifest).expect("a manifest is valid JSON").into())
     }
 
-    fn download_indexes(&self, segment: &RemoteSegment) -> Result<SegmentIndexes, RemoteError> {
+    pub(super) fn download_indexes(&self, segment: &RemoteSegment) -> Result<SegmentIndexes, RemoteError> {
         let key = segment.key(&self.prefix, MANIFEST);
         let manifest = Manifest::read(self, &key)?;
         if manifest.file_size() != segment.size {

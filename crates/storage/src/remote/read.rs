@@ -387,6 +387,46 @@ impl RemoteStorage {
         cursor.next.map(|_| cursor.take()).transpose()
     }
 
+    /// Verifies the indexes of `segment`, and its batches with `offsets`. Bypasses the cache, which proves
+    /// nothing about the objects as they are now.
+    ///
+    /// Errors: the store fails, or an object is missing or corrupt.
+    pub fn verify(&self, segment: &RemoteSegment, offsets: Range<Offset>) -> Result<(), RemoteError> {
+        let mut cursor = Cursor::open(self, segment, offsets.start, Caching::Bypassed)?;
+        while cursor.next.is_some() && cursor.next_offset < offsets.end {
+            cursor.take()?;
+        }
+        Ok(())
+    }
+
+    /// Returns about `size` bytes of verified batches of `segment`, from the one that contains `offset` on.
+    /// They end before a corrupt batch. The result is empty if no batch ends at or after `offset`.
+    ///
+    /// Errors: the store fails, or the first batch is missing or corrupt.
+    pub fn read_intact(
+        &self,
+        segment: &RemoteSegment,
+        offset: Offset,
+        size: usize,
+    ) -> Result<Vec<u8>, RemoteError> {
+        let mut cursor = Cursor::at(self, segment, offset)?;
+
+        // Corrupt records in an earlier batch must not hide the requested one.
+        while let Some(header) = cursor.next.filter(|next| next.last_offset() < offset) {
+            cursor.skip(&header)?;
+        }
+
+        let mut bytes = Vec::new();
+        while cursor.next.is_some() && bytes.len() < size {
+            match cursor.take() {
+                Ok(batch) => bytes.extend_from_slice(&batch),
+                Err(error) if bytes.is_empty() => return Err(error),
+                Err(_) => break,
+            }
+        }
+        Ok(bytes)
+    }
+
     /// Returns a block of a segment through the cache, and `true` if it had been requested before.
     fn block(
         &self,
@@ -407,6 +447,13 @@ impl RemoteStorage {
     }
 }
 
+/// A cursor's use of the broker's cache.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Caching {
+    Used,
+    Bypassed,
+}
+
 /// A position in a remote segment, from which verified batches are taken.
 struct Cursor<'a> {
     storage: &'a RemoteStorage,
@@ -414,6 +461,7 @@ struct Cursor<'a> {
     indexes: Arc<SegmentIndexes>,
     /// The latest block, with its index.
     block: Option<(u32, Bytes)>,
+    caching: Caching,
     has_hit_cache: bool,
     position: u32,
     /// The unverified header at `position`; `None` at the end.
@@ -432,7 +480,19 @@ impl<'a> Cursor<'a> {
         segment: &'a RemoteSegment,
         offset: Offset,
     ) -> Result<Self, RemoteError> {
-        let indexes = storage.indexes(segment)?;
+        Self::open(storage, segment, offset, Caching::Used)
+    }
+
+    fn open(
+        storage: &'a RemoteStorage,
+        segment: &'a RemoteSegment,
+        offset: Offset,
+        caching: Caching,
+    ) -> Result<Self, RemoteError> {
+        let indexes = match caching {
+            Caching::Used => storage.indexes(segment)?,
+            Caching::Bypassed => Arc::new(storage.download_indexes(segment)?),
+        };
         let last_offset = |entry: &OffsetEntry| segment.start_offset.plus(entry.relative_offset.into());
         let entry = floor(&indexes.offsets, |entry: &OffsetEntry| last_offset(entry) <= offset);
         let position = entry.map_or(0, |entry| entry.position);
@@ -442,6 +502,7 @@ impl<'a> Cursor<'a> {
             segment,
             indexes,
             block: None,
+            caching,
             has_hit_cache: false,
             position,
             next: None,
@@ -499,6 +560,14 @@ impl<'a> Cursor<'a> {
         Ok(bytes)
     }
 
+    /// Advances past the batch at the cursor, which has this `header`, without verifying it.
+    fn skip(&mut self, header: &AnyHeader) -> Result<(), RemoteError> {
+        self.unconfirmed = None;
+        self.position += header.size_bytes() as u32;
+        self.next = self.header_at(self.position)?;
+        Ok(())
+    }
+
     fn header_at(&mut self, position: u32) -> Result<Option<AnyHeader>, RemoteError> {
         let Some(left @ 1..) = self.segment.size.checked_sub(position) else { return Ok(None) };
         match AnyHeader::parse(&self.bytes(position, RECORD_BATCH_OVERHEAD.min(left as usize))?) {
@@ -518,6 +587,12 @@ impl<'a> Cursor<'a> {
             let start = (at % block_size) as usize;
             let block = match &self.block {
                 Some((held, block)) if *held == index => block,
+                _ if self.caching == Caching::Bypassed => {
+                    let from = index * block_size;
+                    let range = from..from.saturating_add(block_size).min(self.segment.size);
+                    let block = self.storage.download(self.segment, &self.indexes, range)?;
+                    &self.block.insert((index, block)).1
+                }
                 _ => {
                     let (block, is_hit) = self.storage.block(self.segment, &self.indexes, index, false)?;
                     self.has_hit_cache |= is_hit;
