@@ -605,6 +605,9 @@ impl Shard {
                 api::log_wait::resume(&mut self.apis(), id, now);
             }
             ReplicaEvent::LeadershipEnded(id) => share.drop_partition(cx, replicas, id),
+            ReplicaEvent::AwaitsVerification { id, end } => {
+                self.remote.request_verification(replicas, id, end)
+            }
             ReplicaEvent::FollowerPaused(follower) => self.remote.on_follower_paused(cx, follower, now),
         }
     }

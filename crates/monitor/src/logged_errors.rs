@@ -107,7 +107,8 @@ fn corrupt_remote_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) 
         ),
         evidence: partitions.into_values().take(EVIDENCE_MAX).collect(),
         remedy: "Check that all brokers have the same `ottla.remote.storage.url`, and that a directory is \
-                 shared and mounted; if not, merge the objects into one store. Otherwise restore the object \
+                 shared and mounted; if not, merge the objects into one store. If a broker keeps its local \
+                 segments, make it the partition's leader: it copies them again. Otherwise restore the object \
                  from the bucket's versions, and check that no lifecycle rule expires objects and that \
                  `__remote_log_metadata` has unlimited retention. If the records are lost, give them \
                  up, with all earlier ones: `ottla topic delete-records TOPIC:N --before-offset OFFSET`, where \

@@ -49,6 +49,8 @@ pub(crate) trait ManagedLog {
     fn high_watermark(&self) -> Offset;
     /// Returns the offset below which local retention may rely on the copies in remote storage.
     fn confirmed_copied_end(&mut self) -> Offset;
+    /// Returns the offset below which this replica has found those copies intact.
+    fn verified_copy_end(&self) -> Offset;
     /// Returns the log if it is open.
     fn log_if_open(&mut self) -> Option<&mut Log>;
     /// Returns the flag that `retention.bytes` was lowered since the free space was last checked.
@@ -70,6 +72,8 @@ pub(crate) enum LogEvent {
     /// The cleaner or retention has rolled a segment. It can be compacted or copied once the log is flushed
     /// up to `end`.
     Rolled { id: PartitionId, end: Offset },
+    /// Local retention waits for the verification of the remote copies below `end`.
+    AwaitsVerification { id: PartitionId, end: Offset },
 }
 
 /// The log directories of one shard, and the background work on them.

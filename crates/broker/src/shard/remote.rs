@@ -62,6 +62,7 @@ mod restart;
 mod segments;
 mod slots;
 mod sweep;
+mod verification;
 mod writer;
 
 /// Time after which a failed request for the metadata topic is repeated, or an unmet condition checked again.
@@ -85,7 +86,7 @@ pub(crate) struct RemoteLogManager {
     /// Partitions with a cleanup job in flight, which may outlive its task.
     cleaning: BTreeSet<PartitionId>,
     /// By [`JobKind`].
-    slots: [Slots; 3],
+    slots: [Slots; 4],
     clock: ClockWatch,
     /// The time before which no segment expires by age, after a jump of the wall clock.
     distrusts_clock_until: Monotonic,
@@ -388,6 +389,7 @@ impl RemoteLogManager {
     ) {
         self.run_restart(cx, replicas, id, now);
         self.run_follower(replicas, id);
+        self.run_verification(cx, replicas, id, now);
         let Some(mut task) = self.tasks.remove(&id) else { return };
         self.timers.remove(&(task.next_run, id));
         let periodic = now.mono + cx.config.remote_storage.task_interval;
@@ -506,6 +508,7 @@ impl RemoteLogManager {
             RemoteOutcome::Start(segment, result) => {
                 self.on_start_downloaded(cx, replicas, &segment, result, now)
             }
+            RemoteOutcome::Verified(copy, result) => self.on_verified(cx, replicas, &copy, result, now),
             RemoteOutcome::Audited(segment, result) => self.on_audited(segment, result),
             RemoteOutcome::Claimed(owner, result) => self.on_claimed(cx, &owner, result, now),
             RemoteOutcome::Uploaded(id, result) => self.on_uploaded(cx, replicas, id, result, now),

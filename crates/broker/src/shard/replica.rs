@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{BrokerId, PartitionId};
+use ottla_protocol::types::{BrokerId, Offset, PartitionId};
 use ottla_storage::compaction::{CleanError, CleaningStep};
 
 use crate::message::StopOutcome;
@@ -71,6 +71,8 @@ pub(crate) enum ReplicaEvent {
     LeadershipEnded(PartitionId),
     /// A follower of a tiered partition waits for [`ReplicaManager::resume_follower`].
     FollowerPaused(PausedFollower),
+    /// Local retention waits for the verification of the remote copies below `end`.
+    AwaitsVerification { id: PartitionId, end: Offset },
 }
 
 /// The replicas of one shard.
@@ -204,6 +206,9 @@ impl ReplicaManager {
             match event {
                 LogEvent::Failed { id, error } => self.fail_directory(cx, id, &error),
                 LogEvent::Rolled { id, end } => self.request_flush(id, end),
+                LogEvent::AwaitsVerification { id, end } => {
+                    self.events.push_back(ReplicaEvent::AwaitsVerification { id, end });
+                }
             }
         }
         self.events.pop_front()

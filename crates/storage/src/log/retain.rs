@@ -58,6 +58,8 @@ pub struct Retained {
     pub dropped: Vec<(Offset, RetentionReason)>,
     /// The job that removes their files.
     pub unlink: Unlink,
+    /// The offset up to which a tiered log needs copies to delete its next segment, if that has expired.
+    pub awaited_copy_end: Option<Offset>,
 }
 
 impl Log {
@@ -96,7 +98,9 @@ impl Log {
             now,
         };
         let mut reasons = self.select_expired(&rules, tiering.map(|_| copied_end), count_max)?;
+        let mut awaited_copy_end = None;
         if tiering.is_some() {
+            awaited_copy_end = self.awaited_copy_end(reasons.len(), copied_end);
             let is_active_expired = reasons.len() == self.segments.len();
             reasons
                 .truncate((0..reasons.len()).take_while(|it| self.is_replaceable(*it, copied_end)).count());
@@ -107,7 +111,7 @@ impl Log {
         }
         let mut dropped = Vec::with_capacity(reasons.len());
         if reasons.is_empty() {
-            return Ok(Retained { dropped, unlink: Unlink::default() });
+            return Ok(Retained { dropped, unlink: Unlink::default(), awaited_copy_end });
         }
         if reasons.len() == self.segments.len() {
             self.roll_at(self.log_end_offset, now)?;
@@ -127,7 +131,7 @@ impl Log {
             self.drop_segment(0, &mut unlink)?;
             dropped.push((base_offset, reason));
         }
-        Ok(Retained { dropped, unlink })
+        Ok(Retained { dropped, unlink, awaited_copy_end })
     }
 
     /// Makes the active segment deletable if all its records are deleted, because the disk is full.
@@ -160,6 +164,17 @@ impl Log {
             && self.segments[index].is_synced
             && self.segment_end(index) <= copied_end.max(self.log_start_checkpoint())
             && !self.has_unreplayed_range_before(self.segment_end(index))
+    }
+
+    /// Returns [`Retained::awaited_copy_end`] for a log whose first `expired_count` segments have expired.
+    fn awaited_copy_end(&self, expired_count: usize, copied_end: Offset) -> Option<Offset> {
+        let end = self.segment_end(expired_count.checked_sub(1)?);
+        if end <= copied_end {
+            return None;
+        }
+
+        // Segments are deleted only up to a producer snapshot.
+        Some(self.snapshots.range(end..).next().copied().unwrap_or(end))
     }
 
     /// Returns how many of the first `count` segments of a tiered log can be deleted without losing the state

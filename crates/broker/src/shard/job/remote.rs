@@ -16,8 +16,8 @@ use ottla_storage::remote::backup::{ClusterBackup, OffsetsBackup, Owner, Series}
 use ottla_storage::remote::writers::{Renewal, Writer};
 use ottla_storage::remote::{
     ListedPartition, ListedSegment, MarkedStart, ReadAhead, RemoteError, RemoteErrorKind, RemoteLog,
-    RemotePartition, RemoteRead, RemoteRecords, RemoteSearch, RemoteSegment, RemoteStorage, SegmentUpload,
-    UploadError,
+    RemotePartition, RemoteRange, RemoteRead, RemoteRecords, RemoteSearch, RemoteSegment, RemoteStorage,
+    SegmentUpload, UploadError,
 };
 
 use super::{JobDone, ResponseIndex};
@@ -49,8 +49,18 @@ pub(crate) enum RemoteWork {
     Claim(Arc<RemoteStorage>, Owner, ClaimStep),
     /// Check that the store has a segment.
     Audit(Arc<RemoteStorage>, Arc<RemoteSegment>),
+    /// Download a copy, and check that it is intact.
+    Verify(Arc<RemoteStorage>, CopyToVerify),
     /// Check that the prefix belongs to the owner, and only then change it.
     Write(Arc<RemoteStorage>, Owner, Write),
+}
+
+/// The part of a remote segment that is about to replace local records.
+#[derive(Debug)]
+pub(crate) struct CopyToVerify {
+    pub range: RemoteRange,
+    /// The replica's leader epoch when the job began.
+    pub leader_epoch: LeaderEpoch,
 }
 
 /// One step of getting and keeping the right to write.
@@ -122,6 +132,7 @@ pub(crate) enum RemoteOutcome {
     DeletedTopicsLoaded(Vec<TopicId>),
     Start(Arc<RemoteSegment>, Result<(LocalStart, MarkedStart), RemoteError>),
     Audited(Arc<RemoteSegment>, Result<(), RemoteError>),
+    Verified(CopyToVerify, Result<(), RemoteError>),
     Claimed(Owner, Result<Renewal, RemoteError>),
     Uploaded((PartitionId, Uuid), Result<(), UploadError>),
     Cleaned(PartitionId, Cleanup, Result<Found, RemoteError>),
@@ -143,7 +154,9 @@ impl RemoteJob {
             | RemoteWork::LoadDeletedTopics(_, path)
             | RemoteWork::WriteSnapshot(_, path, _) => JobQueue::Bulk(path),
             RemoteWork::Start { .. } => JobQueue::RemoteRead,
-            RemoteWork::Write(_, _, Write::Upload { .. } | Write::Rescue { .. }) => JobQueue::RemoteCopy,
+            RemoteWork::Verify(..) | RemoteWork::Write(_, _, Write::Upload { .. } | Write::Rescue { .. }) => {
+                JobQueue::RemoteCopy
+            }
             RemoteWork::Audit(..) | RemoteWork::Claim(..) | RemoteWork::Write(..) => {
                 JobQueue::RemoteExpiration
             }
@@ -185,6 +198,10 @@ impl RemoteJob {
             RemoteWork::Audit(storage, segment) => {
                 let result = storage.check_exists(&segment);
                 RemoteOutcome::Audited(segment, result)
+            }
+            RemoteWork::Verify(storage, copy) => {
+                let result = storage.verify(&copy.range.segment, copy.range.offsets.clone());
+                RemoteOutcome::Verified(copy, result)
             }
             RemoteWork::Write(storage, owner, write) => write.run(&storage, &owner),
         })

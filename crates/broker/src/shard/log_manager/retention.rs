@@ -10,7 +10,7 @@ use std::time::Duration;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::PartitionId;
-use ottla_storage::log::Unlink;
+use ottla_storage::log::{Retained, Unlink};
 
 use super::{LogEvent, LogManager, Logs, ManagedLog};
 use crate::shard::context::{ShardContext, millis};
@@ -89,7 +89,7 @@ impl LogManager {
             let Some((id, is_reclaimed)) = self.due_retention.pop_front_if(|_| deleted < count_max) else {
                 return;
             };
-            let count = self.retain_log(logs, id, count_max, now);
+            let count = self.retain_log(cx, logs, id, count_max, now);
             deleted += count;
             if count > 0 {
                 // It may have more to delete. Other logs must not wait for one that has many segments.
@@ -182,6 +182,7 @@ impl LogManager {
     /// Deletes at most `count_max` segments of a log, and returns their number.
     fn retain_log(
         &mut self,
+        cx: &ShardContext,
         logs: &mut Logs<impl ManagedLog>,
         id: PartitionId,
         count_max: usize,
@@ -194,7 +195,11 @@ impl LogManager {
         }
         let Some(partition) = logs.get_mut(&id) else { return 0 };
         let high_watermark = partition.high_watermark();
-        let copied_end = partition.confirmed_copied_end();
+        let confirmed_end = partition.confirmed_copied_end();
+        let copied_end = match cx.config.remote_storage.verifies_before_delete {
+            true => confirmed_end.min(partition.verified_copy_end()),
+            false => confirmed_end,
+        };
         let copied_end = if has_bug(Bug::DeleteBeforeCopied) { high_watermark } else { copied_end };
         let is_full = self.is_reclaimed.get(partition.log_dir()) == Some(&true);
         let delay = if is_full { Duration::ZERO } else { partition.topic_config().log.file_delete_delay };
@@ -209,6 +214,11 @@ impl LogManager {
         // The flush makes the log start offset durable, which distinguishes retention from a removal by hand.
         if log.has_unsynced_segment() || retained.as_ref().is_ok_and(|it| !it.dropped.is_empty()) {
             self.events.push_back(LogEvent::Rolled { id, end: log.active_segment_base_offset() });
+        }
+        if let Ok(Retained { awaited_copy_end: Some(end), .. }) = &retained
+            && copied_end.max(log.local_log_start_offset()) < confirmed_end
+        {
+            self.events.push_back(LogEvent::AwaitsVerification { id, end: confirmed_end.min(*end) });
         }
         let count = retained.as_ref().map_or(0, |retained| retained.dropped.len());
         match retained {

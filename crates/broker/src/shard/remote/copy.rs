@@ -168,7 +168,7 @@ impl RemoteLogManager {
         task: &mut LeaderTask,
         now: Now,
     ) -> Result<Monotonic, StorageError> {
-        let copied_end = partition.copied_end();
+        let copied_end = partition.next_offset_to_copy();
         let high_watermark = partition.high_watermark();
         let Some(log) = partition.log_if_open() else { return Ok(Monotonic::NEVER) };
         let end_max = log.last_stable_offset(high_watermark);

@@ -84,13 +84,16 @@ impl RemoteLogManager {
         } else if task.is_tiered && start > state.marked_start.unwrap_or(Offset::ZERO) {
             Some(Cleanup::MarkLogStart((task.leader_epoch, start), state.marked_start))
         } else {
-            let obsolete = self.obsolete_segments(partition, task, start);
+            let replaced = partition.replaced_remote_segments();
+            let obsolete = self.obsolete_segments(partition, task, start, &replaced);
             let is_needed = |it: &Arc<RemoteSegment>| {
-                it.end_offset > start && self.segments.state(id, it.id) == Some(SegmentState::CopyFinished)
+                it.end_offset > start
+                    && !replaced.contains(&it.id)
+                    && self.segments.state(id, it.id) == Some(SegmentState::CopyFinished)
             };
             debug_assert!(
                 !task.is_tiered || !obsolete.iter().any(is_needed) || has_bug(Bug::ExpireBeyondLogStart),
-                "a finished segment is deleted only below the log start offset"
+                "a finished segment is deleted only below the log start offset, or after it was replaced"
             );
             self.begin_deletion(id, obsolete)
                 .map(Cleanup::Delete)
@@ -110,6 +113,7 @@ impl RemoteLogManager {
         partition: &mut Partition,
         task: &LeaderTask,
         start: Offset,
+        replaced: &[Uuid],
     ) -> Vec<Arc<RemoteSegment>> {
         let id = task.partition.id;
         let is_disabled = !task.is_tiered && partition.topic_config().topic.remote_log_delete_on_disable;
@@ -133,6 +137,7 @@ impl RemoteLogManager {
             let copied_end = || remote.as_ref().map(|it| it.copied_end(segment.start_offset.max(start)));
             (is_disabled && is_discarded(segment, *state))
                 || segment.end_offset <= start
+                || replaced.contains(&segment.id)
                 || (has_bug(Bug::ExpireBeyondLogStart) && start > Offset::ZERO && segment.start_offset <= start)
                 // A leader may still finish a started copy, and replicas may have relied on one that is being
                 // deleted. Both stay until they are redundant.

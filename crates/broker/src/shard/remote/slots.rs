@@ -16,15 +16,17 @@ pub(super) enum JobKind {
     Cleanup,
     /// The download of a restarting log's state.
     Download,
+    /// The verification of copies, before local retention relies on them.
+    Verification,
 }
 
 impl JobKind {
-    pub const ALL: [Self; 3] = [Self::Upload, Self::Cleanup, Self::Download];
+    pub const ALL: [Self; 4] = [Self::Upload, Self::Cleanup, Self::Download, Self::Verification];
 
     /// Returns the maximum number of a shard's jobs that are queued or running.
     pub fn limit(self, config: &RemoteStorageConfig) -> usize {
         let limit = match self {
-            Self::Upload => config.copy_threads,
+            Self::Upload | Self::Verification => config.copy_threads,
             Self::Cleanup => config.expiration_threads,
             // Consumers need the same threads.
             Self::Download => config.reader_threads / 2,

@@ -823,6 +823,13 @@ impl ManagedLog for Partition {
         self.high_watermark
     }
 
+    fn verified_copy_end(&self) -> Offset {
+        match self.remote.as_ref().and_then(|remote| remote.verification.verified) {
+            Some((leader_epoch, end)) if leader_epoch == self.leader_epoch => end,
+            _ => Offset::ZERO,
+        }
+    }
+
     fn confirmed_copied_end(&mut self) -> Offset {
         // Until its barrier, a replica may know copies that were deleted while tiered storage was disabled.
         let is_loaded = self.remote.as_ref().is_some_and(|it| it.loaded_in == Some(self.leader_epoch));

@@ -83,6 +83,11 @@ impl ReplicaManager {
         partition.has_log_job()
     }
 
+    /// Applies retention to a log without waiting for the next check, because more of its copies are verified.
+    pub(crate) fn on_copies_verified(&mut self, id: PartitionId) {
+        self.logs.schedule_retention(&[id]);
+    }
+
     /// Handles the failure of an operation on a partition's log, which may have deferred work to a job.
     pub(crate) fn on_log_error(
         &mut self,

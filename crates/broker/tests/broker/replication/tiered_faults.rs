@@ -196,6 +196,25 @@ fn missing_or_corrupt_object_is_an_error_for_its_range_only() {
 }
 
 #[test]
+fn missing_or_corrupt_object_is_replaced_before_its_local_segment_is_deleted() {
+    let cluster = &mut tiered_cluster(1, &[1, 2], &[]);
+    set_config(cluster, "local.retention.ms", "-2");
+    write_segments(cluster, 1, &["a", "b", "c", "d"]);
+    cluster.store.set(&key_of(cluster, 1, ".indexes"), None);
+    let key = key_of(cluster, 2, ".log");
+    let mut bytes = cluster.store.objects()[&key].to_vec();
+    *bytes.last_mut().unwrap() ^= 1;
+    cluster.store.set(&key, Some(bytes.into()));
+
+    set_config(cluster, "local.retention.ms", "2000");
+    cluster.advance(seconds(90));
+
+    assert_eq!([starts(cluster, 1), starts(cluster, 2)], [(0, 4); 2]);
+    assert_eq!(read_from(cluster, 1, 0), "abcd");
+    assert_eq!(objects(cluster, ".log"), [0, 1, 2, 3]);
+}
+
+#[test]
 fn orphaned_objects_are_deleted_and_other_files_are_kept() {
     with_tiers(|cluster| {
         write_segments(cluster, 1, &["a"]);

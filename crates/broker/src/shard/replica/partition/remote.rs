@@ -2,6 +2,7 @@
 //!
 //! Source: KIP-405; Kafka `RemoteLogManager.read`, `ReplicaManager.handleOffsetOutOfRangeError`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_protocol::types::{LeaderEpoch, Offset, Uuid};
 use ottla_storage::leader_epochs::EpochEntry;
 use ottla_storage::log::ReadRequest;
 use ottla_storage::remote::{RemoteError, RemoteLog, RemoteRead, RemoteSegment};
@@ -40,11 +41,26 @@ pub(crate) struct RemoteReplica {
     pub skip_tried_in: Option<LeaderEpoch>,
     /// The leader's progress at its last check.
     pub copy_status: CopyStatus,
+    pub verification: CopyVerification,
     /// The offsets of the reads in flight, with the times at which they are overdue.
     reads: Vec<(Offset, Monotonic)>,
     /// The offset and the error of the last failed read, and the time until which it is repeated.
     failure: Option<(Offset, ErrorCode, Monotonic)>,
     failure_log: LogThrottle,
+}
+
+/// A replica's progress in verifying the remote copies of its expired segments.
+#[derive(Default)]
+pub(crate) struct CopyVerification {
+    /// The offset below which the copies were intact, and the leader epoch of that result. In a later epoch,
+    /// the log may have other records or other copies.
+    pub verified: Option<(LeaderEpoch, Offset)>,
+    /// The offset up to which local retention waits for a verification.
+    pub awaited_end: Option<Offset>,
+    /// The earliest time of the next job; never while one is in flight.
+    pub not_before: Monotonic,
+    /// The finished segments with a missing or corrupt object.
+    pub corrupt: BTreeSet<Uuid>,
 }
 
 /// A leader's progress in copying its segments.
@@ -91,6 +107,7 @@ impl RemoteReplica {
             return;
         }
         self.finished_end = finished.iter().map(|it| it.end_offset).max().unwrap_or(Offset::ZERO);
+        self.verification.corrupt.retain(|id| finished.iter().any(|segment| segment.id == *id));
         self.finished = finished;
         self.log = None;
     }
@@ -155,6 +172,45 @@ impl Partition {
     pub fn copied_end(&mut self) -> Offset {
         let start = self.log_if_open().map_or(Offset::ZERO, |log| log.local_log_start_offset());
         self.remote_log().map_or(start, |remote| remote.copied_end(start))
+    }
+
+    /// Like [`Self::remote_log`], without the segments that are known to be corrupt.
+    fn intact_remote_log(&mut self) -> Option<Arc<RemoteLog>> {
+        let (Some(remote), LogState::Open(log)) = (&self.remote, &self.log) else { return None };
+        let corrupt = &remote.verification.corrupt;
+        if corrupt.is_empty() {
+            return self.remote_log();
+        }
+
+        let mut intact = remote.finished.to_vec();
+        intact.retain(|segment| !corrupt.contains(&segment.id));
+        Some(Arc::new(RemoteLog::new(&intact, log.leader_epochs(), log.log_end_offset())))
+    }
+
+    /// Returns the first local offset that has no remote copy, or only one that is known to be corrupt.
+    pub fn next_offset_to_copy(&mut self) -> Offset {
+        let start = self.log_if_open().map_or(Offset::ZERO, |log| log.local_log_start_offset());
+        self.intact_remote_log().map_or(start, |remote| remote.copied_end(start))
+    }
+
+    /// Returns the ids of the corrupt remote segments whose records are all in other finished segments.
+    pub fn replaced_remote_segments(&mut self) -> Vec<Uuid> {
+        let Some(intact) = self.intact_remote_log() else { return Vec::new() };
+        let (Some(remote), LogState::Open(log)) = (&self.remote, &self.log) else { return Vec::new() };
+
+        let mut replaced = Vec::new();
+        for id in &remote.verification.corrupt {
+            let Some(segment) = remote.finished.iter().find(|segment| segment.id == *id) else { continue };
+
+            // After an unclean election, the segment may end with records that this log does not have.
+            let shared = segment.shared_offsets(log.leader_epochs(), log.log_end_offset());
+            let is_shared = shared.is_some_and(|shared| shared.end == segment.end_offset);
+            let start = segment.start_offset.max(log.log_start_offset());
+            if is_shared && intact.copied_end(start) >= segment.end_offset {
+                replaced.push(*id);
+            }
+        }
+        replaced
     }
 
     /// Prepares the read of an offset that is only in remote storage. `is_committed` selects
