@@ -116,6 +116,8 @@ pub struct BootedLogDir {
     pub directory_id: DirectoryId,
     /// `true` after a clean shutdown: the logs need no recovery.
     pub clean_shutdown: bool,
+    /// `false` if no log can have lost a write to a power loss, although the process may have been killed.
+    pub may_have_lost_writes: bool,
     /// `true` if the directory is unusable, so its replicas are offline.
     pub is_offline: bool,
     /// The replicas of existing partitions in this directory, ordered by directory name.
@@ -137,6 +139,7 @@ impl BootedLogDir {
             path,
             directory_id: DirectoryId::LOST,
             clean_shutdown: false,
+            may_have_lost_writes: true,
             is_offline: true,
             replicas: Vec::new(),
             copies: Vec::new(),

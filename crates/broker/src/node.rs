@@ -140,6 +140,8 @@ struct LogDirHandle {
     /// `true` if the directory is in `log.dirs`; `false` if it holds only the metadata log.
     holds_replicas: bool,
     has_failed: bool,
+    /// See [`BootedLogDir::may_have_lost_writes`].
+    may_have_lost_writes: bool,
 }
 
 /// The control plane state machine of one node. Created by [`Node::boot`].
@@ -333,6 +335,7 @@ impl Node {
                 holds_replicas: config.node.log_dirs.iter().any(|dir| Path::new(dir) == path),
                 directory_id: directory.directory_id,
                 has_failed: inventory.booted.is_offline,
+                may_have_lost_writes: inventory.booted.may_have_lost_writes,
             });
             checkpoint_dirs.push((directory.index, Arc::new(directory.dir), inventory.checkpoints));
             to_remove.extend(inventory.to_remove);

@@ -340,6 +340,8 @@ fn open(disk: Arc<dyn Disk>, dir: &Path, parameters: &LogParameters, now: i64) -
         log_start_offset: Offset::ZERO,
         was_compacted: false,
         had_clean_shutdown: true,
+        may_have_lost_writes: true,
+        leader_epoch_max: None,
         on_corruption: OnCorruption::Fail,
         journaled: None,
         now: now_at(now),

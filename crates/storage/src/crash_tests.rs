@@ -222,6 +222,8 @@ fn open(disk: &SimulatedDisk, config: &Arc<LogConfig>, guarantee: &Guarantee, na
         log_start_offset: Offset(guarantee.log_start),
         was_compacted: false,
         had_clean_shutdown: false,
+        may_have_lost_writes: true,
+        leader_epoch_max: None,
         on_corruption: OnCorruption::Fail,
         journaled: journal.logs.remove("orders-0").map(Arc::new),
         now: at(0),

@@ -36,6 +36,9 @@ pub struct IncarnationFile {
     /// Incarnation id of a process that has started since. It may have registered, but has not opened any
     /// log.
     pub successor: Option<Uuid>,
+    /// `true` if writes may have been lost before that incarnation, and no shutdown has been clean since.
+    /// Logs are recovered lazily, so some may still be torn.
+    pub may_have_lost_writes: bool,
 }
 
 /// Reads the incarnation file. Returns `None` if it is missing or unreadable, or if writes may have been lost
@@ -55,8 +58,12 @@ pub fn read_if_intact(disk: &dyn Disk, log_dir: &Path) -> Option<IncarnationFile
     let incarnation: Value = serde_json::from_slice(&bytes).ok()?;
     let broker_epoch = incarnation.get("brokerEpoch")?.as_i64()?;
     let successor = incarnation.get("successor").and_then(|id| id.as_str()?.parse().ok());
-    (incarnation.get("lifetime")?.as_str()? == lifetime)
-        .then_some(IncarnationFile { broker_epoch, successor })
+    let may_have_lost_writes = incarnation.get("mayHaveLostWrites").and_then(Value::as_bool).unwrap_or(true);
+    (incarnation.get("lifetime")?.as_str()? == lifetime).then_some(IncarnationFile {
+        broker_epoch,
+        successor,
+        may_have_lost_writes,
+    })
 }
 
 /// Records that this incarnation uses the log directory. The file is replaced atomically but not synced. May
@@ -64,7 +71,13 @@ pub fn read_if_intact(disk: &dyn Disk, log_dir: &Path) -> Option<IncarnationFile
 pub fn write(disk: &dyn Disk, log_dir: &Path, incarnation: IncarnationFile) -> Result<(), StorageError> {
     let Some(lifetime) = lifetime(disk, log_dir) else { return remove(disk, log_dir) };
     let successor = incarnation.successor.map(|id| id.to_string());
-    let incarnation = json!({ "version": 0, "brokerEpoch": incarnation.broker_epoch, "lifetime": lifetime, "successor": successor });
+    let incarnation = json!({
+        "version": 0,
+        "brokerEpoch": incarnation.broker_epoch,
+        "lifetime": lifetime,
+        "successor": successor,
+        "mayHaveLostWrites": incarnation.may_have_lost_writes,
+    });
     let temporary = log_dir.join(format!("{INCARNATION}{TEMPORARY_SUFFIX}"));
     disk.open(&temporary, OpenMode::Truncate)?
         .write_at(&[IoSlice::new(incarnation.to_string().as_bytes())], 0)?;
@@ -92,7 +105,8 @@ mod tests {
 
     const DIR: &str = "/data";
 
-    const EXAMPLE: IncarnationFile = IncarnationFile { broker_epoch: 42, successor: Some(Uuid([7; 16])) };
+    const EXAMPLE: IncarnationFile =
+        IncarnationFile { broker_epoch: 42, successor: Some(Uuid([7; 16])), may_have_lost_writes: false };
 
     fn disk_with_file() -> SimulatedDisk {
         let disk = SimulatedDisk::new(0);

@@ -97,6 +97,8 @@ impl Fixture {
             log_start_offset: Offset::ZERO,
             was_compacted: false,
             had_clean_shutdown: false,
+            may_have_lost_writes: true,
+            leader_epoch_max: None,
             on_corruption: OnCorruption::Fail,
             journaled: None,
             now: at(0),

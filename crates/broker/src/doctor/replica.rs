@@ -104,6 +104,8 @@ impl ReplicaCheck<'_> {
             log_start_offset: of(&self.checkpoints.log_start_offsets),
             was_compacted: self.may_be_compacted(),
             had_clean_shutdown: self.was_clean,
+            may_have_lost_writes: !self.was_clean,
+            leader_epoch_max: None,
             on_corruption: OnCorruption::Fail,
             journaled: self.journaled.clone(),
             now: self.now,

@@ -372,6 +372,7 @@ impl BrokerHost {
             path,
             directory_id,
             clean_shutdown,
+            may_have_lost_writes: !clean_shutdown,
             is_offline,
             replicas,
             copies,

@@ -71,6 +71,8 @@ pub(super) fn check_journals(node: &LocalNode) -> anyhow::Result<()> {
                 log_start_offset: Offset::ZERO,
                 was_compacted: false,
                 had_clean_shutdown: false,
+                may_have_lost_writes: true,
+                leader_epoch_max: None,
                 on_corruption: OnCorruption::Truncate,
                 journaled: Some(Arc::new(batches)),
                 now: Now::default(),

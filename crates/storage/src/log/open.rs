@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::random::Random;
 use ottla_protocol::time::{Now, Timestamp};
-use ottla_protocol::types::{Offset, TopicId};
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use super::corruption::KeptRanges;
 use super::fence::FencedDisk;
@@ -49,6 +49,11 @@ pub struct OpenContext {
     pub was_compacted: bool,
     /// The log directory had the clean shutdown marker, so no scan is needed.
     pub had_clean_shutdown: bool,
+    /// `false` if no power loss can have torn the log: the shutdown was clean, or only the process was
+    /// killed. See [`crate::incarnation`].
+    pub may_have_lost_writes: bool,
+    /// The partition's current leader epoch, if the caller knows it.
+    pub leader_epoch_max: Option<LeaderEpoch>,
     /// Policy for a corrupt batch that is followed by valid ones.
     pub on_corruption: OnCorruption,
     /// The log's batches in the journal, after an unclean shutdown. Those that the segments lack are

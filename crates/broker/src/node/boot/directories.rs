@@ -405,11 +405,16 @@ pub(in crate::node) fn take_inventory(
     }
     let file_size = config.log_manager.journal_file_bytes;
     let journal = Journal::new(Arc::clone(dir.disk()), dir.path(), file_size, journaled);
+
+    let has_logs = !replicas.is_empty() || !copies.is_empty();
+    let previous = ottla_storage::incarnation::read_if_intact(&**dir.disk(), dir.path());
+    let was_only_killed = previous.is_some_and(|previous| !previous.may_have_lost_writes);
     let booted = BootedLogDir {
         index: directory.index,
         path: dir.path().to_path_buf(),
         directory_id: directory.directory_id,
         clean_shutdown: clean_shutdown.is_some(),
+        may_have_lost_writes: has_logs && clean_shutdown.is_none() && !was_only_killed,
         is_offline: false,
         replicas,
         copies,

@@ -14,6 +14,8 @@ pub(super) struct PreviousIncarnation {
     pub epoch: Option<i64>,
     /// See [`IncarnationFile::successor`].
     successor: Option<Uuid>,
+    /// `true` if every directory has a file, and none has [`IncarnationFile::may_have_lost_writes`].
+    has_all_writes: bool,
 }
 
 impl PreviousIncarnation {
@@ -22,6 +24,8 @@ impl PreviousIncarnation {
     pub fn read(disk: &dyn Disk, log_dirs: &[&Path], clean_shutdown_epoch: Option<i64>) -> Self {
         let incarnations: Option<Vec<_>> =
             log_dirs.iter().map(|dir| incarnation::read_if_intact(disk, dir)).collect();
+        let has_all_writes =
+            incarnations.as_ref().is_some_and(|files| files.iter().all(|file| !file.may_have_lost_writes));
         let incarnations = incarnations.unwrap_or_default();
         let mut current = incarnations
             .iter()
@@ -31,6 +35,7 @@ impl PreviousIncarnation {
                 common_epoch(incarnations.iter().map(|incarnation| Some(incarnation.broker_epoch)))
             }),
             successor: current.find_map(|incarnation| incarnation.successor),
+            has_all_writes,
         }
     }
 
@@ -40,7 +45,11 @@ impl PreviousIncarnation {
     /// an unclean shutdown.
     pub fn next_incarnation_id(self, disk: &dyn Disk, log_dirs: &[&Path], fresh: Uuid) -> Uuid {
         if let (Some(broker_epoch), None) = (self.epoch, self.successor) {
-            let incarnation = IncarnationFile { broker_epoch, successor: Some(fresh) };
+            let incarnation = IncarnationFile {
+                broker_epoch,
+                successor: Some(fresh),
+                may_have_lost_writes: !self.has_all_writes,
+            };
             if let Err(error) = log_dirs.iter().try_for_each(|dir| incarnation::write(disk, dir, incarnation))
             {
                 tracing::warn!(%error, "failed to write the incarnation file; if startup is interrupted, the controller will not trust this broker's replicas");

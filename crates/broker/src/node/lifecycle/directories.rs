@@ -63,7 +63,11 @@ impl Node {
         if self.log_dirs.iter().any(|handle| handle.has_failed) {
             return self.remove_incarnation_files();
         }
-        let incarnation = IncarnationFile { broker_epoch: self.broker_epoch, successor: None };
+        let incarnation = IncarnationFile {
+            broker_epoch: self.broker_epoch,
+            successor: None,
+            may_have_lost_writes: self.log_dirs.iter().any(|handle| handle.may_have_lost_writes),
+        };
         if let Err(error) = self
             .log_dirs
             .iter()

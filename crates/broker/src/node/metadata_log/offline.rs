@@ -59,6 +59,8 @@ pub fn read_stored(
         log_start_offset: Offset::ZERO,
         was_compacted: false,
         had_clean_shutdown: false,
+        may_have_lost_writes: true,
+        leader_epoch_max: None,
         on_corruption: OnCorruption::Fail,
         journaled: None,
         now,

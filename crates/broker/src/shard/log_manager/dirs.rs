@@ -34,6 +34,8 @@ pub struct LogDirState {
     pub is_nearly_full: bool,
     /// Whether the broker stopped cleanly before this start.
     pub clean_shutdown: bool,
+    /// See [`BootedLogDir::may_have_lost_writes`].
+    pub may_have_lost_writes: bool,
     /// The journal that all shards share; `None` if the directory was offline at startup.
     pub journal: Option<Arc<Journal>>,
     /// Number of replicas in the directory.
@@ -102,6 +104,7 @@ impl LogDirs {
                 is_cordoned: false,
                 is_nearly_full: false,
                 clean_shutdown: dir.clean_shutdown,
+                may_have_lost_writes: dir.may_have_lost_writes,
                 journal: dir.journal.clone(),
                 replica_count: 0,
             });
@@ -308,6 +311,7 @@ mod tests {
             path: format!("/{index}").into(),
             directory_id: id(index),
             clean_shutdown: true,
+            may_have_lost_writes: false,
             is_offline: offline.contains(&index),
             replicas: Vec::new(),
             copies: Vec::new(),

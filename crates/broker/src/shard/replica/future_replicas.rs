@@ -210,6 +210,8 @@ impl ReplicaManager {
             // A clean shutdown proves nothing here: the copy may have stayed closed and unrecovered after a
             // crash.
             had_clean_shutdown: false,
+            may_have_lost_writes: true,
+            leader_epoch_max: None,
             on_corruption: OnCorruption::Fail,
             journaled: None,
             now,

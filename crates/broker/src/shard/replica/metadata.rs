@@ -217,6 +217,8 @@ impl ReplicaManager {
             log_start_offset: found.as_ref().map_or(first_offset, |found| found.log_start_offset),
             was_compacted: found.as_ref().is_some_and(|found| found.cleaned_up_to.is_some()),
             had_clean_shutdown: self.logs.dirs().get(log_dir).clean_shutdown,
+            may_have_lost_writes: self.logs.dirs().get(log_dir).may_have_lost_writes,
+            leader_epoch_max: None,
             on_corruption: OnCorruption::Keep { is_redundant: false },
             journaled: found.as_ref().and_then(|_| {
                 self.logs.journaled_batches(id, log_dir, format!("{}-{}", topic.name, id.partition))

@@ -50,6 +50,7 @@ fn start_shard(id: ShardId, authorizer: Option<&str>) -> Shard {
         path,
         directory_id: DirectoryId(Uuid::from_u128(1000)),
         clean_shutdown: true,
+        may_have_lost_writes: false,
         is_offline: false,
         replicas: Vec::new(),
         copies: Vec::new(),

@@ -106,6 +106,8 @@ impl Partition {
             log_start_offset: log.log_start_checkpoint(),
             was_compacted: log.cleaned_up_to().is_some(),
             had_clean_shutdown: false,
+            may_have_lost_writes: true,
+            leader_epoch_max: None,
             on_corruption,
             journaled: None,
             now,
@@ -208,10 +210,11 @@ impl Partition {
             return None;
         }
         let on_corruption = self.on_corruption();
+        let leader_epoch_max = (self.leader_epoch.0 >= 0).then_some(self.leader_epoch);
         Some(OpenTask {
             partition_dir: partition_dir.clone(),
             config: Arc::clone(&self.topic_config.log),
-            context: OpenContext { now, on_corruption, ..open.clone() },
+            context: OpenContext { now, on_corruption, leader_epoch_max, ..open.clone() },
             closes_incomplete: self.standing() == Standing::Unchecked,
             end_min: self.end_min(open),
         })
