@@ -25,6 +25,7 @@ pub mod produce_view;
 pub mod properties;
 pub mod random;
 pub mod record;
+pub mod role;
 pub mod scram;
 pub mod share_fetch_response;
 pub mod throttle_time;

@@ -12,11 +12,10 @@
 //!                                       └── previous ──┘
 //! ```
 
-mod role;
 #[cfg(test)]
 mod tests;
 
-pub use role::{Directory, Leadership, Membership, Role, Successor};
+use ottla_protocol::role::{Leadership, Membership, Role};
 
 /// The facts that the disk has last shown about a replica's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
+use ottla_protocol::role::{Directory, Successor};
+
 use super::*;
 
 const PAGE: &str = include_str!("../../../../docs/design/replicas.md");

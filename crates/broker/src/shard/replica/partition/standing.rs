@@ -3,10 +3,9 @@
 //! Only this module changes them, and it decides the standing again after every change.
 
 use ottla_metadata::image::PartitionRegistration;
+use ottla_protocol::role::{Directory, Leadership, Membership, Role, Successor};
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset};
-use ottla_replication::standing::{
-    Directory, Evidence, Leadership, Membership, Reason, Role, Standing, Successor, standing,
-};
+use ottla_replication::standing::{Evidence, Reason, Standing, standing};
 use ottla_storage::log::OpenContext;
 use ottla_storage::recovery::RecoveryReport;
 
