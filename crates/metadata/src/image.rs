@@ -28,7 +28,7 @@ pub use security::{
     AclsImage, DelegationToken, DelegationTokensImage, ScramCredential, ScramImage, ScramMechanism,
     StandardAcl,
 };
-pub use topics::{LeaderRecoveryState, PartitionRegistration, TopicImage, TopicsImage};
+pub use topics::{LeaderRecoveryState, PartitionRegistration, TopicImage, TopicsImage, UnbrokenSince};
 
 /// The position in the metadata log of the last record that an image contains.
 ///

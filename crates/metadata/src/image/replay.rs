@@ -23,7 +23,7 @@ use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch, ProducerId, Topi
 use super::{
     BrokerEpoch, BrokerRegistration, ClientQuotaEntity, ConfigResource, ConfigResourceType,
     ControllerRegistration, Endpoint, LeaderRecoveryState, MetadataImage, PartitionRegistration,
-    SecurityProtocol, TopicImage,
+    SecurityProtocol, TopicImage, UnbrokenSince,
 };
 use crate::delta::MetadataChanges;
 use crate::features::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion, VersionRange};
@@ -277,6 +277,7 @@ impl MetadataImage {
                 .ok_or_else(|| invalid_recovery_state("PartitionRecord", recovery))?,
             leader_epoch: LeaderEpoch(record.leader_epoch),
             partition_epoch: record.partition_epoch,
+            unbroken_since: UnbrokenSince(LeaderEpoch(record.leader_epoch)),
         };
         self.update_topic(topic_id, |topic| {
             topic.partitions.insert(record.partition_id, Arc::new(partition));
@@ -428,6 +429,17 @@ pub(crate) fn merge_partition(
         value => LeaderRecoveryState::from_value(value)
             .ok_or_else(|| invalid_recovery_state("PartitionChangeRecord", value))?,
     };
+
+    // Without eligible leader replicas, a partition that has no leader still lists its last ISR member.
+    let is_from_isr = before.has_leader() && before.isr.contains(&leader);
+    // The change that completes a reassignment can add a replica to the ISR and elect it at once.
+    let has_just_joined = before.has_leader()
+        && record.replicas.is_some()
+        && before.adding_replicas.contains(&leader)
+        && leader_recovery_state == LeaderRecoveryState::Recovered;
+    let is_unbroken = leader == before.leader || is_from_isr || has_just_joined;
+    let unbroken_since = if is_unbroken { before.unbroken_since } else { UnbrokenSince(leader_epoch) };
+
     Ok(PartitionRegistration {
         directories: directories_of(topic_id, replicas.len(), listed.unwrap_or(kept))?,
         replicas,
@@ -440,6 +452,7 @@ pub(crate) fn merge_partition(
         leader_recovery_state,
         leader_epoch,
         partition_epoch: before.partition_epoch.wrapping_add(1),
+        unbroken_since,
     })
 }
 

@@ -65,6 +65,22 @@ pub struct PartitionRegistration {
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch, which is bumped by every change to this registration.
     pub partition_epoch: i32,
+    /// The leader epoch after which each leader has come from the ISR of its predecessor.
+    pub unbroken_since: UnbrokenSince,
+}
+
+/// The leader epoch of the last election from an empty ISR. Such a leader was chosen without a comparison of
+/// logs, and may lack committed records of earlier epochs.
+///
+/// No record stores it: replay derives it, and after a snapshot assumes the worst, which is the snapshot's
+/// leader epoch. So it is an upper bound that differs between nodes, and comparisons of images ignore it.
+#[derive(Clone, Copy, Debug, Default, Eq)]
+pub struct UnbrokenSince(pub LeaderEpoch);
+
+impl PartialEq for UnbrokenSince {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl PartitionRegistration {

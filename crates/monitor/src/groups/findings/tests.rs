@@ -36,6 +36,7 @@ impl Simulation {
             leader_recovery_state: LeaderRecoveryState::Recovered,
             leader_epoch: LeaderEpoch(0),
             partition_epoch: 0,
+            unbroken_since: Default::default(),
         });
         let partitions = (0..partition_count).map(|index| (index, Arc::clone(&registration))).collect();
         let topic = Arc::new(TopicImage { name: "orders".into(), id: TopicId::ZERO, partitions });
