@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::net::IpAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use ottla_protocol::types::{BrokerId, Offset};
@@ -37,8 +38,16 @@ pub enum LogEvent {
     StrayReplica {
         /// The directory.
         path: PathBuf,
-        /// `true` if they were committed in a partition that still exists, whose leader lacks them.
+        /// `true` if they may have been committed in a partition that still exists, whose leader lacks them.
         is_divergent: bool,
+    },
+    /// Records that the leader lacks were truncated, and did not fit in a `-stray` directory.
+    #[error("discarded records")]
+    DiscardedRecords {
+        /// The partition directory.
+        path: PathBuf,
+        /// Their offsets.
+        offsets: Range<Offset>,
     },
     /// The only replica of a partition has lost its files, and continues without their records.
     #[error("lost records")]

@@ -32,3 +32,10 @@ pub const fn has_space_for_copy(reserve: u64, usable: u64, size: u64) -> bool {
 pub const fn room_for_moves(total: u64, usable: u64) -> u64 {
     usable.saturating_sub(2 * reserve_max(total))
 }
+
+/// Returns the space that one stray copy may take. Several partitions may make theirs at once, and their
+/// replicas must still be able to catch up.
+#[must_use]
+pub const fn room_for_stray(reserve: u64, usable: u64) -> u64 {
+    usable.saturating_sub(reserve.saturating_mul(2)) / 4
+}

@@ -1,7 +1,6 @@
 //! The diagnosis rules for errors that leave no state behind. They read the events of the recent log lines.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -181,29 +180,49 @@ fn lost_records(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opt
 
 fn stray_replica(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Option<Finding> {
     let recent = lines.iter().filter(|line| viewer.sees_all() && age(line) < CORRUPTION_AGE_MAX);
-    let strays = recent.filter_map(|line| match &line.event {
-        Some(LogEvent::StrayReplica { path, is_divergent }) => Some((!is_divergent, path)),
-        _ => None,
-    });
-    let strays = strays.collect_set();
-    let is_divergent = !strays.first()?.0;
-    let describe = |(is_unused, path): &(bool, &PathBuf)| match is_unused {
-        true => format!("{} belongs to no replica of this broker.", path.display()),
-        false => format!("{} has committed records that the partition's leader lacked.", path.display()),
+    let mut discarded = BTreeSet::new();
+    let mut divergent = BTreeSet::new();
+    let mut unused = BTreeSet::new();
+    for event in recent.filter_map(|line| line.event.as_ref()) {
+        match event {
+            LogEvent::DiscardedRecords { path, offsets } => discarded.insert(format!(
+                "Offsets {} to {} of {}, which the leader lacked, did not fit in a copy and are gone.",
+                offsets.start,
+                offsets.end.plus(-1),
+                path.display()
+            )),
+            LogEvent::StrayReplica { path, is_divergent: true } => divergent.insert(format!(
+                "{} has records that the leader lacked, and that may have been acknowledged.",
+                path.display()
+            )),
+            LogEvent::StrayReplica { path, is_divergent: false } => {
+                unused.insert(format!("{} belongs to no replica of this broker.", path.display()))
+            }
+            _ => continue,
+        };
+    }
+
+    let summary = match divergent.len() + unused.len() {
+        0 if discarded.is_empty() => return None,
+        0 => format!("Broker {node} had no space to keep records that their leader lacked."),
+        count => format!(
+            "Broker {node} keeps records that no partition serves, in {}.",
+            plural(count, "stray replica")
+        ),
     };
+    // A topic that is deleted or reassigned while its broker is down leaves unused directories too.
+    let is_harmless = discarded.is_empty() && divergent.is_empty();
+
     Some(Finding {
         kind: "stray_replica".to_owned(),
-        // A topic that is deleted or reassigned while its broker is down leaves such directories too.
-        severity: if is_divergent { Severity::Warning } else { Severity::Notice },
+        severity: if is_harmless { Severity::Notice } else { Severity::Warning },
         subject: Subject::Broker(node.0),
-        summary: format!(
-            "Broker {node} keeps records that no partition serves, in {}.",
-            plural(strays.len(), "stray replica")
-        ),
-        evidence: strays.iter().take(EVIDENCE_MAX).map(describe).collect(),
+        summary,
+        evidence: discarded.into_iter().chain(divergent).chain(unused).take(EVIDENCE_MAX).collect(),
         remedy:
-            "`ottla log dump` prints their records. If they are not needed, stop the broker and run `ottla \
-                 doctor --remove-strays DIR` with its data directories."
+            "`ottla log dump` prints the records of a stray directory; other brokers may have one too. If \
+                 they are not needed, stop the broker and run `ottla doctor --remove-strays DIR` with its \
+                 data directories."
                 .to_owned(),
         record: None,
     })

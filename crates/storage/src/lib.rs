@@ -33,6 +33,7 @@ pub mod meta_properties;
 mod model_tests;
 pub mod partition_metadata;
 pub mod producer_state;
+pub mod proof;
 pub mod recovery;
 pub mod remote;
 pub mod repair;

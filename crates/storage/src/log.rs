@@ -18,6 +18,7 @@ mod clean;
 mod close;
 mod copy;
 mod corruption;
+mod deletion;
 mod fence;
 mod flush;
 mod gap_marker;
@@ -40,6 +41,7 @@ mod retain;
 mod roll;
 mod roll_marker;
 mod segments;
+mod stray;
 mod swap;
 #[cfg(test)]
 mod tests;
@@ -82,6 +84,7 @@ use recent_batches::RecentBatches;
 pub(crate) use recover::{BatchBounds, check_batch, epoch_of as batch_epoch};
 pub use retain::{Retained, RetentionReason, Unlink};
 use segments::Segments;
+pub use stray::StrayCopy;
 pub use swap::SwapError;
 pub use tiered::LocalStart;
 use timestamps::MaxTimestampCache;
@@ -219,7 +222,7 @@ impl Log {
             && !self.has_unsynced_deletion()
     }
 
-    /// Returns `true` if a crash could undo a call of [`Self::delete_records_before`].
+    /// Returns `true` if a crash could undo a call of [`Self::delete_prefix`].
     #[must_use]
     pub fn has_unsynced_deletion(&self) -> bool {
         self.log_start_checkpoint() < self.sync.deleted_before().min(self.log_start_offset)
@@ -351,7 +354,7 @@ impl Log {
     /// already at or above `offset`. The next [`Self::delete_old_segments`] deletes the segments below it.
     ///
     /// Panics if `offset` is above the log end offset. The caller must check it against the high watermark.
-    pub fn advance_log_start_offset(&mut self, offset: Offset) -> bool {
+    pub(crate) fn advance_log_start_offset(&mut self, offset: Offset) -> bool {
         assert!(
             offset <= self.log_end_offset,
             "log start offset {offset} above log end {}",
@@ -373,7 +376,7 @@ impl Log {
 
     /// Like [`Self::advance_log_start_offset`], but becomes durable with the next flush instead of the next
     /// log start offset checkpoint. It is durable once [`Self::log_start_checkpoint`] reaches `offset`.
-    pub fn delete_records_before(&mut self, offset: Offset) {
+    pub(crate) fn delete_records_before(&mut self, offset: Offset) {
         self.advance_log_start_offset(offset);
         self.sync.on_deletion(offset);
     }

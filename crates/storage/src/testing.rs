@@ -6,13 +6,14 @@ use std::sync::Arc;
 use ottla_protocol::record::control::{EndTransactionMarker, TransactionResult};
 use ottla_protocol::record::{BatchBuilder, BatchOptions, BatchView, Compression, batches};
 use ottla_protocol::time::{Now, Timestamp};
-use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, Uuid};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId, Uuid};
 
 use crate::append::{AppendContext, AppendError, AppendOrigin, Appended, FollowerContext, LeaderBatch};
 use crate::config::{CleanupPolicy, LogConfig};
 use crate::io::Disk;
 use crate::io::simulated::SimulatedDisk;
 use crate::log::{Log, OpenContext, ReadRequest};
+use crate::proof::{CommittedDeletion, MetadataSource};
 use crate::recovery::{OnCorruption, OpenError, RecoveryReport};
 
 pub(crate) const DIR: &str = "/data/orders-0";
@@ -236,4 +237,9 @@ pub(crate) fn values(batch: &BatchView<'_>) -> Vec<(i64, String)> {
         .map(|record| record.unwrap())
         .map(|record| (record.offset(&header).0, value(record.value)))
         .collect()
+}
+
+/// Returns the proof that a record has deleted a log's topic.
+pub(crate) fn topic_deletion() -> CommittedDeletion {
+    CommittedDeletion::by_record(MetadataSource::Records, &[], BrokerId(1)).unwrap()
 }

@@ -37,6 +37,7 @@ pub(crate) mod regexes;
 pub(crate) mod remote;
 pub(crate) mod replica_copy;
 pub(crate) mod summaries;
+pub(crate) mod truncation;
 pub(crate) mod validation;
 
 /// A unit of work for another thread.

@@ -424,7 +424,12 @@ fn batches_of_deleted_log_are_not_replayed_into_its_successor() {
         let mut dir = Directory::new(1, 1 << 20);
         dir.write("old");
         dir.write("old");
-        dir.logs[0].log().delete(Uuid::from_u128(1)).unwrap().run(&dir.disk).unwrap();
+        dir.logs[0]
+            .log()
+            .delete(crate::testing::topic_deletion(), Uuid::from_u128(1))
+            .unwrap()
+            .run(&dir.disk)
+            .unwrap();
         dir.logs[0].open.topic_id = Some(topic_id);
         dir.logs[0].reopen().unwrap();
         dir.write("new");
@@ -436,7 +441,12 @@ fn batches_of_deleted_log_are_not_replayed_into_its_successor() {
 fn batches_of_other_topic_id_are_not_replayed() {
     let mut dir = Directory::new(1, 1 << 20);
     dir.write("old");
-    dir.logs[0].log().delete(Uuid::from_u128(1)).unwrap().run(&dir.disk).unwrap();
+    dir.logs[0]
+        .log()
+        .delete(crate::testing::topic_deletion(), Uuid::from_u128(1))
+        .unwrap()
+        .run(&dir.disk)
+        .unwrap();
     dir.logs[0].open.topic_id = Some(TopicId(Uuid::from_u128(7)));
     dir.logs[0].reopen().unwrap();
     assert_eq!(dir.values_after_power_loss(), [""; 0]);

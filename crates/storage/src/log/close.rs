@@ -3,14 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_protocol::types::{Offset, Uuid};
+use ottla_protocol::types::Uuid;
 
 use super::{FlushTicket, Log, Unlink};
-use crate::batch_scanner::Access;
 use crate::error::StorageError;
 use crate::io::{Disk, OpenMode};
 use crate::layout::{FileKind, ReplicaDirKind, ReplicaDirName};
-use crate::repair::Copy;
+use crate::proof::CommittedDeletion;
 
 impl Log {
     /// Writes the indexes and the producer snapshot, and closes the files. The log is durable once the
@@ -55,42 +54,13 @@ impl Log {
     ///
     /// Afterwards, every path operation of the log and its pending jobs fails with `NotFound`, because the
     /// name may be reused.
-    pub fn delete(&self, unique_id: Uuid) -> Result<Unlink, StorageError> {
-        self.fence.fence(|disk| delete_replica(disk, &self.dir, unique_id))
+    pub fn delete(&self, proof: CommittedDeletion, unique_id: Uuid) -> Result<Unlink, StorageError> {
+        self.fence.fence(|disk| delete_replica(disk, &self.dir, proof, unique_id))
     }
 
     /// Like [`Self::delete`], but the directory gets its `-stray` name, and stays. Returns its new path.
     pub fn mark_stray(&self, unique_id: Uuid) -> Result<PathBuf, StorageError> {
         self.fence.fence(|disk| mark_stray(disk, &self.dir, unique_id))
-    }
-
-    /// Copies the batches from `offset` on to a new `-stray` directory, durably, and returns its path. Blocks
-    /// on disk I/O.
-    ///
-    /// Errors: the disk fails or is full. The directory is then removed.
-    pub fn copy_to_stray(&mut self, offset: Offset, unique_id: Uuid) -> Result<PathBuf, StorageError> {
-        let stray = suffixed(&self.dir, ReplicaDirKind::Stray, unique_id);
-        let copied = self.copy_segments(offset, &stray);
-        copied.inspect_err(|_| drop(self.disk.remove_dir_all(&stray)))?;
-        Ok(stray)
-    }
-
-    fn copy_segments(&mut self, offset: Offset, to: &Path) -> Result<(), StorageError> {
-        let disk = Arc::clone(&self.disk);
-        let dir = Arc::clone(&self.dir);
-        disk.create_dir_all(to)?;
-        let first = self.segment_of(offset);
-        let found = self.find_batch(first, offset.max(self.segments[first].base_offset), Access::Wait);
-        let mut position = found.ok().flatten().map_or(0, |batch| batch.position);
-        for index in first..self.segments.len() {
-            let segment = &mut self.segments[index];
-            let mut copy = Copy::begin(&*disk, &segment.path(to, FileKind::Log))?;
-            let from = std::mem::take(&mut position);
-            copy.copy_from(&segment.file(&*disk, &dir)?, from.into(), segment.size.into())?;
-            copy.sync()?;
-        }
-        disk.sync_dir(to)?;
-        disk.sync_dir(to.parent().unwrap_or(Path::new(".")))
     }
 
     /// Renames the log's directory (`-future` to current, or current to `-stray`). The log stays usable, and
@@ -107,7 +77,12 @@ impl Log {
 }
 
 /// Like [`Log::delete`], for a directory whose log is not open and may be impossible to open.
-pub fn delete_replica(disk: &dyn Disk, dir: &Path, unique_id: Uuid) -> Result<Unlink, StorageError> {
+pub fn delete_replica(
+    disk: &dyn Disk,
+    dir: &Path,
+    _: CommittedDeletion,
+    unique_id: Uuid,
+) -> Result<Unlink, StorageError> {
     let deleted = suffixed(dir, ReplicaDirKind::Delete, unique_id);
     disk.rename(dir, &deleted)?;
     Ok(Unlink::dir(deleted))
@@ -121,7 +96,7 @@ pub fn mark_stray(disk: &dyn Disk, dir: &Path, unique_id: Uuid) -> Result<PathBu
 }
 
 /// Returns the path that the replica directory `dir` has with the suffix of `kind`.
-fn suffixed(dir: &Path, kind: ReplicaDirKind, unique_id: Uuid) -> PathBuf {
+pub(super) fn suffixed(dir: &Path, kind: ReplicaDirKind, unique_id: Uuid) -> PathBuf {
     match dir.file_name().and_then(|name| name.to_str()).and_then(ReplicaDirName::parse) {
         Some(name) => {
             dir.with_file_name(ReplicaDirName::suffixed(name.topic_partition, kind, unique_id).as_str())

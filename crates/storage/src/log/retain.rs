@@ -9,7 +9,7 @@ use ottla_protocol::types::Offset;
 use super::Log;
 use crate::error::StorageError;
 use crate::io::Disk;
-use crate::layout::{FileKind, FileName, FileState};
+use crate::layout::{FileKind, FileName, FileState, ReplicaDirKind};
 pub use crate::retention::RetentionReason;
 use crate::retention::{Candidate, Rules};
 
@@ -23,8 +23,15 @@ pub struct Unlink {
 
 impl Unlink {
     /// Creates a job that removes a whole directory.
-    pub const fn dir(dir: PathBuf) -> Self {
+    pub(super) const fn dir(dir: PathBuf) -> Self {
         Self { files: Vec::new(), dir: Some(dir) }
+    }
+
+    /// Creates a job that removes the unfinished copy of a move. Panics unless `dir` has a `-future` name.
+    pub fn future_dir(dir: PathBuf) -> Self {
+        let is_future = dir.to_string_lossy().ends_with(ReplicaDirKind::Future.suffix());
+        assert!(is_future, "{} is not the copy of a move", dir.display());
+        Self::dir(dir)
     }
 
     /// Returns `true` if there is nothing to remove.

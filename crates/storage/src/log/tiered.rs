@@ -248,7 +248,7 @@ impl Log {
     /// disk I/O.
     ///
     /// Source: Kafka `TierStateMachine.buildRemoteLogAuxState`.
-    pub fn restart_at(&mut self, start: &LocalStart, now: Timestamp) -> Result<Unlink, StorageError> {
+    pub(crate) fn restart_at(&mut self, start: &LocalStart, now: Timestamp) -> Result<Unlink, StorageError> {
         let unlink = self.truncate_fully_and_start_at(Offset::ZERO, None, now)?;
         let offset = start.offset;
         let log_start_offset = start.log_start_offset.min(start.offset);

@@ -21,7 +21,7 @@ impl Log {
     /// Blocks on disk I/O if whole segments or synced bytes are removed. Source: Kafka
     /// `UnifiedLog.truncateTo`. Kafka's log ends at `offset` even inside a batch, and permanently lacks that
     /// batch's earlier records; Ottla fetches them again.
-    pub fn truncate_to(&mut self, offset: Offset, now: Timestamp) -> Result<Unlink, StorageError> {
+    pub(crate) fn truncate_to(&mut self, offset: Offset, now: Timestamp) -> Result<Unlink, StorageError> {
         self.check_usable()?;
         self.complete_truncation(now)?;
         if offset >= self.log_end_offset {
@@ -163,7 +163,7 @@ impl Log {
     /// if given, and otherwise `offset`.
     ///
     /// Blocks on disk I/O. Source: Kafka `UnifiedLog.truncateFullyAndStartAt`.
-    pub fn truncate_fully_and_start_at(
+    pub(crate) fn truncate_fully_and_start_at(
         &mut self,
         offset: Offset,
         log_start_offset: Option<Offset>,

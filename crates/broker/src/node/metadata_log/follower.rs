@@ -18,6 +18,7 @@ use ottla_storage::append::{AppendError, FollowerContext};
 use ottla_storage::io::{Disk, DiskFile, OpenMode, read_file};
 use ottla_storage::layout::{CHECKPOINT_SUFFIX, PART_SUFFIX, SnapshotName};
 use ottla_storage::log::Unlink;
+use ottla_storage::proof::{Divergence, Superseded};
 
 use super::history::Registrations;
 use super::open::snapshot_image;
@@ -130,7 +131,9 @@ impl MetadataLog {
 
     pub(super) fn truncate(&mut self, offset: Offset, now: Now) -> Result<(), QuorumError> {
         tracing::info!(%offset, "truncating the metadata log to match the leader");
-        let unlink = self.log.truncate_to(offset, now.wall)?;
+        let divergence = Divergence::uncommitted(offset, self.high_watermark())
+            .ok_or_else(|| self.lacks_committed(offset))?;
+        let unlink = self.log.truncate(divergence, now.wall)?;
         self.unlink(unlink);
         self.next_offset = self.log.log_end_offset();
         self.events.push_back(QuorumEvent::Truncated(offset));
@@ -200,7 +203,7 @@ impl MetadataLog {
         let name = file_name(name);
         let (_, snapshot) =
             self.received.take_if(|(of, _)| *of == name).expect("the log starts at the fetched snapshot");
-        let unlink = self.log.truncate_fully_and_start_at(name.offset, None, now.wall)?;
+        let unlink = self.log.restart(&Superseded::by_snapshot(name), now.wall)?;
         self.unlink(unlink);
         self.next_offset = self.log.log_end_offset();
         self.snapshots.drop_before(name.offset)?;

@@ -23,6 +23,7 @@ use ottla_storage::io::overlay::OverlayDisk;
 use ottla_storage::io::{Disk, read_exact_at, read_file};
 use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, QUORUM_STATE, SnapshotName};
 use ottla_storage::log::{Log, OpenContext, ReadError, ReadRequest};
+use ottla_storage::proof::Superseded;
 use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
 
 use super::batch::{self, BatchContent, MetadataReadError};
@@ -406,7 +407,7 @@ fn start_at_snapshot(log: &mut Log, newest: Option<SnapshotName>, now: Now) -> R
         name.epoch > latest_epoch || (name.epoch == latest_epoch && name.offset > log.log_end_offset());
     if is_beyond {
         // The files now have `.deleted` names, and are removed the next time the log is opened.
-        let _ = log.truncate_fully_and_start_at(name.offset, None, now.wall)?;
+        let _ = log.restart(&Superseded::by_snapshot(name), now.wall)?;
     }
     Ok(())
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::snapshot::Snapshot;
 use ottla_protocol::time::{Now, Timestamp};
-use ottla_protocol::types::Offset;
 use ottla_replication::quorum::{Input, KRaftVersion, VoterSet};
 use ottla_storage::layout::SnapshotName;
+use ottla_storage::proof::DeletedPrefix;
 
 use super::batch::MetadataReadError;
 use super::{MetadataLog, QuorumJob};
@@ -44,10 +44,11 @@ impl MetadataLog {
     /// `metadata.max.retention.bytes` or `metadata.max.retention.ms` is exceeded. One snapshot always
     /// remains. Source: Kafka `KafkaRaftLog.maybeClean`.
     pub(crate) fn clean(&mut self, now: Now) -> Result<(), MetadataReadError> {
-        while let Some(keep_from) = self.next_log_start_offset(now.wall) {
+        while let Some(kept) = self.next_oldest_snapshot(now.wall) {
+            let keep_from = kept.offset;
             // The log may already start there, if a newer snapshot from the leader arrived while a local one
             // was being written.
-            self.log.advance_log_start_offset(keep_from);
+            self.log.delete_prefix_lazily(DeletedPrefix::by_snapshot(kept));
             let retained = self.log.delete_old_segments(self.high_watermark(), now.wall)?;
             if !retained.unlink.is_empty() {
                 let disk = Arc::clone(&self.disk);
@@ -69,13 +70,13 @@ impl MetadataLog {
         Some(Timestamp(written.0.saturating_add(self.config.retention_ms).saturating_add(1)))
     }
 
-    /// Returns the end offset of the second-oldest snapshot if the oldest must be deleted.
-    fn next_log_start_offset(&mut self, now: Timestamp) -> Option<Offset> {
+    /// Returns the second-oldest snapshot if the oldest must be deleted.
+    fn next_oldest_snapshot(&mut self, now: Timestamp) -> Option<SnapshotName> {
         let (oldest, next) = self.snapshots.oldest_and_next()?;
         let size = self.log.size() + self.snapshots.size();
         let is_too_large = u64::try_from(self.config.retention_bytes).is_ok_and(|max| size > max);
         let is_too_old = self.config.retention_ms >= 0
             && now.0.saturating_sub(self.snapshots.timestamp(oldest).0) > self.config.retention_ms;
-        (is_too_large || is_too_old).then_some(next.offset)
+        (is_too_large || is_too_old).then_some(next)
     }
 }

@@ -16,6 +16,7 @@ use ottla_protocol::messages::delete_records_response::{
 };
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
+use ottla_storage::proof::DeletedPrefix;
 
 use super::Apis;
 use super::delayed::DelayedOperation;
@@ -180,16 +181,21 @@ fn delete(
     // Opening the log initializes the high watermark.
     partition.get_or_open_log(apis.cx, now)?;
     let high_watermark = partition.high_watermark();
+    let role = partition.role();
     let log = partition.get_or_open_log(apis.cx, now)?;
     let offset = if offset == HIGH_WATERMARK { high_watermark } else { Offset(offset) };
-    if offset.0 < 0 || offset > high_watermark {
-        let retriable = apis.cx.beyond_log_end_error(now).filter(|_| offset > high_watermark);
-        return Err(retriable.unwrap_or(ErrorCode::OFFSET_OUT_OF_RANGE));
+    if offset.0 < 0 {
+        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
+
     // An offset below the log start offset is not an error: the response reports the current one.
     let log_start = offset.max(log.log_start_offset());
     let is_raised = log_start > log.log_start_offset();
-    log.delete_records_before(log_start);
+    let Some(deleted) = DeletedPrefix::by_order(role, log_start, high_watermark) else {
+        return Err(apis.cx.beyond_log_end_error(now).unwrap_or(ErrorCode::OFFSET_OUT_OF_RANGE));
+    };
+
+    log.delete_prefix(deleted);
     if is_raised {
         notify_followers(apis, id, now);
     }

@@ -14,6 +14,7 @@ use ottla_protocol::record::Compression;
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, ProducerId, TopicId};
+use ottla_storage::proof::DeletedPrefix;
 
 use super::loader::ReplayError;
 use super::producer_ids::ProducerIds;
@@ -163,14 +164,13 @@ impl CoordinatorRuntime {
         before: Offset,
         now: Now,
     ) {
-        let Some(partition) = replicas.partition_mut(id).filter(|partition| partition.is_leader()) else {
-            return;
-        };
-        let before = before.min(partition.high_watermark());
-        if let Ok(log) = partition.get_or_open_log(cx, now)
-            && before > log.log_start_offset()
+        let Some(partition) = replicas.partition_mut(id) else { return };
+        let high_watermark = partition.high_watermark();
+        if let Some(deleted) =
+            DeletedPrefix::by_order(partition.role(), before.min(high_watermark), high_watermark)
+            && let Ok(log) = partition.get_or_open_log(cx, now)
         {
-            log.advance_log_start_offset(before);
+            log.delete_prefix_lazily(deleted);
         }
     }
 }

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{Offset, Uuid};
+use ottla_protocol::types::Offset;
 use ottla_storage::config::LogConfig;
 use ottla_storage::io::{Disk, StorageError};
-use ottla_storage::log::{LocalStart, Log, LogFence, OpenContext, Patch, Unlink};
+use ottla_storage::log::{Log, LogFence, OpenContext, Patch, Unlink};
 use ottla_storage::recovery::{OpenError, RecoveryReport};
 
-use crate::log_event::LogEvent;
+use super::truncation::TruncateTask;
 
 /// Work on one log that must not run on its shard.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub struct LogJob {
 #[derive(Debug)]
 pub(crate) enum LogTask {
     Open(OpenTask),
-    Truncate(Box<Log>, Truncation),
+    Truncate(Box<Log>, TruncateTask),
     RunDeferredWork(Box<Log>),
     /// Closes the log, replaces corrupt ranges, and opens it again.
     Patch(Box<Log>, Vec<Patch>, OpenTask),
@@ -45,20 +45,6 @@ pub(crate) struct OpenTask {
     /// The argument of [`Log::open_checked`], if another replica can lead instead. A log that may lack
     /// records is then closed again too.
     pub end_min: Option<Offset>,
-}
-
-/// The records that a follower removes.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Truncation {
-    /// Those from this offset on.
-    To(Offset),
-    /// Those from this offset on, of which some were committed. They are first copied to a `-stray` directory
-    /// with this unique id.
-    Committed(Offset, Uuid),
-    /// All; the log restarts at this offset.
-    Fully(Offset),
-    /// All local ones; the tiered log restarts after a remote segment.
-    Restart(Box<LocalStart>),
 }
 
 /// The result of a [`LogJob`].
@@ -114,15 +100,9 @@ impl LogJob {
                     log.close_and_patch(patches).map_err(OpenError::from).and_then(|()| open(task)),
                 )
             }
-            LogTask::Truncate(mut log, truncation) => {
+            LogTask::Truncate(mut log, task) => {
                 log.set_nonblocking(false);
-                let truncated = match truncation {
-                    Truncation::To(offset) => log.truncate_to(offset, now),
-                    Truncation::Committed(offset, unique_id) => keep_committed(&mut log, offset, unique_id)
-                        .and_then(|()| log.truncate_to(offset, now)),
-                    Truncation::Fully(offset) => log.truncate_fully_and_start_at(offset, None, now),
-                    Truncation::Restart(start) => log.restart_at(&start, now),
-                };
+                let truncated = task.run(&*fence.disk(), &mut log, now);
                 let result = truncated.and_then(|unlink| finish(&mut log).map(|()| unlink));
                 LogOutcome::Truncated(log, result)
             }
@@ -134,19 +114,6 @@ impl LogJob {
         };
         LogJobDone { fence, outcome }
     }
-}
-
-fn keep_committed(log: &mut Log, offset: Offset, unique_id: Uuid) -> Result<(), StorageError> {
-    let path = log.copy_to_stray(offset, unique_id)?;
-    tracing::error!(
-        event = LogEvent::StrayReplica { path: path.clone(), is_divergent: true }.as_field(),
-        path = %path.display(),
-        from = %offset,
-        to = %log.log_end_offset(),
-        "the leader lacks committed records, after an unclean election or a restore; they are kept in a stray \
-         directory, and `ottla log dump` prints them"
-    );
-    Ok(())
 }
 
 impl OpenTask {

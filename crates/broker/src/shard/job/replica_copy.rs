@@ -10,7 +10,8 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::append::{AppendError, FollowerContext};
 use ottla_storage::config::LogConfig;
 use ottla_storage::io::{Disk, StorageError, read_exact_at};
-use ottla_storage::log::{ColdRead, LocalStart, Log, OpenContext, ReadError, ReadRequest, Region};
+use ottla_storage::log::{ColdRead, Log, OpenContext, ReadError, ReadRequest, Region};
+use ottla_storage::proof::{DeletedPrefix, Divergence, Superseded};
 use ottla_storage::recovery::OpenError;
 
 /// Bytes that are read at once when a copy is finished.
@@ -28,10 +29,10 @@ pub(crate) enum CopyLog {
 /// The work of one copy step. An empty step only opens the copy.
 #[derive(Debug, Default)]
 pub(crate) struct Step {
-    /// The offset from which the copy diverges from the original.
-    pub truncate_to: Option<Offset>,
-    /// The state at the first local record of a tiered original, if the copy ends before it.
-    pub restart: Option<Box<LocalStart>>,
+    /// The records of the copy that the original may not have.
+    pub divergence: Option<Divergence>,
+    /// The restart at the first local record of a tiered original, if the copy ends before it.
+    pub restart: Option<Superseded>,
     /// Data to read into the page cache for the next step.
     pub warm: Option<ColdRead>,
     /// Batches of the original to append.
@@ -45,8 +46,8 @@ pub(crate) struct Step {
 pub struct CopyTask {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) log: CopyLog,
-    /// The log start offset of the original.
-    pub(crate) start: Offset,
+    /// The records that the original has deleted, if it is open.
+    pub(crate) deleted: Option<DeletedPrefix>,
     pub(crate) step: Step,
     pub(crate) now: Now,
 }
@@ -89,27 +90,28 @@ impl CopyTask {
 
     /// Runs the step. Blocks on both disks. After an error the copy is closed; its files stay.
     pub(crate) fn run(self) -> Result<Copied, CopyError> {
-        let Self { disk, log, start, step, now } = self;
+        let Self { disk, log, deleted, step, now } = self;
         let mut log = match log {
             CopyLog::Open(log) => log,
             CopyLog::Closed { partition_dir, open: context, config } => {
                 Box::new(open(&disk, &partition_dir, config, &context)?)
             }
         };
-        let end = step.truncate_to.unwrap_or(log.log_end_offset());
-        if end < log.log_end_offset() {
-            log.truncate_to(end, now.wall)?.run(&*disk)?;
+        if let Some(divergence) = step.divergence {
+            log.truncate(divergence, now.wall)?.run(&*disk)?;
             // `finish` rolls the copy on the shard.
             log.sync_truncation()?;
         }
-        if let Some(local_start) = &step.restart {
-            log.restart_at(local_start, now.wall)?.run(&*disk)?;
+        if let Some(superseded) = &step.restart {
+            log.restart(superseded, now.wall)?.run(&*disk)?;
             log.sync_truncation()?;
         }
-        if log.log_end_offset() < start {
-            log.truncate_fully_and_start_at(start, None, now.wall)?.run(&*disk)?;
+        if let Some(deleted) = deleted {
+            if let Some(superseded) = Superseded::by_deletion(&log, deleted) {
+                log.restart(&superseded, now.wall)?.run(&*disk)?;
+            }
+            log.delete_prefix(deleted);
         }
-        log.delete_records_before(start);
         if let Some(warm) = step.warm {
             warm.run().map_err(CopyError::Original)?;
         }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, Uuid};
+use ottla_storage::proof::DeletedPrefix;
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
 use ottla_storage::remote::{MarkedStart, RemoteError, RemoteSegment};
 
@@ -61,13 +62,15 @@ impl RemoteLogManager {
         let confirmed = listing.map(|it| it.start.offset).max(unlisted_end.min(Some(deleted_end)));
         let available = available_start(partition).min(confirmed);
         let start = retained.max(available).max(marked_start(partition, task));
-        let start = start.map(|start| start.min(partition.high_watermark()));
+        let high_watermark = partition.high_watermark();
+        let deleted = start.and_then(|start| {
+            DeletedPrefix::by_order(partition.role(), start.min(high_watermark), high_watermark)
+        });
         let Some(log) = partition.log_if_open() else { return Monotonic::NEVER };
-        let previous = log.log_start_offset();
-        let is_raised = start > Some(log.log_start_offset());
-        let start = start.map_or(previous, |start| start.max(previous));
-        if is_raised {
-            log.delete_records_before(start);
+        let deleted = deleted.filter(|deleted| deleted.end() > log.log_start_offset());
+        let start = deleted.map_or(log.log_start_offset(), DeletedPrefix::end);
+        if let Some(deleted) = deleted {
+            log.delete_prefix(deleted);
             tracing::info!(partition = partition.name(), log_start_offset = %start, "remote segments expired");
             replicas.mark_changed(id);
             return now.mono + RETRY_BACKOFF;

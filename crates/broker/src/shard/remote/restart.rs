@@ -22,6 +22,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 use ottla_storage::leader_epochs::EpochEntry;
 use ottla_storage::log::LocalStart;
+use ottla_storage::proof::Superseded;
 use ottla_storage::remote::{MarkedStart, RemoteError, RemoteLog, RemoteSegment};
 
 use super::consumer::Barrier;
@@ -210,12 +211,17 @@ impl RemoteLogManager {
             return give_up(cx, replicas, &restart, now);
         };
         let log = RemoteLog::new(remote.finished(), &start.epochs, start.offset);
+        let expired_end = self.segments.deleted_end(id);
         if let Some(follower) = restart.follower {
             let (local_start, log_start) = restart.leader_starts;
             start.log_start_offset = log_start;
             // Records that only the leader's disk has must be replicated.
             let is_complete = log.first_gap(local_start..start.offset).is_none();
-            replicas.resume_follower(cx, &follower, is_complete.then_some(start), now);
+            let superseded = match partition.log_if_open() {
+                Some(own) if is_complete => Superseded::by_remote(own, start, &log, expired_end),
+                _ => None,
+            };
+            replicas.resume_follower(cx, &follower, superseded, now);
         } else if partition.is_leader()
             && segment.last_epoch() < partition.leader_epoch()
             && let Some(own) = partition.log_if_open()
@@ -233,7 +239,9 @@ impl RemoteLogManager {
                 return;
             };
             start.log_start_offset = first.max(marked.applied_to(&start.epochs).min(start.offset));
-            replicas.restart_log(cx, id, start, now);
+            if let Some(superseded) = Superseded::by_remote(own, start, &log, expired_end) {
+                replicas.restart_log(cx, id, superseded, now);
+            }
         }
     }
 }

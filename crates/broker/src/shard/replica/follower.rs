@@ -18,6 +18,7 @@ use ottla_replication::divergence::EpochEnd;
 use ottla_replication::partition::follower::{self, LogBounds, OutOfRange};
 use ottla_storage::append::{AppendError, FollowerContext};
 use ottla_storage::log::Log;
+use ottla_storage::proof::{DeletedPrefix, Divergence, Follower, Superseded};
 
 use super::fetcher::{Fetcher, Identity, Next, Position, Readiness};
 use super::partition::Partition;
@@ -26,7 +27,7 @@ use super::{ReplicaEvent, ReplicaManager};
 use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
 use crate::quota::replication::ReplicationQuota;
 use crate::shard::context::ShardContext;
-use crate::shard::job::log::Truncation;
+use crate::shard::job::truncation::Truncation;
 use crate::shard::rpc::outbound::{BoundsRequest, OutboundRequestKind};
 
 /// First version of Fetch that names topics by id.
@@ -196,7 +197,7 @@ impl ReplicaManager {
         let bounds = bounds_of(partition.log_if_open()?, high_watermark);
         if let Some(truncation_offset) = follower::begin(&bounds) {
             tracing::info!(partition = partition.name(), %truncation_offset, "truncating a log without leader epochs to the high watermark");
-            partition.begin_truncation(cx, Truncation::To(truncation_offset), now);
+            self.truncate(cx, id, truncation_offset, now);
             return None;
         }
         let last_epoch = bounds.latest_epoch.unwrap_or(LeaderEpoch::UNKNOWN);
@@ -323,7 +324,7 @@ impl ReplicaManager {
                     "truncating the log: it diverges from the leader"
                 );
             }
-            return self.truncate(cx, id, Truncation::To(truncation_offset), now);
+            return self.truncate(cx, id, truncation_offset, now);
         }
         let mut next = if is_rejected { Next::Wait } else { Next::Fetch };
         if let Some(records) = records.filter(|_| !is_rejected) {
@@ -348,7 +349,7 @@ impl ReplicaManager {
                 Err(AppendError::UnexpectedOffset { expected, got })
                     if expected == position.offset && (Offset::ZERO..expected).contains(&got) =>
                 {
-                    return self.truncate(cx, id, Truncation::To(got), now);
+                    return self.truncate(cx, id, got, now);
                 }
                 Err(error) => {
                     tracing::error!(partition = name(), %error, "failed to append fetched records; retrying");
@@ -367,33 +368,38 @@ impl ReplicaManager {
     fn follow_watermarks(&mut self, id: PartitionId, high_watermark: Offset, log_start: Offset) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         partition.set_leader_high_watermark(high_watermark);
+        let role = partition.role();
         let Some(log) = partition.log_if_open() else { return };
         let bounds = (log.local_log_start_offset(), log.log_end_offset());
         let high_watermark = follower::high_watermark(high_watermark, bounds);
         // Records that the leader has deleted were committed: they are below its high watermark.
-        log.delete_records_before(log_start.min(high_watermark));
+        if let Some(deleted) = DeletedPrefix::by_leader(role, log_start.min(high_watermark)) {
+            log.delete_prefix(deleted);
+        }
         partition.follow_high_watermark(high_watermark);
         self.mark_changed(id);
     }
 
     /// Truncates a follower's log: in a job, unless only leader epochs without records are removed. The next
     /// fetch waits for the job.
-    fn truncate(&mut self, cx: &mut ShardContext, id: PartitionId, truncation: Truncation, now: Now) -> Next {
+    fn truncate(&mut self, cx: &mut ShardContext, id: PartitionId, offset: Offset, now: Now) -> Next {
         let Some(partition) = self.partitions.get_mut(&id) else { return Next::Forget };
-        if let (&Truncation::To(offset), Some(log)) = (&truncation, partition.log_if_open())
-            && offset >= log.log_end_offset()
-        {
-            let Err(error) = log.truncate_to(offset, now.wall) else { return Next::Fetch };
+        let Some(registration) = cx.image.topics.partition(id) else { return Next::Wait };
+        let follower = Follower {
+            role: partition.role(),
+            high_watermark: partition.high_watermark(),
+            unbroken_since: registration.unbroken_since.0,
+        };
+        let Some(log) = partition.log_if_open() else { return Next::Wait };
+        let Some(divergence) = Divergence::from_leader(log, offset, follower) else { return Next::Wait };
+
+        if offset >= log.log_end_offset() {
+            let Err(error) = log.truncate(divergence, now.wall) else { return Next::Fetch };
             self.fail_directory(cx, id, &error);
             return Next::Wait;
         }
-        let truncation = match truncation {
-            Truncation::To(offset) if offset < partition.high_watermark() => {
-                Truncation::Committed(offset, cx.random.uuid())
-            }
-            truncation => truncation,
-        };
-        partition.begin_truncation(cx, truncation, now);
+
+        partition.begin_truncation(cx, Truncation::Tail(divergence), now);
         if partition.has_log_job() { Next::Fetch } else { Next::Wait }
     }
 
@@ -464,20 +470,26 @@ impl ReplicaManager {
     ) -> Next {
         let Some(partition) = self.partitions.get_mut(&id) else { return Next::Forget };
         let name = partition.name();
-        let Some(end) = partition.log_if_open().map(|log| log.log_end_offset()) else { return Next::Wait };
-        let truncation = match follower::out_of_range(end, leader) {
+        let role = partition.role();
+        let Some(log) = partition.log_if_open() else { return Next::Wait };
+        let end = log.log_end_offset();
+
+        match follower::out_of_range(end, leader) {
             // The offset is in range again. The cause is unknown, so back off before the next fetch.
-            OutOfRange::Continue => return Next::Wait,
+            OutOfRange::Continue => Next::Wait,
             OutOfRange::Truncate(to) => {
                 tracing::warn!(partition = name, from = %end, %to, "truncating the log to match the leader");
-                Truncation::To(to)
+                self.truncate(cx, id, to, now)
             }
             OutOfRange::TruncateFully(start) => {
+                let Some(deleted) = DeletedPrefix::by_leader(role, start) else { return Next::Wait };
+                let Some(superseded) = Superseded::by_deletion(log, deleted) else { return Next::Wait };
+
                 tracing::warn!(partition = name, from = %end, %start, "truncating the whole log: the leader has deleted the next records");
-                Truncation::Fully(start)
+                partition.begin_truncation(cx, Truncation::Restart(superseded), now);
+                if partition.has_log_job() { Next::Fetch } else { Next::Wait }
             }
-        };
-        self.truncate(cx, id, truncation, now)
+        }
     }
 
     /// Returns the time of the next Fetch. A stopping shard sends none, and a deadline would wake it in a

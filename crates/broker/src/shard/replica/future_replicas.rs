@@ -24,10 +24,12 @@ use ottla_protocol::types::{Offset, PartitionId, TopicPartition, Uuid};
 use ottla_storage::io::StorageError;
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
 use ottla_storage::log::{CachedRead, Log, OpenContext, ReadError, ReadRequest, Unlink};
+use ottla_storage::proof::{CommittedDeletion, DeletedPrefix, Divergence, Superseded};
 use ottla_storage::recovery::OnCorruption;
 
 use super::ReplicaManager;
 use super::partition::Partition;
+use crate::log_event::report_stray;
 use crate::message::NodeMessage;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
@@ -178,7 +180,7 @@ impl ReplicaManager {
             Some(dir_move) if dir_move.log_dir == log_dir => return,
             // The copy already serves requests. Another move can begin only after its rename.
             Some(dir_move) if matches!(dir_move.phase, Phase::Retiring(..) | Phase::Renaming) => return,
-            Some(_) => self.cancel_move(cx, id, now),
+            Some(_) => self.cancel_move(cx, id, None, now),
             None => {}
         }
         let unique_id = cx.random.uuid();
@@ -271,9 +273,9 @@ impl ReplicaManager {
             let is_newer = copy.is_newer_than(original);
             // Either log may have served the last DeleteRecords.
             if is_newer {
-                copy.delete_records_before(original.log_start_offset().min(copy.log_end_offset()));
+                copy.delete_prefix(DeletedPrefix::applied_by(original));
             } else {
-                partition.restore_log_start(copy.log_start_offset(), now.mono);
+                partition.restore_log_start(DeletedPrefix::applied_by(&copy), now.mono);
             }
             self.begin_move(id, dir_index, partition_dir, CopyLog::Open(Box::new(copy)));
             if is_newer {
@@ -381,19 +383,15 @@ impl ReplicaManager {
         };
         let Some(CopyLog::Open(copy)) = &mut dir_move.copy else { return Ok(Next::Run(Step::default())) };
         copy.set_config(Arc::clone(original.config()));
-        if dir_move.generation != Some(original.generation()) {
-            let common =
-                copy.common_end(original).min(dir_move.unverified_from.unwrap_or(copy.log_end_offset()));
-            if common < copy.log_end_offset() {
-                return Ok(Next::Run(Step { truncate_to: Some(common), ..Step::default() }));
-            }
+        if dir_move.generation != Some(original.generation())
+            && let Some(divergence) = Divergence::from_original(copy, original, dir_move.unverified_from)
+        {
+            return Ok(Next::Run(Step { divergence: Some(divergence), ..Step::default() }));
         }
         dir_move.generation = Some(original.generation());
         dir_move.unverified_from = None;
-        if copy.log_end_offset() < original.local_log_start_offset()
-            && let Some(start) = original.local_start()?
-        {
-            return Ok(Next::Run(Step { restart: Some(Box::new(start)), ..Step::default() }));
+        if let Some(superseded) = Superseded::by_original(copy, original)? {
+            return Ok(Next::Run(Step { restart: Some(superseded), ..Step::default() }));
         }
         let end = original.log_end_offset();
         let request = ReadRequest {
@@ -452,15 +450,15 @@ impl ReplicaManager {
         if target.is_some_and(|target| !self.logs.has_free_space(cx, target, size, now.mono)) {
             return self.suspend_move(cx, id, now);
         }
-        let start =
-            self.partitions.get_mut(&id).and_then(Partition::log_if_open).map(|log| log.log_start_offset());
+        let original = self.partitions.get_mut(&id).and_then(Partition::log_if_open);
+        let deleted = original.as_deref().map(DeletedPrefix::applied_by);
         let Some(dir_move) = self.moves.moves.get_mut(&id) else { return };
         let Some(log) = dir_move.copy.take() else { return };
         dir_move.is_running = true;
         dir_move.unflushed_bytes = if step.flushes { 0 } else { dir_move.unflushed_bytes };
         let number = dir_move.number;
         let disk = Arc::clone(&cx.disk);
-        let task = CopyTask { disk, log, start: start.unwrap_or(Offset::ZERO), step, now };
+        let task = CopyTask { disk, log, deleted, step, now };
         cx.rpc.push(ShardEffect::Run(Job::Copy { partition: id, number, task: Box::new(task) }));
     }
 
@@ -475,7 +473,7 @@ impl ReplicaManager {
     ) {
         if let Some(partition_dir) = self.moves.abandoned.remove(&number) {
             drop(result);
-            self.logs.remove_later(Unlink::dir(partition_dir), now.mono);
+            self.logs.remove_later(Unlink::future_dir(partition_dir), now.mono);
             return;
         }
         let Some(dir_move) = self.moves.moves.get_mut(&id) else { return };
@@ -627,14 +625,12 @@ impl ReplicaManager {
         let name = self.name_of(id);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         let delay = partition.topic_config().log.file_delete_delay;
-        // If the copy was truncated since, there is nothing to wait for after its end.
-        let is_flushed = partition.log_if_open().is_some_and(|log| {
-            log.recovery_point() >= until.min(log.log_end_offset()) && !log.has_unsynced_deletion()
-        });
-        let Some(dir_move) = self.moves.moves.get_mut(&id).filter(|_| is_flushed) else { return };
+        let Some(copy) = partition.log_if_open() else { return };
+        let Some(proof) = CommittedDeletion::by_move(copy, until) else { return };
+        let Some(dir_move) = self.moves.moves.get_mut(&id) else { return };
         let Phase::Retiring(original, _) = &dir_move.phase else { return };
         let path: Option<PathBuf> = original.dir().parent().map(Into::into);
-        let unlink = match original.delete(unique_id) {
+        let unlink = match original.delete(proof, unique_id) {
             Ok(unlink) => unlink,
             // Two directories of one name would fail the next start, so the copy keeps its name until this
             // one is deleted.
@@ -705,11 +701,18 @@ impl ReplicaManager {
         }
     }
 
-    /// Cancels a replica's move, and removes the log that does not serve requests.
-    pub(super) fn cancel_move(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
+    /// Cancels a replica's move, and removes the log that does not serve requests. A source whose copy is not
+    /// durable yet becomes stray, unless the replica has a `deletion`.
+    pub(super) fn cancel_move(
+        &mut self,
+        cx: &mut ShardContext,
+        id: PartitionId,
+        deletion: Option<CommittedDeletion>,
+        now: Now,
+    ) {
         let Some(dir_move) = self.end_move(id) else { return };
         let partition_dir = match dir_move.phase {
-            Phase::Retiring(original, _) => return self.delete_original(cx, &original, now),
+            Phase::Retiring(original, _) => return self.remove_original(cx, &original, deletion, now),
             Phase::Renaming => return,
             _ if dir_move.is_running => {
                 self.moves.abandoned.insert(dir_move.number, dir_move.partition_dir);
@@ -717,13 +720,28 @@ impl ReplicaManager {
             }
             _ => dir_move.partition_dir,
         };
-        self.logs.remove_later(Unlink::dir(partition_dir), now.mono);
+        self.logs.remove_later(Unlink::future_dir(partition_dir), now.mono);
     }
 
-    /// Deletes the source log of a move. It still has the replica's name, which a new topic may need at once,
+    /// Removes the source log of a move. It still has the replica's name, which a new topic may need at once,
     /// so it is renamed here and only then removed in the background.
-    fn delete_original(&mut self, cx: &mut ShardContext, original: &Log, now: Now) {
-        match original.delete(cx.random.uuid()) {
+    fn remove_original(
+        &mut self,
+        cx: &mut ShardContext,
+        original: &Log,
+        deletion: Option<CommittedDeletion>,
+        now: Now,
+    ) {
+        let unique_id = cx.random.uuid();
+        let removed = match deletion {
+            Some(proof) => original.delete(proof, unique_id),
+            None => original.mark_stray(unique_id).map(|path| {
+                report_stray(&path, &"it is the source of an interrupted move");
+                Unlink::default()
+            }),
+        };
+
+        match removed {
             Ok(unlink) => self.logs.remove_later(unlink, now.mono),
             Err(error) => tracing::error!(%error, "failed to delete the source directory of a move"),
         }

@@ -15,6 +15,7 @@ use ottla_replication::standing::{Evidence, Reason};
 use ottla_storage::io::StorageError;
 use ottla_storage::log::{OpenContext, Unlink, delete_replica, mark_stray};
 use ottla_storage::partition_metadata::{self, PartitionMetadata};
+use ottla_storage::proof::{CommittedDeletion, MetadataSource};
 use ottla_storage::recovery::OnCorruption;
 
 use super::checkpoints::checkpoint_interval;
@@ -30,22 +31,13 @@ use crate::shard::log_manager::dirs::{self, Placement};
 /// Maximum number of deleted topics whose names are remembered.
 const DELETED_TOPIC_NAMES_MAX: usize = 4096;
 
-/// The treatment of the directory of a replica that the metadata no longer has.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Removal {
-    /// A record has deleted or reassigned the replica.
-    Delete,
-    /// The replica is only absent, so its directory is renamed and kept.
-    Stray,
-}
-
 impl ReplicaManager {
     /// Creates the replicas of the first metadata image.
     pub(crate) fn start(&mut self, cx: &mut ShardContext, now: Now) {
         let image = Arc::clone(&cx.image);
         self.logs.dirs_mut().cordon(&cx.config.node.cordoned_log_dirs);
         for topic in image.topics.iter() {
-            self.apply_partitions(cx, topic, topic.partitions.keys(), Removal::Stray, now);
+            self.apply_partitions(cx, topic, topic.partitions.keys(), MetadataSource::Image, now);
         }
         self.begin_log_checks();
         self.resume_moves(cx, now);
@@ -57,14 +49,14 @@ impl ReplicaManager {
     /// Applies a new image: creates new replicas, deletes removed ones, and applies config changes.
     pub(crate) fn apply_metadata(&mut self, cx: &mut ShardContext, changes: &MetadataChanges, now: Now) {
         let image = Arc::clone(&cx.image);
-        let removal = if changes.is_reloaded { Removal::Stray } else { Removal::Delete };
+        let source = if changes.is_reloaded { MetadataSource::Image } else { MetadataSource::Records };
         for topic in changes.deleted_topics.values() {
-            self.drop_topic(cx, topic, removal, now);
+            self.drop_topic(cx, topic, source, now);
         }
         self.apply_configs(cx, changes, now);
         for (id, changed) in &changes.topics {
             if let Some(topic) = image.topics.by_id(*id) {
-                self.apply_partitions(cx, topic, changed.partitions.iter(), removal, now);
+                self.apply_partitions(cx, topic, changed.partitions.iter(), source, now);
                 let ids =
                     changed.partitions.iter().map(|index| PartitionId { topic_id: *id, partition: *index });
                 self.release_lost_replicas(cx, ids, now);
@@ -95,7 +87,7 @@ impl ReplicaManager {
         cx: &mut ShardContext,
         topic: &TopicImage,
         indexes: impl Iterator<Item = &'a i32>,
-        removal: Removal,
+        source: MetadataSource,
         now: Now,
     ) {
         let mut topic_config = None;
@@ -106,7 +98,9 @@ impl ReplicaManager {
                 continue;
             }
             if !registration.replicas.contains(&cx.identity.node_id) {
-                self.drop_partition(cx, id, removal, now);
+                let deletion =
+                    CommittedDeletion::by_record(source, &registration.replicas, cx.identity.node_id);
+                self.drop_partition(cx, id, deletion, now);
                 continue;
             }
             if !self.partitions.contains_key(&id) {
@@ -286,8 +280,8 @@ impl ReplicaManager {
                 && self.logs.dirs().has_lost(registration.directory(cx.identity.node_id))
                 && !self.awaits_lost_directory(cx, registration)
             {
-                self.drop_partition(cx, id, Removal::Stray, now);
-                self.apply_partitions(cx, topic, [id.partition].iter(), Removal::Stray, now);
+                self.drop_partition(cx, id, None, now);
+                self.apply_partitions(cx, topic, [id.partition].iter(), MetadataSource::Image, now);
                 self.report_partitions(cx, [id]);
             }
         }
@@ -341,9 +335,10 @@ impl ReplicaManager {
         }
     }
 
-    fn drop_topic(&mut self, cx: &mut ShardContext, topic: &TopicImage, removal: Removal, now: Now) {
+    fn drop_topic(&mut self, cx: &mut ShardContext, topic: &TopicImage, source: MetadataSource, now: Now) {
+        let deletion = CommittedDeletion::by_record(source, &[], cx.identity.node_id);
         for index in topic.partitions.keys() {
-            self.drop_partition(cx, PartitionId { topic_id: topic.id, partition: *index }, removal, now);
+            self.drop_partition(cx, PartitionId { topic_id: topic.id, partition: *index }, deletion, now);
         }
         self.logs.dirs_mut().forget_topic(&topic.name);
         if self.deleted_topic_names.len() == DELETED_TOPIC_NAMES_MAX {
@@ -352,9 +347,15 @@ impl ReplicaManager {
         self.deleted_topic_names.push_back(Arc::clone(&topic.name));
     }
 
-    /// Deletes the local replica of a partition that was deleted or reassigned.
-    fn drop_partition(&mut self, cx: &mut ShardContext, id: PartitionId, removal: Removal, now: Now) {
-        self.cancel_move(cx, id, now);
+    /// Removes a replica that the metadata no longer has. Without a `deletion`, its directory becomes stray.
+    fn drop_partition(
+        &mut self,
+        cx: &mut ShardContext,
+        id: PartitionId,
+        deletion: Option<CommittedDeletion>,
+        now: Now,
+    ) {
+        self.cancel_move(cx, id, deletion, now);
         let Some(mut partition) = self.partitions.remove(&id) else { return };
         // A reassignment can bring the same partition back, with a new log, before these jobs have ended.
         if partition.is_flushing() {
@@ -376,14 +377,14 @@ impl ReplicaManager {
         self.checkpoints.on_deleted(&partition);
         self.checkpoints.is_urgent |= cx.is_stopping
             || partition.topic_config().log.file_delete_delay < 2 * checkpoint_interval(&cx.config);
-        self.remove_partition_dir(cx, partition, removal, now);
+        self.remove_partition_dir(cx, partition, deletion, now);
     }
 
     fn remove_partition_dir(
         &mut self,
         cx: &mut ShardContext,
         mut partition: Partition,
-        removal: Removal,
+        deletion: Option<CommittedDeletion>,
         now: Now,
     ) {
         // A failed disk may hang. The next start finds the directory to be stray.
@@ -397,13 +398,15 @@ impl ReplicaManager {
             report_stray(&path, &"a snapshot of the metadata lacks the replica");
             Unlink::default()
         };
-        let remove = |dir: &Path| match removal {
-            Removal::Delete => delete_replica(&*cx.disk, dir, unique_id),
-            Removal::Stray => mark_stray(&*cx.disk, dir, unique_id).map(keep),
+        let remove = |dir: &Path| match deletion {
+            Some(proof) => delete_replica(&*cx.disk, dir, proof, unique_id),
+            None => mark_stray(&*cx.disk, dir, unique_id).map(keep),
         };
         let deleted = match partition.take_log() {
-            LogState::Open(log) if removal == Removal::Stray => log.mark_stray(unique_id).map(keep),
-            LogState::Open(log) => log.delete(unique_id),
+            LogState::Open(log) => match deletion {
+                Some(proof) => log.delete(proof, unique_id),
+                None => log.mark_stray(unique_id).map(keep),
+            },
             LogState::Busy { partition_dir, .. } => remove(&partition_dir),
             LogState::Closed { .. } | LogState::Offline(_) => self.remove_unopened(cx, &partition, remove),
         };

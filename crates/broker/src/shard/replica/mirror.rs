@@ -9,6 +9,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::append::{AppendError, FollowerContext};
 use ottla_storage::log::Log;
+use ottla_storage::proof::DeletedPrefix;
 
 use super::ReplicaManager;
 use crate::shard::context::{Action, ShardContext};
@@ -42,6 +43,7 @@ impl ReplicaManager {
         }
         partition.get_or_open_log(cx, now)?;
         let high_watermark = partition.high_watermark();
+        let role = partition.role();
         let is_stop = matches!(action, MirrorAction::Stop);
         let log = partition.get_or_open_log(cx, now)?;
         let end = log.log_end_offset();
@@ -69,7 +71,11 @@ impl ReplicaManager {
                     .for_each(|_| self.count_idempotent_batch(cx, now));
             }
             MirrorAction::DeleteBefore(offset) => {
-                log.delete_records_before(offset.min(high_watermark));
+                if let Some(deleted) =
+                    DeletedPrefix::by_order(role, offset.min(high_watermark), high_watermark)
+                {
+                    log.delete_prefix(deleted);
+                }
                 self.mark_changed(id);
             }
             // Such a log has no producer that a recovery could find.

@@ -16,6 +16,7 @@ use ottla_replication::standing::{Evidence, Reason, Standing};
 use ottla_storage::conditions::KeyWrites;
 use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::log::{FlushTicket, Flushed, JournalTicket, Log, LogFence, OpenContext};
+use ottla_storage::proof::DeletedPrefix;
 use ottla_storage::recovery::unsynced_size;
 use remote::RemoteReplica;
 use replicas::LeaderLog;
@@ -404,12 +405,12 @@ impl Partition {
         }
     }
 
-    /// Raises the start of an open log to `offset`, because another copy of it was truncated there before a
-    /// crash.
-    pub fn restore_log_start(&mut self, offset: Offset, now: Monotonic) {
+    /// Applies to an open log a deletion that its copy has served before a crash.
+    pub fn restore_log_start(&mut self, deleted: DeletedPrefix, now: Monotonic) {
+        let offset = deleted.end();
         let Some(log) = self.log_if_open() else { return };
         if log.log_start_offset() < offset && offset <= log.log_end_offset() {
-            log.delete_records_before(offset);
+            log.delete_prefix(deleted);
             self.high_watermark = self.high_watermark.max(offset);
             self.restore_leadership(now);
         }

@@ -9,7 +9,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 use ottla_storage::StorageError;
-use ottla_storage::log::LocalStart;
+use ottla_storage::proof::Superseded;
 use ottla_storage::remote::RemoteRecords;
 
 use super::fetcher::Next;
@@ -18,8 +18,8 @@ use super::{ReplicaEvent, ReplicaManager};
 use crate::metrics::TopicCounters;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
-use crate::shard::job::log::Truncation;
 use crate::shard::job::remote::{PermittedRead, RemoteReadDone, RemoteReadJob, RemoteReader};
+use crate::shard::job::truncation::Truncation;
 use crate::shard::rpc::ShardEffect;
 
 /// A follower that stops fetching until it knows after which remote segment its log restarts.
@@ -44,7 +44,7 @@ impl ReplicaManager {
         &mut self,
         cx: &mut ShardContext,
         follower: &PausedFollower,
-        start: Option<LocalStart>,
+        start: Option<Superseded>,
         now: Now,
     ) {
         if self.is_paused(follower) {
@@ -62,19 +62,14 @@ impl ReplicaManager {
         &mut self,
         cx: &mut ShardContext,
         id: PartitionId,
-        start: LocalStart,
+        start: Superseded,
         now: Now,
     ) -> bool {
         let Some(partition) = self.partitions.get_mut(&id) else { return false };
-        if !partition.log_if_open().is_some_and(|log| log.is_tiered() && log.log_end_offset() < start.offset)
-        {
-            return false;
-        }
-        let offset = start.offset;
-        let log_start_offset = start.log_start_offset;
-        partition.begin_truncation(cx, Truncation::Restart(Box::new(start)), now);
+        let offset = start.offset();
+        partition.begin_truncation(cx, Truncation::Restart(start), now);
         if partition.has_log_job() {
-            tracing::info!(partition = partition.name(), %offset, %log_start_offset, "restarting the log after a remote segment");
+            tracing::info!(partition = partition.name(), %offset, "restarting the log after a remote segment");
             // A leader's state is rebuilt from the new offsets when the log returns.
             if let Some(replicas) = partition.replicas_mut() {
                 replicas.resign();
@@ -161,7 +156,7 @@ impl ReplicaManager {
             let waiters = partition.take_waiters();
             let error = ErrorCode::KAFKA_STORAGE_ERROR;
             self.events.push_back(ReplicaEvent::WaitersReleased { id, waiters, error });
-            self.cancel_move(cx, id, now);
+            self.cancel_move(cx, id, None, now);
             self.events.push_back(ReplicaEvent::LogClosed(id));
             self.events.push_back(ReplicaEvent::LeadershipEnded(id));
         } else {

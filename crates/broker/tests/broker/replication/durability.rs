@@ -9,8 +9,8 @@ use ottla_protocol::messages::alter_partition_reassignments_request::{
 };
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::feature_level_record::FeatureLevelRecord;
-use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::CrashMode;
+use ottla_storage::io::{Disk, OpenMode};
 
 use super::*;
 
@@ -280,6 +280,56 @@ fn eligible_replica_with_shortened_log_gives_way_to_intact_one() {
         cluster.disk(1).corrupt(Path::new(SEGMENT), |bytes| bytes.truncate(bytes.len() / 2));
         [1, 2].into_iter().for_each(|id| cluster.start_trusted(id));
         assert_recovers(cluster, &["a", "b"]);
+    });
+}
+
+/// Returns the bytes in the stray directories of a broker.
+fn stray_bytes(cluster: &Cluster, id: i32) -> Vec<u8> {
+    let disk = cluster.disk(id);
+    let root = Path::new("/data");
+    let mut bytes = Vec::new();
+    for stray in disk.list(root).unwrap().iter().filter(|entry| entry.name.ends_with("-stray")) {
+        let dir = root.join(&stray.name);
+        bytes.extend(disk.names(&dir).iter().flat_map(|name| disk.contents(&dir.join(name)).unwrap()));
+    }
+    bytes
+}
+
+#[test]
+fn follower_keeps_what_leader_from_empty_isr_lacks_unless_its_disk_is_full() {
+    for is_full in [false, true] {
+        on_two_replicas(&[TWO_IN_SYNC], |cluster| {
+            // No checkpoint covers the record `b`, so the log check misses its removal.
+            cluster.kill(1, None);
+            take_down(cluster, 2);
+            cluster.fence(1);
+            let mut removed = Vec::new();
+            cluster.disk(1).corrupt(Path::new(SEGMENT), |bytes| removed = bytes.split_off(bytes.len() / 2));
+            if is_full {
+                let disk = cluster.disk(2);
+                disk.open(Path::new("/filler"), OpenMode::Create).unwrap().set_len(1 << 20).unwrap();
+                disk.set_capacity(disk.space_used() + (32 << 10));
+            }
+
+            [1, 2].into_iter().for_each(|id| cluster.start_trusted(id));
+            assert_recovers(cluster, &["a"]);
+            assert_eq!(stray_bytes(cluster, 2), if is_full { Vec::new() } else { removed });
+        });
+    }
+}
+
+#[test]
+fn election_from_isr_makes_no_stray_copy() {
+    on_two_replicas(&[TWO_IN_SYNC], |cluster| {
+        cluster.partition(1, 2);
+        let ticket = produce(cluster, 1, 1, &["x"]);
+        assert_eq!(produced(cluster, ticket), Some((0, 2)));
+        take_down(cluster, 1);
+        cluster.heal();
+
+        cluster.start_trusted(1);
+        assert_recovers(cluster, &["a", "b"]);
+        assert!(stray_bytes(cluster, 1).is_empty());
     });
 }
 

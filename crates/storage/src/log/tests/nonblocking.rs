@@ -55,7 +55,7 @@ fn rolls_retention_and_deletion_do_not_sync() {
     log.log().delete_records_before(Offset(7));
     let later = Timestamp(2 * log.config.retention_ms.unwrap());
     assert_eq!(log.log().delete_old_segments(Offset(7), later).unwrap().dropped.len(), 4);
-    assert!(!log.log().delete(Uuid::from_u128(1)).unwrap().is_empty());
+    assert!(!log.log().delete(crate::testing::topic_deletion(), Uuid::from_u128(1)).unwrap().is_empty());
 }
 
 #[test]

@@ -209,7 +209,8 @@ fn time_retention_works_after_restart() {
 #[test]
 fn deleted_log_is_renamed_and_then_removed() {
     let mut log = nine_batches();
-    let unlink = log.log.take().unwrap().delete(Uuid::from_u128(0xabcd)).unwrap();
+    let unlink =
+        log.log.take().unwrap().delete(crate::testing::topic_deletion(), Uuid::from_u128(0xabcd)).unwrap();
     let names = |log: &Fixture| {
         let entries = log.disk.list(std::path::Path::new("/data")).unwrap();
         entries

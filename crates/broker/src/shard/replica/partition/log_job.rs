@@ -27,7 +27,8 @@ use super::{KeptCheckpoints, LogState, Partition};
 use crate::log_event::LogEvent;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
-use crate::shard::job::log::{LogJob, LogOutcome, LogTask, OpenTask, Opened, Truncation};
+use crate::shard::job::log::{LogJob, LogOutcome, LogTask, OpenTask, Opened};
+use crate::shard::job::truncation::{TruncateTask, Truncation};
 use crate::shard::rpc::ShardEffect;
 
 /// Minimum time between a failed job and the next one. The requests that waited get an error meanwhile,
@@ -85,7 +86,13 @@ impl Partition {
 
     /// Hands the log to a job that truncates it, unless it is not open or no job may start.
     pub fn begin_truncation(&mut self, cx: &mut ShardContext, truncation: Truncation, now: Now) {
-        self.hand_over_log(cx, |log| LogTask::Truncate(log, truncation), now);
+        let task = TruncateTask {
+            truncation,
+            high_watermark: self.high_watermark,
+            reserve: cx.config.log_manager.disk_reserve_bytes,
+            unique_id: cx.random.uuid(),
+        };
+        self.hand_over_log(cx, |log| LogTask::Truncate(log, task), now);
     }
 
     /// Hands the log to a job that applies `patches`. Returns them if the log is not open, or is being

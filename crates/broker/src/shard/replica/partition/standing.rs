@@ -57,7 +57,7 @@ impl Partition {
     }
 
     /// Returns the role in the last applied registration.
-    pub(super) fn role(&self) -> Role {
+    pub fn role(&self) -> Role {
         self.decision.role
     }
 
