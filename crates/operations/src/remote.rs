@@ -10,12 +10,13 @@ mod survey;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use ottla_client::{Client, ConfigChange, ConfigResource, IsolationLevel, OffsetSpec, TopicPartition};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 use ottla_storage::remote::RemoteStorage;
 use ottla_storage::remote::backup::{CLAIM_ID_CONFIG, Owner};
+use ottla_storage::remote::proof::OperatorCommand;
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
 use ottla_storage::remote::writers::PROBE_ID_CONFIG;
 use tokio::runtime::Runtime;
@@ -98,32 +99,38 @@ impl RemoteAdmin<'_> {
 
     /// Checks that the cluster writes to this store. A copy of the cluster does not know the segments of the
     /// original, and must not delete them.
-    pub fn check_is_writer(&self) -> anyhow::Result<()> {
+    pub fn check_is_writer(&self) -> anyhow::Result<OperatorCommand> {
         self.progress.begin("checking that the cluster writes to this remote storage", None);
         let (owner, cluster) = self.owners()?;
         let probe = random_uuid()?.to_string();
-        let mut is_writer = false;
+        let mut proof = None;
         if owner.as_ref() == Some(&cluster) {
             self.configure(ConfigChange::set(PROBE_ID_CONFIG, &probe))?;
-            let seen = self.wait(|| Ok(self.storage.has_token_with(&cluster, &probe)?));
+            let seen = self.wait(|| {
+                proof = OperatorCommand::check(self.storage, &cluster, &probe)?;
+                Ok(proof.is_some())
+            });
             self.configure(ConfigChange::delete(PROBE_ID_CONFIG))?;
-            is_writer = seen?;
+            seen?;
         }
-        ensure!(
-            is_writer,
+        proof.context(
             "the cluster does not write to this remote storage; nothing was deleted\n  The segments may be those of \
              another copy of the cluster. If there is none, run `ottla remote claim` first."
-        );
-        Ok(())
+        )
     }
 
     /// Deletes the objects of the unknown segments of `partitions`, and the records that remain of unknown
-    /// topics. Call [`Self::check_is_writer`] first.
-    pub fn delete(&self, partitions: &[UnknownPartition], now: Timestamp) -> anyhow::Result<()> {
+    /// topics. [`Self::check_is_writer`] returns the `proof`.
+    pub fn delete(
+        &self,
+        partitions: &[UnknownPartition],
+        proof: OperatorCommand,
+        now: Timestamp,
+    ) -> anyhow::Result<()> {
         self.progress.begin("partitions", Some(partitions.len()));
         let mut events = Vec::new();
         for unknown in partitions {
-            self.storage.delete_listed(&unknown.partition, &unknown.objects())?;
+            self.storage.delete_unknown(&unknown.partition, &unknown.objects(), proof)?;
             for segment in &unknown.recorded {
                 let states = [SegmentState::DeleteStarted, SegmentState::DeleteFinished];
                 events.extend(states.map(|state| SegmentEvent::new(segment, state)));
@@ -178,9 +185,8 @@ impl RemoteAdmin<'_> {
             let marked = self.storage.marked_start(&partition, &listed)?;
             if marked.offset > limit {
                 self.storage.put_log_start(&partition, (marked.epoch.unwrap_or_default(), limit), None)?;
-                listed.segments.clear();
                 listed.log_start_offsets.retain(|offset| *offset > limit);
-                self.storage.delete_listed(&partition, &listed)?;
+                self.storage.delete_log_starts(&partition, &listed.log_start_offsets)?;
             }
         }
         Ok(())
@@ -201,7 +207,7 @@ impl RemoteAdmin<'_> {
     }
 
     /// Returns `true` if `is_done` within the client's timeout.
-    fn wait(&self, is_done: impl Fn() -> anyhow::Result<bool>) -> anyhow::Result<bool> {
+    fn wait(&self, mut is_done: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<bool> {
         let start = Instant::now();
         while !is_done()? {
             if start.elapsed() > self.client.options().api_timeout {

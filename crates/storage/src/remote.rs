@@ -17,6 +17,7 @@ pub mod backup;
 mod cache;
 mod cleanup;
 pub mod manifest;
+pub mod proof;
 mod read;
 pub mod record;
 mod remote_log;

@@ -121,10 +121,10 @@ impl Remote<'_> {
         if !found.is_empty() && !confirmation.mode.is_dry_run {
             let is_writer = self.admin.check_is_writer();
             self.bars.clear();
-            is_writer?;
+            let proof = is_writer?;
             confirmation
                 .confirm(&format!("Delete {count} forever? They may be the only copy of their records."))?;
-            self.admin.delete(&found, now())?;
+            self.admin.delete(&found, proof, now())?;
             self.bars.clear();
         }
         self.finish(&format!("{} {count}", confirmation.mode.select("deleted", "would delete")), confirmation)

@@ -147,18 +147,27 @@ impl RemoteStorage {
     }
 
     /// Deletes the objects of segments.
-    pub fn delete_segments(&self, segments: &[Arc<RemoteSegment>]) -> Result<(), RemoteError> {
+    pub(super) fn delete_segments(&self, segments: &[Arc<RemoteSegment>]) -> Result<(), RemoteError> {
         self.delete_stems(&segments.iter().map(|segment| segment.key(&self.prefix, "")).collect::<Vec<_>>())
     }
 
     /// Deletes listed objects of a partition.
-    pub fn delete_listed(
+    pub(super) fn delete_listed(
         &self,
         partition: &RemotePartition,
         listed: &ListedPartition,
     ) -> Result<(), RemoteError> {
         self.delete_stems(&listed.segments.iter().map(|it| it.key_stem.clone()).collect::<Vec<_>>())?;
-        let markers = listed.log_start_offsets.iter().map(|offset| self.log_start_key(partition, *offset));
+        self.delete_log_starts(partition, &listed.log_start_offsets)
+    }
+
+    /// Deletes the objects that record these log start offsets.
+    pub fn delete_log_starts(
+        &self,
+        partition: &RemotePartition,
+        offsets: &[Offset],
+    ) -> Result<(), RemoteError> {
+        let markers = offsets.iter().map(|offset| self.log_start_key(partition, *offset));
         self.store.delete(&markers.collect::<Vec<_>>())
     }
 
@@ -187,7 +196,7 @@ impl RemoteStorage {
     }
 
     /// The manifests go first, so that a restore never finds one whose segment is partly deleted.
-    fn delete_stems(&self, stems: &[String]) -> Result<(), RemoteError> {
+    pub(super) fn delete_stems(&self, stems: &[String]) -> Result<(), RemoteError> {
         let keys = |suffix: &'static str| stems.iter().map(move |stem| format!("{stem}{suffix}"));
         self.store.delete(&keys(MANIFEST).collect::<Vec<_>>())?;
         keys(LOG).try_for_each(|key| self.store.abort_upload(&key))?;

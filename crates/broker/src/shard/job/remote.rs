@@ -13,11 +13,12 @@ use ottla_storage::deleted_topics;
 use ottla_storage::io::Disk;
 use ottla_storage::log::{LocalStart, TimestampLookup};
 use ottla_storage::remote::backup::{ClusterBackup, OffsetsBackup, Owner, Series};
+use ottla_storage::remote::proof::{AnnouncedDeletion, DeletedTopic, Orphan};
 use ottla_storage::remote::writers::{Renewal, Writer};
 use ottla_storage::remote::{
-    ListedPartition, ListedSegment, MarkedStart, ReadAhead, RemoteError, RemoteErrorKind, RemoteLog,
-    RemotePartition, RemoteRange, RemoteRead, RemoteRecords, RemoteSearch, RemoteSegment, RemoteStorage,
-    SegmentUpload, UploadError,
+    ListedPartition, MarkedStart, ReadAhead, RemoteError, RemoteErrorKind, RemoteLog, RemotePartition,
+    RemoteRange, RemoteRead, RemoteRecords, RemoteSearch, RemoteSegment, RemoteStorage, SegmentUpload,
+    UploadError,
 };
 
 use super::{JobDone, ResponseIndex};
@@ -112,12 +113,12 @@ pub(crate) enum Write {
 pub(crate) enum Cleanup {
     /// Record the log start offset, and remove the record of the previous one.
     MarkLogStart((LeaderEpoch, Offset), Option<Offset>),
-    Delete(Vec<Arc<RemoteSegment>>),
+    Delete(Vec<AnnouncedDeletion>),
     List,
     /// Delete the listed markers and leftovers, and the other segments if this log has all of their batches.
     Sweep(ListedPartition, Option<Arc<RemoteLog>>),
     /// Delete the segments of a deleted topic, and whatever else is in the partition's directory.
-    Purge(Vec<Arc<RemoteSegment>>),
+    Purge(Vec<AnnouncedDeletion>, DeletedTopic),
 }
 
 /// The result of a [`RemoteJob`].
@@ -283,47 +284,29 @@ impl Cleanup {
     fn run(&self, storage: &RemoteStorage, partition: &RemotePartition) -> Result<Found, RemoteError> {
         match self {
             Self::MarkLogStart(start, previous) => storage.put_log_start(partition, *start, *previous)?,
-            Self::Delete(segments) => storage.delete_segments(segments)?,
+            Self::Delete(segments) => storage.delete_announced(segments)?,
             Self::List => {
                 let listed = storage.list(partition)?;
                 return Ok(Found { start: storage.marked_start(partition, &listed)?, listed });
             }
             Self::Sweep(listed, log) => {
-                let mut deleted = ListedPartition {
-                    segments: Vec::new(),
-                    log_start_offsets: listed.log_start_offsets.clone(),
-                };
+                let mut orphans = Vec::new();
                 for segment in &listed.segments {
-                    if segment.is_leftover() || is_redundant(storage, partition, segment, log.as_deref())? {
-                        deleted.segments.push(segment.clone());
-                    }
+                    orphans.extend(Orphan::check(storage, partition, segment, log.as_deref())?);
                 }
-                storage.delete_listed(partition, &deleted)?;
+
+                let segments = storage.delete_orphans(orphans)?;
+                storage.delete_log_starts(partition, &listed.log_start_offsets)?;
+                let deleted =
+                    ListedPartition { segments, log_start_offsets: listed.log_start_offsets.clone() };
                 return Ok(Found { listed: deleted, ..Found::default() });
             }
-            Self::Purge(segments) => {
-                storage.delete_segments(segments)?;
-                storage.delete_listed(partition, &storage.list(partition)?)?;
+            Self::Purge(segments, topic) => {
+                storage.delete_announced(segments)?;
+                storage.purge(topic)?;
             }
         }
         Ok(Found::default())
-    }
-}
-
-/// Returns `true` if `log` has all batches of a listed segment.
-fn is_redundant(
-    storage: &RemoteStorage,
-    partition: &RemotePartition,
-    listed: &ListedSegment,
-    log: Option<&RemoteLog>,
-) -> Result<bool, RemoteError> {
-    if has_bug(Bug::SweepUnknownSegments) {
-        return Ok(true);
-    }
-    let Some(log) = log.filter(|log| log.index_of(listed.start_offset).is_some()) else { return Ok(false) };
-    match storage.describe(partition, listed).and_then(|segment| storage.is_redundant(&segment, log)) {
-        Err(error) if error.is_data_loss() => Ok(false),
-        is_redundant => is_redundant,
     }
 }
 

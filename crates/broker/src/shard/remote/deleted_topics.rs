@@ -15,6 +15,7 @@ use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{PartitionId, TopicId};
 use ottla_storage::remote::RemotePartition;
+use ottla_storage::remote::proof::DeletedTopic;
 
 use super::expiration::DELETE_BATCH_MAX;
 use super::{RETRY_BACKOFF, RemoteLogManager, SETUP_INTERVAL, start_job, start_write};
@@ -111,7 +112,7 @@ impl RemoteLogManager {
             return self.deleted_topics.wake(self.deletes_from());
         }
         let mut busy_count = 0;
-        for partition in own {
+        for (partition, topic) in own {
             let id = partition.id;
             let state = &mut self.deleted_topics;
             if state.purge_count >= PURGES_MAX || busy_count >= RUN_PARTITIONS_MAX {
@@ -127,7 +128,7 @@ impl RemoteLogManager {
             busy_count += usize::from(!segments.is_empty());
             let segments = match (state.purged.get(&id), last) {
                 _ if !segments.is_empty() => self.begin_deletion(id, segments),
-                (None, _) => Some(segments),
+                (None, _) => Some(Vec::new()),
                 (Some((_, true)), None) => {
                     self.segments.remove_if_empty(id);
                     None
@@ -136,13 +137,13 @@ impl RemoteLogManager {
                 (Some(_), last) => {
                     state.finishing.insert(id);
                     busy_count += 1;
-                    last.map_or(Some(segments), |last| self.begin_deletion(id, vec![last]))
+                    last.map_or(Some(Vec::new()), |last| self.begin_deletion(id, vec![last]))
                 }
             };
             if let Some(segments) = segments {
                 self.cleaning.insert(id);
                 self.deleted_topics.purge_count += 1;
-                start_write(cx, owner.clone(), Write::Cleanup(partition, Cleanup::Purge(segments)));
+                start_write(cx, owner.clone(), Write::Cleanup(partition, Cleanup::Purge(segments, topic)));
             }
         }
     }
@@ -153,7 +154,7 @@ impl RemoteLogManager {
         cx: &mut ShardContext,
         takeover_delay: Duration,
         now: Now,
-    ) -> Vec<RemotePartition> {
+    ) -> Vec<(RemotePartition, DeletedTopic)> {
         let led = cx.led_partitions(REMOTE_LOG_METADATA);
         let missing = self.segments.partitions().filter(|it| cx.image.topics.by_id(it.id.topic_id).is_none());
         let missing: Vec<_> = missing.cloned().collect();
@@ -174,12 +175,14 @@ impl RemoteLogManager {
             let is_leader = self.consumer.partition_of(id).is_some_and(|it| led.contains(&it));
             let age = now.mono.since(state.missing[&id.topic_id]);
             let count = self.segments.of(id).count();
-            match state.confirmed.contains(&id.topic_id) {
-                true if is_leader || (count > 0 && age >= takeover_delay) => own.push(partition),
-                false if is_leader && count > 0 && age >= REPORT_DELAY => {
+            match DeletedTopic::check(&partition, &state.confirmed) {
+                Some(topic) if is_leader || (count > 0 && age >= takeover_delay) => {
+                    own.push((partition, topic))
+                }
+                None if is_leader && count > 0 && age >= REPORT_DELAY => {
                     state.unknown.push((partition, count))
                 }
-                false if is_leader && age < REPORT_DELAY => {}
+                None if is_leader && age < REPORT_DELAY => {}
                 _ => self.segments.remove_if_empty(id),
             }
         }

@@ -13,6 +13,7 @@ use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, Uuid};
 use ottla_storage::proof::DeletedPrefix;
+use ottla_storage::remote::proof::AnnouncedDeletion;
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
 use ottla_storage::remote::{MarkedStart, RemoteError, RemoteSegment};
 
@@ -185,16 +186,17 @@ impl RemoteLogManager {
     pub(super) fn begin_deletion(
         &mut self,
         id: PartitionId,
-        mut segments: Vec<Arc<RemoteSegment>>,
-    ) -> Option<Vec<Arc<RemoteSegment>>> {
-        segments.retain(|segment| {
-            let is_announced = self.segments.state(id, segment.id) == Some(SegmentState::DeleteStarted);
-            if !is_announced {
-                self.writer.write(SegmentEvent::new(segment, SegmentState::DeleteStarted));
+        segments: Vec<Arc<RemoteSegment>>,
+    ) -> Option<Vec<AnnouncedDeletion>> {
+        let mut announced = Vec::new();
+        for segment in segments {
+            match AnnouncedDeletion::check(&segment, self.segments.state(id, segment.id)) {
+                None => self.writer.write(SegmentEvent::new(&segment, SegmentState::DeleteStarted)),
+                Some(deletion) if self.writer.pending_state(segment.id).is_none() => announced.push(deletion),
+                Some(_) => {}
             }
-            is_announced && self.writer.pending_state(segment.id).is_none()
-        });
-        (!segments.is_empty()).then_some(segments)
+        }
+        (!announced.is_empty()).then_some(announced)
     }
 
     pub(super) fn on_cleaned(
@@ -207,9 +209,9 @@ impl RemoteLogManager {
     ) {
         self.cleaning.remove(&id);
         self.wake(id);
-        if let Cleanup::Delete(segments) | Cleanup::Purge(segments) = step {
+        if let Cleanup::Delete(segments) | Cleanup::Purge(segments, _) = step {
             let mut counts = TopicCounters::default();
-            for segment in segments {
+            for segment in segments.iter().map(AnnouncedDeletion::segment) {
                 counts.remote.delete.count(segment.size.into(), result.is_ok());
                 if result.is_ok() {
                     self.writer.write(SegmentEvent::new(segment, SegmentState::DeleteFinished));
@@ -220,7 +222,7 @@ impl RemoteLogManager {
         if let Err(error) = &result {
             self.on_write_failed("delete objects", error, now);
         }
-        if let Cleanup::Purge(_) = step {
+        if let Cleanup::Purge(..) = step {
             return self.on_purged(id, result.is_ok(), now);
         }
         self.slots(JobKind::Cleanup).in_flight -= 1;
@@ -232,7 +234,7 @@ impl RemoteLogManager {
                     Cleanup::MarkLogStart((_, offset), _) => task.expiration.marked_start = Some(*offset),
                     Cleanup::List => self.on_listed(cx, &mut task, found, now),
                     Cleanup::Sweep(..) => on_swept(&mut task, &found.listed),
-                    Cleanup::Delete(_) | Cleanup::Purge(_) => {}
+                    Cleanup::Delete(_) | Cleanup::Purge(..) => {}
                 }
             }
             Err(_) => {
