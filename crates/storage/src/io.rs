@@ -23,17 +23,34 @@ pub mod posix;
 #[cfg(any(test, feature = "testing"))]
 pub mod simulated;
 
-/// Mode for opening a file. All modes but `ReadOnly` allow reading and writing.
+/// Mode for opening a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
     /// The file must exist. It is opened for reading only.
     ReadOnly,
+    /// Like `ReadOnly`, but the pages that a read loads do not stay in the page cache.
+    ReadOnce,
+    /// Like `ReadOnce`, but reads bypass the page cache if the file system allows that (`O_DIRECT`). A write
+    /// to the file may have to wait for a read in progress.
+    ReadDirect,
     /// The file must exist.
     Existing,
     /// The file is created if it does not exist; its content is kept.
     Create,
     /// The file is created, or emptied if it exists.
     Truncate,
+}
+
+impl OpenMode {
+    /// Returns `true` if the mode allows no writing.
+    const fn is_read_only(self) -> bool {
+        matches!(self, Self::ReadOnly | Self::ReadOnce | Self::ReadDirect)
+    }
+
+    /// Returns `true` if the mode creates a file that does not exist.
+    const fn creates(self) -> bool {
+        matches!(self, Self::Create | Self::Truncate)
+    }
 }
 
 /// Type of a directory entry.

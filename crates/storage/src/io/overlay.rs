@@ -126,14 +126,14 @@ impl Disk for OverlayDisk {
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
-        if mode == OpenMode::ReadOnly
+        if mode.is_read_only()
             && let Location::Below(at) = find(&self.differences(), path)
         {
             return self.below.open(&at, mode);
         }
         let content = match self.copy_up(path)? {
             Some(content) => content,
-            None if matches!(mode, OpenMode::ReadOnly | OpenMode::Existing) => {
+            None if !mode.creates() => {
                 return Err(failed(Operation::Open, path, io::ErrorKind::NotFound));
             }
             None => {

@@ -20,6 +20,7 @@ use super::{
 pub use progress::DiskProgress;
 
 mod progress;
+mod uncached;
 
 /// Maximum number of slices in one vectored write (`IOV_MAX`).
 const SLICES_MAX: usize = 1024;
@@ -49,7 +50,7 @@ impl Disk for PosixDisk {
 
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
         let flags = match mode {
-            OpenMode::ReadOnly => OFlags::RDONLY,
+            OpenMode::ReadOnly | OpenMode::ReadOnce | OpenMode::ReadDirect => OFlags::RDONLY,
             OpenMode::Existing => OFlags::RDWR,
             OpenMode::Create => OFlags::RDWR | OFlags::CREATE,
             OpenMode::Truncate => OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC,
@@ -57,7 +58,7 @@ impl Disk for PosixDisk {
         let fd = open(path, flags).map_err(|errno| StorageError::new(Operation::Open, path, errno))?;
         let path = path.into();
         let _open = OPEN_FILES.register();
-        Ok(Arc::new(PosixFile { fd, _open, path, is_readahead_disabled: AtomicBool::new(false) }))
+        Ok(Arc::new(PosixFile { fd, _open, path, mode, is_readahead_disabled: AtomicBool::new(false) }))
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<(), StorageError> {
@@ -266,6 +267,7 @@ struct PosixFile {
     fd: OwnedFd,
     _open: Arc<()>,
     path: Box<Path>,
+    mode: OpenMode,
     /// Readahead has been disabled for this file.
     is_readahead_disabled: AtomicBool,
 }
@@ -273,6 +275,20 @@ struct PosixFile {
 impl PosixFile {
     fn failed(&self, operation: Operation, errno: Errno) -> StorageError {
         StorageError::new(operation, &self.path, errno)
+    }
+
+    fn read_through_cache(&self, buffer: &mut [u8], position: u64) -> Result<usize, StorageError> {
+        let mut done = 0;
+        while done < buffer.len() {
+            let rest = &mut buffer[done..];
+            let read = retry(|| rustix::io::pread(&self.fd, &mut *rest, position + done as u64))
+                .map_err(|errno| self.failed(Operation::Read, errno))?;
+            if read == 0 {
+                break;
+            }
+            done += read;
+        }
+        Ok(done)
     }
 
     /// Disables readahead. The thread that touches a page pays for it, up to the configured megabytes, which
@@ -293,17 +309,11 @@ impl DiskFile for PosixFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> Result<usize, StorageError> {
-        let mut done = 0;
-        while done < buffer.len() {
-            let rest = &mut buffer[done..];
-            let read = retry(|| rustix::io::pread(&self.fd, &mut *rest, position + done as u64))
-                .map_err(|errno| self.failed(Operation::Read, errno))?;
-            if read == 0 {
-                break;
-            }
-            done += read;
+        match self.mode {
+            OpenMode::ReadOnce => self.read_once(buffer, position),
+            OpenMode::ReadDirect => self.read_direct(buffer, position),
+            _ => self.read_through_cache(buffer, position),
         }
-        Ok(done)
     }
 
     fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> Result<Option<usize>, StorageError> {

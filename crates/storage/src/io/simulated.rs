@@ -176,6 +176,11 @@ impl SimulatedDisk {
         self.state().corrupt(path, change);
     }
 
+    /// Like [`Self::corrupt`] for a synced file, but the page cache keeps the intact bytes.
+    pub fn corrupt_below_cache(&self, path: &Path, change: impl FnOnce(&mut [u8])) {
+        self.state().corrupt_below_cache(path, change);
+    }
+
     /// Flips one bit of a file, counted from 0, as [`Self::corrupt`] does.
     pub fn flip_bit(&self, path: &Path, bit: u64) {
         self.corrupt(path, |bytes| {
@@ -233,16 +238,8 @@ impl Disk for SimulatedDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
         let (inode, boot) =
             self.run(Operation::Open, path, |state| Ok((state.open(path, mode)?, state.boot)))?;
-        let writable = mode != OpenMode::ReadOnly;
         let open = self.files.register();
-        Ok(Arc::new(SimulatedFile {
-            disk: self.clone(),
-            _open: open,
-            inode,
-            boot,
-            writable,
-            path: path.into(),
-        }))
+        Ok(Arc::new(SimulatedFile { disk: self.clone(), _open: open, inode, boot, mode, path: path.into() }))
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<(), StorageError> {
@@ -372,7 +369,7 @@ struct SimulatedFile {
     _open: Arc<()>,
     inode: InodeId,
     boot: u32,
-    writable: bool,
+    mode: OpenMode,
     path: Box<Path>,
 }
 
@@ -386,7 +383,7 @@ impl SimulatedFile {
             if state.boot != self.boot {
                 return Err(io::Error::other("the file was open when the machine crashed"));
             }
-            if !self.writable && matches!(operation, Operation::Write | Operation::SetLen) {
+            if self.mode.is_read_only() && matches!(operation, Operation::Write | Operation::SetLen) {
                 return Err(io::ErrorKind::PermissionDenied.into());
             }
             call(state)
@@ -400,7 +397,12 @@ impl DiskFile for SimulatedFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> Result<usize, StorageError> {
-        self.run(Operation::Read, |state| Ok(state.read(self.inode, buffer, position)))
+        self.run(Operation::Read, |state| match self.mode {
+            OpenMode::ReadOnce | OpenMode::ReadDirect => {
+                Ok(state.read_uncached(self.inode, self.mode, buffer, position))
+            }
+            _ => Ok(state.read(self.inode, buffer, position)),
+        })
     }
 
     fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> Result<Option<usize>, StorageError> {

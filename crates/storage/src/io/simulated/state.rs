@@ -223,7 +223,7 @@ impl State {
             }
             return Ok(inode);
         }
-        if matches!(mode, OpenMode::ReadOnly | OpenMode::Existing) {
+        if !mode.creates() {
             return Err(io::ErrorKind::NotFound.into());
         }
         let inode = self.new_inode();
@@ -314,6 +314,28 @@ impl State {
             file.cached.add(range.start, range.end, READ_AHEAD);
         }
         buffer[..size].copy_from_slice(&file.current[range]);
+        size
+    }
+
+    /// Reads without loading pages into the cache.
+    pub(super) fn read_uncached(
+        &mut self,
+        inode: InodeId,
+        mode: OpenMode,
+        buffer: &mut [u8],
+        position: u64,
+    ) -> usize {
+        let file = self.file(inode);
+        let range = file.range(position, buffer.len());
+        let size = range.len();
+
+        // A direct read waits until the kernel has written the changes, and so returns them.
+        let is_synced = file.changes.is_empty() && !file.has_dropped_writes;
+        let bytes = match file.durable.get(range.clone()) {
+            Some(durable) if is_synced && mode == OpenMode::ReadDirect => durable,
+            _ => &file.current[range],
+        };
+        buffer[..size].copy_from_slice(bytes);
         size
     }
 
@@ -440,6 +462,11 @@ impl State {
         change(&mut file.current);
         file.durable.clone_from(&file.current);
         file.changes.clear();
+    }
+
+    pub(super) fn corrupt_below_cache(&mut self, path: &Path, change: impl FnOnce(&mut [u8])) {
+        let inode = self.find(path).expect("the file to corrupt exists");
+        change(&mut self.file(inode).durable);
     }
 
     pub(super) fn contents(&self, path: &Path) -> Option<Vec<u8>> {
