@@ -38,6 +38,8 @@ pub const COMMITTED_METADATA: &str = ".ottla_committed_metadata";
 pub const DELETED_TOPICS: &str = ".ottla_deleted_topics";
 /// The broker's last token in remote storage; see [`crate::remote::writers`].
 pub const REMOTE_WRITER: &str = ".ottla_remote_writer";
+/// Prefix of the files of [`crate::scrub_progress`], one for each shard. Apache Kafka ignores them.
+pub const SCRUB_PROGRESS_PREFIX: &str = ".ottla_scrubber.";
 /// Prefix of a [`JournalFileName`]. Apache Kafka ignores such files.
 pub const JOURNAL_PREFIX: &str = ".ottla_journal.";
 /// The metadata records that a freshly formatted controller starts from.

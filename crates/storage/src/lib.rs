@@ -38,6 +38,7 @@ pub mod recovery;
 pub mod remote;
 pub mod repair;
 pub mod retention;
+pub mod scrub_progress;
 mod segment;
 #[cfg(test)]
 mod testing;
