@@ -9,6 +9,7 @@
 
 mod crash;
 mod faults;
+mod space;
 mod state;
 mod sync_guard;
 #[cfg(test)]
@@ -29,6 +30,7 @@ use super::{
     StorageError,
 };
 pub use faults::{CrashMode, Fault, FaultKind};
+pub use space::Volume;
 use state::{InodeId, State};
 pub use sync_guard::SyncGuard;
 
@@ -147,6 +149,25 @@ impl SimulatedDisk {
     /// `StorageFull`.
     pub fn set_capacity(&self, bytes: u64) {
         self.state().set_capacity(bytes);
+    }
+
+    /// Gives `dir` a file system of its own, or changes its size. A limit of [`Self::set_capacity`] applies
+    /// as well, and [`Disk::space`] then reports that one.
+    pub fn mount(&self, dir: &Path, volume: Volume) {
+        self.state().mount(dir, volume);
+    }
+
+    /// Returns the space of the [`Volume`] that contains `path`, if any. Does not count as an operation.
+    #[must_use]
+    pub fn volume_space(&self, path: &Path) -> Option<DiskSpace> {
+        self.state().volume_space(path)
+    }
+
+    /// Returns the size in bytes of a file, or of all files below a directory. Does not count as an
+    /// operation.
+    #[must_use]
+    pub fn size_of(&self, path: &Path) -> u64 {
+        self.state().size_of(path)
     }
 
     /// Returns the total size of all files in bytes.
@@ -303,7 +324,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn space(&self, dir: &Path) -> Result<DiskSpace, StorageError> {
-        self.run(Operation::Stat, dir, |state| Ok(state.space()))
+        self.run(Operation::Stat, dir, |state| Ok(state.space(dir)))
     }
 
     fn lifetime(&self, _dir: &Path) -> Option<String> {

@@ -13,6 +13,7 @@ impl State {
         self.faults.set_failed(false);
         self.boot += 1;
         self.locks.clear();
+        self.volumes.usable_min = 0;
         if mode == CrashMode::ProcessKill {
             // Only the process died, so unsynced data stays in the page cache.
             return;

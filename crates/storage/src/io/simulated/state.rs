@@ -11,6 +11,7 @@ use ottla_protocol::time::Timestamp;
 
 use super::DiskFork;
 use super::faults::Faults;
+use super::space::Volumes;
 use crate::io::{DiskSpace, Entry, EntryKind, FileOrigin, FileStat, OpenMode, Operation};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -167,6 +168,7 @@ pub(super) struct State {
     pub(super) entry_changes: Vec<EntryChange>,
     next_inode: u64,
     capacity: u64,
+    pub(super) volumes: Volumes,
     pub(super) random: Random,
     /// Copies from before every mutation, if they are being recorded.
     pub(super) forks: Option<Vec<DiskFork>>,
@@ -188,6 +190,7 @@ impl State {
             entry_changes: Vec::new(),
             next_inode: 1,
             capacity: u64::MAX,
+            volumes: Volumes::default(),
             random: Random::new(seed),
             forks: None,
         }
@@ -351,6 +354,7 @@ impl State {
         let grows = end.saturating_sub(self.file(inode).current.len());
         let free_space =
             if self.capacity == u64::MAX { u64::MAX } else { self.capacity.saturating_sub(self.used()) };
+        let free_space = free_space.min(self.take_volume_space(inode, grows as u64));
         if grows as u64 > free_space {
             self.faults.set_failed(true);
             let fits = bytes.len() - (grows - usize::try_from(free_space).unwrap_or(0));
@@ -377,6 +381,7 @@ impl State {
     }
 
     pub(super) fn set_len(&mut self, inode: InodeId, size: u64) -> io::Result<()> {
+        self.volumes.usable_min = self.volumes.usable_min.saturating_sub(size);
         let at = self.faults.operations();
         let now = self.now;
         let size = usize::try_from(size).map_err(|_| io::ErrorKind::InvalidInput)?;
@@ -440,7 +445,12 @@ impl State {
         self.capacity = bytes;
     }
 
-    pub(super) fn space(&self) -> DiskSpace {
+    pub(super) fn space(&self, dir: &Path) -> DiskSpace {
+        if self.capacity == u64::MAX
+            && let Some(space) = self.volume_space(dir)
+        {
+            return space;
+        }
         DiskSpace { total: self.capacity, usable: self.capacity.saturating_sub(self.used()) }
     }
 
@@ -500,7 +510,7 @@ impl State {
         self.files.entry(inode).or_default()
     }
 
-    fn find(&self, path: &Path) -> Option<InodeId> {
+    pub(super) fn find(&self, path: &Path) -> Option<InodeId> {
         names(path).try_fold(ROOT, |dir, name| self.current.get(&dir)?.get(&name).copied())
     }
 

@@ -139,6 +139,26 @@ fn full_disk_writes_partial_data() {
 }
 
 #[test]
+fn volumes_fill_independently() {
+    let disk = SimulatedDisk::new(1);
+    let [small, large] = [("/small", 10), ("/large", 100)].map(|(dir, total)| {
+        let dir = Path::new(dir);
+        disk.create_dir_all(&dir.join("t-0")).unwrap();
+        disk.mount(dir, Volume { total, foreign: 4 });
+        disk.open(&dir.join("t-0/a"), OpenMode::Create).unwrap()
+    });
+
+    small.write_at(&[IoSlice::new(b"1234")], 0).unwrap();
+    assert!(small.write_at(&[IoSlice::new(b"5678")], 4).unwrap_err().is_full());
+    large.write_at(&[IoSlice::new(b"12345678")], 0).unwrap();
+    assert_eq!(contents(&disk, "/small/t-0/a").unwrap(), b"123456");
+    assert_eq!(disk.space(Path::new("/large")).unwrap(), DiskSpace { total: 100, usable: 88 });
+
+    disk.remove_dir_all(Path::new("/small/t-0")).unwrap();
+    assert_eq!(disk.space(Path::new("/small")).unwrap(), DiskSpace { total: 10, usable: 6 });
+}
+
+#[test]
 fn crash_invalidates_handles_and_locks() {
     let disk = with_unsynced_tail(1);
     let file = disk.open(Path::new("/d/a"), OpenMode::Existing).unwrap();
