@@ -44,6 +44,8 @@ pub struct Topic {
 pub struct Client {
     /// The simulation kernel.
     pub sim: Sim,
+    /// The handle of the history, for the checks that apply to every client.
+    pub context: ClientContext,
     /// The client id.
     pub name: String,
     user: Arc<str>,
@@ -89,6 +91,7 @@ impl Client {
     pub fn with_user(context: &ClientContext, name: impl Into<String>, user: &str) -> Self {
         Self {
             sim: Rc::clone(&context.sim),
+            context: context.clone(),
             name: name.into(),
             user: user.into(),
             links: BTreeMap::new(),

@@ -125,6 +125,8 @@ impl Work {
 pub enum FaultEnd {
     /// A node's disk has free space again.
     DiskFull(usize),
+    /// The files that have nearly filled a node's disks are removed.
+    LowSpace(usize),
     /// A node's disk returns to normal speed.
     SlowDisk(usize),
     /// The network returns to normal conditions.

@@ -66,6 +66,14 @@ pub enum ClusterFault {
     Replacement,
     /// A bit flips in the log of one replica.
     BitFlip,
+    /// A segment of one replica is removed or emptied while the broker is down.
+    LostSegment,
+    /// Another program nearly fills the node's disks.
+    LowSpace,
+    /// An operator drains the node, beside the balancer.
+    Drain,
+    /// The node is down for so long that the balancer rebuilds its replicas.
+    Rebuild,
     /// One node loses power while others are killed or stopped.
     Outage,
     /// A partition directory, or its segments, are removed while the broker is down.
@@ -92,6 +100,21 @@ const ALL: [ClusterFault; 12] = [
 ];
 
 impl ClusterFault {
+    /// The kinds that `--force` accepts.
+    const FORCIBLE: [Self; 6] =
+        [Self::BitFlip, Self::LostSegment, Self::LowSpace, Self::Drain, Self::Rebuild, Self::Pause];
+
+    /// Parses the argument of `--force`. Errors: it names no kind that can be forced.
+    pub fn from_argument(text: &str) -> Result<Self, String> {
+        let found = Self::FORCIBLE.into_iter().find(|kind| kind.argument() == text);
+        found.ok_or_else(|| format!("{text} is not one of {}", Self::FORCIBLE.map(Self::argument).join(", ")))
+    }
+
+    /// Returns the kind's name as an argument of `--force`.
+    pub(crate) fn argument(self) -> String {
+        self.name().replace(' ', "-")
+    }
+
     /// Draws the fault kinds of a seed. A kind that is listed several times is more likely.
     #[must_use]
     pub fn choose(sim: &crate::kernel::Kernel) -> Vec<Self> {
@@ -118,6 +141,7 @@ impl ClusterFault {
                 | Self::FullDisk
                 | Self::DiskError
                 | Self::BitFlip
+                | Self::LostSegment
                 | Self::Outage
                 | Self::RemovedReplica
                 | Self::Mistake
@@ -142,6 +166,10 @@ impl ClusterFault {
             Self::KillAll => "kill -9 of all",
             Self::Replacement => "replacement",
             Self::BitFlip => "bit flip",
+            Self::LostSegment => "lost segment",
+            Self::LowSpace => "low space",
+            Self::Drain => "drain",
+            Self::Rebuild => "rebuild",
             Self::Outage => "power loss during an outage",
             Self::RemovedReplica => "removed replica",
             Self::FeatureChange => "feature change",
@@ -174,19 +202,7 @@ impl World {
         }
         let present: Vec<usize> = self.present().map(|(index, _)| index).collect();
         let index = present[sim.index(present.len())];
-        let mut cluster_fault = self.fault_kinds[sim.index(self.fault_kinds.len())];
-        if self.replacing_fault.map(Part::Fault) == Some(part) {
-            cluster_fault = ClusterFault::Replacement;
-        }
-        if cluster_fault.may_lose_data() && !self.may_lose_data(index) {
-            cluster_fault = ClusterFault::Kill;
-        }
-        if cluster_fault == ClusterFault::Mistake && !self.may_make_mistake(index) {
-            cluster_fault = ClusterFault::ColdCache;
-        }
-        if cluster_fault == ClusterFault::BitFlip && self.unhealthy_reason().is_some() {
-            cluster_fault = ClusterFault::Kill;
-        }
+        let cluster_fault = self.choose_fault(part, index);
         sim.record_part(part, &format!("fault {part} on node {}: {}", index + 1, cluster_fault.name()));
         *self.faults.entry(cluster_fault.name()).or_default() += 1;
         match cluster_fault {
@@ -242,7 +258,10 @@ impl World {
                 }
             }
             ClusterFault::Partition => self.partition_network(index),
-            ClusterFault::BitFlip => self.begin_bit_flip(index),
+            ClusterFault::BitFlip | ClusterFault::LostSegment => self.begin_corruption(index, cluster_fault),
+            ClusterFault::LowSpace => self.begin_low_space(index),
+            ClusterFault::Drain => self.begin_drain(index),
+            ClusterFault::Rebuild => self.begin_rebuild(index),
             ClusterFault::Replacement => self.begin_replacement(index),
             ClusterFault::KillAll => {
                 for index in present {
@@ -250,6 +269,25 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Draws the kind of a fault, and replaces one that the cluster need not survive in its current state.
+    fn choose_fault(&self, part: Part, index: usize) -> ClusterFault {
+        let mut cluster_fault = self.fault_kinds[self.sim.index(self.fault_kinds.len())];
+        if self.replacing_fault.map(Part::Fault) == Some(part) {
+            cluster_fault = ClusterFault::Replacement;
+        }
+        if cluster_fault.may_lose_data() && !self.may_lose_data(index) {
+            cluster_fault = ClusterFault::Kill;
+        }
+        if cluster_fault == ClusterFault::Mistake && !self.may_make_mistake(index) {
+            cluster_fault = ClusterFault::ColdCache;
+        }
+        let corrupts = matches!(cluster_fault, ClusterFault::BitFlip | ClusterFault::LostSegment);
+        if corrupts && self.unhealthy_reason().is_some() {
+            cluster_fault = ClusterFault::Kill;
+        }
+        cluster_fault
     }
 
     /// Returns `true` if the node may lose data now. Acknowledged records survive that on any one node,

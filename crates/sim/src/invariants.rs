@@ -9,7 +9,6 @@ use ottla_metadata::image::MetadataImage;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::record::batches;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
-use ottla_storage::io::Disk;
 
 use crate::history::History;
 use crate::kernel::{MS, Sim};
@@ -38,7 +37,7 @@ pub struct InvariantChecker {
     checked_at: BTreeMap<usize, u64>,
     /// Offset of the last checked image of each node.
     checked_offsets: BTreeMap<usize, Offset>,
-    /// The node, the partition and the base offset of each batch in which a bit has flipped.
+    /// The node, the partition and the base offset of each batch that a fault has corrupted or removed.
     damaged_batches: BTreeSet<(usize, PartitionId, Offset)>,
 }
 
@@ -159,8 +158,14 @@ impl InvariantChecker {
         for (partition, offsets) in process.corrupt_offsets() {
             let batches = (index, partition, offsets.start)..(index, partition, offsets.end);
             if self.damaged_batches.range(batches).next().is_none() {
-                let detail =
-                    format!("{}..{} of {partition} on node {}", offsets.start, offsets.end, index + 1);
+                let topic =
+                    process.image().topics.by_id(partition.topic_id).map_or("deleted", |topic| &*topic.name);
+                let detail = format!(
+                    "{}..{} of {partition} ({topic}) on node {}",
+                    offsets.start,
+                    offsets.end,
+                    index + 1
+                );
                 history.fail("only damaged batches are reported as corrupt", detail);
             }
         }
@@ -302,7 +307,7 @@ impl World {
                 }
             }
         }
-        self.bit_flip.as_ref().map(ToString::to_string).or_else(|| self.operator.unfinished_mistake())
+        self.corruption.as_ref().map(ToString::to_string).or_else(|| self.operator.unfinished_mistake())
     }
 
     /// Logs the state of every replica, to help diagnose a violation.
@@ -407,16 +412,15 @@ pub(crate) fn local_start(machine: &Machine, dir: &Path) -> Option<Offset> {
 }
 
 /// Base offset, leader epoch and checksum of every batch of a log between two offsets.
-fn batches_of(
+pub(crate) fn batches_of(
     machine: &Machine,
     dir: &Path,
     start: Offset,
     end: Offset,
 ) -> BTreeSet<(Offset, LeaderEpoch, u32)> {
     let mut found = BTreeSet::new();
-    for entry in machine.disk.list(dir).unwrap_or_default() {
-        let bytes =
-            if entry.name.ends_with(".log") { machine.disk.contents(&dir.join(&entry.name)) } else { None };
+    for name in machine.segment_names(dir) {
+        let bytes = machine.disk.contents(&dir.join(name));
         for batch in batches(&bytes.unwrap_or_default()) {
             // A crash may have left a torn batch.
             let Ok(batch) = batch else { break };

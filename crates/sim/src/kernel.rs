@@ -4,7 +4,7 @@
 //! are `async` functions that read like real clients, and wait only for virtual time and responses.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -12,12 +12,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::types::BrokerId;
 
 use crate::event::Event;
 use crate::event_queue::EventQueue;
 use crate::network::Network;
 use crate::parts::{Part, Parts};
 use crate::random::Random;
+use crate::scenario::Scenario;
 use crate::tiering::Tiering;
 use crate::world::RunOptions;
 
@@ -84,6 +86,11 @@ pub struct Kernel {
     pub has_authorizer: bool,
     /// Whether an operator makes mistakes.
     pub has_operator: bool,
+    /// The optional features of the run.
+    pub scenario: Scenario,
+    /// The brokers that are being drained. Only the balancer avoids them: with a cordon in the metadata, a
+    /// cluster of three nodes could not create the workload's topics.
+    pub cordoned: RefCell<BTreeSet<BrokerId>>,
     /// The object store and its settings, in a run with tiered storage.
     pub tiering: Option<Tiering>,
     /// The faults and client kinds that have started, each with its log line.
@@ -118,6 +125,8 @@ impl Kernel {
             only: options.only,
             has_authorizer: Random::new(seed ^ AUTHORIZER_STREAM).range(0, 100) < options.authorizer_percent,
             has_operator: options.has_operator,
+            scenario: Scenario::choose(seed, options),
+            cordoned: RefCell::default(),
             parts: RefCell::default(),
             image: RefCell::default(),
         })

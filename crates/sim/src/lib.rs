@@ -10,8 +10,8 @@
 //! audits every log against the responses that the clients received. The same seed gives the same trace, byte
 //! for byte.
 
-mod bit_flip;
 pub mod client;
+mod corruption;
 pub mod event;
 mod event_queue;
 pub mod faults;
@@ -21,13 +21,16 @@ pub mod invariants;
 pub mod kernel;
 pub mod machine;
 mod minimize;
+mod moves;
 pub mod network;
 mod operator;
 pub mod parts;
+mod pause;
 pub mod peers;
 pub mod process;
 pub mod random;
 mod replacement;
+pub mod scenario;
 pub mod tiering;
 mod two_clusters;
 mod workload;

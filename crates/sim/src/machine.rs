@@ -26,6 +26,7 @@ use ottla_storage::remote::RemoteStorage;
 use crate::event::Event;
 use crate::feature_change::ELR_FEATURE;
 use crate::kernel::{CLOCK_RATE_ERROR, MS, Sim};
+use crate::moves::Volumes;
 use crate::network::{ADMIN_USER, ListenerId, NODE_USER};
 use crate::process::{Message, Process};
 use crate::tiering::Tiering;
@@ -35,7 +36,7 @@ pub const EPOCH: i64 = 1_700_000_000_000;
 /// Maximum number of open log files of a broker. It is low, so that files are evicted and reopened.
 const FILES_MAX: usize = 24;
 
-/// The log directories. Only some runs with tiered storage have the second.
+/// The log directories. Only some runs have the second.
 pub const LOG_DIRS: [&str; 2] = ["/data", "/data2"];
 
 /// `cluster.id`.
@@ -119,6 +120,8 @@ pub struct Machine {
     index: usize,
     /// The disk.
     pub disk: SimulatedDisk,
+    /// The sizes of the file systems of its log directories.
+    pub(crate) volumes: Volumes,
     /// The broker process, if it is running.
     pub process: Option<Process>,
     /// Number of broker processes started so far.
@@ -171,6 +174,7 @@ impl Machine {
         Self {
             index,
             disk,
+            volumes: Volumes::choose(sim),
             process: None,
             incarnations: 0,
             wall_error: 0,
@@ -226,6 +230,14 @@ impl Machine {
         if self.disk.names(&second).is_empty() { first } else { second }
     }
 
+    /// Returns the names of the `.log` files in a replica's directory, in order.
+    #[must_use]
+    pub fn segment_names(&self, dir: &Path) -> Vec<String> {
+        let mut names = self.disk.names(dir);
+        names.retain(|name| name.ends_with(".log"));
+        names
+    }
+
     /// Returns the wall-clock time of this machine.
     #[must_use]
     pub fn wall(&self, sim: &Sim) -> Timestamp {
@@ -235,6 +247,7 @@ impl Machine {
     /// Starts the broker. Errors: the reason why it failed to start.
     pub fn start(&mut self, sim: &Sim) -> Result<(), String> {
         self.incarnations += 1;
+        self.mount_volumes();
         self.disk.set_time(self.wall(sim));
         let now = Now { wall: self.wall(sim), mono: Monotonic(0) };
         let config = Arc::new(StaticConfig::from_iter(self.configs(sim)));
@@ -324,7 +337,8 @@ impl Machine {
         let id = self.index + 1;
         let replicas = nodes.min(3);
         // With long think times, most events would otherwise be empty follower fetches.
-        let fetch_wait_ms = if sim.has_long_think_times() { "4000" } else { "500" };
+        let is_wait_long = sim.has_long_think_times() || sim.scenario.has_long_fetch_wait;
+        let fetch_wait_ms = if is_wait_long { "4000" } else { "500" };
         let text = |value: &str| value.to_owned();
         let listeners = [ListenerId::Clients, ListenerId::Controller]
             .map(|listener_id| format!("{}://node{id}:{}", listener_id.name(), listener_id.port()));
@@ -441,7 +455,7 @@ impl ClusterConfig {
 /// Returns the log directories of every broker.
 pub(crate) fn log_dirs(sim: &Sim) -> &'static [&'static str] {
     let has_second = sim.tiering.as_ref().is_some_and(|tiering| tiering.config.has_second_log_dir);
-    &LOG_DIRS[..=usize::from(has_second)]
+    &LOG_DIRS[..=usize::from(has_second || sim.scenario.has_second_log_dir)]
 }
 
 /// Runs `ottla storage format` for a node. Returns the id of its directory.

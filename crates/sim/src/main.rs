@@ -6,6 +6,7 @@ use std::sync::mpsc;
 use std::thread;
 
 use clap::Parser;
+use ottla_sim::faults::ClusterFault;
 use ottla_sim::kernel::SECOND;
 use ottla_sim::parts::Parts;
 use ottla_sim::{Outcome, RunOptions, minimize, run};
@@ -23,6 +24,10 @@ struct Arguments {
     /// Inject no faults.
     #[arg(long)]
     no_faults: bool,
+    /// Make half of the faults of this kind: `bit-flip`, `lost-segment`, `low-space`, `drain`, `rebuild` or
+    /// `pause`. Needs at least three nodes.
+    #[arg(long, value_parser = ClusterFault::from_argument, conflicts_with_all = ["no_faults", "regressions"])]
+    force: Option<ClusterFault>,
     /// Multiply the clients' think times by this factor. Seeds run much faster and have the same number of
     /// faults.
     #[arg(long, default_value_t = 1)]
@@ -89,6 +94,7 @@ impl Arguments {
             tiering_percent: if self.tiering { 100 } else { self.tiering_percent },
             has_operator: self.operator,
             has_mirror: self.mirror,
+            forced_fault: self.force,
             only: self.only,
         }
     }
@@ -97,6 +103,7 @@ impl Arguments {
 fn main() {
     let arguments = Arguments::parse();
     assert!(!arguments.operator || arguments.nodes == 3, "--operator needs --nodes 3");
+    assert!(arguments.force.is_none() || arguments.nodes >= 3, "--force needs --nodes 3 or more");
     #[cfg(feature = "planted-bugs")]
     if let Some(name) = &arguments.plant {
         std::process::exit(i32::from(!plant(name, arguments.options(), arguments.seeds)));

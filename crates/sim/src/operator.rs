@@ -140,8 +140,9 @@ impl World {
 
     fn back_up(&mut self, index: usize) {
         let machine = &self.machines[index];
-        // A backup of a disk that is being tampered with would repeat that mistake.
-        if machine.incarnations > 0 && self.operator.mistake.as_ref().is_none_or(|it| it.node != index) {
+        // A backup of a disk that is being tampered with would repeat that fault.
+        let has_mistake = self.operator.mistake.as_ref().is_some_and(|mistake| mistake.node == index);
+        if machine.incarnations > 0 && !has_mistake && !self.has_corruption(index) {
             self.operator.backups[index].push((self.sim.now(), machine.disk.copy(None)));
         }
     }

@@ -108,6 +108,8 @@ pub struct Process {
     /// Whether a controlled shutdown has begun.
     pub is_stopping: bool,
     shards_stopped: usize,
+    /// The time since which a pause has kept its threads from running.
+    pub paused_at: Option<u64>,
     /// If set, power is lost at the moment the next response of this API is sent.
     pub power_loss_after: Option<ApiKey>,
     /// The exit reason, once the process has ended.
@@ -141,6 +143,7 @@ impl Process {
             is_ready: false,
             is_stopping: false,
             shards_stopped: 0,
+            paused_at: None,
             power_loss_after: None,
             exit: None,
         }

@@ -15,9 +15,6 @@ use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
-use ottla_protocol::messages::alter_partition_reassignments_request::{
-    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
-};
 use ottla_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use ottla_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 
@@ -26,6 +23,7 @@ use crate::event::Event;
 use crate::kernel::{MS, SECOND};
 use crate::machine::{DesiredState, Machine, Quorum, VOTERS_MAX, broker_id, voter_endpoint};
 use crate::network::ADMIN_USER;
+use crate::workload::drain;
 use crate::world::World;
 
 /// Progress of a node replacement.
@@ -152,28 +150,10 @@ impl World {
 
     /// Requests the reassignment of some of the old node's replicas, of any topic.
     fn drain(&self, old: usize, image: &MetadataImage) {
-        let members = self.sim.members();
-        let mut topics = Vec::new();
-        for topic in image.topics.iter() {
-            let partitions = topic.partitions.iter().filter_map(|(index, partition)| {
-                let mut replicas = partition.replicas.clone();
-                replicas.retain(|id| !partition.removing_replicas.contains(id));
-                let at =
-                    replicas.iter().position(|id| *id == broker_id(old)).filter(|_| self.sim.chance(400))?;
-                let mut others: Vec<_> = members.iter().copied().map(broker_id).collect();
-                others.retain(|id| !replicas.contains(id));
-                replicas[at] = others[self.sim.index(others.len())];
-                let replicas = Some(replicas.iter().map(|id| id.0).collect());
-                Some(ReassignablePartition { partition_index: *index, replicas, ..Default::default() })
-            });
-            topics.push(ReassignableTopic { name: topic.name.to_string(), partitions: partitions.collect() });
-        }
-        topics.retain(|topic| !topic.partitions.is_empty());
-        if !topics.is_empty() {
-            self.spawn_request(
-                AlterPartitionReassignmentsRequest { timeout_ms: 5_000, topics, ..Default::default() },
-                drop,
-            );
+        let mut moves = drain::plan(&self.sim, image, old, &drain::Sizes::default());
+        moves.retain(|_| self.sim.chance(400));
+        if !moves.is_empty() {
+            self.spawn_request(drain::request(&self.sim, &moves), drop);
         }
     }
 

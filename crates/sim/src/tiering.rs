@@ -11,8 +11,8 @@ use ottla_storage::remote::record::SegmentState;
 use ottla_storage::remote::simulated::{SimulatedStore, StoreFault};
 use ottla_storage::remote::{RemoteSegment, RemoteStorage};
 
+use crate::corruption::Corruption;
 use crate::event::Event;
-use crate::faults::ClusterFault;
 use crate::kernel::{MS, Phase, SECOND};
 use crate::parts::Part;
 use crate::random::Random;
@@ -184,17 +184,6 @@ impl TieringConfig {
         }
         configs
     }
-
-    /// Replaces the faults that fail a log directory if there are two: the broker would keep running with
-    /// offline replicas, and no simulated operator repairs those.
-    pub(crate) fn restrict(&self, fault_kinds: &mut [ClusterFault]) {
-        use ClusterFault::{BitFlip, DiskError, FullDisk, Kill};
-        for kind in fault_kinds {
-            if self.has_second_log_dir && matches!(kind, DiskError | FullDisk | BitFlip) {
-                *kind = Kill;
-            }
-        }
-    }
 }
 
 impl TieringState {
@@ -358,7 +347,7 @@ impl World {
             return;
         };
         let view = view::View { tiering, image: process.image(), machines: &self.machines, sim: &self.sim };
-        let corrupt = self.bit_flip.as_ref().map(|bit_flip| bit_flip.replica());
+        let corrupt = self.corruption.as_ref().map(Corruption::replica);
         let mut replicas = view.replicas(|topic| topic == workload::ARCHIVE);
         replicas.retain(|replica| corrupt != Some((replica.machine, replica.partition.id)));
         state.checker.observe(process, machine.wall_error);
@@ -370,7 +359,7 @@ impl World {
         let Some(image) = self.newest_image().cloned() else { return };
         let Some(state) = &mut self.tiering else { return };
         let view = view::View { tiering, image: &image, machines: &self.machines, sim: &self.sim };
-        let corrupt = self.bit_flip.as_ref().map(|bit_flip| bit_flip.replica());
+        let corrupt = self.corruption.as_ref().map(Corruption::replica);
         state.checker.check(&view, corrupt, &mut self.context.history());
         if matches!(state.step, Step::Cleanup(_) | Step::Sweep) {
             state.unfinished = state.checker.unfinished_cleanup(&view);

@@ -1,17 +1,19 @@
 //! The workload: the topics, and the clients that write and read them.
 
+use std::ops::Range;
 use std::rc::Rc;
 
+use ottla_metadata::image::ConfigResource;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use ottla_protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
-use ottla_protocol::types::Uuid;
+use ottla_protocol::types::{Offset, PartitionId, Uuid};
 
 use crate::client::Client;
-use crate::history::{ClientContext, Guarantee, TopicPartition};
+use crate::history::{ClientContext, Guarantee};
 use crate::kernel::{Kernel, SECOND};
 use crate::parts::{Clients, Part};
 use crate::tiering::Retention;
@@ -27,6 +29,7 @@ mod compacted;
 mod consumer;
 mod consumer_member;
 mod dead_letters;
+pub mod drain;
 mod fetch;
 pub mod mirror;
 mod operator;
@@ -44,6 +47,7 @@ mod watcher;
 mod witness;
 
 pub use fetch::values;
+pub use producer::ZEROS_SIZE;
 
 /// Written by plain and idempotent producers.
 pub const EVENTS: &str = "events";
@@ -56,6 +60,11 @@ pub const ORDERS: &str = "orders";
 pub const INVOICES: &str = "invoices";
 /// Loses old records, in a run with tiered storage. It has as many partitions as [`TRANSFERS`].
 pub const ARCHIVE: &str = "archive";
+/// Has two replicas, in a run with moves, so that a third node can take one.
+pub const PARCELS: &str = "parcels";
+const PARCELS_PARTITIONS: i32 = 3;
+/// Is compacted.
+pub const PROFILES: &str = compacted::TOPIC;
 /// Is created and deleted repeatedly.
 pub const CHURNED: &str = churn::NAME;
 const ARCHIVE_PARTITIONS: i32 = 3;
@@ -68,16 +77,37 @@ pub const PIPELINE_GROUP: &str = "pipeline";
 pub const TOPICS: [(&str, i32); 4] =
     [(EVENTS, EVENTS_PARTITIONS), (TRANSFERS, 3), (ORDERS, 2), (INVOICES, 2)];
 
+/// Returns the name and partition count of the audited topics that must keep all their records.
+pub fn permanent_topics(sim: &Kernel) -> Vec<(&'static str, i32)> {
+    TOPICS.into_iter().chain(sim.scenario.has_moves.then_some((PARCELS, PARCELS_PARTITIONS))).collect()
+}
+
 /// Returns the name and partition count of every audited topic of this run.
 pub fn audited_topics(sim: &Kernel) -> Vec<(&'static str, i32)> {
-    TOPICS.into_iter().chain(sim.tiering.as_ref().map(|_| (ARCHIVE, ARCHIVE_PARTITIONS))).collect()
+    permanent_topics(sim)
+        .into_iter()
+        .chain(sim.tiering.as_ref().map(|_| (ARCHIVE, ARCHIVE_PARTITIONS)))
+        .collect()
 }
 
 /// Returns `true` if a topic is tiered at the end of a run with tiered storage.
 pub fn is_tiered(topic: &str) -> bool {
-    [ARCHIVE, TAIL, churn::NAME].contains(&topic)
+    [ARCHIVE, PARCELS, TAIL, churn::NAME].contains(&topic)
         || mirror::COPIES.contains(&topic)
         || TOPICS.iter().any(|(name, _)| *name == topic)
+}
+
+/// Returns `true` if an intact log of a topic can lack offsets: it is compacted, or it is the mirror of a
+/// topic whose records expire.
+pub fn may_have_gaps(sim: &Kernel, topic: &str) -> bool {
+    // The kernel has no image in a run with one node.
+    if [PROFILES, mirror::ARCHIVE_COPY].contains(&topic) {
+        return true;
+    }
+
+    let image = sim.image.borrow();
+    let configs = image.configs.get_or_empty(&ConfigResource::topic(topic));
+    configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
 }
 
 /// Starts the client that checks that an outage of the object store leaves the end of a log usable.
@@ -128,9 +158,11 @@ fn member_id(sim: &Kernel) -> String {
     Uuid::from_u128(bits).to_string()
 }
 
-/// Starts a client that reads from one node around an offset.
-pub fn probe(context: &ClientContext, topic_partition: TopicPartition, node: usize, offset: i64) {
-    context.sim.spawn("probe", witness::probe(context.clone(), topic_partition, node, offset));
+/// Starts a client that reads from one node around `offsets`.
+pub fn probe(context: &ClientContext, topic: &str, id: PartitionId, node: usize, offsets: Range<Offset>) {
+    let from = fetch::Source { topic_id: id.topic_id.0, node, leader_epoch: -1 };
+    let topic_partition = (topic.to_owned(), id.partition);
+    context.sim.spawn("probe", witness::probe(context.clone(), topic_partition, from, offsets));
 }
 
 async fn create_topics(context: &ClientContext) {
@@ -144,8 +176,10 @@ async fn create_topics(context: &ClientContext) {
         }
         return;
     }
-    let roll = context.sim.range(4_000, 40_000).to_string();
-    for (name, partitions) in TOPICS {
+    // A hole needs a log of at least three segments.
+    let roll_max = if context.sim.scenario.has_corruption { 10_000 } else { 40_000 };
+    let roll = context.sim.range(4_000, roll_max).to_string();
+    for (name, partitions) in permanent_topics(&context.sim) {
         create_topic(&mut client, name, partitions, &[("segment.ms", &roll)]).await;
     }
 }
@@ -164,7 +198,8 @@ async fn create_topic(client: &mut Client, name: &str, partitions: i32, configs:
     }
 }
 
-/// Builds a CreateTopics request for one topic, with one replica per node, up to three.
+/// Builds a CreateTopics request for one topic, with one replica per node, up to three. [`PARCELS`] gets
+/// two.
 fn create(name: &str, partitions: i32, configs: &[(&str, &str)]) -> CreateTopicsRequest {
     let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
         name: (*name).to_owned(),
@@ -173,7 +208,7 @@ fn create(name: &str, partitions: i32, configs: &[(&str, &str)]) -> CreateTopics
     let topic = CreatableTopic {
         name: name.to_owned(),
         num_partitions: partitions,
-        replication_factor: -1,
+        replication_factor: if name == PARCELS { 2 } else { -1 },
         configs: configs.collect(),
         ..Default::default()
     };
@@ -185,7 +220,9 @@ fn create(name: &str, partitions: i32, configs: &[(&str, &str)]) -> CreateTopics
 fn choose_clients(sim: &Kernel) -> Vec<Clients> {
     const GROUPS: [Clients; 4] = [Clients::Classic, Clients::Consumer, Clients::Share, Clients::Streams];
     const QUEUES: [Clients; 3] = [Clients::Delays, Clients::Ordered, Clients::Conditions];
-    let chosen = [GROUPS[sim.index(GROUPS.len())], GROUPS[sim.index(GROUPS.len())]];
+    // The topics of a scenario take the place of the second group.
+    let group_count = if sim.scenario.has_moves || sim.scenario.has_corruption { 1 } else { 2 };
+    let chosen: Vec<_> = (0..group_count).map(|_| GROUPS[sim.index(GROUPS.len())]).collect();
     // The operator's mistakes can lose records, which only the audited topics account for.
     let queue = Some(QUEUES[sim.index(QUEUES.len())]).filter(|_| !sim.has_operator);
     let is_optional = |kind: &Clients| GROUPS.contains(kind) || QUEUES.contains(kind);
@@ -229,7 +266,9 @@ fn start_clients(context: &ClientContext, kind: Clients) {
         Clients::Balancer if sim.nodes() > 1 => sim.spawn("balancer", balancer::run(context.clone())),
         // With one node, workers get records before they are synced (docs/decisions/0003).
         Clients::Ordered if sim.nodes() > 1 => sim.spawn("ordered", queues::ordered::run(context.clone())),
-        Clients::Compacted if sim.nodes() == 1 => sim.spawn("compacted", compacted::run(context.clone())),
+        Clients::Compacted if sim.nodes() == 1 || (sim.scenario.has_corruption && !sim.has_operator) => {
+            sim.spawn("compacted", compacted::run(context.clone()))
+        }
         Clients::Balancer | Clients::Ordered | Clients::Compacted => {}
         Clients::Delays => sim.spawn("delays", queues::delays::run(context.clone())),
         Clients::Conditions => sim.spawn("conditions", queues::conditions::run(context.clone())),
@@ -260,6 +299,13 @@ fn start_producers(context: &ClientContext) {
                 format!("producer {partition}.{index}"),
                 producer::run(context.clone(), guarantee, EVENTS, partition),
             );
+        }
+    }
+
+    if sim.scenario.has_moves {
+        for partition in 0..PARCELS_PARTITIONS {
+            let run = producer::run(context.clone(), Guarantee::ExactlyOnce, PARCELS, partition);
+            sim.spawn(format!("parcels producer {partition}"), run);
         }
     }
 }

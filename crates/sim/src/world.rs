@@ -7,17 +7,19 @@ use std::rc::Rc;
 use ottla_broker::peer::PeerError;
 use ottla_storage::io::simulated::CrashMode;
 
-use crate::bit_flip::BitFlip;
+use crate::corruption::Corruption;
 use crate::event::{Event, FaultEnd, Work};
 use crate::faults::ClusterFault;
 use crate::feature_change::FeatureChange;
 use crate::history::{ClientContext, History, Violation};
 use crate::invariants::InvariantChecker;
 use crate::kernel::{Kernel, MICRO, MS, Phase, SECOND, Sim};
-use crate::machine::{ClusterConfig, DesiredState, Machine, Quorum, VOTERS_MAX};
+use crate::machine::{ClusterConfig, DesiredState, Machine, Quorum, VOTERS_MAX, log_dirs};
+use crate::moves::check_reassignments;
 use crate::network::{Caller, Frame, LinkId, NetworkConditions, RequestError};
 use crate::operator::Operator;
 use crate::parts::{Part, Parts};
+use crate::pause::StaleLeader;
 use crate::process::{Exit, Message, Process};
 use crate::random::Random;
 use crate::replacement::Replacement;
@@ -62,7 +64,9 @@ pub struct World {
     /// Number of the fault that starts a node replacement, if any.
     pub(crate) replacing_fault: Option<u32>,
     pub(crate) replacement: Option<Replacement>,
-    pub(crate) bit_flip: Option<BitFlip>,
+    pub(crate) corruption: Option<Corruption>,
+    /// The leaders that were replaced during a pause, and have just resumed.
+    pub(crate) stale_leaders: Vec<StaleLeader>,
     pub(crate) feature_change: Option<FeatureChange>,
     pub(crate) checker: InvariantChecker,
     pub(crate) tiering: Option<TieringState>,
@@ -90,6 +94,8 @@ pub struct RunOptions {
     pub has_operator: bool,
     /// Whether the cluster mirrors a second one.
     pub has_mirror: bool,
+    /// The kind of half of the faults, in a cluster of at least three nodes.
+    pub forced_fault: Option<ClusterFault>,
     /// The enabled faults and client kinds.
     pub only: Parts,
 }
@@ -104,6 +110,7 @@ impl RunOptions {
         tiering_percent: 33,
         has_operator: false,
         has_mirror: false,
+        forced_fault: None,
         only: Parts::ALL,
     };
     /// Three nodes, with faults.
@@ -120,11 +127,16 @@ impl RunOptions {
             tiering_percent,
             has_operator,
             has_mirror,
+            forced_fault,
             only,
         } = self;
         let mirror = if has_mirror { " --mirror" } else { "" };
         let operator = if has_operator { " --operator" } else { "" };
-        let faults = if has_faults { "" } else { " --no-faults" };
+        let faults = match forced_fault {
+            _ if !has_faults => " --no-faults".to_owned(),
+            Some(kind) => format!(" --force {}", kind.argument()),
+            None => String::new(),
+        };
         let only = if only == Parts::ALL { String::new() } else { format!(" --only {only}") };
         let factor = format!("--think-time-factor {think_time_factor}");
         let is_usual = authorizer_percent == Self::NODE.authorizer_percent;
@@ -168,6 +180,11 @@ impl World {
         if !context.history().is_clean() {
             self.log_replicas();
         }
+        if let Some(violation) = &mut context.history().violation
+            && let Some(corruption) = self.describe_corruption()
+        {
+            violation.detail = format!("{}\n  during: {corruption}", violation.detail);
+        }
         // The tasks and the kernel hold each other.
         let _ = std::panic::catch_unwind(AssertUnwindSafe(|| sim.drop_tasks()));
         let network = sim.network.borrow();
@@ -192,14 +209,14 @@ impl World {
         // A short timeout makes several nodes start elections at once.
         let election_timeout_ms = if sim.nodes() > 1 { [20, 200, 1000][sim.index(3)] } else { 1000 };
         // Each durability mechanism gets a share of the seeds (docs/decisions/0029).
-        let (isr_size_min, has_elr, changes_feature) =
-            match if sim.nodes() > 1 && !sim.has_operator { sim.index(20) } else { 0 } {
-                0..11 => (2, true, false),
-                11..15 => (1, true, false),
-                15 => (2, false, false),
-                16 => (2, false, true),
-                _ => (2, true, true),
-            };
+        let needs_default = sim.nodes() == 1 || sim.has_operator || sim.scenario.has_corruption;
+        let (isr_size_min, has_elr, changes_feature) = match if needs_default { 0 } else { sim.index(15) } {
+            0..6 => (2, true, false),
+            6..10 => (1, true, false),
+            10 => (2, false, false),
+            11 => (2, false, true),
+            _ => (2, true, true),
+        };
         let mut cluster_config = ClusterConfig {
             election_timeout_ms,
             quorum: Quorum::Static,
@@ -215,28 +232,37 @@ impl World {
             cluster_config.has_short_metadata_log = sim.chance(500);
         }
         cluster_config.has_short_metadata_log |= sim.has_operator && sim.chance(300);
-        sim.log(|| format!("{cluster_config:?}"));
+        sim.log(|| format!("{cluster_config:?}, {:?}", sim.scenario));
         let machines = (0..sim.nodes()).map(|index| Machine::new(index, sim, cluster_config)).collect();
         let mut fault_kinds = ClusterFault::choose(sim);
         // Synced data may be destroyed only where a second replica is always eligible to lead.
         let has_second_copy = sim.nodes() >= VOTERS_MAX && isr_size_min > 1 && has_elr && !changes_feature;
-        // Two operators would interfere with each other when they stop and start nodes.
-        if has_second_copy && replacing_fault.is_none() && !sim.has_operator && sim.chance(400) {
-            fault_kinds.extend([ClusterFault::BitFlip; 2]);
-        }
         if has_second_copy && sim.chance(400) {
             fault_kinds.extend([ClusterFault::RemovedReplica; 3]);
         }
         if changes_feature {
             fault_kinds.extend([ClusterFault::FeatureChange, ClusterFault::Outage].repeat(4));
         }
-        if let Some(tiering) = &sim.tiering {
+        if sim.tiering.is_some() && has_second_copy {
             // A replica that has lost its log starts from the remote tier.
-            fault_kinds.extend([ClusterFault::RemovedReplica; 2].into_iter().filter(|_| has_second_copy));
-            tiering.config.restrict(&mut fault_kinds);
+            fault_kinds.extend([ClusterFault::RemovedReplica; 2]);
         }
+        if log_dirs(sim).len() > 1 {
+            // The broker would keep running with offline replicas, and no simulated operator repairs those.
+            for kind in &mut fault_kinds {
+                if matches!(kind, ClusterFault::DiskError | ClusterFault::FullDisk) {
+                    *kind = ClusterFault::Kill;
+                }
+            }
+        }
+        sim.scenario.add_faults(&mut fault_kinds);
         if sim.has_operator {
             fault_kinds.extend(vec![ClusterFault::Mistake; fault_kinds.len()]);
+        }
+        if sim.nodes() >= VOTERS_MAX
+            && let Some(kind) = options.forced_fault
+        {
+            fault_kinds.extend(vec![kind; fault_kinds.len()]);
         }
         if !options.has_faults {
             fault_kinds.clear();
@@ -254,7 +280,8 @@ impl World {
             fault_kinds,
             replacing_fault,
             replacement: None,
-            bit_flip: None,
+            corruption: None,
+            stale_leaders: Vec::new(),
             feature_change: None,
             checker: InvariantChecker::default(),
         }
@@ -340,7 +367,7 @@ impl World {
 
     /// Describes an operator's unfinished replacement, repair or mistake, if there is one.
     fn unfinished_operation(&self) -> Option<String> {
-        let repair = self.bit_flip.as_ref().map(BitFlip::to_string);
+        let repair = self.corruption.as_ref().map(Corruption::to_string);
         self.unfinished_replacement().or(repair).or_else(|| self.operator.unfinished_mistake())
     }
 
@@ -525,6 +552,7 @@ impl World {
     fn thread(&mut self, index: usize, incarnation: u64, thread: usize) {
         let _logs_of = tracing::info_span!("node", id = index + 1).entered();
         let sim = Rc::clone(&self.sim);
+        self.track_pause(index, incarnation);
         let machine = self.machine_of(index, incarnation);
         if machine.paused_until > sim.now() {
             let event = Event::Thread { machine: index, incarnation, thread };
@@ -532,15 +560,21 @@ impl World {
         }
         let wall = machine.wall(&sim);
         machine.disk.set_time(wall);
-        let Some(process) = machine.process.as_mut().filter(|process| process.incarnation() == incarnation)
+        let Some(process) = machine.process.as_ref().filter(|process| process.incarnation() == incarnation)
         else {
             return;
         };
         let now = process.clock(sim.now(), wall);
-        process.run(&sim, thread, now);
+        let new_replicas = machine.new_replicas(thread, now);
+        if let Some(process) = &mut machine.process {
+            process.run(&sim, thread, now);
+        }
         if self.is_twin(index, incarnation) {
             return self.after_twin_work();
         }
+
+        self.machines[index].check_new_replicas(&new_replicas, thread, now, &mut self.context.history());
+        self.check_stale_leaders(index);
         if let [machine] = &self.machines[..]
             && let Some(process) = &machine.process
         {
@@ -553,8 +587,13 @@ impl World {
             let mut history = self.context.history();
             match thread {
                 0 => {
+                    let before = self.checker.committed_image();
                     if let Some(committed) = self.checker.check_node(index, process, &sim, &mut history) {
                         self.check_synced(committed, &mut history);
+                        if let Some(before) = before {
+                            let isr_size_min = self.machines[index].cluster_config.isr_size_min;
+                            check_reassignments(&before, process.image(), isr_size_min, &mut history);
+                        }
                     }
                 }
                 _ => {
@@ -678,7 +717,7 @@ impl World {
             return;
         }
         self.maybe_remove_replica(index);
-        self.maybe_flip(index);
+        self.maybe_corrupt(index);
         self.maybe_back_up(index);
         let machine = &mut self.machines[index];
         let started = machine.start(&sim);
@@ -717,6 +756,7 @@ impl World {
                 machine.disk.set_capacity(u64::MAX);
                 machine.has_disk_fault = machine.disk.has_faults();
             }
+            FaultEnd::LowSpace(index) => self.machines[index].end_low_space(),
             FaultEnd::SlowDisk(index) => self.machines[index].disk_delay = 2 * MS,
             FaultEnd::Network => self.sim.network.borrow_mut().conditions = NetworkConditions::Normal,
         }
@@ -731,6 +771,7 @@ impl World {
         for index in 0..self.machines.len() {
             self.machines[index].disk.clear_faults();
             self.end_fault(FaultEnd::DiskFull(index));
+            self.end_fault(FaultEnd::LowSpace(index));
             self.end_fault(FaultEnd::SlowDisk(index));
             let machine = &mut self.machines[index];
             machine.planned_crash = None;

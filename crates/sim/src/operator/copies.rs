@@ -1,4 +1,4 @@
-//! The invariant that Ottla never deletes the last copy of an acknowledged record.
+//! The invariant that Ottla never deletes the last intact copy of an acknowledged record.
 //!
 //! It covers the topics without a retention, for which no deletion has any evidence. The checker reads the
 //! disks and the store itself.
@@ -16,7 +16,7 @@ use super::mistakes::HIDDEN_DIR;
 use crate::history::Value;
 use crate::machine::{LOG_DIRS, Machine};
 use crate::tiering::is_complete;
-use crate::workload::{TOPICS, values};
+use crate::workload::{PARCELS, TOPICS, permanent_topics, values};
 use crate::world::World;
 
 /// Records with their offsets. A value identifies its partition.
@@ -43,11 +43,13 @@ pub(super) enum Replicas {
 impl Copies {
     fn read_segment(&mut self, bytes: &[u8], end: i64, found: &mut Records) {
         for batch in batches(bytes).map_while(Result::ok).filter(|it| it.header().base_offset.0 < end) {
-            let key = (batch.header().base_offset.0, batch.header().crc);
-            if !self.decoded.contains_key(&key) && batch.verify_crc().is_ok() {
-                self.decoded.insert(key, values(Bytes::copy_from_slice(batch.bytes())).into_iter().collect());
+            if batch.verify_crc().is_err() {
+                continue;
             }
-            found.extend(self.decoded.get(&key).into_iter().flatten());
+
+            let key = (batch.header().base_offset.0, batch.header().crc);
+            let decode = || values(Bytes::copy_from_slice(batch.bytes())).into_iter().collect();
+            found.extend(self.decoded.entry(key).or_insert_with(decode).iter());
         }
     }
 
@@ -85,7 +87,7 @@ impl Copies {
 
 /// Returns `true` for the directories and the keys of the topics without a retention.
 fn is_covered(name: &str) -> bool {
-    TOPICS.iter().any(|(topic, _)| name.starts_with(topic))
+    name.starts_with(PARCELS) || TOPICS.iter().any(|(topic, _)| name.starts_with(topic))
 }
 
 impl World {
@@ -101,8 +103,9 @@ impl World {
             }
         }
         let history = self.context.history();
+        let topics = permanent_topics(&self.sim);
         let partitions =
-            TOPICS.iter().flat_map(|(topic, count)| (0..*count).map(|it| ((*topic).to_owned(), it)));
+            topics.iter().flat_map(|(topic, count)| (0..*count).map(|it| ((*topic).to_owned(), it)));
         let acknowledged =
             partitions.flat_map(|partition| history.acknowledged(&partition).collect::<Vec<_>>());
         acknowledged
@@ -117,7 +120,7 @@ impl World {
         self.operator.copies.removed.extend(removed);
     }
 
-    pub(super) fn check_copies(&mut self) {
+    pub(crate) fn check_copies(&mut self) {
         let lost = self.records_without_copy(Replicas::All);
         if let Some((offset, value)) = lost.first() {
             let detail = format!("{value} at {offset}, and {} others", lost.len() - 1);

@@ -72,7 +72,8 @@ impl World {
     pub(crate) fn may_make_mistake(&self, index: usize) -> bool {
         let machine = &self.machines[index];
         let is_ready = machine.process.as_ref().is_some_and(|it| it.is_ready && !it.is_stopping);
-        self.operator.mistake.is_none() && is_ready && !machine.may_lose_data_soon()
+        let has_fault = machine.may_lose_data_soon() || self.has_corruption(index);
+        self.operator.mistake.is_none() && is_ready && !has_fault
     }
 
     pub(crate) fn begin_mistake(&mut self, node: usize) {

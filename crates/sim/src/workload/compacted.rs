@@ -12,7 +12,6 @@ use crate::history::{ClientContext, TopicPartition, Value};
 use crate::kernel::{MS, SECOND};
 
 pub const TOPIC: &str = "profiles";
-const PARTITION_COUNT: i32 = 3;
 /// The key of most records. Compaction removes all of them but the last.
 const REPEATED_KEY: u32 = 0;
 
@@ -22,12 +21,13 @@ type Latest = BTreeMap<u32, (i64, Value)>;
 /// Creates the topic, and starts one producer for each partition.
 pub async fn run(context: ClientContext) {
     let mut client = Client::new(&context, "profiles-admin");
+    let partition_count = if context.sim.nodes() == 1 { 3 } else { 1 };
     let configs =
         [("cleanup.policy", "compact"), ("segment.ms", "2000"), ("min.cleanable.dirty.ratio", "0.01")];
-    create_topic(&mut client, TOPIC, PARTITION_COUNT, &configs).await;
+    create_topic(&mut client, TOPIC, partition_count, &configs).await;
     client.disconnect_all();
 
-    for index in 0..PARTITION_COUNT {
+    for index in 0..partition_count {
         context.sim.spawn(format!("profile writer {index}"), write(context.clone(), index));
     }
 }
@@ -44,7 +44,13 @@ async fn write(context: ClientContext, index: i32) {
         let key = if sim.chance(200) { value.number } else { REPEATED_KEY };
         let result = writer.send(&partition, wall_ms(&sim), &[Outgoing::new(key, value, None)]).await;
         match result {
-            Ok(offset) => _ = latest.insert(key, (offset, value)),
+            Ok(offset) => {
+                latest.insert(key, (offset, value));
+                // The history gets the records that compaction must keep, so that no fetch may skip them.
+                if key != REPEATED_KEY {
+                    context.history().acknowledge(&partition, Some(offset), &[value]);
+                }
+            }
             Err(error) => {
                 let detail = format!("{value}: {}", error.name());
                 context.history().fail("producers get no fatal error", detail);

@@ -11,6 +11,7 @@ use ottla_protocol::record::control::{EndTransactionMarker, TransactionResult};
 use ottla_protocol::record::{RecordView, batches, records};
 use ottla_protocol::types::Uuid;
 
+use super::may_have_gaps;
 use crate::client::Client;
 use crate::history::{DeadLetter, TopicPartition, Value};
 use crate::kernel::SECOND;
@@ -140,14 +141,31 @@ pub async fn fetch_batches(
         }
         error => return Err(error),
     }
-    // Only compaction leaves gaps in the offsets.
-    if topic_partition.0 != super::compacted::TOPIC
-        && let Some(Ok(first)) = batches(partition.records.as_deref().unwrap_or_default()).next()
-    {
-        let base_offset = first.header().base_offset;
-        assert!(base_offset.0 <= offset, "a fetch of {topic_partition:?} at {offset} returned {base_offset}");
-    }
+    check_gaps(client, topic_partition, from.node, offset, partition.records.as_deref().unwrap_or_default());
     Ok(Some(partition))
+}
+
+/// Checks that the batches which `node` has returned for a fetch at `offset` leave out no record.
+fn check_gaps(client: &Client, topic_partition: &TopicPartition, node: usize, offset: i64, records: &[u8]) {
+    let mut next = offset;
+    for batch in batches(records).map_while(Result::ok) {
+        let gap = next..batch.header().base_offset.0;
+        next = batch.header().next_offset().0;
+        if gap.is_empty() {
+            continue;
+        }
+
+        let mut history = client.context.history();
+        let has_record = history.acknowledged(topic_partition).any(|(kept, _)| gap.contains(&kept));
+        if has_record || !may_have_gaps(&client.sim, &topic_partition.0) {
+            let name = &client.name;
+            let detail = format!(
+                "{name} fetched {topic_partition:?} at {offset}, and node {} left out {gap:?}",
+                node + 1
+            );
+            history.fail("no consumer skips a record without an error", detail);
+        }
+    }
 }
 
 /// Returns the values in `batches`, by offset.

@@ -16,9 +16,13 @@ use super::ARCHIVE;
 use crate::client::{Client, PendingResponse, TIMEOUT};
 use crate::history::{ClientContext, Guarantee, TopicPartition, Value};
 use crate::kernel::{Kernel, MS};
+use crate::tiering::Retention;
 
 /// Maximum number of batches in flight. It equals the number that a broker remembers per producer.
 const IN_FLIGHT_MAX: usize = 5;
+
+/// Number of zeros in a value that is full of them. They cover a whole sector, as a lost write does.
+pub const ZEROS_SIZE: usize = 1100;
 
 /// The producer fields of a batch header.
 #[derive(Clone, Copy, Debug)]
@@ -55,11 +59,25 @@ pub fn batch(sim: &Kernel, sender: Sender, values: &[(Option<Value>, Value)]) ->
     let padding = "-".repeat(sim.index(200));
     for (key, value) in values {
         let key = key.map(|key| key.to_string());
-        let bytes = format!("{value} {padding}");
+        let mut bytes = format!("{value} {padding}");
+        if draws_zeros(sim) {
+            bytes.push_str(&"\0".repeat(ZEROS_SIZE));
+        }
         let appended = builder.append(now, key.as_ref().map(String::as_bytes), Some(bytes.as_bytes()), &[]);
         assert!(appended.is_ok(), "a small record fits: {appended:?}");
     }
     Bytes::from(builder.build())
+}
+
+/// Returns `true` if the next value is to be full of zeros.
+fn draws_zeros(sim: &Kernel) -> bool {
+    // The check of `retention.bytes` relies on records of similar sizes.
+    let retention = sim.tiering.as_ref().map(|tiering| tiering.config.retention);
+    if !sim.scenario.has_corruption || matches!(retention, Some(Retention::Bytes(_))) {
+        return false;
+    }
+
+    sim.chance(if sim.has_long_think_times() { 150 } else { 15 })
 }
 
 /// Builds a Produce request for one batch.

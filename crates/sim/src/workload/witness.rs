@@ -1,10 +1,16 @@
 //! A consumer that fetches from any replica. Committed records must be the same on all replicas and never
 //! change.
 
-use super::fetch::{Isolation, Source, fetch_from};
+use std::ops::Range;
+
+use ottla_protocol::types::Offset;
+
+use super::audited_topics;
+use super::fetch::{Isolation, Source, fetch_batches, fetch_from, values};
 use crate::client::Client;
 use crate::history::{ClientContext, TopicPartition};
 use crate::kernel::{MS, SECOND};
+use crate::network::ADMIN_USER;
 
 /// Follows a partition until the workload ends, occasionally restarting from offset 0.
 pub async fn run(context: ClientContext, topic: &'static str, partition: i32) {
@@ -33,22 +39,34 @@ pub async fn run(context: ClientContext, topic: &'static str, partition: i32) {
     client.disconnect_all();
 }
 
-/// Fetches a few times from one replica, at or near `offset`.
-pub async fn probe(context: ClientContext, topic_partition: TopicPartition, node: usize, offset: i64) {
+/// Fetches a few times from one replica of any topic, at or near `offsets`.
+pub async fn probe(
+    context: ClientContext,
+    topic_partition: TopicPartition,
+    from: Source,
+    offsets: Range<Offset>,
+) {
     let sim = context.sim.clone();
-    let mut client = Client::new(&context, "probe");
-    let from = Source { topic_id: client.topic(&topic_partition.0).await.id, node, leader_epoch: -1 };
+    let mut client = Client::with_user(&context, "probe", ADMIN_USER);
+    let is_audited = audited_topics(&sim).iter().any(|(topic, _)| *topic == topic_partition.0);
+
     for attempt in 0..6 {
         sim.sleep(sim.range(0, 2 * SECOND)).await;
-        let offset = if attempt == 2 { offset } else { (offset + [0, 1, -1, -20][sim.index(4)]).max(0) };
-        if let Ok(Some(fetched)) =
-            fetch_from(&mut client, &topic_partition, from, offset, Isolation::Uncommitted).await
-        {
-            let mut history = context.history();
-            fetched
-                .records
-                .iter()
-                .for_each(|read| history.record_replica_read(&topic_partition, read.offset, read.value));
+        // The first offsets may be below the log start offset.
+        let near = (offsets.start.0 + [0, 1, -1, -20][sim.index(4)]).max(0);
+        let offset = if attempt == 2 { offsets.end.0 - 1 } else { near };
+
+        let result = fetch_batches(&mut client, &topic_partition, from, offset, Isolation::Uncommitted).await;
+        let result = result.map(|partition| partition.and_then(|partition| partition.records));
+        let size = result.as_ref().map(|records| records.as_ref().map(|records| records.len()));
+        sim.log(|| {
+            format!("probe: {topic_partition:?} at {offset} on node {}: {size:?} bytes", from.node + 1)
+        });
+
+        if is_audited && let Ok(Some(records)) = result {
+            for (offset, value) in values(records) {
+                context.history().record_replica_read(&topic_partition, offset, value);
+            }
         }
     }
     client.disconnect_all();

@@ -1,0 +1,161 @@
+//! The choice of the replica and of the bytes to corrupt.
+
+use std::ops::Range;
+
+use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
+use ottla_protocol::record::{BatchHeader, batches};
+use ottla_protocol::types::Offset;
+
+use super::{BASE_OFFSET, Corruption, Kind, LEADER_EPOCH};
+use crate::faults::ClusterFault;
+use crate::kernel::Kernel;
+use crate::workload::{ARCHIVE, PARCELS, PROFILES, ZEROS_SIZE, may_have_gaps};
+use crate::world::World;
+
+/// A batch in a replica's log.
+struct Stored {
+    /// Index of its segment.
+    segment: usize,
+    /// Its position in the segment.
+    bytes: Range<usize>,
+    header: BatchHeader,
+}
+
+/// The part of a log that a fault hits.
+struct Target {
+    kind: Kind,
+    /// Indexes of consecutive batches of one segment.
+    batches: Range<usize>,
+}
+
+impl World {
+    /// Draws a corruption of any replica of a node. Returns `None` if the draw has no intact copy on the
+    /// other replicas, or is one that no broker can detect.
+    pub(super) fn choose_corruption(&self, index: usize, fault: ClusterFault) -> Option<Corruption> {
+        let sim = &self.sim;
+        let machine = &self.machines[index];
+        let image = self.checker.committed_image()?;
+
+        let mut replicas = Vec::new();
+        for status in machine.process.as_ref()?.replica_statuses() {
+            let Some(topic) = image.topics.by_id(status.partition.topic_id) else { continue };
+            let weight = if [PARCELS, PROFILES].contains(&&*topic.name) { 4 } else { 1 };
+            replicas.extend(std::iter::repeat_n((&*topic.name, status), weight));
+        }
+        let (topic, status) = *replicas.get(sim.index(replicas.len()))?;
+
+        // Disabling tiered storage discards records that only some of the replicas still have.
+        let may_discard =
+            topic == ARCHIVE && sim.tiering.as_ref().is_some_and(|tiering| tiering.config.disables);
+        if may_discard || image.topics.partition(status.partition)?.isr.len() < 2 {
+            return None;
+        }
+
+        let may_have_gaps = may_have_gaps(sim, topic);
+        let dir = machine.replica_dir(topic, status.partition.partition);
+        let names = machine.segment_names(&dir);
+        let segments: Vec<_> =
+            names.iter().map(|name| machine.disk.contents(&dir.join(name)).unwrap_or_default()).collect();
+        let log = parse(&segments);
+        if log.is_empty() {
+            return None;
+        }
+
+        let target =
+            if fault == ClusterFault::BitFlip { choose_bit(sim, &log) } else { choose_segment(sim, &log) };
+        let first = &log[target.batches.start];
+        let last = &log[target.batches.end - 1];
+        let offsets = first.header.base_offset..last.header.next_offset();
+        let is_committed = status.log_start_offset < offsets.end && offsets.end <= status.high_watermark;
+        if !is_committed || (may_have_gaps && target.resembles_compaction(&log)) {
+            return None;
+        }
+
+        // An append and the cleaner bring pages into the cache, and sampling the cache cannot detect that
+        // (docs/decisions/0013).
+        let is_closed = first.segment + 1 < names.len();
+        Some(Corruption {
+            kind: target.kind,
+            machine: index,
+            partition: status.partition,
+            topic: topic.to_owned(),
+            segment: names[first.segment].clone(),
+            position: first.bytes.start,
+            offsets,
+            intact: segments[first.segment][first.bytes.start..last.bytes.end].to_vec(),
+            is_detectable_online: fault == ClusterFault::BitFlip && is_closed && !may_have_gaps,
+            is_applied: false,
+        })
+    }
+}
+
+impl Target {
+    /// Returns `true` if the corrupt log is also a valid compacted log: it only has other gaps.
+    fn resembles_compaction(&self, log: &[Stored]) -> bool {
+        let Kind::BitFlip { byte, bit } = self.kind else { return true };
+        if !BASE_OFFSET.contains(&byte) {
+            return false;
+        }
+
+        let header = &log[self.batches.start].header;
+        let mut bytes = header.base_offset.0.to_be_bytes();
+        bytes[byte] ^= 1 << bit;
+        let start = Offset(i64::from_be_bytes(bytes));
+        let end = Offset(start.0 + (header.next_offset().0 - header.base_offset.0));
+
+        let previous_end =
+            log[..self.batches.start].last().map_or(Offset::ZERO, |batch| batch.header.next_offset());
+        previous_end <= start && log.get(self.batches.end).is_none_or(|next| end <= next.header.base_offset)
+    }
+}
+
+fn parse(segments: &[Vec<u8>]) -> Vec<Stored> {
+    let mut log = Vec::new();
+    for (segment, contents) in segments.iter().enumerate() {
+        let mut position = 0;
+        for batch in batches(contents).map_while(Result::ok) {
+            let end = position + batch.bytes().len();
+            log.push(Stored { segment, bytes: position..end, header: *batch.header() });
+            position = end;
+        }
+    }
+    log
+}
+
+/// Draws any bit of a log. It prefers those whose flips are the hardest to tell from a torn write or a gap.
+fn choose_bit(sim: &Kernel, log: &[Stored]) -> Target {
+    let any = sim.index(log.len());
+    let index = match sim.index(6) {
+        0 => log.len() - 1,
+        1 => segment_of(log, any).end - 1,
+        // Only a value full of zeros makes a batch so large.
+        2 => log.iter().rposition(|batch| batch.bytes.len() > ZEROS_SIZE).unwrap_or(any),
+        _ => any,
+    };
+
+    let byte = match sim.index(6) {
+        // A change of the lowest byte gives a plausible value.
+        0 => [BASE_OFFSET.end - 1, LEADER_EPOCH.end - 1][sim.index(2)],
+        // The checksum does not cover the fields up to the leader epoch.
+        1 => sim.index(LEADER_EPOCH.end),
+        2 | 3 => sim.index(RECORD_BATCH_OVERHEAD),
+        _ => sim.index(log[index].bytes.len()),
+    };
+    Target { kind: Kind::BitFlip { byte, bit: sim.index(8) }, batches: index..index + 1 }
+}
+
+/// Draws any segment of a log. It prefers those in the middle, whose loss leaves a hole.
+fn choose_segment(sim: &Kernel, log: &[Stored]) -> Target {
+    let middle = segment_of(log, 0).end..segment_of(log, log.len() - 1).start;
+    let choices = if !middle.is_empty() && sim.chance(700) { middle } else { 0..log.len() };
+    let kind = [Kind::EmptiedSegment, Kind::RemovedSegment, Kind::RemovedSegmentFiles][sim.index(3)];
+    Target { kind, batches: segment_of(log, choices.start + sim.index(choices.len())) }
+}
+
+/// Returns the indexes of all batches in the segment of the batch at `index`.
+fn segment_of(log: &[Stored], index: usize) -> Range<usize> {
+    let segment = log[index].segment;
+    let start = log.partition_point(|batch| batch.segment < segment);
+    let end = log.partition_point(|batch| batch.segment <= segment);
+    start..end
+}
