@@ -55,7 +55,7 @@ impl Disk {
 
     /// Returns the bytes that moves may add, which are unlimited if the size is unknown.
     #[must_use]
-    pub const fn room(self) -> u64 {
+    pub fn room(self) -> u64 {
         if self.total == 0 { u64::MAX } else { disk_space::room_for_moves(self.total, self.usable()) }
     }
 
@@ -66,7 +66,7 @@ impl Disk {
     }
 
     /// Returns `true` if a broker with any reserve copies `size` more bytes to this disk.
-    pub(crate) const fn has_space_for_copy(self, size: u64) -> bool {
+    pub(crate) fn has_space_for_copy(self, size: u64) -> bool {
         self.total == 0
             || disk_space::has_space_for_copy(disk_space::reserve_max(self.total), self.usable(), size)
     }

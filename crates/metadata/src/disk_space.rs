@@ -9,6 +9,8 @@
 //! | 1.5 times the reserve | a new replica stops copying ([`has_space_for_copy`]) |
 //! | the [`reserve`] | produced records are rejected |
 
+use ottla_protocol::planted::{Bug, has_bug};
+
 /// Returns the largest reserve that a file system of size `total` can have.
 #[must_use]
 pub const fn reserve_max(total: u64) -> u64 {
@@ -23,13 +25,19 @@ pub fn reserve(configured: u64, total: u64) -> u64 {
 
 /// Returns `true` if a replica that is being added may take `size` of the `usable` bytes.
 #[must_use]
-pub const fn has_space_for_copy(reserve: u64, usable: u64, size: u64) -> bool {
+pub fn has_space_for_copy(reserve: u64, usable: u64, size: u64) -> bool {
+    if has_bug(Bug::FillDisks) {
+        return usable > 0;
+    }
     usable.saturating_sub(size) > reserve.saturating_add(reserve / 2)
 }
 
 /// Returns the space that plans may fill. It holds for any reserve, which each broker configures for itself.
 #[must_use]
-pub const fn room_for_moves(total: u64, usable: u64) -> u64 {
+pub fn room_for_moves(total: u64, usable: u64) -> u64 {
+    if has_bug(Bug::FillDisks) {
+        return usable;
+    }
     usable.saturating_sub(2 * reserve_max(total))
 }
 

@@ -60,6 +60,10 @@ pub enum Bug {
     AbandonElr,
     /// A broker relies on its whole session, although the controller has granted a shorter lease.
     KeepLongLease,
+    /// A leader that was replaced during a short pause acknowledges `acks=1` records, which are then lost.
+    IgnoreShortPause,
+    /// The planner and the brokers disregard a disk's reserve and the bytes in flight when replicas move.
+    FillDisks,
     /// A local segment may be deleted as soon as its copy to remote storage has started.
     DeleteBeforeCopied,
     /// A remote read reports only the aborted transactions whose markers are in the segment that it reads.
@@ -117,7 +121,7 @@ impl Bug {
     ];
 
     /// The bugs that need a cluster of several nodes.
-    pub const MULTI_NODE: [Self; 11] = [
+    pub const MULTI_NODE: [Self; 13] = [
         Self::HighWatermarkTooFar,
         Self::SkipTruncation,
         Self::TrustUncleanReplicas,
@@ -128,6 +132,8 @@ impl Bug {
         Self::TrustMissingLog,
         Self::AbandonElr,
         Self::KeepLongLease,
+        Self::IgnoreShortPause,
+        Self::FillDisks,
         Self::UnblockKeyEarly,
     ];
 

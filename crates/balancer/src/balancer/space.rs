@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_metadata::image::PartitionRegistration;
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::{BrokerId, TopicPartition};
 
 use super::{Balancer, Step};
@@ -14,7 +15,7 @@ use crate::survey::find;
 impl Balancer {
     /// Returns the brokers for the planner, with their disks as they will be after the moves in progress.
     pub(super) fn brokers(&self, step: &Step<'_>) -> Vec<BrokerInfo> {
-        let in_flight = self.bytes_in_flight(step);
+        let in_flight = if has_bug(Bug::FillDisks) { BTreeMap::new() } else { self.bytes_in_flight(step) };
         let brokers = step.image.cluster.brokers.values().map(|broker| {
             let mut disk = self.usage.brokers.get(&broker.id).map_or_else(Disk::default, |it| it.destination);
             disk.used = disk.used.saturating_add(in_flight.get(&broker.id).copied().unwrap_or(0));

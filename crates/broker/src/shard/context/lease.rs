@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
 
 use super::{ShardContext, millis};
@@ -114,6 +115,10 @@ impl ShardContext {
     /// Returns `true` if this leader may have been replaced during a pause, and neither the controller nor an
     /// in-sync follower has confirmed it since.
     fn awaits_confirmation(&self, followers: Option<&dyn Followers>, now: Now) -> bool {
+        if has_bug(Bug::IgnoreShortPause) {
+            return self.may_be_replaced(now);
+        }
+
         let Some(resumed_at) = self.pauses.resumed_at(now.mono) else { return false };
 
         // Only another process with this broker's id can take over a sole replica.
