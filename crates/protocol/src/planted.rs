@@ -93,6 +93,8 @@ pub enum Bug {
     TrustSourceLog,
     /// Recovery reports the batch after a compaction gap as corrupt, if an old recovery point is in the gap.
     TakeGapForCorruption,
+    /// A log that is opened without some of its segments serves and replicates the records around them.
+    Hole,
 }
 
 impl Bug {

@@ -24,18 +24,10 @@ pub enum Evidence {
     Unopened,
     /// The log shows no loss, or it has been put to use despite one.
     Intact,
-    /// The oldest segments of a replicated log were removed, and not by retention.
-    LacksOldest,
     /// The log shows signs of a loss, but a crash can leave the same signs.
-    MayLackRecords {
-        /// `true` if [`Self::LacksOldest`] applies too.
-        lacks_oldest: bool,
-    },
+    MayLackRecords,
     /// The log ends below its checkpointed recovery point.
-    LacksSynced {
-        /// `true` if [`Self::LacksOldest`] applies too.
-        lacks_oldest: bool,
-    },
+    LacksSynced,
     /// The partition directory does not exist.
     DirectoryMissing {
         /// `true` if the checkpoint has a recovery point above 0. Otherwise the partition may be new.
@@ -43,18 +35,6 @@ pub enum Evidence {
     },
     /// The log cannot be accessed at all.
     Inaccessible(Reason),
-}
-
-impl Evidence {
-    /// Returns `true` if the oldest segments were removed, whatever else the log lacks.
-    #[must_use]
-    pub const fn lacks_oldest(self) -> bool {
-        match self {
-            Self::LacksOldest => true,
-            Self::MayLackRecords { lacks_oldest } | Self::LacksSynced { lacks_oldest } => lacks_oldest,
-            Self::Unopened | Self::Intact | Self::DirectoryMissing { .. } | Self::Inaccessible(_) => false,
-        }
-    }
 }
 
 /// The reason for which a log cannot be accessed.
@@ -83,10 +63,6 @@ pub enum Standing {
     GiveWay,
     /// The log lacks synced records, and stays closed even if the partition is offline as a result.
     ReportLost,
-    /// The log lacks its oldest segments. It stays closed until it is redundant, or is elected nevertheless.
-    AwaitLeader,
-    /// The log lacks its oldest segments and is redundant. Opening it empties it.
-    FetchAgain,
     /// The replica is offline.
     AwaitOperator(Reason),
 }
@@ -104,7 +80,7 @@ impl Standing {
     /// Returns `true` if the log lacks records and stays closed until the controller no longer relies on it.
     #[must_use]
     pub const fn is_quarantined(self) -> bool {
-        matches!(self, Self::GiveWay | Self::ReportLost | Self::AwaitLeader)
+        matches!(self, Self::GiveWay | Self::ReportLost)
     }
 }
 
@@ -122,30 +98,22 @@ pub fn standing(previous: Standing, evidence: Evidence, role: Role) -> Standing 
         return standing;
     }
 
-    // A replica without its oldest segments must not rejoin the ISR: as a later leader, it would make the
-    // other replicas delete theirs.
-    if !evidence.lacks_oldest() || role.leadership == Leadership::Local {
-        Standing::Serve
-    } else if role.is_redundant() {
-        Standing::FetchAgain
-    } else {
-        Standing::AwaitLeader
-    }
+    Standing::Serve
 }
 
 /// Returns the standing of a log that the controller trusted at the start, or `None` if its check ends.
 fn continue_check(evidence: Evidence, role: Role) -> Option<Standing> {
     match evidence {
         Evidence::Unopened => role.is_trusted().then_some(Standing::Unchecked),
-        Evidence::MayLackRecords { .. } | Evidence::DirectoryMissing { was_synced: false } => {
+        Evidence::MayLackRecords | Evidence::DirectoryMissing { was_synced: false } => {
             (role.is_trusted() && role.is_replaceable()).then_some(Standing::GiveWay)
         }
-        Evidence::LacksSynced { .. } | Evidence::DirectoryMissing { was_synced: true } => {
+        Evidence::LacksSynced | Evidence::DirectoryMissing { was_synced: true } => {
             let is_leaving_isr = role.membership == Membership::Isr && role.is_replaceable();
 
             // While a stranded replica is reported as lost, an unclean election picks one of the others.
             (role.is_trusted() || role.is_stranded() || is_leaving_isr).then_some(Standing::ReportLost)
         }
-        Evidence::Intact | Evidence::LacksOldest | Evidence::Inaccessible(_) => None,
+        Evidence::Intact | Evidence::Inaccessible(_) => None,
     }
 }

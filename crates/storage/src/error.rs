@@ -75,6 +75,11 @@ pub struct StorageError {
 #[error("the log must be synced or scanned first")]
 struct WouldBlock;
 
+/// The source of [`StorageError::missing_bytes`].
+#[derive(Debug, thiserror::Error)]
+#[error("the segment file was removed or cut short")]
+struct MissingBytes;
+
 impl StorageError {
     /// Creates the error for a failure of `operation` on `path`.
     #[must_use]
@@ -98,6 +103,17 @@ impl StorageError {
     #[must_use]
     pub fn is_would_block(&self) -> bool {
         self.source.get_ref().is_some_and(|source| source.is::<WouldBlock>())
+    }
+
+    /// Creates the corruption error for a segment whose file at `path` is absent or shorter than its batches.
+    pub(crate) fn missing_bytes(path: &Path) -> Self {
+        Self::new(Operation::Read, path, io::Error::new(io::ErrorKind::InvalidData, MissingBytes))
+    }
+
+    /// Returns `true` if a segment file was removed or cut short. The disk itself works.
+    #[must_use]
+    pub fn is_missing_bytes(&self) -> bool {
+        self.source.get_ref().is_some_and(|source| source.is::<MissingBytes>())
     }
 
     /// Returns `true` if the path does not exist.

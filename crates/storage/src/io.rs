@@ -216,13 +216,17 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     }
 }
 
-/// Fills `buffer`, or fails with `UnexpectedEof`.
+/// Fills `buffer`, or fails with `UnexpectedEof`; for a segment, with [`StorageError::is_missing_bytes`].
 pub fn read_exact_at(file: &dyn DiskFile, buffer: &mut [u8], position: u64) -> Result<(), StorageError> {
     let wanted = buffer.len();
     let got = file.read_at(buffer, position)?;
     if got == wanted {
         return Ok(());
     }
+    if file.path().extension().is_some_and(|extension| extension == "log") {
+        return Err(StorageError::missing_bytes(file.path()));
+    }
+
     let reason = format!("{got} of {wanted} bytes at position {position}");
     Err(StorageError::new(
         Operation::Read,

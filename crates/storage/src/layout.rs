@@ -12,6 +12,7 @@
 //!     <20-digit offset>.start (Ottla's own, after DeleteRecords)
 //!     .ottla_compacted (Ottla's own, from the first compaction on)
 //!     <20-digit offset>.gaps (Ottla's own, from the first fetched gap on)
+//!     .ottla_seal.<base offset>.<end offset>.<size>.<state> (Ottla's own, for each closed segment)
 //!     <20-digit base offset>.unreadable .unreplayed (Ottla's own, while the segment has a corrupt range)
 //!   <topic>-<partition>.<32 hex>-delete | -stray | -future/      being deleted | unassigned | being copied
 //! ```
@@ -71,6 +72,11 @@ pub const LOSS_MARKER: &str = ".ottla_may_lack_records";
 /// An empty file in the directory of a replica whose segments the cleaner has replaced at least once. Apache
 /// Kafka ignores it.
 pub const COMPACTION_MARKER: &str = ".ottla_compacted";
+/// Prefix of the name of a [`Seal`].
+pub const SEAL_PREFIX: &str = ".ottla_seal.";
+/// An empty file without which the seals of a replica are void. Apache Kafka and earlier releases of Ottla
+/// change segments but not seals. Both take this name for a leftover, and remove it when they open the log.
+pub const SEAL_GUARD: &str = "09000000000000000000.txnindex.deleted";
 
 /// Suffix of a temporary file that will replace another.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";
@@ -208,6 +214,64 @@ impl CorruptionMarker {
     }
 }
 
+/// A seal: an empty file whose name records a closed segment (docs/decisions/0070). Apache Kafka ignores it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Seal {
+    /// Base offset of the segment.
+    pub base_offset: Offset,
+    /// Base offset of the next segment.
+    pub end_offset: Offset,
+    /// Size of the complete segment in bytes.
+    pub size: u32,
+    /// The state of these bytes.
+    pub state: SealState,
+}
+
+/// The state of a sealed segment's bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SealState {
+    /// They were written, and a power loss may drop some.
+    Closed,
+    /// They are durable.
+    Synced,
+    /// Some were found to be missing.
+    Broken,
+}
+
+impl SealState {
+    const ALL: [Self; 3] = [Self::Closed, Self::Synced, Self::Broken];
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Closed => "closed",
+            Self::Synced => "synced",
+            Self::Broken => "broken",
+        }
+    }
+}
+
+impl Seal {
+    /// Parses a file name. Returns `None` for any other file.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        let mut parts = name.strip_prefix(SEAL_PREFIX)?.splitn(4, '.');
+        let base_offset = offset_of(parts.next()?)?;
+        let end_offset = offset_of(parts.next()?)?;
+        let size = parts.next()?.parse().ok()?;
+        let state_name = parts.next()?;
+        let state = SealState::ALL.into_iter().find(|state| state.name() == state_name)?;
+
+        (base_offset < end_offset).then_some(Self { base_offset, end_offset, size, state })
+    }
+
+    /// Returns the file's path in the replica's directory `dir`. The names are ordered like the segments.
+    #[must_use]
+    pub fn in_dir(self, dir: &Path) -> PathBuf {
+        let Self { base_offset, end_offset, size, state } = self;
+        dir.join(format!("{SEAL_PREFIX}{:020}.{:020}.{size}.{}", base_offset.0, end_offset.0, state.name()))
+    }
+}
+
 fn offset_of(digits: &str) -> Option<Offset> {
     let is_number = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
     if is_number { digits.parse().ok().map(Offset) } else { None }
@@ -306,7 +370,7 @@ impl FileName {
         // No real log reaches this offset. The limit keeps the offsets within a segment from overflowing.
         const OFFSET_MAX: i64 = i64::MAX - (1 << 33);
         let offset = offset_of(digits)?;
-        if offset.0 > OFFSET_MAX {
+        if offset.0 > OFFSET_MAX || name == SEAL_GUARD {
             return None;
         }
         Some(Self { offset, kind, state })

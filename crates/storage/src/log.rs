@@ -22,6 +22,7 @@ mod deletion;
 mod fence;
 mod flush;
 mod gap_marker;
+mod holes;
 mod inspect;
 mod journal;
 mod log_start;
@@ -40,6 +41,7 @@ mod recover;
 mod retain;
 mod roll;
 mod roll_marker;
+mod seals;
 mod segments;
 mod stray;
 mod swap;
@@ -83,6 +85,8 @@ pub use read::{AbortedTransaction, CachedRead, ColdRead, ReadError, ReadRequest,
 use recent_batches::RecentBatches;
 pub(crate) use recover::{BatchBounds, check_batch, epoch_of as batch_epoch};
 pub use retain::{Retained, RetentionReason, Unlink};
+use seals::Seals;
+pub(crate) use seals::unseal_closed_log;
 use segments::Segments;
 pub use stray::StrayCopy;
 pub use swap::SwapError;
@@ -125,6 +129,8 @@ pub struct Log {
     truncation_markers: TruncationMarkers,
     /// The known corrupt ranges.
     corrupt: KeptRanges,
+    /// The evidence of the closed segments.
+    seals: Seals,
     epochs: LeaderEpochs,
     producers: ProducerStates,
     /// Rebuilding the producer state failed after a truncation. It must be retried before the next write.
@@ -151,6 +157,8 @@ pub struct Log {
     cleaned_up_to: Option<Offset>,
     /// Offset at which [`Self::check_transaction_indexes`] continues.
     transaction_check_from: Offset,
+    /// Offset at which [`Self::check_segment_files`] continues.
+    file_check_from: Offset,
     /// Shared with every running timestamp lookup. Lookups open segments by name, so the reference count also
     /// guards against renames.
     lookups: Arc<MaxTimestampCache>,

@@ -97,9 +97,8 @@ pub struct RecoveryReport {
     pub unverified_log_start: Option<Offset>,
     /// The log ends below its checkpointed recovery point, and no truncation explains that.
     pub lacks_synced_records: bool,
-    /// The oldest segments were removed, and not by retention. A redundant log is
-    /// emptied, so that it fetches them again. Otherwise its log start offset has risen.
-    pub lacks_oldest_segments: bool,
+    /// The segment after the last sealed one was removed.
+    pub lacks_newest_segments: bool,
     /// The log has a loss marker; see [`crate::log::Log::open_checked`].
     pub may_lack_records: bool,
 }
@@ -143,8 +142,8 @@ impl fmt::Display for RecoveryReport {
         if self.lacks_synced_records {
             f.write_str(", ends below the recovery point")?;
         }
-        if self.lacks_oldest_segments {
-            f.write_str(", the oldest segments are missing")?;
+        if self.lacks_newest_segments {
+            f.write_str(", the newest segments are missing")?;
         }
         if self.may_lack_records {
             f.write_str(", may lack records")?;

@@ -13,7 +13,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use crate::error::StorageError;
 use crate::io::{Disk, DiskFile, OpenMode, read_exact_at};
 use crate::layout::{FileKind, FileName, TEMPORARY_SUFFIX};
-use crate::log::CorruptRange;
+use crate::log::{CorruptRange, unseal_closed_log};
 
 /// Size of the copy buffer in bytes.
 const COPY_SIZE: usize = 1 << 20;
@@ -47,6 +47,8 @@ pub(crate) fn splice(
     write_spliced(disk, path, &temporary, ranges).inspect_err(|_| drop(disk.remove_file(&temporary)))?;
     let dir = path.parent().unwrap_or(Path::new("."));
     if let Some(name) = path.file_name().and_then(|name| FileName::parse(name.to_str()?)) {
+        unseal_closed_log(disk, dir, name.offset)?;
+
         // Missing indexes are rebuilt on demand.
         for kind in indexes {
             disk.remove_file(&FileName::live(name.offset, *kind).in_dir(dir))?;

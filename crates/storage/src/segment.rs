@@ -117,7 +117,7 @@ impl Segment {
         if let Some(file) = self.open_file() {
             return Ok(file);
         }
-        let file = disk.open(&self.path(dir, FileKind::Log), OpenMode::Existing)?;
+        let file = open_segment(disk, dir, self.base_offset, OpenMode::Existing)?;
         self.set_file(disk, Arc::clone(&file));
         Ok(file)
     }
@@ -330,6 +330,24 @@ impl Segment {
         self.indexes = Some(Box::default());
         self.max_timestamp = Some(MaxTimestamp { timestamp: Timestamp::NONE, offset: self.base_offset });
         self.bytes_since_index_entry = 0;
+    }
+}
+
+/// Opens the file of a segment that the log in `dir` has.
+///
+/// Errors: the disk fails. If only this file is gone, and not the directory, the segment is corrupt instead.
+pub(crate) fn open_segment(
+    disk: &dyn Disk,
+    dir: &Path,
+    base_offset: Offset,
+    mode: OpenMode,
+) -> Result<Arc<dyn DiskFile>, StorageError> {
+    let path = FileName::live(base_offset, FileKind::Log).in_dir(dir);
+    match disk.open(&path, mode) {
+        Err(error) if error.is_not_found() && matches!(disk.exists(dir), Ok(true)) => {
+            Err(StorageError::missing_bytes(&path))
+        }
+        opened => opened,
     }
 }
 

@@ -12,6 +12,7 @@ use crate::append::{AppendContext, AppendError, AppendOrigin, Appended, Follower
 use crate::config::{CleanupPolicy, LogConfig};
 use crate::io::Disk;
 use crate::io::simulated::SimulatedDisk;
+use crate::layout::{SEAL_GUARD, SEAL_PREFIX};
 use crate::log::{Log, OpenContext, ReadRequest};
 use crate::proof::{CommittedDeletion, MetadataSource};
 use crate::recovery::{OnCorruption, OpenError, RecoveryReport};
@@ -222,9 +223,15 @@ impl Fixture {
         Path::new(DIR).join(name)
     }
 
-    /// Returns the names of the files in the log's directory.
+    /// Returns the names of the files in the log's directory, except for the seals and their guard.
     pub(crate) fn names(&self) -> Vec<String> {
-        self.disk.list(Path::new(DIR)).unwrap().into_iter().map(|entry| entry.name).collect()
+        let names = self.disk.list(Path::new(DIR)).unwrap().into_iter().map(|entry| entry.name);
+        names.filter(|name| !name.starts_with(SEAL_PREFIX) && name != SEAL_GUARD).collect()
+    }
+
+    /// Voids the seals for the next open, as Apache Kafka does before it changes the segments.
+    pub(crate) fn void_seals(&self) {
+        self.disk.remove_file(&self.path(SEAL_GUARD)).unwrap();
     }
 }
 

@@ -11,9 +11,9 @@ use ottla_protocol::types::{Offset, TopicPartition};
 use ottla_storage::StorageError;
 use ottla_storage::checkpoint::read_epochs;
 use ottla_storage::config::{CleanupPolicy, LogConfig, TieringConfig};
-use ottla_storage::io::Disk;
+use ottla_storage::io::{Disk, Entry};
 use ottla_storage::journal::JournaledBatches;
-use ottla_storage::layout::{FileKind, FileName, LEADER_EPOCH_CHECKPOINT};
+use ottla_storage::layout::{FileKind, FileName, LEADER_EPOCH_CHECKPOINT, Seal, SealState};
 use ottla_storage::log::{CorruptRange, Log, LogInspection, OpenContext, ScanDepth, StaleFile};
 use ottla_storage::log_dir::Checkpoints;
 use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
@@ -150,6 +150,14 @@ impl ReplicaCheck<'_> {
             let at_start = "the replica does not become the leader while another one may have them";
             findings.push(Finding::problem(self.path, description).with_start(at_start));
         }
+
+        // A running broker may delete a segment between two steps of this check. It has broken the seal of
+        // each hole that it knows.
+        let is_known =
+            |path: &Path| matches!(self.disk.list(self.path), Ok(entries) if has_broken_seal(&entries, path));
+        findings
+            .extend(found.holes.iter().filter(|range| !self.is_in_use || is_known(&range.path)).map(hole));
+
         let mut last: Option<&Path> = None;
         for range in ranges.clone() {
             let mut finding = corruption(range);
@@ -200,6 +208,27 @@ fn rebuilt(path: &Path, report: &RecoveryReport) -> Vec<Finding> {
         findings.push(Finding::note(path, description).with_start("they are removed"));
     }
     findings
+}
+
+/// Returns `true` if one of `entries` is a broken seal of the segment at `path`.
+fn has_broken_seal(entries: &[Entry], path: &Path) -> bool {
+    entries.iter().filter_map(|entry| Seal::parse(&entry.name)).any(|seal| {
+        seal.state == SealState::Broken
+            && path.ends_with(FileName::live(seal.base_offset, FileKind::Log).to_string())
+    })
+}
+
+fn hole(range: &CorruptRange) -> Finding {
+    let last_offset = range.resumes_at.map_or(range.offset, |end| end.plus(-1));
+    let description =
+        format!("{}; the records at offsets {} to {last_offset} are missing", range.reason, range.offset);
+
+    Finding::problem(&range.path, description)
+        .with_start("the partition is served; fetches of the range fail until another replica provides it")
+        .with_remedy(
+            "if no other replica has the records, put the file back, or start the broker and give them up with \
+             `ottla topic skip-corrupt`",
+        )
 }
 
 fn corruption(range: &CorruptRange) -> Finding {

@@ -28,19 +28,11 @@ fn all_roles() -> Vec<Role> {
 }
 
 fn all_inputs() -> Vec<(Standing, Evidence, Role)> {
-    let mut standings = vec![
-        Standing::Unchecked,
-        Standing::Serve,
-        Standing::GiveWay,
-        Standing::ReportLost,
-        Standing::AwaitLeader,
-        Standing::FetchAgain,
-    ];
+    let mut standings = vec![Standing::Unchecked, Standing::Serve, Standing::GiveWay, Standing::ReportLost];
     standings.extend(REASONS.map(Standing::AwaitOperator));
 
-    let mut all_evidence = vec![Evidence::Unopened, Evidence::Intact, Evidence::LacksOldest];
-    all_evidence.extend([false, true].map(|lacks_oldest| Evidence::MayLackRecords { lacks_oldest }));
-    all_evidence.extend([false, true].map(|lacks_oldest| Evidence::LacksSynced { lacks_oldest }));
+    let mut all_evidence =
+        vec![Evidence::Unopened, Evidence::Intact, Evidence::MayLackRecords, Evidence::LacksSynced];
     all_evidence.extend([false, true].map(|was_synced| Evidence::DirectoryMissing { was_synced }));
     all_evidence.extend(REASONS.map(Evidence::Inaccessible));
 
@@ -78,7 +70,6 @@ fn is_standing(standing: Standing, term: &str) -> bool {
 
 fn is_evidence(evidence: Evidence, term: &str) -> bool {
     match term {
-        "`LacksOldest`" => evidence.lacks_oldest(),
         "synced" => evidence == Evidence::DirectoryMissing { was_synced: true },
         _ => is_variant(&evidence, term),
     }
@@ -86,12 +77,10 @@ fn is_evidence(evidence: Evidence, term: &str) -> bool {
 
 fn is_role(role: Role, term: &str) -> bool {
     match term {
-        "leader" => role.leadership == Leadership::Local,
         "in the ISR" => role.membership == Membership::Isr,
         "trusted" => role.is_trusted(),
         "replaceable" => role.is_replaceable(),
         "stranded" => role.is_stranded(),
-        "redundant" => role.is_redundant(),
         _ => panic!("the table has an unknown role: {term}"),
     }
 }
@@ -124,15 +113,5 @@ fn repeated_decision_changes_nothing() {
     for input @ (previous, evidence, role) in all_inputs() {
         let first = standing(previous, evidence, role);
         assert_eq!(standing(first, evidence, role), first, "{input:?}");
-    }
-}
-
-#[test]
-fn log_is_fetched_again_only_outside_isr_and_from_another_leader() {
-    for input @ (previous, evidence, role) in all_inputs() {
-        if standing(previous, evidence, role) == Standing::FetchAgain {
-            assert_eq!(role.leadership, Leadership::Other, "{input:?}");
-            assert_ne!(role.membership, Membership::Isr, "{input:?}");
-        }
     }
 }

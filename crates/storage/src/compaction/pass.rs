@@ -16,6 +16,7 @@ use super::writer::CleanedSegment;
 use super::{CleanError, CleaningStats, Plan, ReadyGroup};
 use crate::io::{OpenMode, StorageError};
 use crate::layout::{FileKind, FileName};
+use crate::segment::open_segment;
 
 /// The pass that builds the offset map. Source: Kafka `Cleaner.buildOffsetMap`.
 #[derive(Debug)]
@@ -292,8 +293,7 @@ fn update_stats(stats: &mut CleaningStats, read: usize, written: usize, filtered
 }
 
 fn open(plan: &Plan, source: Source) -> Result<BatchReader, StorageError> {
-    let path = FileName::live(source.base_offset, FileKind::Log).in_dir(&plan.dir);
-    let file = plan.disk.open(&path, OpenMode::ReadOnly)?;
+    let file = open_segment(&*plan.disk, &plan.dir, source.base_offset, OpenMode::ReadOnly)?;
     Ok(BatchReader::new(source, file, plan.options.io_buffer_size))
 }
 

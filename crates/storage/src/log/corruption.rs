@@ -44,6 +44,9 @@ pub struct KeptRange {
     pub bytes: CorruptRange,
     /// `true` unless the range is known to hold no transaction marker.
     pub may_hold_marker: bool,
+    /// `true` if the batches are missing, because the segment file was removed or cut short. They may be much
+    /// larger than `bytes`.
+    pub is_hole: bool,
     /// Base offset of the segment.
     pub(super) segment: Offset,
     /// Set if the range is unreplayed: the first offset whose transaction may have ended in the range.
@@ -190,11 +193,17 @@ impl Log {
         let is_one_batch = offsets.end.0 - offsets.start.0 <= 1
             || BatchHeader::parse(&header).is_ok_and(|header| header.size_bytes as u64 == size);
         bytes.is_epoch_only &= is_one_batch;
-        let may_hold_marker = size == MARKER_SIZE || (size > MARKER_SIZE && !is_one_batch);
+
         let segment = self.segments[index].base_offset;
+        let is_hole = self.seals.is_broken(segment) && bytes.to == u64::from(self.segments[index].size);
+        if is_hole {
+            super::holes::REASON.clone_into(&mut bytes.reason);
+        }
+
+        let may_hold_marker = is_hole || size == MARKER_SIZE || (size > MARKER_SIZE && !is_one_batch);
         let ranges = &mut self.corrupt.ranges;
         let at = ranges.partition_point(|it| (it.segment, it.bytes.from) < (segment, bytes.from));
-        ranges.insert(at, KeptRange { offsets, bytes, may_hold_marker, segment, undecided_from });
+        ranges.insert(at, KeptRange { offsets, bytes, may_hold_marker, is_hole, segment, undecided_from });
         self.bound = None;
         Ok(())
     }

@@ -453,6 +453,7 @@ impl Log {
             if self.segments[index].base_offset < flushed.position.0 {
                 self.segments[index].is_synced = true;
                 self.segments[index].release();
+                self.seal(index);
             }
         }
     }

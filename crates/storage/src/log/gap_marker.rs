@@ -2,14 +2,14 @@
 //!
 //! In a log that was never compacted, recovery and repair take a gap for damage. An empty file therefore
 //! names the end of the last fetched gap, and all checks still apply above that offset. For example, a mirror
-//! of a source that starts at 1,000 has one gap, which ends there.
+//! of a source that starts at 1,000 has one gap, which ends there. The marker never excuses a
+//! [hole](super::holes), whose evidence is a seal.
 
 use ottla_protocol::record::batches;
 use ottla_protocol::types::Offset;
 
 use super::Log;
 use crate::error::StorageError;
-use crate::io::OpenMode;
 use crate::layout::gap_marker_name;
 
 impl Log {
@@ -35,10 +35,7 @@ impl Log {
         }
 
         let path = |offset| self.dir.join(gap_marker_name(offset));
-        match self.fetched_gaps_end {
-            Some(marked) => self.disk.rename(&path(marked), &path(last_gap_end))?,
-            None => _ = self.disk.open(&path(last_gap_end), OpenMode::Create)?,
-        }
+        self.replace_marker(self.fetched_gaps_end.map(path).as_deref(), &path(last_gap_end))?;
         self.fetched_gaps_end = Some(last_gap_end);
         self.sync.mark_dir_changed();
         Ok(())

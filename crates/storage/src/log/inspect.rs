@@ -21,7 +21,7 @@ use crate::io::overlay::OverlayDisk;
 use crate::io::{Disk, DiskFile, OpenMode};
 use crate::layout::{FileKind, FileName, FileState, LEADER_EPOCH_CHECKPOINT};
 use crate::leader_epochs::LeaderEpochs;
-use crate::recovery::{OpenError, RecoveryReport, Search, is_lost_write};
+use crate::recovery::{OnCorruption, OpenError, RecoveryReport, Search, is_lost_write};
 
 /// Amount of a log that an inspection reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,6 +78,8 @@ pub struct LogInspection {
     pub open_result: Result<RecoveryReport, OpenError>,
     /// The corrupt ranges, in log order.
     pub corruption: Vec<CorruptRange>,
+    /// The offsets whose segment files were removed or cut short, in log order. They are not in `corruption`.
+    pub holes: Vec<CorruptRange>,
     /// Derived files that should be rebuilt from the batches.
     pub stale: Vec<StaleFile>,
 }
@@ -110,6 +112,7 @@ impl Log {
             offsets: None,
             open_result: Ok(RecoveryReport::default()),
             corruption: Vec::new(),
+            holes: Vec::new(),
             stale: Vec::new(),
         };
         let mut opened = match try_open(startup_extent) {
@@ -144,7 +147,29 @@ impl Log {
         if is_corrupt {
             found.corruption = find_corrupt_ranges(&**disk, &files, context)?;
         }
+
+        if is_corrupt {
+            found.holes = Self::find_holes(disk, dir, config, context);
+            for hole in &found.holes {
+                found.corruption.retain(|range| range.path != hole.path || range.from < hole.from);
+            }
+        }
         Ok(found)
+    }
+
+    /// Returns the holes that a broker would keep. The caller reports a log that cannot be opened.
+    fn find_holes(
+        disk: &Arc<dyn Disk>,
+        dir: &Path,
+        config: &Arc<LogConfig>,
+        context: &OpenContext,
+    ) -> Vec<CorruptRange> {
+        let overlay = OverlayDisk::new(Arc::clone(disk)).shared();
+        let keeping =
+            OpenContext { on_corruption: OnCorruption::Keep { is_redundant: false }, ..context.clone() };
+        let Ok((log, _)) = Self::open(overlay, dir, Arc::clone(config), &keeping) else { return Vec::new() };
+
+        log.corrupt_ranges().iter().filter(|range| range.is_hole).map(|hole| hole.bytes.clone()).collect()
     }
 
     /// Returns the last batches of closed segments whose leader epochs are above both the checkpointed one

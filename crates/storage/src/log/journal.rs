@@ -66,7 +66,7 @@ impl JournalTicket {
         match read {
             _ if self.generation.load(Ordering::SeqCst) != self.flushed.generation() => {}
             Ok(()) => return Ok(Some(self.flushed)),
-            Err(error) if error.is_not_found() || error.is_transient() => {}
+            Err(error) if error.is_not_found() || error.is_missing_bytes() || error.is_transient() => {}
             Err(error) => return Err(error),
         }
         out.truncate(start);

@@ -279,6 +279,9 @@ impl Log {
         let end = self.segment_end(index);
         let segment = &mut self.segments[index];
         let file = segment.file(&*disk, &dir)?;
+        if file.len()? < u64::from(segment.size) {
+            return Err(StorageError::missing_bytes(file.path()));
+        }
         tracing::info!(path = %file.path().display(), "rebuilding segment indexes");
         segment.reset_sparse_indexes();
         segment.invalidate_from(0);

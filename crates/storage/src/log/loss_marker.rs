@@ -39,7 +39,7 @@ impl Log {
         let is_empty = log.log_end_offset <= context.log_start_offset || report.started_over;
         // If the journal had to restore synced records, the unsynced ones after them may be gone.
         let is_incomplete =
-            report.lacks_oldest_segments || report.corrupt_range_count > 0 || report.bytes_replayed > 0;
+            report.lacks_newest_segments || report.corrupt_range_count > 0 || report.bytes_replayed > 0;
         if is_incomplete || log.log_end_offset < end_min || (is_empty && !may_be_empty) {
             // On a full disk too, the caller must learn of the loss.
             log.add_loss_marker().or_else(|error| error.is_transient().then_some(()).ok_or(error))?;

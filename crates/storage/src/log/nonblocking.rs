@@ -7,6 +7,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
 use super::Log;
+use super::holes::shortened_segment;
 use crate::error::StorageError;
 
 /// Work that a nonblocking log has refused to do.
@@ -45,7 +46,7 @@ impl Log {
     /// Errors: the disk failed. The operation then defers the work again.
     pub fn run_deferred_work(&mut self, now: Timestamp) -> Result<(), StorageError> {
         assert!(!self.is_nonblocking, "deferred work needs a blocking log");
-        match self.deferred.take() {
+        let result = match self.deferred.take() {
             None => Ok(()),
             Some(DeferredWork::SyncTruncation) => self.sync_truncation(),
             Some(DeferredWork::RebuildIndexes(base_offset)) => {
@@ -59,7 +60,13 @@ impl Log {
             Some(DeferredWork::RestoreTransactionIndexes) => self.restore_transaction_indexes(),
             Some(DeferredWork::CompleteTruncation) => self.complete_truncation(now),
             Some(DeferredWork::RebuildSnapshot(offset)) => self.rebuild_snapshot(offset),
-            Some(DeferredWork::FindCorruptRanges(base_offset)) => self.find_corrupt_ranges(base_offset),
+            Some(DeferredWork::FindCorruptRanges(base_offset)) => self.check_segment(base_offset, now),
+        };
+
+        // The work would fail again and again on a file that was removed or cut short.
+        match result.as_ref().err().and_then(shortened_segment) {
+            Some(base_offset) => self.check_segment(base_offset, now),
+            None => result,
         }
     }
 

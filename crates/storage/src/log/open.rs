@@ -15,6 +15,7 @@ use super::fence::FencedDisk;
 use super::flush::SyncState;
 use super::loss_marker::NEVER_WRITTEN;
 use super::recent_batches::RecentBatches;
+use super::seals::Seals;
 use super::segments::Segments;
 use super::truncation_marker::TruncationMarkers;
 use super::untrusted_snapshots::UntrustedSnapshots;
@@ -25,8 +26,8 @@ use crate::error::{Operation, StorageError};
 use crate::io::{Disk, Entry, OpenMode};
 use crate::journal::JournaledBatches;
 use crate::layout::{
-    COMPACTION_MARKER, DELETED_SUFFIX, FileKind, FileName, FileState, LEADER_EPOCH_CHECKPOINT, LOSS_MARKER,
-    PARTITION_METADATA, parse_gap_marker, parse_roll_marker,
+    COMPACTION_MARKER, FileKind, LEADER_EPOCH_CHECKPOINT, LOSS_MARKER, PARTITION_METADATA, parse_gap_marker,
+    parse_roll_marker,
 };
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_metadata::{self, PartitionMetadata};
@@ -150,7 +151,7 @@ impl Log {
         marks_loss: bool,
     ) -> Result<(Self, RecoveryReport), OpenError> {
         let mut report = RecoveryReport::default();
-        let entries = match disk.list(dir) {
+        let mut entries = match disk.list(dir) {
             Ok(entries) => entries,
             Err(error) if error.is_not_found() => {
                 let OpenContext { topic_id, log_start_offset, now, seed, .. } = *context;
@@ -165,14 +166,14 @@ impl Log {
             truncation_markers.removal().run(&*disk, dir, context.recovery_point)?;
             truncation_markers = TruncationMarkers::default();
         }
-        let files = clean_up_dir(&*disk, dir, &entries)?;
-        report.files_removed = files.removed;
         let mut log = Self::empty(disk, dir, config, SyncState::new(Offset::ZERO, false), context.seed);
+        log.recreate_removed_segments(&mut entries, context, &mut report)?;
+        let files = clean_up_dir(&*log.disk, dir, &entries)?;
+        report.files_removed = files.removed;
         log.load_markers(&entries);
         log.load_topic_id(context.topic_id)?;
         let has_lost_indexes = log.load_segments(files, context.now.wall)?;
         let epochs_are_known = log.load_epochs()?;
-        log.check_oldest_segments(&entries, context, &mut report)?;
         if log.segments.is_empty() {
             log.begin_at(context.log_start_offset, context.now.wall)?;
         }
@@ -191,6 +192,7 @@ impl Log {
             journaled: context.journaled.clone().filter(|_| journaled.is_some()),
             ..context.clone()
         };
+        log.load_holes(context)?;
         log.find_end(context, extent, &mut report)?;
         log.load_corrupt_ranges()?;
         let recovery_point = if report.segments_scanned == 0 && context.had_clean_shutdown {
@@ -249,6 +251,7 @@ impl Log {
         debug_assert!(log.log_start_offset <= log.log_end_offset, "a log ends at or after its start");
         debug_assert!(log.recovery_point() <= log.log_end_offset, "only existing records are synced");
         log.maybe_unmark_gapless();
+        log.seal_closed_segments();
         log.release_files();
         Ok((log, report))
     }
@@ -306,6 +309,7 @@ impl Log {
             fetched_gaps_end: None,
             truncation_markers: TruncationMarkers::default(),
             corrupt: KeptRanges::default(),
+            seals: Seals::default(),
             epochs: LeaderEpochs::default(),
             producers: ProducerStates::default(),
             lacks_producers: false,
@@ -320,6 +324,7 @@ impl Log {
             cleaned_up_to: None,
             opened_clean_at: None,
             transaction_check_from: Offset::ZERO,
+            file_check_from: Offset::ZERO,
             lookups: Arc::default(),
             has_failed: false,
             is_nonblocking: false,
@@ -352,7 +357,7 @@ impl Log {
         Ok(())
     }
 
-    /// Returns `true` if a segment with batches lacks an index.
+    /// Returns `true` if a segment that has or had batches lacks an index.
     fn load_segments(&mut self, files: SegmentFiles, now: Timestamp) -> Result<bool, StorageError> {
         self.snapshots = files.snapshots;
         let mut has_lost_indexes = false;
@@ -375,7 +380,7 @@ impl Log {
             segment.written_from = size as u32;
             segment.roll_jitter_ms = self.draw_jitter_ms();
             self.segments.push_back(segment);
-            has_lost_indexes |= has_lost_some && size > 0;
+            has_lost_indexes |= has_lost_some && (size > 0 || self.seals.of(base_offset).is_some());
         }
         Ok(has_lost_indexes)
     }
@@ -397,47 +402,6 @@ impl Log {
             }
         }
         Ok(false)
-    }
-
-    /// Reports missing oldest segments, and removes the others if another replica can provide the whole log.
-    fn check_oldest_segments(
-        &mut self,
-        entries: &[Entry],
-        context: &OpenContext,
-        report: &mut RecoveryReport,
-    ) -> Result<(), StorageError> {
-        report.lacks_oldest_segments = self.lacks_oldest_segments(entries, context);
-        while report.lacks_oldest_segments
-            && context.on_corruption.is_redundant()
-            && let Some(last) = self.segments.pop_back()
-        {
-            report.files_removed += self.remove_segment_files(last.base_offset)?;
-            report.started_over = true;
-        }
-        Ok(())
-    }
-
-    /// Returns `true` if the first segment begins after the log start offset that the other files show.
-    /// Retention renames a segment long before it unlinks it, and makes the new offset durable in between.
-    fn lacks_oldest_segments(&self, entries: &[Entry], context: &OpenContext) -> bool {
-        let Some(first) = self.epochs.entries().first().filter(|_| !self.segments.is_empty()) else {
-            return false;
-        };
-        let is_deleted =
-            |entry: &Entry| entry.name.strip_suffix(DELETED_SUFFIX).is_some_and(|it| it.ends_with(".log"));
-        let local_start = self.segments[0].base_offset;
-        // A tiered log may begin anywhere, but it keeps no index without its segment.
-        let is_orphan = |entry: &Entry| {
-            FileName::parse(&entry.name).is_some_and(|name| {
-                name.kind == FileKind::OffsetIndex
-                    && name.state == FileState::Live
-                    && name.offset < local_start
-            })
-        };
-        first.start_offset.max(context.log_start_offset) < local_start
-            && (!(self.is_tiered() || self.config.was_tiered) || entries.iter().any(is_orphan))
-            && !self.may_have_gaps(context)
-            && !entries.iter().any(is_deleted)
     }
 
     /// Validates the checkpointed log start offset. The checkpoint has no checksum, and a value that is too

@@ -132,8 +132,10 @@ impl Region {
         let last = self.position + u64::from(self.size) - 1;
         let samples = (self.position..last).step_by(SAMPLE_EVERY).skip(1).chain([last]);
         for position in samples {
-            if self.file.read_cached_at(&mut [0], position)?.is_none() {
-                return Ok(false);
+            match self.file.read_cached_at(&mut [0], position)? {
+                None => return Ok(false),
+                Some(0) => return Err(StorageError::missing_bytes(self.file.path())),
+                Some(_) => {}
             }
         }
         Ok(true)
@@ -212,6 +214,7 @@ impl Log {
     fn on_read_error(&mut self, error: &ReadError) {
         if let ReadError::Storage(error) = error
             && error.is_corruption()
+            && !self.suspect_hole(error)
         {
             self.suspect_segment(&error.path);
         }

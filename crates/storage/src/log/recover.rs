@@ -621,6 +621,9 @@ impl Log {
     }
 
     pub(super) fn remove_segment_files(&mut self, base_offset: Offset) -> Result<usize, StorageError> {
+        self.unseal_before_truncation(base_offset)?;
+        self.drop_corrupt_ranges(base_offset)?;
+
         let mut removed = 0;
         for kind in FileKind::OF_SEGMENT {
             removed +=

@@ -215,7 +215,7 @@ impl Log {
                 size: self.segments[index].size,
                 later_size: self.segments.size_of(index + 1..count),
             };
-            let time = || match self.largest_timestamp(index)? {
+            let time = || match self.retention_timestamp(index)? {
                 // The record would keep its segment and all later ones on the disk, although they have
                 // remote copies. Source: KAFKA-20609.
                 largest if largest > rules.now && copied_end.is_some() => self.modified_at(index),
@@ -228,6 +228,13 @@ impl Log {
             }
         }
         Ok(reasons)
+    }
+
+    /// Returns the timestamp by which a segment expires. The timestamps in a hole are unknown, and other
+    /// replicas may still have its records, so it expires with the next complete segment.
+    fn retention_timestamp(&mut self, index: usize) -> Result<Timestamp, StorageError> {
+        let complete = (index..self.segments.len()).find(|later| self.hole_of(*later).is_none());
+        self.largest_timestamp(complete.unwrap_or(index))
     }
 
     /// Returns the largest timestamp of a segment, or its modification time if its records have none.
@@ -250,6 +257,13 @@ impl Log {
     /// Removes a segment from the log, and renames its files and the producer snapshot at its base offset to
     /// `.deleted`.
     pub(super) fn drop_segment(&mut self, index: usize, unlink: &mut Unlink) -> Result<(), StorageError> {
+        let base_offset = self.segments[index].base_offset;
+        if index + 1 == self.segments.len() {
+            self.unseal_before_truncation(base_offset)?;
+        } else {
+            self.unseal(base_offset)?;
+        }
+
         let segment = self.segments.remove(index);
         self.index_block = None;
         self.bound = None;

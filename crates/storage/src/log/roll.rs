@@ -69,6 +69,9 @@ impl Log {
             }
         }
         self.segments.push_back(segment);
+        if let Some(closed) = self.segments.len().checked_sub(2) {
+            self.seal(closed);
+        }
         Ok(())
     }
 

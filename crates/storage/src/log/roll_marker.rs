@@ -67,7 +67,7 @@ impl Log {
         let path = |offset| self.dir.join(roll_marker_name(offset));
         match (self.gapless_from, from) {
             (None, Some(new)) => _ = self.disk.open(&path(new), OpenMode::Create)?,
-            (Some(old), Some(new)) if old != new => self.disk.rename(&path(old), &path(new))?,
+            (Some(old), Some(new)) if old != new => self.replace_marker(Some(&path(old)), &path(new))?,
             (Some(old), None) => _ = self.disk.remove_file(&path(old))?,
             _ => {}
         }

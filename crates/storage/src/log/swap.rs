@@ -99,6 +99,12 @@ impl Log {
     fn replace(&mut self, first: usize, ready: ReadyGroup) -> Result<Unlink, StorageError> {
         let ReadyGroup { sources, mut segment } = ready;
         self.mark_swap(self.segments[first + sources.len()].base_offset)?;
+
+        // From the first rename on, recovery may replace the sources.
+        for index in first..first + sources.len() {
+            self.unseal(self.segments[index].base_offset)?;
+        }
+
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let swap = |kind| FileName { state: FileState::Swap, ..cleaned(segment.base_offset, kind) };
@@ -117,6 +123,7 @@ impl Log {
         }
         segment.roll_jitter_ms = self.draw_jitter_ms();
         self.segments.insert(first, segment);
+        self.seal(first);
         self.sync.mark_dir_changed();
         Ok(unlink)
     }

@@ -56,6 +56,9 @@ pub struct TimestampLookup {
     disk: Arc<dyn Disk>,
     dir: Arc<std::path::Path>,
     log_start_offset: Offset,
+    log_end_offset: Offset,
+    /// The end offsets of the holes that are not deleted.
+    hole_ends: Vec<Offset>,
     segments: Vec<SegmentView>,
     /// The timestamp to find. `None` selects the largest timestamp.
     target: Option<Timestamp>,
@@ -125,10 +128,16 @@ impl Log {
                 }
             }
         }
+        let holes = self.corrupt.ranges.iter().filter(|range| range.is_hole);
         TimestampLookup {
             disk: Arc::clone(&self.disk),
             dir: Arc::clone(&self.dir),
             log_start_offset: self.log_start_offset,
+            log_end_offset: self.log_end_offset,
+            hole_ends: holes
+                .map(|hole| hole.offsets.end)
+                .filter(|end| *end > self.log_start_offset)
+                .collect(),
             segments,
             target,
             lookups: Arc::clone(&self.lookups),
@@ -172,11 +181,19 @@ impl TimestampLookup {
     }
 
     /// Runs the lookup, and returns `None` if no record matches. Blocks on disk I/O.
+    ///
+    /// Errors: the disk fails, or the timestamp falls into a hole.
     pub fn run(self) -> Result<Option<TimestampedOffset>, StorageError> {
-        match self.target {
-            Some(target) => self.find_first(target),
-            None => self.find_largest(),
+        let Some(target) = self.target else { return self.find_largest() };
+        let found = self.find_first(target)?;
+
+        // A consumer that begins directly after a hole would skip the matching records in it.
+        let offset = found.map_or(self.log_end_offset, |found| found.offset);
+        if self.hole_ends.contains(&offset) {
+            let reason = format!("the records before offset {offset} are missing");
+            return Err(StorageError::invalid_data(&self.dir, reason));
         }
+        Ok(found)
     }
 
     fn find_first(&self, target: Timestamp) -> Result<Option<TimestampedOffset>, StorageError> {

@@ -445,7 +445,7 @@ impl LogManager {
                     return;
                 }
             }
-            CleanError::Storage(error) if error.is_would_block() => {
+            CleanError::Storage(error) if error.is_would_block() || error.is_missing_bytes() => {
                 return self.events.push_back(LogEvent::Failed { id, error });
             }
             CleanError::Storage(error) if error.is_full() || error.is_transient() => {

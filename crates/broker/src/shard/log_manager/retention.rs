@@ -208,7 +208,7 @@ impl LogManager {
         }
         let Some(log) = partition.log_if_open() else { return 0 };
         log.expire_producers(now.wall);
-        let checked = log.check_transaction_indexes();
+        let checked = log.check_segment_files().and_then(|()| log.check_transaction_indexes());
         let retained =
             checked.and_then(|()| log.apply_retention(high_watermark, copied_end, count_max, now.wall));
         // The flush makes the log start offset durable, which distinguishes retention from a removal by hand.

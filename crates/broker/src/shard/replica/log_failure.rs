@@ -6,6 +6,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::PartitionId;
 use ottla_storage::StorageError;
 
+use super::partition::Partition;
 use super::{ReplicaEvent, ReplicaManager};
 use crate::message::NodeMessage;
 use crate::shard::context::ShardContext;
@@ -39,7 +40,13 @@ impl ReplicaManager {
     /// Handles a storage error of a partition: every replica in its log directory is offline until the broker
     /// restarts. A full disk is not a failure, nor is an operation that would block: it is retried.
     pub(super) fn fail_directory(&mut self, cx: &mut ShardContext, id: PartitionId, error: &StorageError) {
-        if error.is_would_block() {
+        // A segment file that was removed or cut short is a fault of one log, and not of the disk.
+        if error.is_missing_bytes()
+            && let Some(log) = self.partitions.get_mut(&id).and_then(Partition::log_if_open)
+        {
+            log.suspect_hole(error);
+        }
+        if error.is_would_block() || error.is_missing_bytes() {
             // The job for the deferred work starts at the end of the round.
             return self.mark_changed(id);
         }

@@ -432,6 +432,10 @@ impl Partition {
         if error.is_would_block() {
             return ErrorCode::KAFKA_STORAGE_ERROR;
         }
+        if let Some(log) = self.log_if_open() {
+            log.suspect_hole(&error);
+        }
+
         let is_corrupt = error.is_corruption();
         if is_corrupt && self.log_if_open().is_some_and(|log| log.tracks_corruption(&error)) {
             let is_retriable = self.corrupt_for(now) < REPAIR_TIME && self.replicas.is_some();

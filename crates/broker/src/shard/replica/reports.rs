@@ -147,11 +147,7 @@ impl ReplicaManager {
             Standing::AwaitOperator(_) if role.is_electable() && role.is_replaceable() => {
                 return if_changed(DirectoryId::UNASSIGNED);
             }
-            Standing::AwaitOperator(_)
-            | Standing::Unchecked
-            | Standing::Serve
-            | Standing::AwaitLeader
-            | Standing::FetchAgain => {}
+            Standing::AwaitOperator(_) | Standing::Unchecked | Standing::Serve => {}
         }
 
         if partition.has_lost_log()

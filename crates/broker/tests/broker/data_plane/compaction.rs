@@ -18,6 +18,7 @@ use ottla_protocol::record::{BatchBuilder, BatchOptions, batches, records};
 use ottla_protocol::types::Uuid;
 use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 use ottla_storage::io::{Disk, Operation};
+use ottla_storage::layout::SEAL_GUARD;
 
 use super::groups::{commit, committed};
 use crate::data_plane::setup;
@@ -107,7 +108,7 @@ fn dirty_log_is_compacted_in_background() {
     assert_eq!(reported(&host), Some(8));
     let deleted = |host: &BrokerHost| {
         let entries = host.disk.list("/data/orders-0".as_ref()).unwrap();
-        entries.iter().filter(|entry| entry.name.ends_with(".deleted")).count()
+        entries.iter().filter(|entry| entry.name.ends_with(".deleted") && entry.name != SEAL_GUARD).count()
     };
     assert!(deleted(&host) > 0, "readers may still read the old files");
     host.advance(Duration::from_secs(60));

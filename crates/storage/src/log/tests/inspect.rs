@@ -9,7 +9,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use crate::io::Disk;
 use crate::layout::LEADER_EPOCH_CHECKPOINT;
 use crate::log::{Log, LogInspection, ScanDepth};
-use crate::recovery::{OnCorruption, OpenError};
+use crate::recovery::OpenError;
 use crate::repair::{remove_corrupt_ranges, set_aside};
 use crate::testing::*;
 
@@ -163,30 +163,4 @@ fn removed_indexes_are_rebuilt_before_a_lookup_hides_their_loss() {
     log.records_from(1);
     log.restart_cleanly();
     assert_eq!(log.log().aborted_transactions(Offset(0), Offset(24)).unwrap().len(), 1);
-}
-
-#[test]
-fn log_without_its_oldest_segment_is_emptied_only_if_another_replica_has_it() {
-    for (on_corruption, start, end) in [(OnCorruption::Fail, true, 24), (OnCorruption::Truncate, false, 0)] {
-        let mut log = closed();
-        log.disk.remove_file(&log.path(LOG_0)).unwrap();
-        log.open.on_corruption = on_corruption;
-        assert!(log.reopen().unwrap().lacks_oldest_segments);
-        assert_eq!(
-            (log.log().log_start_offset() > Offset(0), log.log().log_end_offset()),
-            (start, Offset(end))
-        );
-    }
-}
-
-#[test]
-fn log_whose_tiering_was_disabled_may_begin_after_its_log_start_offset() {
-    let mut log = closed();
-    for name in log.names().into_iter().filter(|name| name.starts_with(&LOG_0[..20])) {
-        log.disk.remove_file(&log.path(&name)).unwrap();
-    }
-    Arc::make_mut(&mut log.config).was_tiered = true;
-    log.open.on_corruption = OnCorruption::Truncate;
-    assert!(!log.reopen().unwrap().lacks_oldest_segments);
-    assert_eq!(log.log().log_end_offset(), Offset(24));
 }

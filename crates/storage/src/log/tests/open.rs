@@ -288,6 +288,7 @@ fn hole_above_recovery_point_is_torn_tail() {
 fn segment_after_lost_tail_is_deleted() {
     let mut log = three_segments();
     let size = log.disk.contents(&log.path(LOG_12)).unwrap().len() / 3;
+    log.void_seals();
     log.disk.corrupt(&log.path("00000000000000000006.log"), |bytes| bytes.truncate(size));
     log.open.recovery_point = Offset(6);
     let report = log.reopen().unwrap();
@@ -302,6 +303,7 @@ fn segment_after_lost_tail_is_deleted() {
 fn gap_in_previously_compacted_log_is_accepted() {
     let mut log = three_segments();
     let size = log.disk.contents(&log.path(LOG_12)).unwrap().len() / 3;
+    log.void_seals();
     log.disk.corrupt(&log.path("00000000000000000006.log"), |bytes| bytes.truncate(size));
     log.open.recovery_point = Offset(6);
     log.open.was_compacted = true;
@@ -425,6 +427,7 @@ fn interrupted_swap_is_completed() {
     let mut log = three_segments();
     log.restart_cleanly();
     // Compaction has merged the first two segments, and retained only the first and the last batch.
+    log.void_seals();
     let first = log.disk.contents(&log.path(LOG_0)).unwrap();
     let second = log.disk.contents(&log.path("00000000000000000006.log")).unwrap();
     let size = first.len() / 3;

@@ -349,5 +349,5 @@ fn fetched_gap_does_not_excuse_missing_oldest_segment() {
     log.flush();
 
     log.disk.remove_file(&log.path("00000000000000000000.log")).unwrap();
-    assert!(log.restart_uncleanly().unwrap().lacks_oldest_segments);
+    assert!(matches!(log.restart_uncleanly(), Err(crate::recovery::OpenError::Corrupt(_))));
 }

@@ -266,6 +266,7 @@ fn segment_emptied_by_compaction_does_not_block_retention() {
     log.log().roll(at(0).wall).unwrap();
     log.restart_cleanly();
     // Empty the segment, as compaction does when all of its records are superseded.
+    log.void_seals();
     log.disk.corrupt(&log.path("00000000000000000000.log"), Vec::clear);
     for kind in ["index", "timeindex"] {
         log.disk.corrupt(&log.path(&format!("00000000000000000000.{kind}")), Vec::clear);

@@ -65,6 +65,8 @@ impl Log {
         let following = self.segments.range(self.segment_of(offset)..);
         let mut in_range = following.take_while(|it| it.base_offset < end).filter(|it| it.size > 0);
         let files = TimestampLookup {
+            log_end_offset: self.log_end_offset,
+            hole_ends: Vec::new(),
             disk: Arc::clone(&self.disk),
             dir: Arc::clone(&self.dir),
             log_start_offset: offset,

@@ -146,6 +146,7 @@ fn segment_that_compaction_has_emptied_leaves_no_remote_gap() {
     let mut log = Tiered::with_three_segments();
     let expected = log.local.read_up_to(8, 12, u32::MAX);
     log.local.disk.corrupt(&log.local.path("00000000000000000004.log"), Vec::clear);
+    log.local.void_seals();
     log.local.restart_cleanly();
     let mut log = log.offload();
     assert_eq!((log.segments.len(), state(&mut log.local).1), (2, 12));

@@ -194,12 +194,8 @@ impl Partition {
 
     fn may_open_log(&self) -> bool {
         match self.standing() {
-            Standing::Unchecked | Standing::Serve | Standing::FetchAgain => {
-                !self.has_log_job() && !self.lacks_remote_storage()
-            }
-            Standing::GiveWay | Standing::ReportLost | Standing::AwaitLeader | Standing::AwaitOperator(_) => {
-                false
-            }
+            Standing::Unchecked | Standing::Serve => !self.has_log_job() && !self.lacks_remote_storage(),
+            Standing::GiveWay | Standing::ReportLost | Standing::AwaitOperator(_) => false,
         }
     }
 
@@ -266,15 +262,8 @@ impl Partition {
             let event = event.as_ref().map(LogEvent::as_field);
             tracing::error!(event, partition, %end_offset, %recovery_point, "log has lost synced records");
         }
-        if report.lacks_oldest_segments && !self.evidence().lacks_oldest() {
-            tracing::warn!(
-                partition = self.name(),
-                "the oldest segments were removed; they are fetched again if another replica has them. To free \
-                 space, use `ottla topic delete-records`"
-            );
-        }
 
-        self.set_evidence(self.evidence_in(&report));
+        self.set_evidence(Self::evidence_in(&report));
         if self.standing() != Standing::Serve {
             return;
         }

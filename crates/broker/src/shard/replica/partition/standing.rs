@@ -51,11 +51,6 @@ impl Partition {
         self.decision.standing
     }
 
-    /// Returns the facts that the disk has last shown about the log.
-    pub(super) fn evidence(&self) -> Evidence {
-        self.decision.evidence
-    }
-
     /// Returns the role in the last applied registration.
     pub fn role(&self) -> Role {
         self.decision.role
@@ -100,17 +95,11 @@ impl Partition {
     }
 
     /// Returns the evidence in the report of opening the log.
-    pub(super) fn evidence_in(&self, report: &RecoveryReport) -> Evidence {
-        // A log that has started over is about to fetch its oldest records, and a sole replica never can.
-        let lacks_oldest =
-            report.lacks_oldest_segments && !report.started_over && !self.decision.role.is_sole;
-
+    pub(super) fn evidence_in(report: &RecoveryReport) -> Evidence {
         if report.lacks_synced_records {
-            Evidence::LacksSynced { lacks_oldest }
+            Evidence::LacksSynced
         } else if report.may_lack_records {
-            Evidence::MayLackRecords { lacks_oldest }
-        } else if lacks_oldest {
-            Evidence::LacksOldest
+            Evidence::MayLackRecords
         } else {
             Evidence::Intact
         }

@@ -1,0 +1,301 @@
+//! Holes: the offsets that a log has lost, because a segment file was removed or cut short
+//! (docs/decisions/0070).
+//!
+//! The evidence is the segment's [seal](super::seals), or its size in memory. The file is then made to end
+//! with an incomplete batch, if need be of a single byte. So a hole is an ordinary
+//! [corrupt range](super::corruption), which no reader, copy, upload or compaction can pass.
+//!
+//! ```text
+//! sealed   ├─────── offsets 10..30 ───────┤├─ 30.. ─►
+//! found    ├─ 10..14 ─┤                    ├─ 30.. ─►
+//! kept     ├─ 10..14 ─┤x                   ├─ 30.. ─►     x is the corrupt range 14..30
+//! ```
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_protocol::collect::CollectTree;
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::Offset;
+
+use super::nonblocking::DeferredWork;
+use super::seals::Seals;
+use super::{KeptRange, Log, OpenContext};
+use crate::error::StorageError;
+use crate::io::{DiskFile, Entry, EntryKind, OpenMode};
+use crate::layout::{FileKind, FileName, FileState, Seal, SealState};
+use crate::recovery::{Corruption, OnCorruption, OpenError, RecoveryReport};
+use crate::repair::Copy;
+use crate::segment::is_in_range;
+
+/// The reason that is reported for a hole.
+pub(super) const REASON: &str = "the segment file was removed or cut short";
+/// Number of closed segments whose files one periodic check looks for.
+const CHECKED_SEGMENTS_MAX: usize = 8;
+/// The size in a broken seal if the former size is unknown. No segment is that large.
+const UNKNOWN_SIZE: u32 = u32::MAX;
+
+impl Log {
+    /// Makes the check of a segment the deferred work, if `error` shows that bytes of its file are missing.
+    /// Returns `false` for any other error.
+    pub fn suspect_hole(&mut self, error: &StorageError) -> bool {
+        let Some(segment) = shortened_segment(error) else { return false };
+        if self.is_nonblocking {
+            self.deferred = Some(DeferredWork::FindCorruptRanges(segment));
+        }
+        true
+    }
+
+    /// Checks that the active segment and the next few closed ones still have their files, with all bytes.
+    /// Call it periodically; successive calls cycle through the log.
+    ///
+    /// Errors: the disk fails, or a file is incomplete; see [`Self::suspect_hole`].
+    pub fn check_segment_files(&mut self) -> Result<(), StorageError> {
+        let active = self.segments.len() - 1;
+        let first = self.segment_of(self.file_check_from);
+        let end = active.min(first + CHECKED_SEGMENTS_MAX);
+
+        for index in (first..end).chain([active]) {
+            let segment = &self.segments[index];
+            let path = segment.path(&self.dir, FileKind::Log);
+            let size = u64::from(segment.size);
+            if size > 0 && self.disk.stat(&path)?.is_none_or(|stat| stat.size < size) {
+                return Err(StorageError::missing_bytes(&path));
+            }
+        }
+
+        self.file_check_from = if end < active { self.segments[end].base_offset } else { Offset::ZERO };
+        Ok(())
+    }
+
+    /// Returns the hole at the end of the segment at `index`, if it has one.
+    pub(super) fn hole_of(&self, index: usize) -> Option<&KeptRange> {
+        self.corrupt.of(self.segments[index].base_offset).find(|range| range.is_hole)
+    }
+
+    /// Loads the seals, and creates an empty file for each sealed segment that was removed. Adds these files
+    /// to `entries`, so that any remaining indexes and snapshots of the segments are kept.
+    pub(super) fn recreate_removed_segments(
+        &mut self,
+        entries: &mut Vec<Entry>,
+        context: &OpenContext,
+        report: &mut RecoveryReport,
+    ) -> Result<(), StorageError> {
+        self.seals = Seals::load(&*self.disk, &self.dir, entries)?;
+        let Some(last_seal) = self.seals.last() else { return Ok(()) };
+        let existing = segments_among(entries);
+        let mut removed = Vec::new();
+
+        // A sealed segment is never the last one. A replica fetches a lost end again like any records, but a
+        // sole replica must not use the offsets twice.
+        let newest = existing.last().copied().unwrap_or(Offset::ZERO);
+        report.lacks_newest_segments = newest <= last_seal.base_offset;
+        if report.lacks_newest_segments {
+            if context.on_corruption == OnCorruption::KeepAll {
+                removed.push(last_seal.end_offset);
+            } else {
+                self.unseal_from(newest)?;
+            }
+        }
+
+        for seal in self.seals.to_vec() {
+            if !existing.contains(&seal.base_offset) {
+                self.store_seal(Seal { state: SealState::Broken, ..seal })?;
+                removed.push(seal.base_offset);
+            }
+        }
+
+        for base_offset in removed {
+            let name = FileName::live(base_offset, FileKind::Log);
+            self.disk.open(&name.in_dir(&self.dir), OpenMode::Create)?;
+            self.sync.mark_dir_changed();
+            entries.push(Entry { name: name.to_string(), kind: EntryKind::File });
+        }
+        Ok(())
+    }
+
+    /// Keeps the holes of a log that is being opened, before recovery scans it.
+    ///
+    /// Errors: the disk fails, or there is a hole and `context` allows no corruption.
+    pub(super) fn load_holes(&mut self, context: &OpenContext) -> Result<(), OpenError> {
+        if self.has_lost_active_segment(context) {
+            let base_offset = self.active().base_offset;
+            let end_offset = context.recovery_point;
+            self.store_seal(Seal { base_offset, end_offset, size: UNKNOWN_SIZE, state: SealState::Broken })?;
+            self.begin_at(end_offset, context.now.wall)?;
+        }
+
+        for seal in self.seals.to_vec() {
+            let index = self.segments.index_of(seal.base_offset);
+            let Some(index) = index.filter(|index| index + 1 < self.segments.len()) else {
+                self.unseal(seal.base_offset)?;
+                continue;
+            };
+
+            // A power loss may drop the end of an unsynced segment. Recovery truncates the log there.
+            let excludes_lost_write = seal.state == SealState::Synced
+                || seal.end_offset <= context.recovery_point
+                || context.had_clean_shutdown
+                || !context.may_have_lost_writes;
+            let is_cut_short = excludes_lost_write && self.segments[index].size < seal.size;
+            if is_cut_short || seal.state == SealState::Broken {
+                self.keep_hole(index, seal)?;
+            }
+        }
+
+        match self.corrupt.ranges.first() {
+            Some(range) if context.on_corruption == OnCorruption::Fail => {
+                Err(OpenError::Corrupt(Box::new(Corruption {
+                    path: range.bytes.path.clone(),
+                    position: range.bytes.from,
+                    offset: range.offsets.start,
+                    resumes_at: range.offsets.end,
+                    reason: range.bytes.reason.clone(),
+                })))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns `true` if the active segment of a sole replica is empty, although it had synced records.
+    fn has_lost_active_segment(&self, context: &OpenContext) -> bool {
+        if context.on_corruption != OnCorruption::KeepAll || self.active().size > 0 {
+            return false;
+        }
+
+        // The checkpoint may be that of a deleted topic with the same name. The leader epochs are the log's own.
+        let base_offset = self.active().base_offset;
+        let had_records = context.recovery_point > base_offset.max(context.log_start_offset)
+            && is_in_range(base_offset, context.recovery_point)
+            && !self.epochs.entries().is_empty();
+
+        let mut journaled = context.journaled.iter().flat_map(|batches| batches.entries());
+        let is_journaled = journaled.any(|(entry, _)| entry.from == base_offset);
+
+        // A tiered log without local segments continues after its remote ones.
+        let restarts_after_remote = self.is_tiered() && base_offset <= context.log_start_offset;
+
+        had_records && !is_journaled && !restarts_after_remote
+    }
+
+    /// Verifies a segment of an open log, whose file may have been removed or cut short, and keeps its corrupt
+    /// ranges. Blocks on disk I/O.
+    pub(super) fn check_segment(&mut self, base_offset: Offset, now: Timestamp) -> Result<(), StorageError> {
+        let Some(index) = self.segments.index_of(base_offset) else { return Ok(()) };
+        let size = self.restore_file(index)?.len()?;
+        if size >= u64::from(self.segments[index].size) {
+            return self.find_corrupt_ranges(base_offset);
+        }
+
+        // A hole is the end of a closed segment. The release of preallocated blocks would extend the file.
+        if index + 1 == self.segments.len() {
+            self.active_mut().allocated_to = 0;
+            self.roll(now)?;
+        }
+
+        let seal = self.seals.of(base_offset).unwrap_or_else(|| self.seal_of(index));
+        let former_size = self.segments[index].size;
+        self.resize_segment(index, size as u32);
+
+        // After a failure, the former size makes the next read fail too, instead of passing the hole.
+        self.keep_hole(index, seal).inspect_err(|_| self.resize_segment(index, former_size))?;
+        self.rebuild_indexes(index).map(drop)
+    }
+
+    /// Opens the file of the segment at `index`, and creates it if it was removed. A descriptor that is still
+    /// open then provides its content. Blocks on disk I/O.
+    fn restore_file(&mut self, index: usize) -> Result<Arc<dyn DiskFile>, StorageError> {
+        let path = self.segments[index].path(&self.dir, FileKind::Log);
+        let found = self.disk.stat(&path)?;
+        let is_complete = found.is_some_and(|stat| stat.size >= u64::from(self.segments[index].size));
+        if is_complete {
+            return self.segments[index].file(&*self.disk, &self.dir);
+        }
+
+        if let Some(unlinked) = self.segments[index].open_file()
+            && unlinked.len()? > found.map_or(0, |stat| stat.size)
+        {
+            tracing::warn!(path = %path.display(), "a segment file was removed while it was open; restoring it");
+            self.copy_file(&unlinked, &path)?;
+        }
+
+        let file = self.disk.open(&path, OpenMode::Create)?;
+        self.segments[index].set_file(&*self.disk, Arc::clone(&file));
+        self.disk.sync_dir(&self.dir)?;
+        Ok(file)
+    }
+
+    /// Atomically replaces the file at `path` with a copy of `source`.
+    fn copy_file(&self, source: &Arc<dyn DiskFile>, path: &Path) -> Result<(), StorageError> {
+        let temporary = path.with_added_extension("tmp");
+        let mut copy = Copy::begin(&*self.disk, &temporary)?;
+
+        let copied = copy.copy_from(source, 0, source.len()?).and_then(|()| copy.sync());
+        copied.inspect_err(|_| drop(self.disk.remove_file(&temporary)))?;
+        self.disk.rename(&temporary, path)
+    }
+
+    /// Breaks the `seal` of the closed segment at `index`, and keeps the offsets after its last batch as a
+    /// corrupt range. Removes the seal instead if the segment is complete. Blocks on disk I/O.
+    fn keep_hole(&mut self, index: usize, seal: Seal) -> Result<(), StorageError> {
+        let base_offset = seal.base_offset;
+        self.store_seal(Seal { state: SealState::Broken, ..seal })?;
+        self.find_corrupt_ranges(base_offset)?;
+        if self.hole_of(index).is_some() {
+            return Ok(());
+        }
+
+        // The file ends with a valid batch. If it has its former size, an operator has put it back.
+        let size = self.segments[index].size;
+        if size == seal.size {
+            return self.unseal(base_offset);
+        }
+
+        // Unlike a write, an extension needs no block, so it succeeds on a full disk.
+        self.set_file_size(index, size + 1)?;
+        self.find_corrupt_ranges(base_offset)?;
+        if self.hole_of(index).is_some_and(|hole| !hole.offsets.is_empty()) {
+            return Ok(());
+        }
+
+        // The last batch reaches the next segment, so the file is another replica's, or was repaired.
+        self.corrupt.truncate(base_offset, size);
+        self.set_file_size(index, size)?;
+        self.unseal(base_offset)
+    }
+
+    fn set_file_size(&mut self, index: usize, size: u32) -> Result<(), StorageError> {
+        let file = self.segments[index].file(&*self.disk, &self.dir)?;
+        file.set_len(size.into())?;
+        self.resize_segment(index, size);
+        file.sync_data()
+    }
+
+    /// Sets the size of the closed segment at `index`, and forgets what was known about its bytes.
+    fn resize_segment(&mut self, index: usize, size: u32) {
+        let mut segment = self.segments.remove(index);
+        segment.size = size;
+        segment.written_from = size;
+        segment.verified = None;
+        segment.cached_max_timestamp = None;
+        self.segments.insert(index, segment);
+        self.index_block = None;
+        self.bound = None;
+    }
+}
+
+/// Returns the base offset of the segment whose file `error` shows to be incomplete.
+pub(super) fn shortened_segment(error: &StorageError) -> Option<Offset> {
+    if !error.is_missing_bytes() {
+        return None;
+    }
+    FileName::parse(error.path.file_name()?.to_str()?).map(|name| name.offset)
+}
+
+/// Returns the base offsets of the segments among the `entries` of a log's directory.
+fn segments_among(entries: &[Entry]) -> BTreeSet<Offset> {
+    let names = entries.iter().filter_map(|entry| FileName::parse(&entry.name));
+    let segments = names.filter(|name| name.kind == FileKind::Log && name.state == FileState::Live);
+    segments.map(|name| name.offset).collect_set()
+}

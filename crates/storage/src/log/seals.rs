@@ -1,0 +1,176 @@
+//! Seals: the evidence of the closed segments that a log has (docs/decisions/0070).
+//!
+//! A gap in the offsets shows no loss, because compaction leaves gaps too. So an empty file records each
+//! closed segment and its size. The log removes that seal before it deletes, replaces or truncates the
+//! segment. A segment that is missing or shorter despite its seal has a [hole](super::holes).
+//!
+//! ```text
+//!   roll ──► Closed ── flush ──► Synced
+//!              └───► Broken ◄──────┘      bytes are missing; a repair removes the seal
+//! ```
+//!
+//! Seals need no sync, because directory entries reach the disk in the order in which they change.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::types::Offset;
+
+use super::Log;
+use crate::error::StorageError;
+use crate::io::{Disk, Entry, OpenMode};
+use crate::layout::{CLUSTER_METADATA_DIR, SEAL_GUARD, Seal, SealState};
+
+/// The seals in the directory of one log.
+#[derive(Debug, Default)]
+pub(super) struct Seals {
+    /// By the base offset of the segment.
+    by_segment: BTreeMap<Offset, Seal>,
+    /// `true` if the directory has the [`SEAL_GUARD`].
+    has_guard: bool,
+}
+
+impl Seals {
+    /// Loads the seals among the `entries` of `dir`, and removes those that are void.
+    pub(super) fn load(disk: &dyn Disk, dir: &Path, entries: &[Entry]) -> Result<Self, StorageError> {
+        let has_guard = entries.iter().any(|entry| entry.name == SEAL_GUARD) && !has_bug(Bug::Hole);
+        let mut seals = Self { by_segment: BTreeMap::new(), has_guard };
+
+        for seal in entries.iter().filter_map(|entry| Seal::parse(&entry.name)) {
+            // Seals overlap only if one copy of the directory was written over another.
+            let overlaps = seals.last().is_some_and(|previous| seal.base_offset < previous.end_offset);
+            if has_guard && !overlaps {
+                seals.by_segment.insert(seal.base_offset, seal);
+            } else {
+                disk.remove_file(&seal.in_dir(dir))?;
+            }
+        }
+        Ok(seals)
+    }
+
+    /// Returns the seal of the segment with this base offset.
+    pub(super) fn of(&self, segment: Offset) -> Option<Seal> {
+        self.by_segment.get(&segment).copied()
+    }
+
+    pub(super) fn is_broken(&self, segment: Offset) -> bool {
+        self.of(segment).is_some_and(|seal| seal.state == SealState::Broken)
+    }
+
+    pub(super) fn last(&self) -> Option<Seal> {
+        self.by_segment.last_key_value().map(|(_, seal)| *seal)
+    }
+
+    /// Returns all seals in log order.
+    pub(super) fn to_vec(&self) -> Vec<Seal> {
+        self.by_segment.values().copied().collect()
+    }
+}
+
+impl Log {
+    /// Brings the seal of the closed segment at `index` up to date, unless it is broken. A failure is only
+    /// logged: the segment's flush and the next open try again.
+    pub(super) fn seal(&mut self, index: usize) {
+        // The metadata log has no gaps, so it needs no other evidence of a loss.
+        if self.dir.ends_with(CLUSTER_METADATA_DIR) {
+            return;
+        }
+
+        let seal = self.seal_of(index);
+        if !self.seals.is_broken(seal.base_offset)
+            && let Err(error) = self.store_seal(seal)
+        {
+            tracing::warn!(%error, "failed to seal a segment; its removal would not be noticed");
+        }
+    }
+
+    /// Seals the closed segments of a log that has been opened. Those of another program have no seals yet.
+    pub(super) fn seal_closed_segments(&mut self) {
+        for index in 0..self.segments.len() - 1 {
+            self.seal(index);
+        }
+    }
+
+    /// Returns the seal that describes the closed segment at `index`.
+    pub(super) fn seal_of(&self, index: usize) -> Seal {
+        let segment = &self.segments[index];
+
+        // A scan of recovery makes the indexes unsynced again, but not the batches.
+        let stored = self.seals.of(segment.base_offset);
+        let was_synced = stored.is_some_and(|seal| seal.state == SealState::Synced);
+
+        Seal {
+            base_offset: segment.base_offset,
+            end_offset: self.segment_end(index),
+            size: segment.size,
+            state: if segment.is_synced || was_synced { SealState::Synced } else { SealState::Closed },
+        }
+    }
+
+    /// Creates `seal`, in place of any other seal of its segment.
+    pub(super) fn store_seal(&mut self, seal: Seal) -> Result<(), StorageError> {
+        let previous = self.seals.of(seal.base_offset);
+        if previous == Some(seal) {
+            return Ok(());
+        }
+
+        if !self.seals.has_guard {
+            self.disk.open(&self.dir.join(SEAL_GUARD), OpenMode::Create)?;
+            self.seals.has_guard = true;
+        }
+
+        let previous_path = previous.map(|previous| previous.in_dir(&self.dir));
+        self.replace_marker(previous_path.as_deref(), &seal.in_dir(&self.dir))?;
+        self.seals.by_segment.insert(seal.base_offset, seal);
+        Ok(())
+    }
+
+    /// Renames the empty file at `previous` to `path`, or creates it if there is none.
+    pub(super) fn replace_marker(&self, previous: Option<&Path>, path: &Path) -> Result<(), StorageError> {
+        if let Some(previous) = previous {
+            match self.disk.rename(previous, path) {
+                // The marker may have been removed together with a segment.
+                Err(error) if error.is_not_found() => {}
+                renamed => return renamed,
+            }
+        }
+        self.disk.open(path, OpenMode::Create).map(drop)
+    }
+
+    /// Removes the seal of the segment with this base offset, if it has one.
+    pub(super) fn unseal(&mut self, segment: Offset) -> Result<(), StorageError> {
+        if let Some(seal) = self.seals.of(segment) {
+            self.disk.remove_file(&seal.in_dir(&self.dir))?;
+            self.seals.by_segment.remove(&segment);
+        }
+        Ok(())
+    }
+
+    /// Removes the seals of the segments from this base offset on, the newest first.
+    pub(super) fn unseal_from(&mut self, segment: Offset) -> Result<(), StorageError> {
+        while let Some(last) = self.seals.last().filter(|last| last.base_offset >= segment) {
+            self.unseal(last.base_offset)?;
+        }
+        Ok(())
+    }
+
+    /// Prepares the deletion of the last segment, which has this base offset. The segment before it loses its
+    /// seal, because it becomes the active one.
+    pub(super) fn unseal_before_truncation(&mut self, last: Offset) -> Result<(), StorageError> {
+        let kept_count = self.segments.partition_point(|segment| segment.base_offset < last);
+        let previous = kept_count.checked_sub(1).map(|index| self.segments[index].base_offset);
+        self.unseal_from(previous.unwrap_or(last))
+    }
+}
+
+/// Removes the seal of a segment whose log is not open, before the segment is rewritten. A broken seal stays,
+/// because the hole does.
+pub(crate) fn unseal_closed_log(disk: &dyn Disk, dir: &Path, segment: Offset) -> Result<(), StorageError> {
+    for seal in disk.list(dir)?.iter().filter_map(|entry| Seal::parse(&entry.name)) {
+        if seal.base_offset == segment && seal.state != SealState::Broken {
+            disk.remove_file(&seal.in_dir(dir))?;
+        }
+    }
+    Ok(())
+}
