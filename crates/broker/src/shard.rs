@@ -695,6 +695,7 @@ impl Shard {
                 replicas.on_fetch_response(cx, leader, number, response, now)
             }
             OutboundRequestKind::Interrupt => {}
+            OutboundRequestKind::Probe(id) => replicas.on_probe_response(cx, id, response, now),
             OutboundRequestKind::Repair(id) => replicas.on_repair_response(cx, id, response, now),
             OutboundRequestKind::Remote(request) => {
                 self.remote.on_response(cx, replicas, request, response, now)

@@ -51,6 +51,7 @@ mod resignation;
 mod shutdown;
 pub(crate) mod snapshot;
 pub(crate) mod status;
+mod surplus;
 mod sweeps;
 pub(crate) mod tiered;
 pub(crate) mod verification;
@@ -89,6 +90,8 @@ pub(crate) struct ReplicaManager {
     moves: ReplicaMoves,
     /// Replicas whose logs have corrupt ranges.
     repairs: BTreeMap<PartitionId, Repair>,
+    /// Removed replicas that may be the last intact copies.
+    surplus: BTreeMap<PartitionId, surplus::Surplus>,
     producer_entries: ProducerEntries,
     /// Partitions whose log has not been opened yet.
     unopened: VecDeque<PartitionId>,
@@ -128,6 +131,7 @@ impl ReplicaManager {
             isr_changes: IsrChanges::new(),
             moves: ReplicaMoves::default(),
             repairs: BTreeMap::new(),
+            surplus: BTreeMap::new(),
             producer_entries: ProducerEntries::new(&cx.budgets),
             unopened: VecDeque::new(),
             awaited_at_stop: Vec::new(),
@@ -221,8 +225,13 @@ impl ReplicaManager {
         }
         // A stopping shard continues no move, so a due one would stay due.
         let moves = if cx.is_stopping { Monotonic::NEVER } else { self.moves.next_deadline() };
-        let replication =
-            self.isr_changes.deadline().min(self.next_fetch(cx)).min(moves).min(self.next_repair(cx));
+        let replication = self
+            .isr_changes
+            .deadline()
+            .min(self.next_fetch(cx))
+            .min(moves)
+            .min(self.next_repair(cx))
+            .min(self.next_probe(cx));
         replication.min(self.next_checkpoint).min(self.next_flush()).min(self.logs.next_deadline())
     }
 
@@ -280,6 +289,7 @@ impl ReplicaManager {
         self.logs.tick_cleaner(cx, &mut self.partitions, &|id| moves.is_moving(id), now);
         self.tick_moves(cx, now);
         self.tick_repairs(cx, now);
+        self.tick_surplus(cx, now);
         self.logs.run_removals(cx, now.mono);
         if self.isr_changes.take_due_lag_check(now.mono) {
             self.start_sweep(cx, Task::Lag, now);

@@ -20,6 +20,7 @@ use ottla_storage::recovery::OnCorruption;
 
 use super::checkpoints::checkpoint_interval;
 use super::partition::{LogState, Partition, Replicas, role_of};
+use super::surplus::is_surplus;
 use super::sweeps::Task;
 use super::tiered::report_missing_remote_storage;
 use super::{ReplicaEvent, ReplicaManager};
@@ -30,6 +31,14 @@ use crate::shard::log_manager::dirs::{self, Placement};
 
 /// Maximum number of deleted topics whose names are remembered.
 const DELETED_TOPIC_NAMES_MAX: usize = 4096;
+
+/// The directory of a replica that the metadata no longer has.
+enum Removed {
+    /// It waits for this job.
+    Deleted(Unlink),
+    /// It is kept at this path.
+    Stray(PathBuf),
+}
 
 impl ReplicaManager {
     /// Creates the replicas of the first metadata image.
@@ -394,24 +403,27 @@ impl ReplicaManager {
         let delay = partition.topic_config().log.file_delete_delay;
         let unique_id = cx.random.uuid();
         partition.fence_log_job();
-        let keep = |path: PathBuf| {
-            report_stray(&path, &"a snapshot of the metadata lacks the replica");
-            Unlink::default()
+
+        let immediate_deletion = if is_surplus(cx, &partition) { None } else { deletion };
+        let remove = |dir: &Path| match immediate_deletion {
+            Some(proof) => delete_replica(&*cx.disk, dir, proof, unique_id).map(Removed::Deleted),
+            None => mark_stray(&*cx.disk, dir, unique_id).map(Removed::Stray),
         };
-        let remove = |dir: &Path| match deletion {
-            Some(proof) => delete_replica(&*cx.disk, dir, proof, unique_id),
-            None => mark_stray(&*cx.disk, dir, unique_id).map(keep),
-        };
-        let deleted = match partition.take_log() {
-            LogState::Open(log) => match deletion {
-                Some(proof) => log.delete(proof, unique_id),
-                None => log.mark_stray(unique_id).map(keep),
+        let removed = match partition.take_log() {
+            LogState::Open(log) => match immediate_deletion {
+                Some(proof) => log.delete(proof, unique_id).map(Removed::Deleted),
+                None => log.mark_stray(unique_id).map(Removed::Stray),
             },
             LogState::Busy { partition_dir, .. } => remove(&partition_dir),
             LogState::Closed { .. } | LogState::Offline(_) => self.remove_unopened(cx, &partition, remove),
         };
-        match deleted {
-            Ok(unlink) => self.logs.remove_later(unlink, now.mono + delay),
+
+        match removed {
+            Ok(Removed::Deleted(unlink)) => self.logs.remove_later(unlink, now.mono + delay),
+            Ok(Removed::Stray(path)) => match deletion {
+                Some(proof) => self.hold_surplus(&partition, path, proof, now.mono),
+                None => report_stray(&path, &"a snapshot of the metadata lacks the replica"),
+            },
             Err(error) if error.is_not_found() => {}
             // The leftover directory would block a new topic of the same name.
             Err(error) => self.fail_log_dir(cx, partition.log_dir(), &error),
@@ -423,14 +435,14 @@ impl ReplicaManager {
         &self,
         cx: &ShardContext,
         partition: &Partition,
-        remove: impl FnOnce(&Path) -> Result<Unlink, StorageError>,
-    ) -> Result<Unlink, StorageError> {
+        remove: impl FnOnce(&Path) -> Result<Removed, StorageError>,
+    ) -> Result<Removed, StorageError> {
         let dir =
             self.logs.dirs().partition_dir(partition.log_dir(), partition.topic(), partition.id().partition);
         match partition_metadata::read(&*cx.disk, &dir)? {
             PartitionMetadata::Known(found) if found != partition.id().topic_id => {
                 tracing::warn!(dir = %dir.display(), %found, "directory not deleted: it has another topic id");
-                Ok(Unlink::default())
+                Ok(Removed::Deleted(Unlink::default()))
             }
             _ => remove(&dir),
         }

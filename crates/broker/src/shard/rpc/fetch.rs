@@ -112,6 +112,10 @@ impl FetchParams {
 /// `FetchRequest.DEBUGGING_CONSUMER_ID`.
 pub(crate) const REPAIR_REPLICA_ID: i32 = -2;
 
+/// The offset with which such a broker probes a replica. One with a corrupt range returns CORRUPT_MESSAGE. Any
+/// other returns OFFSET_OUT_OF_RANGE, and so does Apache Kafka.
+pub(crate) const PROBE_OFFSET: Offset = Offset(-2);
+
 /// Partitions of another shard to read.
 pub(crate) struct ShardRead {
     pub waiter: DelayedOperationId,

@@ -33,6 +33,8 @@ pub(crate) enum OutboundRequestKind {
     Bounds(BoundsRequest),
     /// Fetch: the batches of a corrupt range, from another replica.
     Repair(PartitionId),
+    /// Fetch: the check that another replica has no corrupt range.
+    Probe(PartitionId),
     /// AlterPartition: ISR changes of this shard's leaders.
     AlterPartition,
     /// CreateTopics: automatic creation of a topic.

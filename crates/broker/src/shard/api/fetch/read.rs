@@ -19,7 +19,9 @@ use crate::shard::job::remote::PermittedRead;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::Partition;
 use crate::shard::replica::partition::remote::{READ_BACKOFF, RemoteAccess};
-use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, Isolation, ReaderKind, TopicKey};
+use crate::shard::rpc::fetch::{
+    FetchParams, FetchTarget, Fetched, Isolation, PROBE_OFFSET, REPAIR_REPLICA_ID, ReaderKind, TopicKey,
+};
 
 /// First version of consumers that may read from followers (KIP-392).
 const FOLLOWERS_SERVE_FROM: i16 = 11;
@@ -113,6 +115,10 @@ pub(super) fn read_one(
             || target.last_fetched_epoch > log.latest_epoch().unwrap_or(LeaderEpoch::UNKNOWN))
     {
         return Err(error);
+    }
+    let is_probe = reader.params.replica_id == REPAIR_REPLICA_ID && target.fetch_offset == PROBE_OFFSET;
+    if is_probe && !log.corrupt_ranges().is_empty() {
+        return Err(ErrorCode::CORRUPT_MESSAGE);
     }
     let diverging_epoch = divergence(log, target)?;
     if is_follower && diverging_epoch.is_none() {

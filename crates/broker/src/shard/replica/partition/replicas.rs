@@ -56,6 +56,8 @@ pub(crate) struct Replicas {
     active: Vec<(BrokerId, BrokerEpoch)>,
     /// The target of the reassignment in progress, or empty.
     target: Vec<BrokerId>,
+    /// The replicas that it adds.
+    adding: Vec<BrokerId>,
     /// The followers that stay out of the ISR unless it needs them.
     slow: Vec<BrokerId>,
     /// The leader state, if this broker leads and the log is open.
@@ -112,6 +114,7 @@ impl Replicas {
             lag_max: lag_max(config),
             active: Vec::new(),
             target: registration.replicas.iter().copied().filter(is_target).collect(),
+            adding: registration.adding_replicas.clone(),
             slow: Vec::new(),
             leader: None,
             last_fetches: Vec::new(),
@@ -122,6 +125,11 @@ impl Replicas {
         replicas.active = replicas.find_active(image);
         replicas.slow = replicas.find_slow(config);
         Some(Box::new(replicas))
+    }
+
+    /// Returns `true` if the broker has a replica that is not being added.
+    pub fn is_established(&self, id: BrokerId) -> bool {
+        self.assignment.replicas.contains(&id) && !self.adding.contains(&id)
     }
 
     fn find_slow(&self, config: &BrokerConfig) -> Vec<BrokerId> {

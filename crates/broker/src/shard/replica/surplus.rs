@@ -1,0 +1,156 @@
+//! Surplus replicas: those that a reassignment has removed without adding another (docs/decisions/0070).
+//!
+//! An added replica has fetched every batch, so it is an intact copy. Without one, each remaining replica may
+//! have a corrupt range, of which the controller knows nothing. So the directory becomes stray, and is
+//! deleted only once an in-sync replica has confirmed that it knows of no such range.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{BrokerId, PartitionId};
+use ottla_storage::log::delete_replica;
+use ottla_storage::proof::CommittedDeletion;
+
+use super::ReplicaManager;
+use super::partition::Partition;
+use crate::log_event::report_stray;
+use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
+use crate::shard::context::ShardContext;
+use crate::shard::rpc::fetch::{PROBE_OFFSET, REPAIR_REPLICA_ID};
+use crate::shard::rpc::outbound::{OutboundRequestKind, decode_response};
+
+/// Time between two probes of the remaining replicas.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// Time after which the directory is left to the operator.
+const TIMEOUT: Duration = Duration::from_secs(20);
+const UNCONFIRMED: &str = "it was reassigned, but no remaining replica is known to be intact";
+
+/// The stray directory of a surplus replica.
+#[derive(Debug)]
+pub(super) struct Surplus {
+    path: PathBuf,
+    log_dir: usize,
+    deletion: CommittedDeletion,
+    file_delete_delay: Duration,
+    next_probe: Monotonic,
+    deadline: Monotonic,
+}
+
+/// Returns `true` if the image has removed this replica from its partition, and has put none in its place.
+pub(super) fn is_surplus(cx: &ShardContext, partition: &Partition) -> bool {
+    let Some(before) = partition.replicas() else { return false };
+    let Some(after) = cx.image.topics.partition(partition.id()) else { return false };
+
+    let is_new_copy = |id: &BrokerId| !before.is_established(*id) && !after.adding_replicas.contains(id);
+    before.is_established(before.local()) && !after.replicas.iter().any(is_new_copy)
+}
+
+impl ReplicaManager {
+    /// Begins the wait for an intact replica, after which the stray directory at `path` is deleted.
+    pub(super) fn hold_surplus(
+        &mut self,
+        partition: &Partition,
+        path: PathBuf,
+        deletion: CommittedDeletion,
+        now: Monotonic,
+    ) {
+        let surplus = Surplus {
+            path,
+            log_dir: partition.log_dir(),
+            deletion,
+            file_delete_delay: partition.topic_config().log.file_delete_delay,
+            next_probe: now,
+            deadline: now + TIMEOUT,
+        };
+
+        if let Some(earlier) = self.surplus.insert(partition.id(), surplus) {
+            report_stray(&earlier.path, &UNCONFIRMED);
+        }
+    }
+
+    pub(super) fn next_probe(&self, cx: &ShardContext) -> Monotonic {
+        if cx.is_stopping {
+            return Monotonic::NEVER;
+        }
+        self.surplus.values().map(|surplus| surplus.next_probe).min().unwrap_or(Monotonic::NEVER)
+    }
+
+    /// Sends the probes that are due.
+    pub(super) fn tick_surplus(&mut self, cx: &mut ShardContext, now: Now) {
+        if self.next_probe(cx) > now.mono {
+            return;
+        }
+
+        for (id, mut surplus) in std::mem::take(&mut self.surplus) {
+            let Some(registration) = cx.image.topics.partition(id) else {
+                self.delete_surplus(cx, &surplus, now);
+                continue;
+            };
+            if surplus.deadline <= now.mono {
+                report_stray(&surplus.path, &UNCONFIRMED);
+                continue;
+            }
+
+            if surplus.next_probe <= now.mono {
+                for replica in registration.isr.clone() {
+                    send_probe(cx, id, replica);
+                }
+                surplus.next_probe = now.mono + PROBE_INTERVAL;
+            }
+            self.surplus.insert(id, surplus);
+        }
+    }
+
+    /// Handles the response to a probe; `None` if the request failed.
+    pub(crate) fn on_probe_response(
+        &mut self,
+        cx: &mut ShardContext,
+        id: PartitionId,
+        body: Option<&PeerResponseBody>,
+        now: Now,
+    ) {
+        let data = decode_response::<FetchRequest>(body)
+            .and_then(|response| response.responses.into_iter().next()?.partitions.into_iter().next());
+        let is_intact = data.is_some_and(|data| ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE);
+
+        if is_intact && let Some(surplus) = self.surplus.remove(&id) {
+            self.delete_surplus(cx, &surplus, now);
+        }
+    }
+
+    fn delete_surplus(&mut self, cx: &mut ShardContext, surplus: &Surplus, now: Now) {
+        // A failed disk may hang.
+        if self.logs.dirs().get(surplus.log_dir).is_offline {
+            return;
+        }
+
+        let unique_id = cx.random.uuid();
+        match delete_replica(&*cx.disk, &surplus.path, surplus.deletion, unique_id) {
+            Ok(unlink) => self.logs.remove_later(unlink, now.mono + surplus.file_delete_delay),
+            Err(error) if error.is_not_found() => {}
+            Err(error) => report_stray(&surplus.path, &error),
+        }
+    }
+}
+
+fn send_probe(cx: &mut ShardContext, id: PartitionId, replica: BrokerId) {
+    let partitions = vec![FetchPartition {
+        partition: id.partition,
+        fetch_offset: PROBE_OFFSET.0,
+        partition_max_bytes: 1,
+        ..FetchPartition::default()
+    }];
+    let request = FetchRequest {
+        replica_id: REPAIR_REPLICA_ID,
+        session_epoch: -1,
+        topics: vec![FetchTopic { topic_id: id.topic_id.0, partitions, ..FetchTopic::default() }],
+        ..FetchRequest::default()
+    };
+
+    // These versions name the topic by its id, and have the replica id in the same field.
+    let body = PeerBody::within(request, 13..=14);
+    cx.send_to_broker(replica, PeerChannel::Coordination, body, OutboundRequestKind::Probe(id));
+}
