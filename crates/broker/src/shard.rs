@@ -604,6 +604,7 @@ impl Shard {
                 self.remote.wake(id);
                 api::log_wait::resume(&mut self.apis(), id, now);
             }
+            ReplicaEvent::LogPatching(id) => coordinators.restart_loading(id, now),
             ReplicaEvent::LeadershipEnded(id) => share.drop_partition(cx, replicas, id),
             ReplicaEvent::AwaitsVerification { id, end } => {
                 self.remote.request_verification(replicas, id, end)
@@ -792,6 +793,7 @@ impl Shard {
                     }
                 }
             }
+            JobDone::Repair(id, done) => replicas.on_repair_job_done(cx, id, *done, now),
             JobDone::Remote(done) => self.remote.on_job_done(cx, replicas, *done, now),
             JobDone::Validated(validated) => api::produce::validated(&mut self.apis(), validated, now),
             JobDone::Described { request, frame } => {

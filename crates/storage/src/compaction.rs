@@ -307,7 +307,7 @@ impl Cleaning {
         loop {
             match &mut self.phase {
                 Phase::New => {
-                    self.remove_stale()?;
+                    remove_cleaned_files(&*self.plan.disk, &self.plan.dir)?;
                     self.phase = Phase::Map(Box::new(MapPass::new(&mut self.plan)?));
                 }
                 Phase::Map(pass) => {
@@ -384,21 +384,6 @@ impl Cleaning {
         Ok(self.plan.disk.stat(&path)?.map_or(0, |stat| stat.size))
     }
 
-    /// Removes `.cleaned` files left by an earlier round. They must be gone before any rename to `.swap`,
-    /// because recovery discards a `.swap` file that follows a `.cleaned` one as unfinished.
-    fn remove_stale(&self) -> Result<(), StorageError> {
-        let disk = &self.plan.disk;
-        let dir = &self.plan.dir;
-        let mut removed = false;
-        for entry in disk.list(dir)? {
-            let name = crate::layout::FileName::parse(&entry.name);
-            if name.is_some_and(|name| name.state == crate::layout::FileState::Cleaned) {
-                removed |= disk.remove_file(&dir.join(&entry.name))?;
-            }
-        }
-        if removed { disk.sync_dir(dir) } else { Ok(()) }
-    }
-
     fn remove_cleaned(&mut self) {
         let Phase::Clean(pass) = &self.phase else { return };
         let Some(base_offset) = pass.in_progress() else { return };
@@ -407,6 +392,19 @@ impl Cleaning {
             let _ = self.plan.disk.remove_file(&cleaned(base_offset, kind).in_dir(&self.plan.dir));
         }
     }
+}
+
+/// Removes `.cleaned` files left by an earlier round. They must be gone before any rename to `.swap`,
+/// because recovery discards a `.swap` file that follows a `.cleaned` one as unfinished.
+pub(crate) fn remove_cleaned_files(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
+    let mut removed = false;
+    for entry in disk.list(dir)? {
+        let name = crate::layout::FileName::parse(&entry.name);
+        if name.is_some_and(|name| name.state == crate::layout::FileState::Cleaned) {
+            removed |= disk.remove_file(&dir.join(&entry.name))?;
+        }
+    }
+    if removed { disk.sync_dir(dir) } else { Ok(()) }
 }
 
 enum Progress {

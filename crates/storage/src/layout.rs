@@ -13,6 +13,7 @@
 //!     .ottla_compacted (Ottla's own, from the first compaction on)
 //!     <20-digit offset>.gaps (Ottla's own, from the first fetched gap on)
 //!     .ottla_seal.<base offset>.<end offset>.<size>.<state> (Ottla's own, for each closed segment)
+//!     <20-digit offset>.dirty (Ottla's own, from a repair until the log is compacted up to that offset)
 //!     <20-digit base offset>.unreadable .unreplayed (Ottla's own, while the segment has a corrupt range)
 //!   <topic>-<partition>.<32 hex>-delete | -stray | -future/      being deleted | unassigned | being copied
 //! ```
@@ -181,6 +182,18 @@ pub fn gap_marker_name(offset: Offset) -> String {
 #[must_use]
 pub fn parse_gap_marker(name: &str) -> Option<Offset> {
     offset_of(name.strip_suffix(GAP_MARKER_SUFFIX)?)
+}
+
+/// Returns the file name of the marker that voids the cleaner checkpoint until a round has reached `offset`.
+#[must_use]
+pub fn dirty_marker_name(offset: Offset) -> String {
+    format!("{:020}.dirty", offset.0)
+}
+
+/// Returns the offset in the name of a dirty marker, or `None` for any other file.
+#[must_use]
+pub fn parse_dirty_marker(name: &str) -> Option<Offset> {
+    offset_of(name.strip_suffix(".dirty")?)
 }
 
 /// A corruption marker: an empty file that is named after a segment with a corrupt range. Apache Kafka

@@ -125,7 +125,7 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 }
 
 /// Builds an empty batch that covers the `lost` offsets. Returns no bytes if there are none.
-fn placeholder(lost: Range<Offset>, epoch: LeaderEpoch) -> Vec<u8> {
+pub(crate) fn placeholder(lost: Range<Offset>, epoch: LeaderEpoch) -> Vec<u8> {
     let Ok(count) = i32::try_from(lost.end.0 - lost.start.0) else { return Vec::new() };
     if count == 0 {
         return Vec::new();

@@ -356,6 +356,24 @@ impl<C: Coordinator> CoordinatorTable<C> {
         }
     }
 
+    /// Makes a coordinator that is loading, or has failed to load, begin again at once.
+    fn restart_loading(&mut self, partition: PartitionId, now: Now) {
+        let slot = self.slots.get_mut(&partition.partition);
+        let Some(slot) = slot.filter(|slot| slot.partition == partition) else { return };
+        let deleted = match &mut slot.state {
+            CoordinatorState::Loading(_, deleted) => {
+                slot.coordinator.unload();
+                std::mem::take(deleted)
+            }
+            CoordinatorState::Failed(_, deleted) => std::mem::take(deleted),
+            _ => return,
+        };
+
+        slot.failures = 0;
+        slot.state = CoordinatorState::Failed(now.mono, deleted);
+        self.dirty.insert(partition.partition);
+    }
+
     /// Unloads a coordinator that is bound to a leader epoch before `leader_epoch`.
     fn unload_older(&mut self, partition: PartitionId, leader_epoch: LeaderEpoch) {
         let slot = self.slots.get(&partition.partition);
@@ -872,6 +890,14 @@ impl CoordinatorRuntime {
         self.groups.unload(partition);
         self.transactions.unload(partition);
         self.share_states.unload(partition);
+    }
+
+    /// Restarts the load of a coordinator whose log is being repaired. A failed load need not wait for its
+    /// backoff, and one in progress may have replayed a value whose tombstone a recopy removes.
+    pub(crate) fn restart_loading(&mut self, partition: PartitionId, now: Now) {
+        self.groups.restart_loading(partition, now);
+        self.transactions.restart_loading(partition, now);
+        self.share_states.restart_loading(partition, now);
     }
 
     /// Handles the result of a [`Job::Load`].

@@ -24,6 +24,7 @@ use load::LoadRead;
 use log::{LogJob, LogJobDone};
 use regexes::RegexResolution;
 use remote::{RemoteJob, RemoteJobDone, RemoteReadDone, RemoteReadJob, TieredSearch};
+use repair::{RepairJob, RepairJobDone};
 use replica_copy::{Copied, CopyError, CopyTask};
 use summaries::{Summarized, SummaryJob};
 use validation::{Validated, ValidationJob};
@@ -35,6 +36,7 @@ pub(crate) mod load;
 pub(crate) mod log;
 pub(crate) mod regexes;
 pub(crate) mod remote;
+pub(crate) mod repair;
 pub(crate) mod replica_copy;
 pub(crate) mod summaries;
 pub(crate) mod truncation;
@@ -135,6 +137,8 @@ pub enum Job {
     ReadAhead(ReadAhead),
     /// Other work of tiered storage.
     Remote(Box<RemoteJob>),
+    /// Get the batches for the repair of a partition's log.
+    Repair(PartitionId, RepairJob),
     /// Read a log's timestamps ahead of later searches.
     ReadTimestamps(TimestampLookup),
     /// Read a slice of a coordinator's log.
@@ -284,6 +288,8 @@ pub enum JobDone {
     RemoteRead(Box<RemoteReadDone>),
     /// Other work of tiered storage ended.
     Remote(Box<RemoteJobDone>),
+    /// A step of a repair ended.
+    Repair(PartitionId, Box<RepairJobDone>),
     /// A slice of a coordinator's log was read.
     Load {
         /// The coordinator's partition.
@@ -372,6 +378,7 @@ impl Job {
             Self::Validate(job) => job.queue(),
             Self::SearchTiers { .. } | Self::RemoteRead(_) | Self::ReadAhead(_) => JobQueue::RemoteRead,
             Self::Remote(job) => job.queue(),
+            Self::Repair(_, job) => job.queue(),
             Self::Clean { cleaning, .. } => JobQueue::Read(cleaning.dir()),
             Self::Copy { task, .. } => JobQueue::Read(task.path()),
             // A search may visit every segment of a log.
@@ -413,6 +420,7 @@ impl Job {
                 read.run();
                 JobDone::Unawaited
             }
+            Self::Repair(partition, job) => JobDone::Repair(partition, Box::new(job.run())),
             Self::Remote(job) => JobDone::Remote(Box::new(job.run())),
             Self::ReadTimestamps(lookup) => {
                 // A client's search would hit the same error, and report it.

@@ -51,6 +51,8 @@ pub(crate) trait ManagedLog {
     fn confirmed_copied_end(&mut self) -> Offset;
     /// Returns the offset below which this replica has found those copies intact.
     fn verified_copy_end(&self) -> Offset;
+    /// Returns `true` if another replica may be in the middle of copying the whole log.
+    fn is_recopy_source(&self, now: Monotonic) -> bool;
     /// Returns the log if it is open.
     fn log_if_open(&mut self) -> Option<&mut Log>;
     /// Returns the flag that `retention.bytes` was lowered since the free space was last checked.

@@ -68,6 +68,8 @@ pub(crate) enum ReplicaEvent {
     LogClosed(PartitionId),
     /// A job has ended that opened the log or had it: the requests that wait for the log can be retried.
     LogJobEnded(PartitionId),
+    /// A job has begun to replace corrupt ranges: a coordinator that is not loaded must start over.
+    LogPatching(PartitionId),
     /// The leader epoch that share partitions were loaded in has ended.
     LeadershipEnded(PartitionId),
     /// A follower of a tiered partition waits for [`ReplicaManager::resume_follower`].

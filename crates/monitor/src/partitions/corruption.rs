@@ -44,7 +44,8 @@ impl Partitions {
                 ranges.iter().take(SUBJECTS_MAX).map(|it| format!("{it}: {}.", it.reason)).collect(),
                 format!(
                     "The other records are served. If another replica is down, start it: the broker copies the \
-                     records from it. Otherwise give them up with `ottla topic skip-corrupt {}`. Then check the \
+                     records from it. A compacted partition may need free space for a second copy, and a \
+                     tiered one its bucket. Otherwise give them up with `ottla topic skip-corrupt {}`. Then check the \
                      disk.",
                     named.join(" ")
                 ),

@@ -13,6 +13,8 @@ use crate::compaction::{
     AbortedTransactions, CleanableStats, Cleaned, CleanerOptions, Cleaning, IndexedAborts, Plan, Source,
 };
 use crate::error::StorageError;
+use crate::io::OpenMode;
+use crate::layout::dirty_marker_name;
 
 impl Log {
     /// Returns the first dirty offset, or `None` if the log was never compacted.
@@ -38,7 +40,16 @@ impl Log {
         if !is_base {
             tracing::info!(dir = %self.dir.display(), %offset, "cleaner checkpoint is not at a segment base offset; treating the whole log as dirty");
         }
-        self.cleaned_up_to = Some(if is_base { offset } else { self.segments[0].base_offset });
+        let is_valid = is_base && self.corrupt.dirty_markers.is_empty();
+        self.cleaned_up_to = Some(if is_valid { offset } else { self.segments[0].base_offset });
+    }
+
+    /// Voids the cleaner checkpoint, before a repair adds batches below `end` that may not be compacted. A
+    /// tombstone in the clean section would expire without being applied to them.
+    pub(super) fn mark_dirty_until(&mut self, end: Offset) -> Result<(), StorageError> {
+        self.disk.open(&self.dir.join(dirty_marker_name(end)), OpenMode::Create)?;
+        self.corrupt.dirty_markers.insert(end);
+        self.disk.sync_dir(&self.dir)
     }
 
     /// Records the end of a round whose groups have all been swapped in. Does nothing if the log was
@@ -46,6 +57,12 @@ impl Log {
     pub fn mark_cleaned(&mut self, cleaned: &Cleaned) {
         if cleaned.generation == self.generation() {
             self.cleaned_up_to = Some(cleaned.end_offset);
+
+            // A marker that cannot be removed only makes the next start compact the whole log.
+            self.corrupt.dirty_markers.retain(|end| {
+                *end > cleaned.end_offset
+                    || self.disk.remove_file(&self.dir.join(dirty_marker_name(*end))).is_err()
+            });
         }
     }
 
@@ -60,6 +77,9 @@ impl Log {
     ) -> Result<Option<CleanableStats>, StorageError> {
         // A corrupt range may hide the marker that aborts a record, or the latest value of a key.
         if !self.config.cleanup_policy.compact || !self.corrupt.ranges.is_empty() {
+            return Ok(None);
+        }
+        if Arc::strong_count(&self.corrupt.recopy_token) > 1 {
             return Ok(None);
         }
         let first_dirty = self.first_dirty();

@@ -25,9 +25,10 @@ use ottla_protocol::types::Offset;
 use super::Log;
 use super::inspect::{CorruptRange, find_corrupt_ranges_in_segment};
 use super::nonblocking::DeferredWork;
+use super::patch::CRC;
 use crate::error::StorageError;
 use crate::io::{Entry, OpenMode};
-use crate::layout::{CorruptionMarker, FileKind, FileName};
+use crate::layout::{CorruptionMarker, FileKind, FileName, parse_dirty_marker};
 use crate::leader_epochs::LeaderEpochs;
 
 /// Size in bytes of a batch with a transaction marker.
@@ -51,6 +52,8 @@ pub struct KeptRange {
     pub(super) segment: Offset,
     /// Set if the range is unreplayed: the first offset whose transaction may have ended in the range.
     pub(super) undecided_from: Option<Offset>,
+    /// The bytes in the place of the first batch's CRC, which may be corrupt themselves.
+    pub(super) stored_crc: Vec<u8>,
 }
 
 impl KeptRange {
@@ -75,6 +78,10 @@ pub(super) struct KeptRanges {
     /// The markers in the directory.
     markers: BTreeSet<CorruptionMarker>,
     futile_checks: u8,
+    /// The offsets of the dirty markers in the directory.
+    pub(super) dirty_markers: BTreeSet<Offset>,
+    /// Shared with a [recopy](super::recopy) in progress.
+    pub(super) recopy_token: Arc<()>,
     /// The checkpointed leader epochs, which a scan of recovery overwrites with those of the batches.
     pub(super) epochs_before_scan: LeaderEpochs,
     /// The recovery point of that scan, with [`OnCorruption::KeepAll`](crate::recovery::OnCorruption).
@@ -89,7 +96,8 @@ pub(super) struct KeptRanges {
 impl KeptRanges {
     pub(super) fn load(entries: &[Entry]) -> Self {
         let markers = entries.iter().filter_map(|entry| CorruptionMarker::parse(&entry.name)).collect_set();
-        Self { markers, ..Self::default() }
+        let dirty_markers = entries.iter().filter_map(|entry| parse_dirty_marker(&entry.name)).collect_set();
+        Self { markers, dirty_markers, ..Self::default() }
     }
 
     /// Returns the base offset of the first segment that had an unreplayed range.
@@ -130,10 +138,13 @@ impl Log {
             && self.epoch_at(end) != self.epoch_at(end.plus(-1))
     }
 
-    /// Returns `true` if the producer state at `offset` was derived without a range that is not deleted.
+    /// Returns `true` if the producer state at `offset` was derived without a range that still matters.
     pub(super) fn has_unreplayed_range_before(&self, offset: Offset) -> bool {
         let mut unreplayed = self.corrupt.ranges.iter().filter(|range| range.undecided_from.is_some());
-        unreplayed.any(|range| range.offsets.start < offset && range.offsets.end > self.log_start_offset)
+        unreplayed.any(|range| {
+            range.offsets.start < offset
+                && (range.offsets.end > self.log_start_offset || range.may_hide_outcome())
+        })
     }
 
     /// Returns `true` if `error` is about one of [`Self::corrupt_ranges`], or about a segment whose ranges
@@ -201,9 +212,13 @@ impl Log {
         }
 
         let may_hold_marker = is_hole || size == MARKER_SIZE || (size > MARKER_SIZE && !is_one_batch);
+        let stored_crc = header[CRC].to_vec();
         let ranges = &mut self.corrupt.ranges;
         let at = ranges.partition_point(|it| (it.segment, it.bytes.from) < (segment, bytes.from));
-        ranges.insert(at, KeptRange { offsets, bytes, may_hold_marker, is_hole, segment, undecided_from });
+        ranges.insert(
+            at,
+            KeptRange { offsets, bytes, may_hold_marker, is_hole, segment, undecided_from, stored_crc },
+        );
         self.bound = None;
         Ok(())
     }
@@ -279,6 +294,14 @@ impl Log {
         self.corrupt.truncate(segment, 0);
         let markers = [false, true].map(|is_unreplayed| CorruptionMarker { segment, is_unreplayed });
         markers.into_iter().try_for_each(|marker| self.remove_corruption_marker(marker))
+    }
+
+    /// Makes the next open derive all state from this segment on again. Blocks on disk I/O.
+    pub(super) fn mark_unreplayed(&mut self, segment: Offset) -> Result<(), StorageError> {
+        let marker = CorruptionMarker { segment, is_unreplayed: true };
+        self.disk.open(&marker.in_dir(&self.dir), OpenMode::Create)?;
+        self.corrupt.markers.insert(marker);
+        self.disk.sync_dir(&self.dir)
     }
 
     fn remove_corruption_marker(&mut self, marker: CorruptionMarker) -> Result<(), StorageError> {

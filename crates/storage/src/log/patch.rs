@@ -97,6 +97,78 @@ impl Log {
         patch.next_offset > before
     }
 
+    /// Continues `patch` with a source's gap that ends at `end`, if this log may have that gap too.
+    pub fn extend_patch_with_gap(&self, patch: &mut Patch, end: Offset) {
+        let end = end.min(patch.range.offsets.end);
+        if self.may_be_compacted() || self.may_have_fetched_gap(end) {
+            patch.next_offset = patch.next_offset.max(end);
+        }
+    }
+
+    /// Returns `true` if the leader epoch of every offset of `range` is certain. A batch with the same offset
+    /// and epoch is then the right one, even if its replica is out of sync or has not committed it.
+    #[must_use]
+    pub fn knows_epochs_of(&self, range: &KeptRange) -> bool {
+        if range.undecided_from.is_none() {
+            return true;
+        }
+
+        // Recovery has seen only the neighbors of an unreplayed range.
+        let Range { start, end } = range.offsets;
+        let has_successor = end < self.log_end_offset && self.check_readable(end).is_ok();
+        has_successor && self.epoch_at(start.plus(-1)) == self.epoch_at(end)
+    }
+
+    /// Returns `true` if the source of `patch` may have compacted the range differently, so that the patch may
+    /// bring back a deleted key or an aborted record. The log then needs a [`Recopy`](super::Recopy).
+    #[must_use]
+    pub fn may_undo_deletion(&self, patch: &Patch) -> bool {
+        let range = &patch.range;
+        let has_fetched_gap = self.may_have_fetched_gap(range.offsets.start.next());
+        let is_deleted = range.offsets.end <= self.log_start_offset;
+
+        // A tiered topic is not compacted, and its remote part mixes the segments of all leaders in any case.
+        if is_deleted || self.is_tiered() || !(self.may_be_compacted() || has_fetched_gap) {
+            return false;
+        }
+
+        let size = (range.end() - range.start()) as usize;
+        if patch.batches.iter().any(|batch| batch.len() == size && batch[CRC] == range.stored_crc[..]) {
+            return false;
+        }
+
+        // Otherwise neither replica may have removed a record of the range.
+        let headers = patch.batches.iter().filter_map(|batch| BatchHeader::parse(batch).ok());
+        let record_count: i64 = headers.map(|header| i64::from(header.record_count)).sum();
+        let source_has_all = record_count == patch.next_offset.0 - range.offsets.start.0;
+        let log_had_all = match range.is_hole {
+            true => !self.has_compaction_marker && self.cleaned_up_to.is_none() && !has_fetched_gap,
+            false => patch.batches.iter().map(Vec::len).sum::<usize>() == size,
+        };
+        !(source_has_all && log_had_all)
+    }
+
+    /// Makes the log forget what precedes the last of `patches` that may lack a deleted marker; see
+    /// [`super::deleted_ranges`]. `patches` must be in log order.
+    fn forget_deleted_markers(&mut self, patches: &mut Vec<Patch>) -> Result<(), StorageError> {
+        let Some(last) = patches.iter().rposition(|patch| self.may_have_deleted_marker(&patch.range)) else {
+            return Ok(());
+        };
+        self.forget_deleted_segments()?;
+
+        if patches[last].range.segment == self.segments[0].base_offset {
+            // The patch also replaces the deleted batches before it, which may begin the transaction.
+            patches.drain(..last);
+            let range = &mut patches[0].range;
+            range.bytes.from = 0;
+            range.bytes.offset = range.segment;
+            range.bytes.is_epoch_only = false;
+        } else {
+            patches.retain(|patch| patch.range.segment >= self.segments[0].base_offset);
+        }
+        Ok(())
+    }
+
     /// Closes the log durably, and applies those of `patches` whose ranges it still has. The bytes of a
     /// skipped range are kept in a file beside the segment. The caller must open the log again. Blocks on
     /// disk I/O.
@@ -105,6 +177,10 @@ impl Log {
     pub fn close_and_patch(mut self, mut patches: Vec<Patch>) -> Result<(), StorageError> {
         patches.retain(|patch| self.corrupt.ranges.iter().any(|range| range.bytes == patch.range.bytes));
         patches.sort_by_key(|patch| (patch.range.segment, patch.range.start()));
+        if self.cleaned_up_to.is_some() && patches.iter().any(|patch| self.may_undo_deletion(patch)) {
+            self.mark_dirty_until(self.active().base_offset)?;
+        }
+        self.forget_deleted_markers(&mut patches)?;
         for patch in &mut patches {
             for header in patch.batches.iter().filter_map(|batch| BatchHeader::parse(batch).ok()) {
                 self.epochs.insert(header.leader_epoch, header.base_offset.max(self.log_start_offset));

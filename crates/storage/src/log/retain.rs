@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
-use super::Log;
+use super::{KeptRange, Log};
 use crate::error::StorageError;
 use crate::io::Disk;
 use crate::layout::{FileKind, FileName, FileState, ReplicaDirKind};
@@ -135,6 +135,12 @@ impl Log {
                 next <= self.log_start_offset.max(copied_end),
                 "a deleted segment has expired, or has a remote copy"
             );
+
+            // The transaction would stay open without a trace. The repair deletes this segment instead, together
+            // with the state that lacks its marker.
+            if self.corrupt.of(base_offset).any(KeptRange::may_hide_outcome) {
+                break;
+            }
             self.drop_segment(0, &mut unlink)?;
             dropped.push((base_offset, reason));
         }

@@ -72,7 +72,7 @@ impl Log {
     /// Without compaction, a gap between two segments means that a crash has lost the end of the first, so
     /// recovery deletes the second. No other sign of a compaction is reliable: the policy may change back to
     /// `delete`, and the cleaner's checkpoint is written only some time after the whole round.
-    fn mark_compacted(&mut self) -> Result<(), StorageError> {
+    pub(super) fn mark_compacted(&mut self) -> Result<(), StorageError> {
         if !self.has_compaction_marker {
             self.disk.open(&self.dir.join(COMPACTION_MARKER), OpenMode::Create)?;
             self.has_compaction_marker = true;

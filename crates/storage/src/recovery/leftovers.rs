@@ -46,11 +46,11 @@ pub(crate) fn clean_up_dir(
         }
         Ok::<_, StorageError>(())
     };
-    remove(&mut names, &|name| match name.state {
-        FileState::Deleted | FileState::Cleaned => true,
-        FileState::Swap => unfinished.is_some_and(|offset| name.offset >= offset),
-        FileState::Live => false,
+    // The `.swap` files go first: after a crash in between, they would pass for a finished split.
+    remove(&mut names, &|name| {
+        name.state == FileState::Swap && unfinished.is_some_and(|offset| name.offset >= offset)
     })?;
+    remove(&mut names, &|name| matches!(name.state, FileState::Deleted | FileState::Cleaned))?;
     if let Some((from, to)) = swapped_range(disk, dir, &names)? {
         // Remove the segments that the swap replaces.
         remove(&mut names, &|name| {

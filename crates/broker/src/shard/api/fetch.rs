@@ -138,9 +138,12 @@ pub(crate) fn handle(
     if !apis.cx.config.replication.selects_replicas_by_rack {
         params.rack = None;
     }
+    if params.replica_id == REPAIR_REPLICA_ID && !authorization::is_broker(apis.cx, &origin.context) {
+        // Only a broker repairs a log. Any other client is an ordinary consumer.
+        params.replica_id = -1;
+    }
     // A session stores no denied partition. The client then lists all its partitions in every request.
-    let is_consumer = params.reader() == ReaderKind::Consumer
-        && !(params.replica_id == REPAIR_REPLICA_ID && authorization::is_broker(apis.cx, &origin.context));
+    let is_consumer = params.reader() == ReaderKind::Consumer && params.replica_id != REPAIR_REPLICA_ID;
     let is_full = session.epoch == INITIAL_EPOCH;
     if is_consumer && is_full && authorization::mark_denied(apis.cx, &origin.context, &mut session.targets) {
         session.epoch = FINAL_EPOCH;

@@ -8,7 +8,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 use ottla_storage::config::LogConfig;
 use ottla_storage::io::{Disk, StorageError};
-use ottla_storage::log::{Log, LogFence, OpenContext, Patch, Unlink};
+use ottla_storage::log::{Log, LogFence, OpenContext, Patch, Recopy, Unlink};
 use ottla_storage::recovery::{OpenError, RecoveryReport};
 
 use super::truncation::TruncateTask;
@@ -31,7 +31,7 @@ pub(crate) enum LogTask {
     Truncate(Box<Log>, TruncateTask),
     RunDeferredWork(Box<Log>),
     /// Closes the log, replaces corrupt ranges, and opens it again.
-    Patch(Box<Log>, Vec<Patch>, OpenTask),
+    Patch(Box<Log>, Replacement, OpenTask),
 }
 
 /// The arguments for opening and recovering a log.
@@ -71,6 +71,23 @@ pub(crate) struct Opened {
     pub report: RecoveryReport,
 }
 
+/// The batches that replace a log's corrupt ranges.
+#[derive(Debug)]
+pub(crate) enum Replacement {
+    Patches(Vec<Patch>),
+    Recopy(Box<Recopy>),
+}
+
+impl Replacement {
+    /// Closes the log, and writes the batches. Blocks on disk I/O.
+    fn apply(self, log: Log) -> Result<(), StorageError> {
+        match self {
+            Self::Patches(patches) => log.close_and_patch(patches),
+            Self::Recopy(recopy) => log.close_and_swap(&recopy),
+        }
+    }
+}
+
 impl LogJob {
     /// Returns the partition directory.
     pub(crate) fn path(&self) -> &Path {
@@ -91,14 +108,12 @@ impl LogJob {
         };
         let outcome = match task {
             LogTask::Open(task) => LogOutcome::Opened(open(task)),
-            LogTask::Patch(log, patches, mut task) => {
+            LogTask::Patch(log, replacement, mut task) => {
                 let context = &mut task.context;
                 context.recovery_point = log.log_end_offset();
                 context.log_start_offset = log.log_start_offset();
                 context.had_clean_shutdown = true;
-                LogOutcome::Opened(
-                    log.close_and_patch(patches).map_err(OpenError::from).and_then(|()| open(task)),
-                )
+                LogOutcome::Opened(replacement.apply(*log).map_err(OpenError::from).and_then(|()| open(task)))
             }
             LogTask::Truncate(mut log, task) => {
                 log.set_nonblocking(false);

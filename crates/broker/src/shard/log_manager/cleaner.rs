@@ -261,7 +261,10 @@ impl LogManager {
         cleanable: &CleanableStats,
         now: Now,
     ) -> bool {
-        let options = Self::cleaner_options(cx, id);
+        let mut options = Self::cleaner_options(cx, id);
+        // A recopy may already have a value, and not yet its tombstone.
+        options.keeps_deletions |=
+            logs.get(&id).is_some_and(|partition| partition.is_recopy_source(now.mono));
         let Some(log) = logs.get_mut(&id).and_then(|partition| partition.log_if_open()) else {
             return false;
         };

@@ -40,8 +40,10 @@ pub(crate) use replicas::Replicas;
 pub(crate) use standing::role_of;
 pub(crate) use waiters::PartitionWaiters;
 
-/// Time for which the readers of a corrupt range get a retriable error, if another replica may provide it.
+/// Time for which the readers of a corrupt range get a retriable error, if it may have an intact copy.
 pub(super) const REPAIR_TIME: Duration = Duration::from_secs(30);
+/// Time after a fetch of a recopy during which its source starts no compaction that removes deletions.
+pub(super) const RECOPY_HOLD_TIME: Duration = Duration::from_secs(30);
 
 /// The state of a partition's log.
 pub(crate) enum LogState {
@@ -130,6 +132,8 @@ pub(crate) struct Partition {
     disk_failure: Option<StorageError>,
     /// The time at which the log was found to be corrupt, until it is repaired.
     corrupt_since: Option<Monotonic>,
+    /// The time until which another replica may be recopying the log.
+    recopied_until: Monotonic,
     /// `true` if `retention.bytes` was lowered since the free space was last checked.
     has_lowered_retention: bool,
     /// `true` if the replica has led since startup, or a leader has found no divergence in its log.
@@ -186,6 +190,7 @@ impl Partition {
             last_used: Monotonic(0),
             disk_failure: None,
             corrupt_since: None,
+            recopied_until: Monotonic(0),
             has_lowered_retention: false,
             is_log_validated: false,
             has_lost_log: false,
@@ -438,7 +443,8 @@ impl Partition {
 
         let is_corrupt = error.is_corruption();
         if is_corrupt && self.log_if_open().is_some_and(|log| log.tracks_corruption(&error)) {
-            let is_retriable = self.corrupt_for(now) < REPAIR_TIME && self.replicas.is_some();
+            let may_have_copy = self.replicas.is_some() || self.remote.is_some();
+            let is_retriable = self.corrupt_for(now) < REPAIR_TIME && may_have_copy;
             return if is_retriable { ErrorCode::KAFKA_STORAGE_ERROR } else { ErrorCode::CORRUPT_MESSAGE };
         }
         let event = is_corrupt.then(|| LogEvent::CorruptLog(self.failed_read(None, &error)));
@@ -465,6 +471,11 @@ impl Partition {
     /// Records that the log is corrupt, and returns the time since that was first found.
     pub fn corrupt_for(&mut self, now: Monotonic) -> Duration {
         now.since(*self.corrupt_since.get_or_insert(now))
+    }
+
+    /// Records a fetch that may belong to another replica's recopy.
+    pub fn on_recopy_fetch(&mut self, now: Monotonic) {
+        self.recopied_until = now + RECOPY_HOLD_TIME;
     }
 
     /// Records that the log has no corrupt range.
@@ -826,6 +837,10 @@ impl ManagedLog for Partition {
 
     fn high_watermark(&self) -> Offset {
         self.high_watermark
+    }
+
+    fn is_recopy_source(&self, now: Monotonic) -> bool {
+        now < self.recopied_until
     }
 
     fn verified_copy_end(&self) -> Offset {

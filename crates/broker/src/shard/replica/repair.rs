@@ -1,34 +1,45 @@
-//! Repair of a log's corrupt ranges with the batches of other replicas (docs/decisions/0060).
+//! Repair of a log's corrupt ranges with the batches of other copies (docs/decisions/0060).
 //!
-//! A *round* requests each range from one replica after another, as a consumer, so it gets only committed
-//! batches. A job then applies all patches at once. A range that no replica provides is skipped if
-//! `ottla.skip.corrupt.ranges` names it, and is otherwise left for the next round.
+//! A *round* requests each range from its [`sources`], and a job then applies all patches at once. A range that
+//! no source provides is skipped if `ottla.skip.corrupt.ranges` names it, and is otherwise left for the next
+//! round. If the sources have compacted a range differently, a [`recopy`] replaces the whole log.
 
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
+use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{BrokerId, Offset, PartitionId};
-use ottla_storage::log::{KeptRange, Patch};
+use ottla_protocol::types::{Offset, PartitionId};
+use ottla_storage::log::{KeptRange, Log, Patch};
+use ottla_storage::remote::{RemoteError, RemoteErrorKind};
 
-use super::ReplicaManager;
 use super::partition::{LogState, Partition, REPAIR_TIME};
+use super::{ReplicaEvent, ReplicaManager};
 use crate::log_event::LogEvent;
-use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
+use crate::peer::PeerResponseBody;
 use crate::shard::context::ShardContext;
-use crate::shard::rpc::fetch::REPAIR_REPLICA_ID;
-use crate::shard::rpc::outbound::{OutboundRequestKind, decode_response};
+use crate::shard::job::log::Replacement;
+use crate::shard::job::repair::RepairJobDone;
+use crate::shard::rpc::fetch::RepairScope;
+use crate::shard::rpc::outbound::decode_response;
+use recopy::{Recopying, Step};
+use sources::{Failure, Sources};
 
+mod recopy;
+mod sources;
+
+/// Time between the first two recopies of a log. It doubles, because each may transfer the whole log.
+const RECOPY_BACKOFF: Duration = Duration::from_secs(2);
+/// Maximum time between two recopies.
+const RECOPY_BACKOFF_MAX: Duration = Duration::from_secs(600);
 /// Time between two rounds, during [`REPAIR_TIME`] and after it.
 const INTERVALS: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(3)];
 /// Time after which a round continues that had to wait for a job.
 const BUSY_BACKOFF: Duration = Duration::from_millis(20);
 /// Time after which a leader resigns whose followers cannot get past a range.
 const RESIGNATION_DELAY: Duration = Duration::from_secs(5);
-/// Maximum size in bytes of one response, unless its first batch is larger.
-const FETCH_SIZE: i32 = 1 << 20;
 /// Size in bytes of the ranges from which a round takes no further one.
 const ROUND_SIZE_MAX: u64 = 64 << 20;
 /// The errors of a replica whose copy of the offset is corrupt too.
@@ -39,18 +50,23 @@ const PATCHES_MAX: usize = 2;
 /// The repair of one log.
 #[derive(Debug, Default)]
 pub(super) struct Repair {
-    /// The time of the next step; never while a fetch is in flight.
+    /// The time of the next step; never while a fetch or a job is in flight.
     next_step: Monotonic,
     /// The ranges that this round has yet to request, the last one first.
     pending: Vec<KeptRange>,
     /// The patch that is being fetched.
     current: Option<Patch>,
-    /// The replicas that have not failed to provide it. The last one is the source.
-    sources: Vec<BrokerId>,
+    sources: Sources,
     /// The results of this round.
     patches: Vec<Patch>,
-    /// `true` if one of the failed sources has a corrupt copy of the offset, and so may have the next.
-    has_unreadable_copy: bool,
+    /// `true` if this round has rejected a patch that may undo a deletion.
+    needs_recopy: bool,
+    /// The recopy in progress. No round runs meanwhile.
+    recopying: Option<Recopying>,
+    /// Number of recopies that have ended.
+    recopy_count: u32,
+    /// The earliest time of the next one.
+    next_recopy: Monotonic,
     /// The first offsets of the ranges that earlier rounds have patched.
     patched: Vec<Offset>,
 }
@@ -113,15 +129,79 @@ impl ReplicaManager {
             data.as_ref().is_some_and(|data| UNREADABLE.contains(&ErrorCode(data.error_code)));
         let records =
             data.filter(|data| data.error_code == 0).and_then(|data| data.records).unwrap_or_default();
-        if let Some(log) = self.partitions.get_mut(&id).and_then(Partition::log_if_open)
-            && let Some(patch) = &mut repair.current
-            && !log.extend_patch(patch, &records)
-        {
-            // The next replica continues the patch: it may have other corrupt batches.
-            repair.sources.pop();
-            repair.has_unreadable_copy |= is_unreadable;
+
+        if let Some(recopying) = &mut repair.recopying {
+            if records.is_empty() {
+                // The source may be busy, or may not have committed the end of this log yet.
+                repair.next_step = now.mono + INTERVALS[0];
+                return;
+            }
+            recopying.on_fetched(records);
+        } else if let Some(log) = self.partitions.get_mut(&id).and_then(Partition::log_if_open) {
+            let failure = if is_unreadable { Failure::Unreadable } else { Failure::Absent };
+            repair.extend_patch(failure, |patch| _ = log.extend_patch(patch, &records));
         }
         self.continue_repair(cx, id, now);
+    }
+
+    /// Handles the result of a [`Job::Repair`](crate::shard::job::Job::Repair).
+    pub(crate) fn on_repair_job_done(
+        &mut self,
+        cx: &mut ShardContext,
+        id: PartitionId,
+        done: RepairJobDone,
+        now: Now,
+    ) {
+        let Some(repair) = self.repairs.get_mut(&id) else { return };
+        match done {
+            RepairJobDone::Downloaded(result) => {
+                if let Some(log) = self.partitions.get_mut(&id).and_then(Partition::log_if_open) {
+                    repair.on_downloaded(log, result);
+                }
+            }
+            RepairJobDone::Appended(recopy, result) => {
+                if let Some(recopying) = &mut repair.recopying {
+                    recopying.on_appended(recopy, result);
+                }
+            }
+            RepairJobDone::Discarded => {}
+        }
+
+        if !cx.is_stopping {
+            self.continue_repair(cx, id, now);
+        }
+    }
+
+    /// Runs the next step of the repair's recopy, and hands a complete one to the log's job.
+    fn continue_recopy(&mut self, cx: &mut ShardContext, id: PartitionId, repair: &mut Repair, now: Now) {
+        let (Some(partition), Some(recopying)) = (self.partitions.get_mut(&id), &mut repair.recopying) else {
+            return;
+        };
+        if self.logs.cleaner().is_cleaning(id) {
+            return self.logs.cleaner().cancel(id);
+        }
+
+        match recopying.step(cx, &self.logs, partition, now) {
+            Step::InFlight => repair.next_step = Monotonic::NEVER,
+            Step::Failed => {
+                repair.end_recopy(now);
+
+                // A follower has the range intact, or no recopy would have begun.
+                self.resign(cx, id);
+            }
+            Step::Complete if partition.may_begin_patching(cx, now) && !self.moves.is_assigned(id) => {
+                let Some(recopy) = repair.end_recopy(now).and_then(Recopying::finish) else { return };
+                let ranges =
+                    partition.log_if_open().map_or_else(Vec::new, |log| log.corrupt_ranges().to_vec());
+                ranges.iter().for_each(|range| report_repair(cx, partition, range));
+                partition.begin_patching(cx, Replacement::Recopy(recopy), now);
+                self.events.push_back(ReplicaEvent::LogPatching(id));
+
+                // The copy in the other directory would mix the old segments with the new ones.
+                self.cancel_move(cx, id, None, now);
+            }
+            Step::Complete | Step::Waiting => {}
+        }
     }
 
     fn continue_repair(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
@@ -133,6 +213,12 @@ impl ReplicaManager {
             self.repairs.insert(id, repair);
             return;
         }
+        if repair.recopying.is_some() {
+            self.continue_recopy(cx, id, &mut repair, now);
+            self.repairs.insert(id, repair);
+            return;
+        }
+
         let ranges = partition.log_if_open().map_or_else(Vec::new, |log| log.corrupt_ranges().to_vec());
         let Some(last) = ranges.last() else {
             self.logs.cleaner().retry(id);
@@ -144,13 +230,24 @@ impl ReplicaManager {
         let is_irreparable = ranges.iter().any(|range| repair.has_come_back(range));
         if repair.current.is_none() && repair.patches.is_empty() {
             repair.pending = ranges.into_iter().rev().collect();
+            repair.needs_recopy = false;
         }
+
+        let next_round = now.mono + INTERVALS[usize::from(corrupt_for >= REPAIR_TIME)];
         if repair.fetch_next(cx, partition) {
             repair.next_step = Monotonic::NEVER;
-        } else if !repair.patches.is_empty() && self.logs.cleaner().is_cleaning(id) {
+        } else if repair.patches.is_empty() {
+            if repair.needs_recopy && repair.next_recopy <= now.mono && partition.serves_consumers() {
+                repair.recopying = Some(Recopying::new(cx, id));
+            } else {
+                repair.next_step = next_round;
+            }
+        } else if self.logs.cleaner().is_cleaning(id) {
             self.logs.cleaner().cancel(id);
-        } else if repair.patches.is_empty() || repair.apply_patches(cx, partition, now) {
-            repair.next_step = now.mono + INTERVALS[usize::from(corrupt_for >= REPAIR_TIME)];
+        } else if partition.may_begin_patching(cx, now) {
+            repair.apply_patches(cx, partition, now);
+            repair.next_step = next_round;
+            self.events.push_back(ReplicaEvent::LogPatching(id));
         }
         self.repairs.insert(id, repair);
         // The next leader may discard records that are not committed, and has an irreparable range intact.
@@ -166,7 +263,68 @@ impl Repair {
         self.patched.iter().filter(|it| **it == range.offsets.start).count() >= PATCHES_MAX
     }
 
-    /// Sends the next fetch of this round. Returns `false` if the round is over.
+    /// Lets `extend` add a source's batches to the current patch, and records `failure` if there are none.
+    fn extend_patch(&mut self, failure: Failure, extend: impl FnOnce(&mut Patch)) {
+        let Some(patch) = &mut self.current else { return };
+        let before = patch.missing_from();
+        extend(patch);
+
+        if patch.missing_from() == before {
+            self.sources.on_failed(failure);
+        } else {
+            self.sources.on_advanced();
+        }
+    }
+
+    fn on_downloaded(&mut self, log: &Log, result: Result<Vec<u8>, RemoteError>) {
+        match (result, self.sources.remote_end()) {
+            // Compaction before the topic was tiered may have removed the last batches of the segment.
+            (Ok(records), Some(end)) if records.is_empty() => {
+                self.extend_patch(Failure::Absent, |patch| log.extend_patch_with_gap(patch, end));
+            }
+            (Ok(records), _) => {
+                self.extend_patch(Failure::Absent, |patch| _ = log.extend_patch(patch, &records))
+            }
+            (Err(error), _) => self.sources.on_failed(match error.kind {
+                RemoteErrorKind::Missing => Failure::Absent,
+                RemoteErrorKind::Corrupt => Failure::Unreadable,
+                _ => Failure::Outage,
+            }),
+        }
+    }
+
+    fn end_recopy(&mut self, now: Now) -> Option<Recopying> {
+        let backoff = ExponentialBackoff::new(RECOPY_BACKOFF, RECOPY_BACKOFF_MAX);
+        self.next_recopy = now.mono + backoff.delay(self.recopy_count);
+        self.recopy_count = self.recopy_count.saturating_add(1);
+        self.recopying.take()
+    }
+
+    /// Returns the batches of other copies that may replace `range`, if any may.
+    fn scope(&self, partition: &Partition, log: &Log, range: &KeptRange) -> Option<RepairScope> {
+        if self.has_come_back(range) {
+            return None;
+        }
+        if log.knows_epochs_of(range) {
+            return Some(RepairScope::Written);
+        }
+
+        let is_committed = range.offsets.end <= partition.high_watermark() && partition.serves_consumers();
+        is_committed.then_some(RepairScope::Committed)
+    }
+
+    /// Returns `true` if the operator has given up what no source has of `range`, and nothing else can help.
+    fn may_skip(&self, cx: &ShardContext, partition: &Partition, range: &KeptRange) -> bool {
+        let leader_epoch = partition.leader_epoch();
+        let knows_remote = partition.remote().is_none_or(|remote| remote.loaded_in == Some(leader_epoch));
+        let awaits_recopy = self.needs_recopy && self.recopy_count == 0;
+        is_skipped(cx, partition, range)
+            && knows_remote
+            && !self.sources.has_failure(Failure::Outage)
+            && !awaits_recopy
+    }
+
+    /// Sends the next request of this round. Returns `false` if the round is over.
     fn fetch_next(&mut self, cx: &mut ShardContext, partition: &Partition) -> bool {
         let LogState::Open(log) = partition.log_state() else { return false };
         loop {
@@ -177,100 +335,82 @@ impl Repair {
                     self.pending.clear();
                     return false;
                 };
-                let is_committed =
-                    range.offsets.end <= partition.high_watermark() && partition.serves_consumers();
-                let may_fetch = is_committed && !self.has_come_back(&range);
-                self.sources = if may_fetch { sources(cx, partition.id()) } else { Vec::new() };
-                self.has_unreadable_copy = false;
+                self.sources = Sources::default();
                 self.current = Some(log.new_patch(range));
                 continue;
             };
-            match (patch.missing_from(), self.sources.last()) {
-                (Some(offset), Some(source)) => {
-                    send_fetch(cx, partition, *source, offset.max(log.log_start_offset()));
-                    self.current = Some(patch);
-                    return true;
-                }
-                (Some(_), None) if !is_skipped(cx, partition, patch.range()) => {}
-                (Some(_), None) if std::mem::take(&mut self.has_unreadable_copy) => {
-                    patch.give_up_offset();
-                    self.current = Some(patch);
-                    self.sources = sources(cx, partition.id());
-                }
-                _ => self.patches.push(patch),
+
+            let Some(offset) = patch.missing_from() else {
+                self.on_patch_complete(cx, partition, log, patch);
+                continue;
+            };
+            if let Some(scope) = self.scope(partition, log, patch.range())
+                && self.sources.request(cx, partition, offset.max(log.log_start_offset()), scope)
+            {
+                self.current = Some(patch);
+                return true;
+            }
+
+            if !self.may_skip(cx, partition, patch.range()) {
+                continue;
+            }
+            if self.sources.has_failure(Failure::Unreadable) {
+                patch.give_up_offset();
+                self.current = Some(patch);
+                self.sources.on_advanced();
+            } else {
+                self.patches.push(patch);
             }
         }
     }
 
-    /// Starts the job that applies the patches. Returns `false` if it must wait.
-    fn apply_patches(&mut self, cx: &mut ShardContext, partition: &mut Partition, now: Now) -> bool {
-        let results: Vec<_> = self.patches.iter().map(|it| (it.range().clone(), it.is_skip())).collect();
-        if let Err(patches) = partition.begin_patching(cx, std::mem::take(&mut self.patches), now) {
-            self.patches = patches;
-            return false;
+    /// Keeps a patch for the end of the round, unless it may bring back deleted records.
+    fn on_patch_complete(&mut self, cx: &ShardContext, partition: &Partition, log: &Log, patch: Patch) {
+        // The operator accepts that risk with a skip, but a recopy is tried first.
+        let is_accepted =
+            patch.is_skip() || (self.recopy_count > 0 && is_skipped(cx, partition, patch.range()));
+        if is_accepted || !log.may_undo_deletion(&patch) {
+            return self.patches.push(patch);
         }
-        for (range, is_skip) in results {
-            let name = partition.name();
-            let offsets = format!("{}..{}", range.offsets.start, range.offsets.end);
+
+        // Another source may have compacted the range like this replica, which spares the recopy.
+        self.needs_recopy = true;
+        if self.sources.exclude_current() {
+            self.current = Some(log.new_patch(patch.range().clone()));
+        }
+    }
+
+    /// Starts the job that applies the patches.
+    fn apply_patches(&mut self, cx: &mut ShardContext, partition: &mut Partition, now: Now) {
+        for patch in &self.patches {
+            let range = patch.range();
             self.patched.push(range.offsets.start);
-            if is_skip {
+            if patch.is_skip() {
                 tracing::warn!(
-                    partition = name,
-                    offsets,
+                    partition = partition.name(),
+                    offsets = format!("{}..{}", range.offsets.start, range.offsets.end),
                     "skipping a corrupt range, as ottla.skip.corrupt.ranges requests"
                 );
             } else {
-                let event = LogEvent::RepairedLog(
-                    partition.failed_read(Some(range.offsets.start), &range.bytes.reason),
-                );
-                tracing::warn!(
-                    event = event.as_field(),
-                    partition = name,
-                    offsets,
-                    "repairing a corrupt range; no record is lost"
-                );
-                cx.metrics.repaired_ranges += 1;
+                report_repair(cx, partition, range);
             }
         }
-        true
+
+        partition.begin_patching(cx, Replacement::Patches(std::mem::take(&mut self.patches)), now);
     }
+}
+
+fn report_repair(cx: &mut ShardContext, partition: &Partition, range: &KeptRange) {
+    let event = LogEvent::RepairedLog(partition.failed_read(Some(range.offsets.start), &range.bytes.reason));
+    tracing::warn!(
+        event = event.as_field(),
+        partition = partition.name(),
+        offsets = format!("{}..{}", range.offsets.start, range.offsets.end),
+        "repairing a corrupt range; no record is lost"
+    );
+    cx.metrics.repaired_ranges += 1;
 }
 
 fn is_skipped(cx: &ShardContext, partition: &Partition, range: &KeptRange) -> bool {
     cx.config.node.skipped_corrupt_ranges.contains(&format!("{}@{}", partition.name(), range.offsets.start))
-}
-
-/// Returns the other replicas that are running, with the most promising one last.
-fn sources(cx: &ShardContext, id: PartitionId) -> Vec<BrokerId> {
-    let Some(registration) = cx.image.topics.partition(id) else { return Vec::new() };
-    let is_running = |id: &BrokerId| cx.image.cluster.broker(*id).is_some_and(|broker| !broker.fenced);
-    let others = registration.replicas.iter().copied().filter(|id| *id != cx.identity.node_id);
-    let mut sources: Vec<_> = others.filter(is_running).collect();
-    sources.sort_by_key(|id| (registration.isr.contains(id), registration.leader == *id));
-    sources
-}
-
-fn send_fetch(cx: &mut ShardContext, partition: &Partition, source: BrokerId, offset: Offset) {
-    let id = partition.id();
-    let partitions = vec![FetchPartition {
-        partition: id.partition,
-        current_leader_epoch: partition.leader_epoch().0,
-        fetch_offset: offset.0,
-        partition_max_bytes: FETCH_SIZE,
-        ..FetchPartition::default()
-    }];
-    let request = FetchRequest {
-        replica_id: REPAIR_REPLICA_ID,
-        max_bytes: FETCH_SIZE,
-        session_epoch: -1,
-        topics: vec![FetchTopic {
-            topic: partition.topic().to_string(),
-            topic_id: id.topic_id.0,
-            partitions,
-        }],
-        ..FetchRequest::default()
-    };
-    // These versions name the topic by its id, and have the replica id in the same field.
-    let body = PeerBody::within(request, 13..=14);
-    cx.send_to_broker(source, PeerChannel::Coordination, body, OutboundRequestKind::Repair(id));
 }

@@ -108,9 +108,34 @@ impl FetchParams {
     }
 }
 
-/// The replica id of a broker that reads committed batches from any replica, to repair its own. Source: Kafka
+/// The replica id of a broker that reads batches from any replica, to repair its own. Source: Kafka
 /// `FetchRequest.DEBUGGING_CONSUMER_ID`.
 pub(crate) const REPAIR_REPLICA_ID: i32 = -2;
+
+/// The batches that a repair requests from another replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RepairScope {
+    /// The committed ones, of a replica that the current leader has validated.
+    Committed,
+    /// All, because the requester knows their leader epochs. Its fetch has no current leader epoch.
+    Written,
+}
+
+impl RepairScope {
+    /// Returns the scope of a fetch, or `None` unless a repair has sent it.
+    pub fn of(params: &FetchParams, target: &FetchTarget) -> Option<Self> {
+        // Kafka's tools use the same replica id, but only a replica sends its log start offset.
+        if params.replica_id != REPAIR_REPLICA_ID || target.follower_log_start_offset < Offset::ZERO {
+            return None;
+        }
+
+        Some(if target.current_leader_epoch == LeaderEpoch::UNKNOWN {
+            Self::Written
+        } else {
+            Self::Committed
+        })
+    }
+}
 
 /// The offset with which such a broker probes a replica. One with a corrupt range returns CORRUPT_MESSAGE. Any
 /// other returns OFFSET_OUT_OF_RANGE, and so does Apache Kafka.

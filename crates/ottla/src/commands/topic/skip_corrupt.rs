@@ -63,6 +63,9 @@ impl Topics {
                  stay open (see `ottla txn`), or get the outcome of its producer's next transaction."
             );
         }
+        eprintln!(
+            "note: if a topic is compacted, a key may get an older value back, even if it was deleted."
+        );
         confirmation.confirm("Give up these records forever?")?;
         if !mode.is_dry_run {
             let names = ranges.iter().map(|(_, range)| name_of(range)).collect_set();
@@ -80,8 +83,8 @@ impl Topics {
             }
             ensure!(
                 left?.is_empty(),
-                "a broker has not rewritten its segment\n  It needs free space for a copy of the segment. Its log \
-                 has the reason."
+                "a broker has not rewritten its segment\n  It needs free space for a copy of the segment, and \
+                 for a tiered topic access to the bucket. Its log has the reason."
             );
         }
         if self.is_json {

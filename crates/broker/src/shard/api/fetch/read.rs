@@ -20,7 +20,8 @@ use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::Partition;
 use crate::shard::replica::partition::remote::{READ_BACKOFF, RemoteAccess};
 use crate::shard::rpc::fetch::{
-    FetchParams, FetchTarget, Fetched, Isolation, PROBE_OFFSET, REPAIR_REPLICA_ID, ReaderKind, TopicKey,
+    FetchParams, FetchTarget, Fetched, Isolation, PROBE_OFFSET, REPAIR_REPLICA_ID, ReaderKind, RepairScope,
+    TopicKey,
 };
 
 /// First version of consumers that may read from followers (KIP-392).
@@ -133,6 +134,10 @@ pub(super) fn read_one(
     let partition = replicas.partition_mut(id).ok_or_else(|| cx.missing_partition_error(id))?;
     let high_watermark = partition.high_watermark();
     let end = partition.readable_end(kind);
+    let repair_scope = RepairScope::of(reader.params, target);
+    if repair_scope == Some(RepairScope::Committed) {
+        partition.on_recopy_fetch(reader.now.mono);
+    }
     let preferred = preferred_read_replica(&cx.image, partition, target.fetch_offset, reader.params);
     let log = partition.get_or_open_log(cx, reader.now)?;
     let last_stable_offset = log.last_stable_offset(high_watermark);
@@ -155,6 +160,7 @@ pub(super) fn read_one(
     }
     let upper_bound = match reader.params.isolation {
         _ if is_follower => end,
+        _ if repair_scope == Some(RepairScope::Written) => log.log_end_offset(),
         Isolation::ReadUncommitted => high_watermark,
         Isolation::ReadCommitted if has_bug(Bug::ReadBeyondStable) => high_watermark,
         Isolation::ReadCommitted => last_stable_offset,
@@ -186,6 +192,7 @@ fn check_reader(
 ) -> Result<(), ErrorCode> {
     partition.check_epoch(target.current_leader_epoch)?;
     let is_served = match params.reader() {
+        ReaderKind::Consumer if RepairScope::of(params, target) == Some(RepairScope::Written) => true,
         ReaderKind::Consumer if params.version >= FOLLOWERS_SERVE_FROM => partition.serves_consumers(),
         ReaderKind::Consumer | ReaderKind::Follower => partition.is_leader(),
     };

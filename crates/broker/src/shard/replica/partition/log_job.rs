@@ -20,14 +20,14 @@ use ottla_protocol::types::{TopicId, TopicPartition};
 use ottla_replication::standing::{Evidence, Reason, Standing};
 use ottla_storage::io::Disk;
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
-use ottla_storage::log::{Log, LogFence, OpenContext, Patch};
+use ottla_storage::log::{Log, LogFence, OpenContext};
 use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
 
 use super::{KeptCheckpoints, LogState, Partition};
 use crate::log_event::LogEvent;
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
-use crate::shard::job::log::{LogJob, LogOutcome, LogTask, OpenTask, Opened};
+use crate::shard::job::log::{LogJob, LogOutcome, LogTask, OpenTask, Opened, Replacement};
 use crate::shard::job::truncation::{TruncateTask, Truncation};
 use crate::shard::rpc::ShardEffect;
 
@@ -95,17 +95,16 @@ impl Partition {
         self.hand_over_log(cx, |log| LogTask::Truncate(log, task), now);
     }
 
-    /// Hands the log to a job that applies `patches`. Returns them if the log is not open, or is being
-    /// flushed, or no job may start.
-    pub fn begin_patching(
-        &mut self,
-        cx: &mut ShardContext,
-        patches: Vec<Patch>,
-        now: Now,
-    ) -> Result<(), Vec<Patch>> {
-        let may_start = self.may_start_log_job(cx, now) && !self.is_flushing();
+    /// Returns `true` if the log is open and is not being flushed, and a job may start.
+    pub fn may_begin_patching(&self, cx: &ShardContext, now: Now) -> bool {
+        matches!(self.log, LogState::Open(_)) && self.may_start_log_job(cx, now) && !self.is_flushing()
+    }
+
+    /// Hands the log to a job that applies `replacement`. Requires [`Self::may_begin_patching`].
+    pub fn begin_patching(&mut self, cx: &mut ShardContext, replacement: Replacement, now: Now) {
+        assert!(self.may_begin_patching(cx, now), "the log is free for a job");
         let on_corruption = self.on_corruption();
-        let Some(log) = self.log_if_open().filter(|_| may_start) else { return Err(patches) };
+        let Some(log) = self.log_if_open() else { return };
         // If the job fails, the log is recovered as after a crash.
         let open = OpenContext {
             topic_id: log.topic_id(),
@@ -132,9 +131,8 @@ impl Partition {
         };
         let closed = LogState::Closed { partition_dir, open, is_new: false };
         if let LogState::Open(log) = std::mem::replace(&mut self.log, closed) {
-            self.start_log_job(cx, log.fence(), LogTask::Patch(log, patches, task), now);
+            self.start_log_job(cx, log.fence(), LogTask::Patch(log, replacement, task), now);
         }
-        Ok(())
     }
 
     /// Records the end of the job with this fence. Returns `false` if the job belongs to a log that has been

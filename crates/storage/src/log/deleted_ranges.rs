@@ -1,0 +1,61 @@
+//! Corrupt ranges below the log start offset that may have held a transaction marker (docs/decisions/0060).
+//!
+//! No replica serves such a marker any more, and without it the transaction would stay open forever. But the
+//! records before the marker are deleted too, so its outcome does not matter. The log therefore forgets all
+//! that precedes the range, and has the same producer state as a new replica.
+
+use ottla_protocol::types::Offset;
+
+use super::{KeptRange, Log, Unlink};
+use crate::error::StorageError;
+use crate::layout::{FileKind, FileName};
+
+impl KeptRange {
+    /// Returns `true` if the producer state lacks the range, and had an open transaction before it.
+    pub(super) fn may_hide_outcome(&self) -> bool {
+        self.undecided_from.is_some_and(|from| from < self.offsets.start)
+    }
+}
+
+impl Log {
+    /// Returns `true` if `range` may have a marker that cannot be fetched, because it is deleted.
+    pub(super) fn may_have_deleted_marker(&self, range: &KeptRange) -> bool {
+        range.may_hold_marker && range.offsets.start < self.log_start_offset
+    }
+
+    /// Removes the segments below the log start offset and the state that was derived from them, before the
+    /// log is closed. Needs no space for records, so it also works on a full disk. Blocks on disk I/O.
+    pub(super) fn forget_deleted_segments(&mut self) -> Result<(), StorageError> {
+        // A crash must not bring back the records whose outcomes are forgotten.
+        self.set_nonblocking(false);
+        self.delete_records_before(self.log_start_offset);
+        let flushed = self.ticket(true)?.run()?;
+        self.mark_flushed(&flushed);
+
+        let count = self.segment_of(self.log_start_offset);
+        let first_kept = self.segments[count].base_offset;
+        if self.corrupt.first_unreplayed().is_some_and(|segment| segment <= first_kept) {
+            self.mark_unreplayed(first_kept)?;
+        }
+        self.remove_snapshots_below(first_kept.next())?;
+        if first_kept == self.log_end_offset {
+            // The close writes that snapshot again.
+            self.producers.clear();
+        }
+
+        let mut unlink = Unlink::default();
+        for _ in 0..count {
+            self.drop_segment(0, &mut unlink)?;
+        }
+        unlink.run(&*self.disk)
+    }
+
+    /// Removes the producer snapshots below `end`. Blocks on disk I/O.
+    pub(super) fn remove_snapshots_below(&mut self, end: Offset) -> Result<(), StorageError> {
+        while let Some(offset) = self.snapshots.first().copied().filter(|first| *first < end) {
+            self.disk.remove_file(&FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir))?;
+            self.snapshots.remove(&offset);
+        }
+        self.disk.sync_dir(&self.dir)
+    }
+}

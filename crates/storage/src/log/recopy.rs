@@ -1,0 +1,225 @@
+//! The *recopy* of a compacted log: the replacement of all its segments with the batches of one other replica
+//! (docs/decisions/0060).
+//!
+//! Replicas compact independently, so a part of one log does not fit into another:
+//!
+//! ```text
+//!  less compacted   k=1   k=null
+//!  more compacted   ·     ·          either mix of the two that has k=1 alone brings the key back
+//! ```
+//!
+//! The same holds for an aborted batch and its marker. The new segments are written as `.cleaned` files while
+//! the log serves, and take effect together, like the parts of a split segment in Kafka.
+
+use std::io::IoSlice;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_protocol::record::{BatchHeader, batches};
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::{LeaderEpoch, Offset};
+
+use super::Log;
+use crate::compaction::{cleaned, remove_cleaned_files};
+use crate::error::StorageError;
+use crate::io::{Disk, DiskFile, OpenMode};
+use crate::layout::{FileKind, FileName, FileState};
+use crate::leader_epochs::LeaderEpochs;
+use crate::repair::placeholder;
+use crate::segment::is_in_range;
+
+/// A recopy in progress. Its log is not compacted meanwhile, because the cleaner uses the same file names.
+#[derive(Debug)]
+pub struct Recopy {
+    disk: Arc<dyn Disk>,
+    dir: Arc<Path>,
+    /// Shared with the open log that has created the recopy.
+    token: Arc<()>,
+    /// The log's generation at that time. A truncation changes it.
+    generation: u32,
+    /// The log's leader epochs at that time.
+    own_epochs: LeaderEpochs,
+    /// Size in bytes from which the next batch begins a new segment.
+    segment_size_max: u64,
+    /// Base offset of the first segment that is not replaced.
+    end: Offset,
+    /// The lowest offset that the next batch may have.
+    next_offset: Offset,
+    /// The leader epochs of the copied batches.
+    epochs: LeaderEpochs,
+    /// Base offsets of the new segments, ascending. Never empty.
+    segments: Vec<Offset>,
+    /// The file of the last one; `None` before the first batch.
+    file: Option<Arc<dyn DiskFile>>,
+    /// Size of that file in bytes.
+    size: u64,
+}
+
+impl Recopy {
+    /// Returns the log's directory.
+    #[must_use]
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Returns the first offset that the recopy lacks, or `None` if it is complete.
+    #[must_use]
+    pub fn missing_from(&self) -> Option<Offset> {
+        (self.next_offset < self.end).then_some(self.next_offset)
+    }
+
+    /// Durably adds `records`, the source's committed batches from [`Self::missing_from`] on. Blocks on disk
+    /// I/O.
+    ///
+    /// Errors: the disk fails, or the batches do not continue this log. The recopy must then be discarded.
+    pub fn append(&mut self, records: &[u8]) -> Result<(), StorageError> {
+        let before = self.next_offset;
+        for batch in batches(records).map_while(Result::ok) {
+            let header = batch.header();
+            if header.base_offset >= self.end {
+                self.fill_end()?;
+                break;
+            }
+            if !self.is_next(header) || batch.verify_crc().is_err() {
+                break;
+            }
+            self.write(header, batch.bytes())?;
+        }
+
+        if self.next_offset == before {
+            let reason = format!("the source has no valid batch of this log at offset {before}");
+            return Err(StorageError::invalid_data(&self.dir, reason));
+        }
+        self.file.as_ref().map_or(Ok(()), |file| file.sync_data())
+    }
+
+    /// Removes the new segments. Blocks on disk I/O. Errors: the disk fails; the next open removes them.
+    pub fn discard(self) -> Result<(), StorageError> {
+        remove_cleaned_files(&*self.disk, &self.dir)
+    }
+
+    fn is_next(&self, header: &BatchHeader) -> bool {
+        let fits = header.base_offset >= self.next_offset && header.next_offset() <= self.end;
+
+        // A batch that compaction has converted from an old format has no epoch.
+        let has_epoch = header.leader_epoch != LeaderEpoch::UNKNOWN;
+        fits && (!has_epoch || header.leader_epoch >= self.epoch_min(header.base_offset))
+    }
+
+    /// Returns the lowest leader epoch that a batch at `offset` may have. It may have a higher one, because a
+    /// follower never learns of an epoch whose batches its leader had compacted away.
+    fn epoch_min(&self, offset: Offset) -> LeaderEpoch {
+        self.own_epochs.epoch_at(offset).max(self.epochs.epoch_at(offset)).unwrap_or(LeaderEpoch::UNKNOWN)
+    }
+
+    /// Adds an empty batch if the source has removed the last one. A swap replaces only the segments up to
+    /// its last batch.
+    fn fill_end(&mut self) -> Result<(), StorageError> {
+        if self.missing_from().is_none() {
+            return Ok(());
+        }
+
+        let last = self.end.plus(-1);
+        let bytes = placeholder(last..self.end, self.epoch_min(last));
+        self.write(&BatchHeader::parse(&bytes).expect("the batch was just built"), &bytes)
+    }
+
+    fn write(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<(), StorageError> {
+        let base_offset = self.segments[self.segments.len() - 1];
+        let mut file = match self.file.take() {
+            Some(file) => file,
+            None => {
+                // Recovery would take a leftover of the cleaner for an unfinished part of the swap.
+                remove_cleaned_files(&*self.disk, &self.dir)?;
+                self.disk.open(&self.path(base_offset), OpenMode::Truncate)?
+            }
+        };
+
+        let is_full = self.size > 0 && self.size + bytes.len() as u64 > self.segment_size_max;
+        if is_full || !is_in_range(base_offset, header.last_offset()) {
+            file.sync_data()?;
+            file = self.disk.open(&self.path(header.base_offset), OpenMode::Truncate)?;
+            self.segments.push(header.base_offset);
+            self.size = 0;
+        }
+
+        file.write_at(&[IoSlice::new(bytes)], self.size)?;
+        self.file = Some(file);
+        self.size += bytes.len() as u64;
+        self.next_offset = header.next_offset();
+        if header.leader_epoch > self.epochs.latest().map_or(LeaderEpoch::UNKNOWN, |latest| latest.epoch) {
+            self.epochs.assign(header.leader_epoch, header.base_offset);
+        }
+        Ok(())
+    }
+
+    fn path(&self, base_offset: Offset) -> PathBuf {
+        cleaned(base_offset, FileKind::Log).in_dir(&self.dir)
+    }
+}
+
+impl Log {
+    /// Rolls, and begins the recopy of all closed segments. No compaction of the log may be running.
+    ///
+    /// Errors: the roll fails.
+    pub fn begin_recopy(&mut self, now: Timestamp) -> Result<Recopy, StorageError> {
+        self.roll(now)?;
+        let start = self.segments[0].base_offset;
+        Ok(Recopy {
+            disk: Arc::clone(&self.disk),
+            dir: Arc::clone(&self.dir),
+            token: Arc::clone(&self.corrupt.recopy_token),
+            generation: self.generation(),
+            own_epochs: self.epochs.clone(),
+            segment_size_max: self.config.segment_bytes.into(),
+            end: self.active().base_offset,
+            next_offset: start,
+            epochs: LeaderEpochs::default(),
+            segments: vec![start],
+            file: None,
+            size: 0,
+        })
+    }
+
+    /// Returns `true` if `recopy` still fits the log, and would replace a corrupt range.
+    #[must_use]
+    pub fn needs_recopy(&self, recopy: &Recopy) -> bool {
+        Arc::ptr_eq(&recopy.token, &self.corrupt.recopy_token)
+            && recopy.generation == self.generation()
+            && recopy.dir == self.dir
+            && !self.is_tiered()
+            && self.corrupt.ranges.iter().any(|range| range.segment < recopy.end)
+    }
+
+    /// Closes the log durably, and commits a complete `recopy` that it [needs](Self::needs_recopy). The next
+    /// open puts the segments in place, and derives all state from them. Blocks on disk I/O.
+    ///
+    /// Errors: the disk fails. The log then has either all old segments or all new ones.
+    pub fn close_and_swap(mut self, recopy: &Recopy) -> Result<(), StorageError> {
+        assert!(self.needs_recopy(recopy), "the recopy belongs to the log");
+        assert_eq!(recopy.missing_from(), None, "the recopy is complete");
+
+        for entry in recopy.epochs.entries() {
+            self.epochs.insert(entry.epoch, entry.start_offset.max(self.log_start_offset));
+        }
+        self.mark_compacted()?;
+        self.mark_swap(recopy.end)?;
+        self.mark_dirty_until(recopy.end)?;
+
+        // The old snapshots may have open transactions whose markers the source has removed.
+        self.mark_unreplayed(recopy.segments[0])?;
+        self.remove_snapshots_below(recopy.end)?;
+
+        for index in 0..self.segment_of(recopy.end) {
+            self.unseal(self.segments[index].base_offset)?;
+        }
+        self.close()?.run()?;
+
+        // Recovery discards the `.swap` files that follow a `.cleaned` one, so the last rename commits all.
+        for base_offset in recopy.segments.iter().rev() {
+            let swap = FileName { state: FileState::Swap, ..cleaned(*base_offset, FileKind::Log) };
+            recopy.disk.rename(&recopy.path(*base_offset), &swap.in_dir(&recopy.dir))?;
+        }
+        recopy.disk.sync_dir(&recopy.dir)
+    }
+}
