@@ -12,6 +12,7 @@ mod log_jobs;
 mod long_polls;
 mod moves;
 mod repair;
+mod repair_sources;
 mod share_groups;
 mod tiered;
 mod tiered_faults;

@@ -4,6 +4,7 @@ mod corruption;
 mod crashes;
 mod dirty_section;
 mod model;
+mod recopy;
 mod retained_records;
 mod swap;
 mod transactions;

@@ -87,6 +87,31 @@ fn heartbeat(cluster: &mut Cluster, to: i32) -> ErrorCode {
 }
 
 #[test]
+fn coordinator_with_a_corrupt_log_loads_as_soon_as_that_is_repaired() {
+    let cluster = &mut Cluster::new(3, 1, &[]);
+    create(cluster, &[1, 2, 3], &[]);
+    with_offsets(cluster);
+    [5, 6, 7].into_iter().for_each(|offset| commit(cluster, 1, offset));
+    for id in [3, 2] {
+        cluster.stop(id);
+        cluster.fence(id);
+    }
+
+    cluster.stop(1);
+    let segment = std::path::Path::new("/data/__consumer_offsets-0/00000000000000000000.log");
+    cluster.disk(1).corrupt(segment, |bytes| bytes[70] ^= 1);
+    cluster.start_trusted(1);
+
+    // The next attempt to load is then almost a minute away.
+    cluster.advance(seconds(70));
+    assert!(committed(cluster, 1, false).is_err());
+
+    cluster.start_trusted(2);
+    cluster.advance(seconds(8));
+    assert_eq!(committed(cluster, 1, false), Ok(7));
+}
+
+#[test]
 fn replaced_coordinator_stops_serving_heartbeats() {
     on_three_brokers(&[], |cluster| {
         with_offsets(cluster);

@@ -171,6 +171,42 @@ fn records_before_a_corrupt_marker_are_undecided_until_it_is_repaired() {
     }
 }
 
+/// The log start offset moves into the marker's segment, to its end, and to the end of the log.
+#[test]
+fn deletion_of_a_corrupt_marker_ends_its_transaction() {
+    for start in [2, 3, 4] {
+        let mut log = Fixture::new(small_segments(10_000));
+        log.open.on_corruption = OnCorruption::Keep { is_redundant: false };
+        log.append(&transactional(7, 0, 0, 1));
+        log.mark(&marker(7, 0, TransactionResult::Commit));
+        log.append(&batch(0, &["after"]));
+        log.log().roll(Timestamp(0)).unwrap();
+        log.append(&transactional(8, 0, 0, 1));
+        log.disk.corrupt(&log.path(FIRST), |bytes| bytes[transactional(7, 0, 0, 1).len() + 70] ^= 1);
+        log.reopen().unwrap();
+        assert_eq!(log.log().open_transaction_count(), 2);
+
+        log.log().delete_records_before(Offset(start));
+        drop(log.log().delete_old_segments(Offset(4), Timestamp(0)).unwrap());
+        log.restart_cleanly();
+        assert_eq!(log.log().corrupt_ranges().len(), 1, "from {start}: the range is not hidden");
+
+        patch(&mut log, None);
+        let expected = (start < 4).then_some(Offset(3));
+        for _ in 0..2 {
+            let oldest = log.log().oldest_open_transaction();
+            assert_eq!(
+                oldest.and_then(|producer| producer.transaction_first_offset),
+                expected,
+                "from {start}"
+            );
+            log.disk.crash(CrashMode::LoseUnsynced);
+            log.open.had_clean_shutdown = false;
+            log.reopen().unwrap();
+        }
+    }
+}
+
 #[test]
 fn truncation_and_retention_remove_ranges() {
     let mut log = written();
