@@ -6,6 +6,7 @@
 pub mod api;
 pub mod backoff;
 pub mod budget;
+pub mod clock;
 pub mod collect;
 pub mod error;
 pub mod fetch_response;

@@ -60,6 +60,8 @@ pub enum Bug {
     AbandonElr,
     /// A broker relies on its whole session, although the controller has granted a shorter lease.
     KeepLongLease,
+    /// A node deletes by its own wall clock, whatever the other nodes report.
+    Clock,
     /// A leader that was replaced during a short pause acknowledges `acks=1` records, which are then lost.
     IgnoreShortPause,
     /// The planner and the brokers disregard a disk's reserve and the bytes in flight when replicas move.
@@ -123,7 +125,7 @@ impl Bug {
     ];
 
     /// The bugs that need a cluster of several nodes.
-    pub const MULTI_NODE: [Self; 13] = [
+    pub const MULTI_NODE: [Self; 14] = [
         Self::HighWatermarkTooFar,
         Self::SkipTruncation,
         Self::TrustUncleanReplicas,
@@ -134,6 +136,7 @@ impl Bug {
         Self::TrustMissingLog,
         Self::AbandonElr,
         Self::KeepLongLease,
+        Self::Clock,
         Self::IgnoreShortPause,
         Self::FillDisks,
         Self::UnblockKeyEarly,
