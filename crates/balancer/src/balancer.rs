@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::config::{BalancerConfig, NumberSet};
-use ottla_metadata::image::MetadataImage;
+use ottla_metadata::image::{MetadataImage, SUSPECT_CLOCK_BROKERS};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResponse;
 use ottla_protocol::time::Monotonic;
@@ -342,8 +342,14 @@ impl Balancer {
         Ok(goals)
     }
 
-    /// Returns the work in progress for which even loads can wait. A rebuild or a full disk cannot.
+    /// Returns the condition for whose end even loads can wait. A rebuild or a full disk cannot.
     fn obstacle_to_balancing(&self, step: &Step<'_>) -> Option<Obstacle> {
+        // Such a broker looks idle, but the controller would not give it the planned leaderships.
+        let suspects = step.image.configs.listed_brokers(SUSPECT_CLOCK_BROKERS);
+        if let Some(id) = step.image.cluster.brokers.keys().find(|id| suspects.contains(id.0)) {
+            return Some(Obstacle::SuspectClock(*id));
+        }
+
         if let Some((id, _)) = self.least_lag.iter().find(|(_, (_, since))| !step.is_stalled(*since)) {
             return Some(Obstacle::CatchingUp(*id));
         }

@@ -25,6 +25,8 @@ pub enum Obstacle {
     Kafka(BrokerId),
     /// This broker is in maintenance.
     Maintenance(BrokerId),
+    /// This broker does not trust its wall clock.
+    SuspectClock(BrokerId),
     /// This broker is down. Its replicas are rebuilt after the given time, or never.
     Down(BrokerId, Option<Duration>),
     /// Brokers of several racks are down, so that nothing is rebuilt.
@@ -91,6 +93,7 @@ impl fmt::Display for Obstacle {
             Self::Measuring => f.write_str("it is collecting load statistics"),
             Self::Kafka(id) => write!(f, "broker {id} runs Apache Kafka"),
             Self::Maintenance(id) => write!(f, "broker {id} is in maintenance"),
+            Self::SuspectClock(id) => write!(f, "broker {id} does not trust its clock"),
             Self::Down(id, None) => write!(f, "broker {id} is down"),
             Self::Down(id, Some(left)) => {
                 let (count, unit) = match left.as_secs() + 1 {

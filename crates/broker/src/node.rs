@@ -15,6 +15,7 @@
 //!
 //! * `api`: request handlers.
 //! * `boot`: startup, from the log directories to a running node.
+//! * `clock`: the trust in the wall clock.
 //! * `controller`: the controller and the committed state, the failure detectors, and the snapshot schedule.
 //! * `event_log`: the log lines for changes of the cluster.
 //! * [`lifecycle`]: the broker's registration, heartbeats, directory reports and shutdown.
@@ -34,6 +35,7 @@ use boot::{
     take_inventory,
 };
 use checkpoints::CheckpointWriter;
+use clock::NodeClock;
 use controller::duplicate_nodes::DuplicateNodes;
 use controller::failure_detector::{FailureDetector, ReachableBrokers};
 use controller::silence_detector::SilenceDetector;
@@ -50,6 +52,7 @@ use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::budget::Tenant;
+use ottla_protocol::clock::{ClockTrust, PeerClocks};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -77,6 +80,7 @@ use crate::security::authorizer::Authorizer;
 mod api;
 mod boot;
 mod checkpoints;
+mod clock;
 mod controller;
 mod event_log;
 pub mod format;
@@ -192,6 +196,7 @@ pub struct Node {
     random: Random,
     log_levels: Arc<LogLevels>,
     kraft_version: KRaftLevel,
+    clock: NodeClock,
     /// [`NodeSetup::release_version`], until it has been compared with the cluster's feature levels.
     unchecked_release_version: Option<MetadataVersion>,
     /// See [`Self::set_initial_topics`]. Empty once they are created.
@@ -223,7 +228,11 @@ impl Node {
         let bytes_after_snapshot = control.bytes_after_snapshot();
         let authorizer = Authorizer::unloaded(&config).with_local_acls(|| control.local_acls());
         let phase = if controller_channel.is_some() { Phase::Joining } else { Phase::Starting };
+        let sends_heartbeats = controller_channel.is_some() && config.node.roles.broker;
+        let trust =
+            if sends_heartbeats { ClockTrust::with_peers(now) } else { ClockTrust::without_peers(now) };
         Self {
+            clock: NodeClock::open(trust, identity.node_id, &*disk, &metadata_dir, now),
             checkpoints: CheckpointWriter::new(Vec::new(), &config.log_manager, 0, now.mono),
             silence_detector: SilenceDetector::new(identity.node_id, boot::lifecycle_config(&config)),
             identity,
@@ -369,6 +378,7 @@ impl Node {
             return;
         }
         self.now = now;
+        self.clock.trust.observe(now);
         self.authorizer.tick(now.mono);
         self.log_session();
         let handled = match input {
@@ -426,8 +436,9 @@ impl Node {
             }
             NodeInput::Tick => self.tick(),
         };
-        let handled = handled.and_then(|()| self.drain_quorum_events()).and_then(|()| self.maybe_close());
-        match handled {
+        let handled = handled.and_then(|()| self.drain_quorum_events());
+        self.maybe_store_suspension();
+        match handled.and_then(|()| self.maybe_close()) {
             Ok(()) => self.send_due_requests(),
             Err(failure) => self.fail(failure),
         }
@@ -585,6 +596,7 @@ impl Node {
                 }
                 result
             }
+            WorkDone::SuspensionStored(result) => self.on_suspension_stored(result),
             WorkDone::DirsRemoved(result) => {
                 if let Err(error) = result {
                     tracing::warn!(%error, "failed to remove the directory of a deleted replica");
@@ -666,6 +678,7 @@ impl Node {
         if matches!(role, Role::Leader { .. }) && quorum.is_leader() && quorum.epoch() == epoch {
             control.activate(now)?;
             tracing::info!(%epoch, "became the active controller");
+            self.clock.peers = PeerClocks::new(self.identity.node_id, now);
             self.handle_unsent_forwards()?;
             self.suspect_brokers();
         }
@@ -693,6 +706,7 @@ impl Node {
         if has_new_configs && self.phase == Phase::Running {
             // `cordoned.log.dirs` may have changed.
             self.report_directories();
+            self.apply_accepted_clock();
         }
         if is_new {
             self.maybe_snapshot();

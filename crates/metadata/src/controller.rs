@@ -37,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::config::NumberSet;
-use crate::image::{CORDONED_BROKERS, MAINTENANCE_BROKERS};
+use crate::image::{CORDONED_BROKERS, MAINTENANCE_BROKERS, SUSPECT_CLOCK_BROKERS};
 
 pub use access::{AllowAll, MutationQuota, QuotaExceeded, TopicAccess, Unlimited};
 pub use acls::{describe_acls, reject_create_acls, reject_delete_acls};
@@ -314,7 +314,9 @@ impl Controller {
         {
             self.tasks.expedite_unclean_election();
         }
-        if matches!(record, MetadataRecord::Config(config) if config.name == MAINTENANCE_BROKERS) {
+        if let MetadataRecord::Config(config) = record
+            && (config.name == MAINTENANCE_BROKERS || config.name == SUSPECT_CLOCK_BROKERS)
+        {
             self.update_maintenance();
         }
         if let MetadataRecord::UnregisterBroker(broker) = record {

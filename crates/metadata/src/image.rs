@@ -15,8 +15,8 @@ pub use cluster::{
     BrokerEpoch, BrokerRegistration, ClusterImage, ControllerRegistration, Endpoint, SecurityProtocol,
 };
 pub use configs::{
-    CORDONED_BROKERS, ConfigMap, ConfigResource, ConfigResourceType, ConfigsImage, MAINTENANCE_BROKERS,
-    PINNED_PARTITIONS, SLOW_BROKERS,
+    ACCEPTED_CLOCK, CORDONED_BROKERS, ConfigMap, ConfigResource, ConfigResourceType, ConfigsImage,
+    MAINTENANCE_BROKERS, PINNED_PARTITIONS, SLOW_BROKERS, SUSPECT_CLOCK_BROKERS,
 };
 pub use features::FeaturesImage;
 use ottla_protocol::time::Timestamp;

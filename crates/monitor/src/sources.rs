@@ -12,6 +12,7 @@ use ottla_broker::shard::Shard;
 use ottla_client::{Address, Client, ClientOptions};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::{BrokerRegistration, MetadataImage};
+use ottla_protocol::clock::SharedClock;
 use ottla_protocol::time::Now;
 use tokio::sync::{oneshot, watch};
 
@@ -27,6 +28,8 @@ pub struct Sources {
     pub config_resolver: ConfigResolver,
     /// The budgets that the node's clients share.
     pub budgets: BrokerBudgets,
+    /// The decision whether the wall clock is trusted.
+    pub clock: SharedClock,
     /// The id of the cluster.
     pub cluster_id: String,
     /// The clocks, credentials and threads of the node.

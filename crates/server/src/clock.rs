@@ -8,11 +8,12 @@ use ottla_protocol::time::{Monotonic, Now, Timestamp};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     start: Instant,
+    slept_before_start: Duration,
 }
 
 impl Clock {
     pub(crate) fn start() -> Self {
-        Self { start: Instant::now() }
+        Self { start: Instant::now(), slept_before_start: slept_since_boot() }
     }
 
     pub(crate) fn now(self) -> Now {
@@ -25,6 +26,11 @@ impl Clock {
         Monotonic(u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
 
+    /// Returns the time for which the machine has slept since [`Self::start`].
+    pub(crate) fn slept(self) -> Duration {
+        slept_since_boot().saturating_sub(self.slept_before_start)
+    }
+
     /// Converts a deadline to an `Instant` for the runtime's timers. The result is at most one day in the
     /// future.
     pub(crate) fn instant(self, deadline: Monotonic) -> Instant {
@@ -32,4 +38,20 @@ impl Clock {
         let latest = Instant::now() + day;
         self.start.checked_add(Duration::from_nanos(deadline.0)).map_or(latest, |at| at.min(latest))
     }
+}
+
+/// Returns the time that `CLOCK_BOOTTIME` has counted and `CLOCK_MONOTONIC` has not. Like the standard
+/// library, it reads them through libc, so that a preloaded library affects all clocks alike.
+#[cfg(target_os = "linux")]
+fn slept_since_boot() -> Duration {
+    use nix::time::ClockId;
+
+    let read = |clock: ClockId| clock.now().map(Duration::from).unwrap_or_default();
+    read(ClockId::CLOCK_BOOTTIME).saturating_sub(read(ClockId::CLOCK_MONOTONIC))
+}
+
+/// Returns zero, so that a sleep counts as a jump of the wall clock.
+#[cfg(not(target_os = "linux"))]
+fn slept_since_boot() -> Duration {
+    Duration::ZERO
 }

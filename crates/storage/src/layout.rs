@@ -33,6 +33,8 @@ pub const LOCK: &str = ".lock";
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// The broker incarnation that uses the directory; see [`crate::incarnation`]. Apache Kafka ignores the file.
 pub const INCARNATION: &str = ".ottla_incarnation";
+/// The suspension of deletions by time, in a node's metadata directory. Apache Kafka ignores the file.
+pub const SUSPECT_CLOCK: &str = ".ottla_suspect_clock";
 /// The end of the metadata that the node knows to be committed, in its metadata directory. Apache Kafka
 /// ignores this file and the next two.
 pub const COMMITTED_METADATA: &str = ".ottla_committed_metadata";

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_protocol::clock::Suspension;
 use ottla_protocol::types::{Offset, TopicPartition};
 use ottla_storage::io::Disk;
 use ottla_storage::log::FlushTicket;
@@ -10,6 +11,7 @@ use ottla_storage::log_dir::{CheckpointKind, LogDir};
 use ottla_storage::{StorageError, incarnation};
 
 use crate::message::JobQueue;
+use crate::node::clock;
 use crate::node::metadata_log::{QuorumJob, QuorumJobDone};
 
 /// A blocking disk job. The host runs it on another thread.
@@ -29,6 +31,12 @@ pub(super) enum Work {
         dir: Arc<LogDir>,
         files: Vec<CheckpointFile>,
     },
+    /// Stores the suspension of deletions by time in the metadata directory.
+    StoreSuspension {
+        disk: Arc<dyn Disk>,
+        dir: PathBuf,
+        suspension: Option<Suspension>,
+    },
     /// Closes a log directory.
     Close(CloseLogDir),
     /// Removes replica directories whose deletion was pending when the broker stopped.
@@ -43,6 +51,7 @@ pub(super) enum WorkDone {
     Quorum(QuorumJobDone),
     Checkpoints { log_dir: usize, result: Result<(), StorageError> },
     Closed { log_dir: usize, result: Result<(), StorageError> },
+    SuspensionStored(Result<Option<Suspension>, StorageError>),
     DirsRemoved(Result<(), StorageError>),
 }
 
@@ -71,7 +80,7 @@ impl NodeJob {
     pub fn queue(&self) -> JobQueue<'_> {
         match &self.0 {
             Work::Quorum(QuorumJob::Persist(_) | QuorumJob::Sync(..)) => JobQueue::Metadata,
-            Work::Quorum(_) | Work::RemoveDirs { .. } => JobQueue::General,
+            Work::Quorum(_) | Work::RemoveDirs { .. } | Work::StoreSuspension { .. } => JobQueue::General,
             Work::Checkpoints { dir, .. } => JobQueue::Sync(dir.path()),
             Work::Close(close) => JobQueue::Bulk(close.dir.path()),
         }
@@ -86,6 +95,9 @@ impl NodeJob {
                 WorkDone::Checkpoints { log_dir, result: write_files(&dir, &files) }
             }
             Work::Close(close) => WorkDone::Closed { log_dir: close.log_dir, result: close.run() },
+            Work::StoreSuspension { disk, dir, suspension } => {
+                WorkDone::SuspensionStored(clock::store(&*disk, &dir, suspension).map(|()| suspension))
+            }
             Work::RemoveDirs { disk, dirs } => {
                 let result = dirs.iter().try_for_each(|path| disk.remove_dir_all(path).map(drop));
                 WorkDone::DirsRemoved(result)

@@ -384,6 +384,7 @@ impl Lifecycle {
             offline_log_dirs: self.reported_dirs.iter().copied().collect(),
             cordoned_log_dirs: self.cordoned_dirs.clone(),
             ottla_quorum_epoch: self.quorum_epoch.0,
+            ..Default::default()
         }))
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::clock::Suspension;
 use ottla_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
 use ottla_protocol::time::{Monotonic, Timestamp};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId};
@@ -29,6 +30,8 @@ pub struct NodeStatus {
     pub last_applied_at: Option<Timestamp>,
     /// The latest early fence of each broker by this node as the active controller, for ten minutes.
     pub early_fences: Vec<EarlyFence>,
+    /// The suspension of deletions by time, while there is evidence against the wall clock.
+    pub clock_suspension: Option<Suspension>,
     /// Counts since the start of the process.
     pub counters: ControllerCounters,
 }
@@ -150,6 +153,7 @@ impl Node {
         status.session_expires_at =
             broker.map(|broker| broker.session().expires_at).filter(|at| *at != Monotonic::NEVER);
         status.is_stalled = self.is_stalled;
+        status.clock_suspension = self.clock.trust.suspension();
         status.last_applied_at =
             Some(self.published.provenance.last_contained_log_timestamp).filter(|at| at.0 > 0);
         if let Some(control) = &self.control {

@@ -12,6 +12,7 @@ use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_protocol::budget::{Reservation, Tenant};
+use ottla_protocol::clock::SharedClock;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Response;
 use ottla_protocol::random::{Random, SecretRandom};
@@ -58,6 +59,8 @@ pub struct Identity {
     pub node_id: BrokerId,
     /// Level of `kraft.version`, which the metadata image does not have.
     pub kraft_version: KRaftLevel,
+    /// The handle of the control plane's decision whether the wall clock is trusted.
+    pub clock: SharedClock,
 }
 
 /// The environment of a shard's components. It holds no partitions, coordinators or requests.

@@ -11,6 +11,7 @@ use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::clock::ClockTrust;
 use ottla_protocol::message::{Request, Response};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, ProducerId, TopicId, TopicPartition, Uuid};
@@ -307,6 +308,7 @@ impl BrokerHost {
                 cluster_id: "cluster".into(),
                 node_id,
                 kraft_version: KRaftLevel::default(),
+                clock: ClockTrust::without_peers(self.now).shared(),
             },
             disk: Arc::new(self.disk.clone()),
             log_dirs: LogDirs::new(&dirs),

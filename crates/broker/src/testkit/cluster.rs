@@ -54,6 +54,8 @@ enum Event {
 pub struct Cluster {
     /// The time of all machines.
     pub now: Now,
+    /// The error of each machine's wall clock, in milliseconds.
+    pub wall_errors: BTreeMap<i32, i64>,
     /// The shards of each machine, also while they are down.
     pub brokers: BTreeMap<i32, BrokerHost>,
     /// The running control planes.
@@ -110,6 +112,7 @@ impl Cluster {
     fn empty(now: Now) -> Self {
         Self {
             now,
+            wall_errors: BTreeMap::new(),
             brokers: BTreeMap::new(),
             nodes: BTreeMap::new(),
             disks: BTreeMap::new(),
@@ -267,7 +270,17 @@ impl Cluster {
         let elapsed = Duration::from_millis(mono.0 / 1_000_000 - self.now.mono.0 / 1_000_000);
         let now = Now { mono, ..advanced(self.now, elapsed) };
         self.now = now;
-        self.brokers.values_mut().for_each(|broker| broker.now = now);
+        for (id, broker) in &mut self.brokers {
+            broker.now = now;
+            broker.now.wall.0 += self.wall_errors.get(id).unwrap_or(&0);
+        }
+    }
+
+    /// Returns the time as a machine reads it.
+    fn now_of(&self, id: i32) -> Now {
+        let mut now = self.now;
+        now.wall.0 += self.wall_errors.get(&id).unwrap_or(&0);
+        now
     }
 
     /// Ticks the shards whose deadlines have expired, and the control plane with the earliest such deadline.

@@ -17,7 +17,7 @@ use super::{ConfigDef, Listener, TokenSecret, TopicConfig};
 use crate::topic_name::INTERNAL_TOPICS;
 
 /// The keys that the sections declare.
-pub(super) const SECTION_KEYS: [&[ConfigDef]; 25] = [
+pub(super) const SECTION_KEYS: [&[ConfigDef]; 26] = [
     BalancerConfig::KEYS,
     MonitorConfig::KEYS,
     NodeConfig::KEYS,
@@ -38,6 +38,7 @@ pub(super) const SECTION_KEYS: [&[ConfigDef]; 25] = [
     StreamsGroupConfig::KEYS,
     ShareGroupConfig::KEYS,
     DeadLetterConfig::KEYS,
+    ClockConfig::KEYS,
     DelayConfig::KEYS,
     MirrorConfig::KEYS,
     RegistryConfig::KEYS,
@@ -90,6 +91,8 @@ pub struct BrokerConfig {
     pub share_groups: ShareGroupConfig,
     /// Dead-letter topics of share groups.
     pub dead_letters: DeadLetterConfig,
+    /// Wall clocks that are not trusted.
+    pub clocks: ClockConfig,
     /// Delay topics.
     pub delays: DelayConfig,
     /// Mirrors.
@@ -119,6 +122,16 @@ section! {
         maintenance_brokers: Vec<String> = key("ottla.maintenance.brokers", List, Text(""), Numbers, ClusterWide, "ids of the brokers that lead only what no other replica can, and whose replicas are not rebuilt; `ottla cluster maintenance` sets it", Implemented);
         /// `ottla.balancer.full.brokers`.
         full_brokers: Vec<String> = key("ottla.balancer.full.brokers", List, Text(""), Numbers, ClusterWide, "ids of the brokers whose disks are above 85 %, so that new partitions avoid them; the balancer sets it", Implemented);
+    }
+}
+
+section! {
+    /// Wall clocks that are not trusted (docs/decisions/0073).
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct ClockConfig from keys {
+        accepted_ms: i64 = key("ottla.clock.accepted.ms", Long, Text("-1"), AtLeast(-1.0), ClusterWide, "Unix time that an operator has confirmed, so that a node whose clock has jumped to it trusts that clock; `ottla cluster accept-clock` sets it", Implemented);
+        /// `ottla.clock.suspect.brokers`.
+        suspect_brokers: Vec<String> = key("ottla.clock.suspect.brokers", List, Text(""), Numbers, ClusterWide, "ids of the brokers that do not trust their clocks, and lead only what no other replica can; the controller sets it", Implemented);
     }
 }
 

@@ -6,13 +6,14 @@ use std::ops::RangeInclusive;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::metadata_record::MetadataRecord;
+use ottla_protocol::types::BrokerId;
 
-use super::Controller;
 use super::placement::UsableBroker;
+use super::{Controller, Outcome};
 use crate::config::{ConfigValue, NumberSet, broker_def};
 use crate::image::{
     BrokerRegistration, CORDONED_BROKERS, ConfigResource, MAINTENANCE_BROKERS, PINNED_PARTITIONS,
-    SLOW_BROKERS,
+    SLOW_BROKERS, SUSPECT_CLOCK_BROKERS,
 };
 
 /// Maximum size in bytes of the list of a topic's pinned partitions. Beyond it, all of them are pinned.
@@ -21,7 +22,8 @@ const PINNED_SIZE_MAX: usize = 30_000;
 const FULL_BROKERS: &str = "ottla.balancer.full.brokers";
 
 /// The cluster configs that list broker ids.
-const BROKER_LISTS: &[&str] = &[CORDONED_BROKERS, FULL_BROKERS, MAINTENANCE_BROKERS, SLOW_BROKERS];
+const BROKER_LISTS: &[&str] =
+    &[CORDONED_BROKERS, FULL_BROKERS, MAINTENANCE_BROKERS, SLOW_BROKERS, SUSPECT_CLOCK_BROKERS];
 
 impl Controller {
     /// Returns the record that pins these partitions of `topic`, if the balancer is enabled and they are not
@@ -101,9 +103,31 @@ impl Controller {
         records
     }
 
-    /// Reads `ottla.maintenance.brokers`, and schedules the elections that it needs.
+    /// Lists a broker in `ottla.clock.suspect.brokers`, or removes it, as its heartbeat has reported.
+    #[must_use]
+    pub fn report_clock(&self, broker: BrokerId, is_suspect: bool) -> Outcome<()> {
+        let before = self.latest.configs.listed_brokers(SUSPECT_CLOCK_BROKERS);
+        if before.contains(broker.0) == is_suspect {
+            return Outcome::unchanged(());
+        }
+
+        let after = if is_suspect { before.with([broker.0..=broker.0]) } else { before.without(broker.0) };
+        let resource = ConfigResource::cluster_default();
+        let record = ConfigRecord {
+            resource_type: resource.kind.id(),
+            resource_name: resource.name.to_string(),
+            name: SUSPECT_CLOCK_BROKERS.to_owned(),
+            value: (!after.is_empty()).then(|| after.to_string()),
+        };
+        Outcome::in_order(vec![record.into()], ())
+    }
+
+    /// Reads the brokers that are in maintenance or have suspect clocks, and schedules the elections that
+    /// move their leaderships away.
     pub(super) fn update_maintenance(&mut self) {
-        self.maintenance = self.broker_set(MAINTENANCE_BROKERS);
+        let suspects = self.broker_set(SUSPECT_CLOCK_BROKERS);
+        let suspect_ids = self.latest.cluster.brokers.keys().filter(|id| suspects.contains(id.0));
+        self.maintenance = self.broker_set(MAINTENANCE_BROKERS).with(suspect_ids.map(|id| id.0..=id.0));
         self.tasks.check_maintenance(!self.maintenance.is_empty());
     }
 

@@ -18,6 +18,10 @@ pub const PINNED_PARTITIONS: &str = "ottla.balancer.pinned.partitions";
 pub const CORDONED_BROKERS: &str = "ottla.cordoned.brokers";
 /// The cluster config that lists the brokers that stay out of the ISRs that do not need them.
 pub const SLOW_BROKERS: &str = "ottla.maintenance.slow.brokers";
+/// The cluster config in which the controller lists the brokers that do not trust their wall clocks.
+pub const SUSPECT_CLOCK_BROKERS: &str = "ottla.clock.suspect.brokers";
+/// The cluster config with the Unix time in milliseconds at which an operator has accepted the clocks.
+pub const ACCEPTED_CLOCK: &str = "ottla.clock.accepted.ms";
 /// The cluster config that lists the brokers in maintenance.
 pub const MAINTENANCE_BROKERS: &str = "ottla.maintenance.brokers";
 

@@ -363,6 +363,8 @@ impl Arbitrary for messages::broker_heartbeat_request::BrokerHeartbeatRequest {
                 None
             },
             ottla_quorum_epoch: if random.bool() { random.i32() } else { -1 },
+            ottla_wall_clock_ms: if random.bool() { random.i64() } else { -1 },
+            ottla_is_clock_suspect: if random.bool() { random.bool() } else { false },
         }
     }
 }
@@ -377,6 +379,8 @@ impl Arbitrary for messages::broker_heartbeat_response::BrokerHeartbeatResponse 
             should_shut_down: random.bool(),
             ottla_duplicate_address: if random.bool() { random.string() } else { String::new() },
             ottla_lease_ms: if random.bool() { random.i32() } else { -1 },
+            ottla_clock_comparison: if random.bool() { random.i8() } else { 0 },
+            ottla_clock_lead_ms: if random.bool() { random.i64() } else { 0 },
         }
     }
 }

@@ -29,6 +29,10 @@ pub struct BrokerHeartbeatRequest {
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
     /// `OttlaQuorumEpoch`, tag 10000, default -1.
     pub ottla_quorum_epoch: i32,
+    /// `OttlaWallClockMs`, tag 10001, default -1.
+    pub ottla_wall_clock_ms: i64,
+    /// `OttlaIsClockSuspect`, tag 10002.
+    pub ottla_is_clock_suspect: bool,
 }
 
 impl Default for BrokerHeartbeatRequest {
@@ -42,6 +46,8 @@ impl Default for BrokerHeartbeatRequest {
             offline_log_dirs: Vec::new(),
             cordoned_log_dirs: None,
             ottla_quorum_epoch: -1,
+            ottla_wall_clock_ms: -1,
+            ottla_is_clock_suspect: false,
         }
     }
 }
@@ -62,6 +68,8 @@ impl Message for BrokerHeartbeatRequest {
             offline_log_dirs: Vec::new(),
             cordoned_log_dirs: None,
             ottla_quorum_epoch: -1,
+            ottla_wall_clock_ms: -1,
+            ottla_is_clock_suspect: false,
         };
         for _ in 0..reader.tagged_field_count()? {
             let field = reader.tagged_field()?;
@@ -69,6 +77,8 @@ impl Message for BrokerHeartbeatRequest {
                 0 if version >= 1 => this.offline_log_dirs = reader.uuid_array()?,
                 1 if version >= 2 => this.cordoned_log_dirs = reader.nullable_uuid_array()?,
                 10000 => this.ottla_quorum_epoch = reader.i32()?,
+                10001 => this.ottla_wall_clock_ms = reader.i64()?,
+                10002 => this.ottla_is_clock_suspect = reader.bool()?,
                 _ => reader.skip_tagged_field(&field),
             }
             reader.end_tagged_field(&field)?;
@@ -86,10 +96,14 @@ impl Message for BrokerHeartbeatRequest {
         let has_offline_log_dirs = version >= 1 && !self.offline_log_dirs.is_empty();
         let has_cordoned_log_dirs = version >= 2 && self.cordoned_log_dirs.is_some();
         let has_ottla_quorum_epoch = self.ottla_quorum_epoch != -1;
+        let has_ottla_wall_clock_ms = self.ottla_wall_clock_ms != -1;
+        let has_ottla_is_clock_suspect = self.ottla_is_clock_suspect;
         writer.unsigned_varint(
             u32::from(has_offline_log_dirs)
                 + u32::from(has_cordoned_log_dirs)
-                + u32::from(has_ottla_quorum_epoch),
+                + u32::from(has_ottla_quorum_epoch)
+                + u32::from(has_ottla_wall_clock_ms)
+                + u32::from(has_ottla_is_clock_suspect),
         );
         if has_offline_log_dirs {
             let start = writer.begin_tagged_field(0);
@@ -104,6 +118,16 @@ impl Message for BrokerHeartbeatRequest {
         if has_ottla_quorum_epoch {
             let start = writer.begin_tagged_field(10000);
             writer.i32(self.ottla_quorum_epoch);
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_wall_clock_ms {
+            let start = writer.begin_tagged_field(10001);
+            writer.i64(self.ottla_wall_clock_ms);
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_is_clock_suspect {
+            let start = writer.begin_tagged_field(10002);
+            writer.bool(self.ottla_is_clock_suspect);
             writer.end_tagged_field(start);
         }
     }

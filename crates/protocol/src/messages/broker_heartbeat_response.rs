@@ -26,6 +26,10 @@ pub struct BrokerHeartbeatResponse {
     pub ottla_duplicate_address: String,
     /// `OttlaLeaseMs`, tag 10001, default -1.
     pub ottla_lease_ms: i32,
+    /// `OttlaClockComparison`, tag 10002.
+    pub ottla_clock_comparison: i8,
+    /// `OttlaClockLeadMs`, tag 10003.
+    pub ottla_clock_lead_ms: i64,
 }
 
 impl Default for BrokerHeartbeatResponse {
@@ -38,6 +42,8 @@ impl Default for BrokerHeartbeatResponse {
             should_shut_down: false,
             ottla_duplicate_address: String::new(),
             ottla_lease_ms: -1,
+            ottla_clock_comparison: 0,
+            ottla_clock_lead_ms: 0,
         }
     }
 }
@@ -57,12 +63,16 @@ impl Message for BrokerHeartbeatResponse {
             should_shut_down: reader.bool()?,
             ottla_duplicate_address: String::new(),
             ottla_lease_ms: -1,
+            ottla_clock_comparison: 0,
+            ottla_clock_lead_ms: 0,
         };
         for _ in 0..reader.tagged_field_count()? {
             let field = reader.tagged_field()?;
             match field.tag {
                 10000 => this.ottla_duplicate_address = reader.string()?,
                 10001 => this.ottla_lease_ms = reader.i32()?,
+                10002 => this.ottla_clock_comparison = reader.i8()?,
+                10003 => this.ottla_clock_lead_ms = reader.i64()?,
                 _ => reader.skip_tagged_field(&field),
             }
             reader.end_tagged_field(&field)?;
@@ -79,7 +89,14 @@ impl Message for BrokerHeartbeatResponse {
         writer.bool(self.should_shut_down);
         let has_ottla_duplicate_address = !self.ottla_duplicate_address.is_empty();
         let has_ottla_lease_ms = self.ottla_lease_ms != -1;
-        writer.unsigned_varint(u32::from(has_ottla_duplicate_address) + u32::from(has_ottla_lease_ms));
+        let has_ottla_clock_comparison = self.ottla_clock_comparison != 0;
+        let has_ottla_clock_lead_ms = self.ottla_clock_lead_ms != 0;
+        writer.unsigned_varint(
+            u32::from(has_ottla_duplicate_address)
+                + u32::from(has_ottla_lease_ms)
+                + u32::from(has_ottla_clock_comparison)
+                + u32::from(has_ottla_clock_lead_ms),
+        );
         if has_ottla_duplicate_address {
             let start = writer.begin_tagged_field(10000);
             writer.string(&self.ottla_duplicate_address);
@@ -88,6 +105,16 @@ impl Message for BrokerHeartbeatResponse {
         if has_ottla_lease_ms {
             let start = writer.begin_tagged_field(10001);
             writer.i32(self.ottla_lease_ms);
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_clock_comparison {
+            let start = writer.begin_tagged_field(10002);
+            writer.i8(self.ottla_clock_comparison);
+            writer.end_tagged_field(start);
+        }
+        if has_ottla_clock_lead_ms {
+            let start = writer.begin_tagged_field(10003);
+            writer.i64(self.ottla_clock_lead_ms);
             writer.end_tagged_field(start);
         }
     }

@@ -33,6 +33,9 @@ const INPUT_BATCH_MAX: usize = 256;
 /// Time after which the control plane starts no further request of a client before it has read its inbox.
 const REQUESTS_SLICE: Duration = Duration::from_millis(5);
 
+/// Maximum time until an idle control plane notices a jump of the wall clock.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// A notification from the control plane to the supervisor.
 #[derive(Debug)]
 pub(crate) enum NodeEvent {
@@ -106,7 +109,8 @@ pub(crate) fn run(setup: NodeSetup) {
         setup.liveness.set_control_plane_busy(false);
         let mut received = setup.inbox.try_recv().or_else(|_| {
             let deadline = if requests.is_empty() { host.node.poll_deadline() } else { Monotonic(0) };
-            let received = setup.inbox.recv_timeout(deadline.since(clock.monotonic()));
+            let received =
+                setup.inbox.recv_timeout(deadline.since(clock.monotonic()).min(CLOCK_CHECK_INTERVAL));
             empty_at = clock.monotonic();
             received
         });
@@ -121,7 +125,7 @@ pub(crate) fn run(setup: NodeSetup) {
                 // A timer is judged only when no heartbeat is left in the inbox.
                 Err(_) => {
                     empty_at = clock.monotonic();
-                    if host.node.poll_deadline() <= empty_at {
+                    if host.node.poll_deadline() <= empty_at || host.node.is_clock_tick_due(clock.now()) {
                         host.handle(NodeInput::Tick, empty_at);
                     }
                     break;
@@ -162,6 +166,7 @@ impl NodeHost {
         if let NodeInput::PeerResponse(response) = &input {
             self.control_plane.send_modify(|it| it.raft_channel.count_response(response));
         }
+        self.node.set_slept(self.clock.slept());
         let now = self.clock.now();
         self.node.handle_timed(input, now, || self.clock.monotonic() - now.mono);
         self.control_plane.send_modify(|it| {

@@ -126,6 +126,7 @@ fn identity_of(booted: &Booted, config: &BrokerConfig) -> Identity {
         cluster_id: booted.cluster_id.clone(),
         node_id: config.node.id,
         kraft_version: booted.kraft_version.clone(),
+        clock: booted.node.shared_clock(),
     }
 }
 
@@ -161,6 +162,7 @@ impl Threads {
         let liveness = Arc::<Liveness>::default();
         let budgets = booted.node.budgets().clone();
         let monitor = Monitor::new(Sources {
+            clock: booted.node.shared_clock(),
             budgets: budgets.clone(),
             config: config.clone(),
             config_resolver: ConfigResolver::new(Arc::clone(&static_config), config.node.id),

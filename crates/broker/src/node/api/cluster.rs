@@ -84,6 +84,8 @@ impl Node {
                 if let Some(lease) = node.grant_lease(body) {
                     response.ottla_lease_ms = i32::try_from(lease.as_millis()).unwrap_or(i32::MAX);
                 }
+                (response.ottla_clock_comparison, response.ottla_clock_lead_ms) =
+                    node.compare_clock(body).to_wire();
                 node.on_heartbeat(broker, connection);
                 node.duplicate_nodes.on_heartbeat(broker, node.now.mono);
             },

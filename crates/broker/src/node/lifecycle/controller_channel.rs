@@ -211,7 +211,10 @@ impl Node {
         {
             let body = match request {
                 LifecycleRequest::Register(request) => PeerBody::new(request),
-                LifecycleRequest::Heartbeat(request) => PeerBody::new(request),
+                LifecycleRequest::Heartbeat(mut request) => {
+                    self.clock.report(&mut request, self.now);
+                    PeerBody::new(request)
+                }
             };
             self.effects.push_back(send(
                 PeerChannel::Lifecycle,
@@ -321,6 +324,9 @@ impl Node {
             (PeerChannel::Lifecycle, id) if id == u64::from(channel.broker_request_id) => {
                 let Some(broker) = &mut channel.broker else { return Ok(()) };
                 let reply = response.result.as_ref().ok().and_then(lifecycle_response);
+                if let Some(LifecycleResponse::Heartbeat(heartbeat)) = &reply {
+                    self.clock.on_response(heartbeat, self.now);
+                }
                 let before = broker.session();
                 let event = match reply {
                     Some(reply) => broker.on_response(&reply, now),

@@ -1,6 +1,7 @@
 //! Tests of several control planes in one cluster, on simulated disks and a lossless network.
 
 mod authorization;
+mod clocks;
 mod hangs;
 mod voters;
 

@@ -63,7 +63,7 @@ impl Cluster {
     /// Boots a control plane from its disk.
     pub fn boot(&mut self, id: i32) {
         let seed = self.sequence + u64::from(id.unsigned_abs());
-        let host = NodeHost::boot(&self.disks[&id], &(self.setup)(id), self.now, seed).unwrap();
+        let host = NodeHost::boot(&self.disks[&id], &(self.setup)(id), self.now_of(id), seed).unwrap();
         if !host.booted.is_cluster_mode {
             // In single-node mode the shards open their logs at once.
             self.open_logs(id);
@@ -79,8 +79,9 @@ impl Cluster {
 
     /// Passes an input to a control plane if it is running, and performs its effects.
     pub fn handle(&mut self, id: i32, input: NodeInput) {
+        let now = self.now_of(id);
         if let Some(host) = self.nodes.get_mut(&id) {
-            host.now = self.now;
+            host.now = now;
             host.handle(input);
             self.drain(id);
         }

@@ -6,12 +6,12 @@ use std::time::Duration;
 use ottla_protocol::types::BrokerId;
 
 use super::{
-    AuthorizerConfig, BalancerConfig, BrokerConfig, ConsumerGroupConfig, DeadLetterConfig, DelayConfig,
-    DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig,
-    MirrorConfig, MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter,
-    QuotaConfig, RegistryConfig, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig,
-    ScrubberConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults,
-    TransactionConfig,
+    AuthorizerConfig, BalancerConfig, BrokerConfig, ClockConfig, ConsumerGroupConfig, DeadLetterConfig,
+    DelayConfig, DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig,
+    MetadataLogConfig, MirrorConfig, MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig,
+    QuorumVoter, QuotaConfig, RegistryConfig, RemoteMetadataTopicConfig, RemoteStorageConfig,
+    ReplicationConfig, ScrubberConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig,
+    TopicDefaults, TransactionConfig,
 };
 use crate::config::listeners::parse_protocol_map;
 use crate::config::section::Keys;
@@ -55,6 +55,7 @@ impl BrokerConfig {
             streams_groups: StreamsGroupConfig::read(layers)?,
             share_groups: ShareGroupConfig::read(layers)?,
             dead_letters: DeadLetterConfig::read(layers)?,
+            clocks: ClockConfig::read(layers)?,
             delays: DelayConfig::read(layers)?,
             mirrors: MirrorConfig::read(layers)?,
             registry: RegistryConfig::read(layers)?,

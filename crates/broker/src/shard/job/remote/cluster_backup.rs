@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use ottla_metadata::config::{ConfigDef, TopicConfig, broker_def};
-use ottla_metadata::image::{ConfigResource, ConfigResourceType, MetadataImage, TopicImage};
+use ottla_metadata::image::{
+    ACCEPTED_CLOCK, ConfigResource, ConfigResourceType, MetadataImage, SUSPECT_CLOCK_BROKERS, TopicImage,
+};
 use ottla_metadata::topic_name::{REMOTE_LOG_METADATA, is_internal};
 use ottla_protocol::collect::CollectTree;
 use ottla_storage::remote::backup::{AclBackup, CLAIM_ID_CONFIG, ClusterBackup, TopicBackup};
@@ -39,6 +41,8 @@ pub(super) fn of(image: &MetadataImage, defaults: &TopicConfig) -> ClusterBackup
     broker_configs.retain(|key, _| !broker_def(key).is_none_or(ConfigDef::is_sensitive));
     // The claim identifies this cluster, and not the one that is restored from it.
     broker_configs.retain(|key, _| key != CLAIM_ID_CONFIG && key != PROBE_ID_CONFIG);
+    // The restored cluster has other clocks.
+    broker_configs.retain(|key, _| key != ACCEPTED_CLOCK && key != SUSPECT_CLOCK_BROKERS);
     ClusterBackup {
         timestamp_ms: 0,
         topics: topics.map(|it| (it.name.to_string(), topic(it))).collect_map(),
