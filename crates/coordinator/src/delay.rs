@@ -21,6 +21,7 @@ mod refusals;
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::clock::CheckedTime;
 use ottla_protocol::key_hash::partition_for_key;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::planted::{Bug, has_bug};
@@ -282,8 +283,9 @@ impl Scheduler {
             .min()
     }
 
-    /// Returns the next transaction, if there is work at `now`.
-    pub fn take_release(&mut self, now: Timestamp) -> Option<Release> {
+    /// Returns the next transaction, if `now` is trusted and there is work.
+    pub fn take_release(&mut self, now: CheckedTime) -> Option<Release> {
+        let now = now.trusted()?;
         self.next_release().filter(|at| *at <= now)?;
         let mut records = std::mem::take(&mut self.overdue);
         let mut size = std::mem::take(&mut self.held_size);

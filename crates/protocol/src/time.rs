@@ -57,34 +57,9 @@ impl Sub for Monotonic {
 /// A simultaneous reading of the wall clock and the monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// Wall-clock time, for timestamps that are stored or reported.
+    /// Wall-clock time, for timestamps that are stored or reported. A deletion takes a
+    /// [`CheckedTime`](crate::clock::CheckedTime) instead.
     pub wall: Timestamp,
     /// Monotonic time, for timeouts.
     pub mono: Monotonic,
-}
-
-/// Detector for wall clock jumps. After a jump, callers postpone age-based deletion until the clock is
-/// stable.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ClockWatch(Now);
-
-impl ClockWatch {
-    const JUMP_MS_MIN: i64 = 60_000;
-
-    /// Creates a detector with `now` as the first reading.
-    #[must_use]
-    #[inline]
-    pub const fn new(now: Now) -> Self {
-        Self(now)
-    }
-
-    /// Returns the size of the wall clock's jump since the previous call, in milliseconds, if it exceeds one
-    /// minute.
-    #[inline]
-    pub fn jump_ms(&mut self, now: Now) -> Option<i64> {
-        let before = std::mem::replace(&mut self.0, now);
-        let passed = i64::try_from(now.mono.since(before.mono).as_millis()).unwrap_or(i64::MAX);
-        let jump_ms = now.wall.0.saturating_sub(before.wall.0).saturating_sub(passed);
-        (jump_ms.saturating_abs() > Self::JUMP_MS_MIN).then_some(jump_ms)
-    }
 }

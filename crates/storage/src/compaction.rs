@@ -193,7 +193,8 @@ pub(crate) struct Plan {
     pub config: Arc<LogConfig>,
     /// The log's generation when the round was planned. A truncation changes it.
     pub generation: u32,
-    pub now: Timestamp,
+    /// The start of the round, if the clock is trusted.
+    pub now: Option<Timestamp>,
     pub first_dirty: Offset,
     pub first_uncleanable: Offset,
     /// The log's segments below the first uncleanable offset.

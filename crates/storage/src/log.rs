@@ -60,8 +60,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use ottla_protocol::clock::CheckedTime;
 use ottla_protocol::random::Random;
-use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId};
 
 use crate::config::LogConfig;
@@ -357,8 +357,10 @@ impl Log {
     }
 
     /// Expires the producers that have been idle for `producer.id.expiration.ms`. Call it every 10 minutes.
-    pub fn expire_producers(&mut self, now: Timestamp) {
-        self.producers.expire(now, self.config.producer_id_expiration_ms);
+    pub fn expire_producers(&mut self, now: impl Into<CheckedTime>) {
+        if let Some(now) = now.into().trusted() {
+            self.producers.expire(now, self.config.producer_id_expiration_ms);
+        }
     }
 
     /// Raises the log start offset, for DeleteRecords or to follow the leader. Returns `false` if it is

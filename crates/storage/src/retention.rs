@@ -44,8 +44,8 @@ pub struct Rules {
     pub retention_bytes: Option<u64>,
     /// `cleanup.policy` includes `delete`.
     pub deletes_by_age_and_size: bool,
-    /// The current time.
-    pub now: Timestamp,
+    /// The current time, if it is trusted. Otherwise nothing is deleted by time.
+    pub now: Option<Timestamp>,
 }
 
 impl Rules {
@@ -71,7 +71,8 @@ impl Rules {
             return Ok(Some(RetentionReason::Size));
         }
         let Some(retention_ms) = self.retention_ms else { return Ok(None) };
-        let age_ms = self.now.0.saturating_sub(largest_timestamp()?.0);
+        let Some(now) = self.now else { return Ok(None) };
+        let age_ms = now.0.saturating_sub(largest_timestamp()?.0);
         Ok((age_ms > retention_ms).then_some(RetentionReason::Time))
     }
 }
@@ -98,7 +99,7 @@ mod tests {
         retention_ms: None,
         retention_bytes: None,
         deletes_by_age_and_size: true,
-        now: Timestamp(100),
+        now: Some(Timestamp(100)),
     };
 
     fn select(segments: &[Candidate], rules: &Rules) -> Vec<RetentionReason> {
@@ -142,7 +143,13 @@ mod tests {
         check(&Rules { retention_ms: Some(89), ..RULES }, &[Time]);
         check(&Rules { retention_ms: Some(75), ..RULES }, &[Time; 2]);
         check(&Rules { retention_ms: Some(0), ..RULES }, &[Time; 4]);
-        check(&Rules { retention_ms: Some(0), now: Timestamp(15), ..RULES }, &[Time]);
+        check(&Rules { retention_ms: Some(0), now: Some(Timestamp(15)), ..RULES }, &[Time]);
+    }
+
+    #[test]
+    fn only_size_applies_without_a_trusted_time() {
+        let rules = Rules { retention_ms: Some(0), retention_bytes: Some(300), now: None, ..RULES };
+        check(&rules, &[RetentionReason::Size]);
     }
 
     #[test]

@@ -954,7 +954,8 @@ impl CoordinatorRuntime {
         if replicas.partition(id).is_some_and(|partition| partition.is_mirror()) {
             return Err(ErrorCode::POLICY_VIOLATION);
         }
-        let built = batch::build(now.wall, BatchContents::Marker(marker), Compression::None)?;
+        let timestamp = cx.identity.clock.for_timestamps(now).wall;
+        let built = batch::build(timestamp, BatchContents::Marker(marker), Compression::None)?;
         Self::append_batch(cx, replicas, id, &built, now)
     }
 

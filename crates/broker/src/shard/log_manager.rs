@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ottla_metadata::config::LogManagerConfig;
-use ottla_protocol::time::{ClockWatch, Monotonic, Now};
+use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::io::StorageError;
 use ottla_storage::log::{FlushTicket, JournalTicket, Log};
@@ -47,6 +47,7 @@ pub(crate) trait ManagedLog {
     fn log_dir(&self) -> usize;
     fn topic_config(&self) -> &EffectiveTopicConfig;
     fn high_watermark(&self) -> Offset;
+    fn is_leader(&self) -> bool;
     /// Returns the offset below which local retention may rely on the copies in remote storage.
     fn confirmed_copied_end(&mut self) -> Offset;
     /// Returns the offset below which this replica has found those copies intact.
@@ -96,10 +97,6 @@ pub(crate) struct LogManager {
     due_retention: VecDeque<(PartitionId, bool)>,
     /// Logs whose retention check is repeated when their job ends.
     postponed_retention: BTreeSet<PartitionId>,
-    /// Both clocks at the last retention check.
-    retention_clock: ClockWatch,
-    /// `true` if that check was skipped, because the wall clock had jumped.
-    has_clock_jumped: bool,
     /// Number of jobs in flight that close logs.
     closing: usize,
     events: VecDeque<LogEvent>,
@@ -118,8 +115,6 @@ impl LogManager {
             is_reclaimed: Vec::new(),
             due_retention: VecDeque::new(),
             postponed_retention: BTreeSet::new(),
-            retention_clock: ClockWatch::new(now),
-            has_clock_jumped: false,
             closing: 0,
             events: VecDeque::new(),
         }

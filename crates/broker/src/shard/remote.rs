@@ -20,14 +20,14 @@ use ottla_metadata::delta::MetadataChanges;
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::message::Request;
-use ottla_protocol::time::{ClockWatch, Monotonic, Now};
+use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 use ottla_storage::remote::RemotePartition;
 use ottla_storage::remote::backup::Owner;
 
 use crate::log_throttle::LogThrottle;
 use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
-use crate::shard::context::{ShardContext, millis};
+use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
 use crate::shard::job::remote::{RemoteJob, RemoteJobDone, RemoteOutcome, RemoteWork, Write};
 use crate::shard::replica::ReplicaManager;
@@ -87,9 +87,6 @@ pub(crate) struct RemoteLogManager {
     cleaning: BTreeSet<PartitionId>,
     /// By [`JobKind`].
     slots: [Slots; 4],
-    clock: ClockWatch,
-    /// The time before which no segment expires by age, after a jump of the wall clock.
-    distrusts_clock_until: Monotonic,
     /// The times at which [`Self::run_partition`] is due. An outdated entry causes a harmless run.
     timers: BTreeSet<(Monotonic, PartitionId)>,
     /// Partitions to run when the barrier of a metadata partition is passed, by that partition.
@@ -166,8 +163,6 @@ impl RemoteLogManager {
             restarts: BTreeMap::new(),
             cleaning: BTreeSet::new(),
             slots: Default::default(),
-            clock: ClockWatch::new(now),
-            distrusts_clock_until: Monotonic(0),
             timers: BTreeSet::new(),
             barrier_waiters: BTreeMap::new(),
             deleted_topics: DeletedTopics::new(start),
@@ -327,12 +322,6 @@ impl RemoteLogManager {
         if self.next_eviction <= now.mono {
             self.next_eviction = now.mono + CACHE_IDLE_TIME;
             cx.remote_storage.iter().for_each(|storage| storage.evict_idle());
-        }
-        // Like local retention, which skips one check after a jump. Followers watch the clock too, because
-        // they may be elected.
-        if self.clock.jump_ms(now).is_some() {
-            let interval = millis(cx.config.log_manager.retention_check_interval_ms);
-            self.distrusts_clock_until = now.mono + interval.max(cx.config.remote_storage.task_interval);
         }
         JobKind::ALL.into_iter().for_each(|kind| self.run_queue(cx, replicas, kind, now));
         let mut due = BTreeSet::new();

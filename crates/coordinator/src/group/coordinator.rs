@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::budget::Tenant;
+use ottla_protocol::clock::SharedClock;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, ProducerId};
@@ -57,6 +58,7 @@ pub struct GroupCoordinator {
     pub(super) deletion_retry: DeletionRetry,
     /// Consumer, streams and share groups with uncommitted records, each with its last batch.
     pub(super) uncommitted_groups: BTreeMap<Arc<str>, AppendToken>,
+    pub(super) clock: SharedClock,
     /// The sender of the current request.
     pub(super) sender: Tenant,
     pub(super) shared: Shared,
@@ -193,6 +195,7 @@ impl GroupCoordinator {
             expiry: ExpiryScan::default(),
             deletion_retry: DeletionRetry::default(),
             uncommitted_groups: BTreeMap::new(),
+            clock: SharedClock::default(),
             sender: Tenant::Unknown,
             shared: Shared {
                 config,
@@ -205,6 +208,11 @@ impl GroupCoordinator {
                 effects: VecDeque::new(),
             },
         }
+    }
+
+    /// Sets the node's decision whether its wall clock is trusted. Without one, no offset expires.
+    pub fn set_clock(&mut self, clock: SharedClock) {
+        self.clock = clock;
     }
 
     /// Applies changes of the topic's `max.message.bytes` and of `ottla.coordinator.memory.max.bytes`.
@@ -260,7 +268,7 @@ impl GroupCoordinator {
     /// host waits until the high watermark reaches the log end offset that it had when it became the leader.
     pub fn loaded(&mut self, now: Now) {
         assert_eq!(self.phase, Phase::Loading, "the log is loaded only once");
-        self.shared.now = now;
+        self.shared.now = self.clock.for_timestamps(now);
         self.phase = Phase::Active;
         self.shared.member_ids.reseed(now.mono.0 ^ now.wall.0.cast_unsigned());
         let Self { groups, shared, .. } = self;
@@ -273,7 +281,7 @@ impl GroupCoordinator {
         self.activate_groups::<StreamsGroup>();
         self.share_loaded();
         self.clean_up_missing_topics();
-        self.begin_expiry();
+        self.schedule_expiry();
     }
 
     /// Fails all pending requests with NOT_COORDINATOR after the broker has lost leadership of the partition.
@@ -315,7 +323,7 @@ impl GroupCoordinator {
 
     /// Handles one input. The resulting effects are returned by [`Self::poll_effect`].
     pub fn handle(&mut self, input: Input, now: Now) {
-        self.shared.now = now;
+        self.shared.now = self.clock.for_timestamps(now);
         match input {
             Input::Request { token, context, request } => {
                 let owner = self.owner_for(&request);

@@ -24,8 +24,8 @@ impl GroupCoordinator {
         if self.phase != Phase::Active {
             return;
         }
-        let Self { groups, shared, .. } = self;
-        shared.now = now;
+        let Self { groups, shared, clock, .. } = self;
+        shared.now = clock.for_timestamps(now);
         let mut count = 0;
         for group in groups.values_mut::<ClassicGroup>().filter(|it| it.memory.budget().tenant() == tenant) {
             if count == EVICTED_GROUPS_MAX || shared.memory.usage.used() <= shared.memory.limit {

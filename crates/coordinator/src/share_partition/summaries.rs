@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use ottla_protocol::clock::CheckedTime;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::record::queue_headers::DeadLetterCause;
 use ottla_protocol::time::Timestamp;
@@ -93,14 +94,21 @@ impl SharePartition {
         }
     }
 
+    /// Returns `true` if the group does not get expired records.
+    #[must_use]
+    pub fn has_expiry(&self) -> bool {
+        !matches!(self.limits.expiry, Expiry::Deliver)
+    }
+
     /// Moves summarized records into the in-flight window, and archives those that have expired at `now`,
     /// unless a member holds them. The expiry takes effect when the returned write completes.
-    pub fn admit_summarized(&mut self, now: Timestamp) -> Option<Write> {
+    pub fn admit_summarized(&mut self, now: CheckedTime) -> Option<Write> {
         self.admit();
         // Offsets without records may have made space.
         while self.advance_start() {
             self.admit();
         }
+        let now = now.trusted()?;
         let state = match self.limits.expiry {
             Expiry::Deliver => return None,
             Expiry::Drop => RecordState::Archived,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ottla_metadata::config::TransactionConfig;
 use ottla_protocol::budget::{Reservation, Tenant};
+use ottla_protocol::clock::SharedClock;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
@@ -57,6 +58,7 @@ pub struct TransactionCoordinator {
     pub(super) timers: Timers<TimerKey>,
     journal: Journal<Replay, Done>,
     pub(super) memory: MemoryBudget,
+    pub(super) clock: SharedClock,
     /// The sender of the current request.
     pub(super) sender: Tenant,
     pub(super) effects: VecDeque<Effect>,
@@ -202,9 +204,15 @@ impl TransactionCoordinator {
             timers: Timers::default(),
             journal,
             memory,
+            clock: SharedClock::default(),
             sender: Tenant::Unknown,
             effects: VecDeque::new(),
         }
+    }
+
+    /// Sets the node's decision whether its wall clock is trusted. Without one, no transactional id expires.
+    pub fn set_clock(&mut self, clock: SharedClock) {
+        self.clock = clock;
     }
 
     /// Applies changes of the topic's `max.message.bytes` and of `ottla.coordinator.memory.max.bytes`.
@@ -256,7 +264,7 @@ impl TransactionCoordinator {
     /// became the leader.
     pub fn loaded(&mut self, now: Now) {
         assert_eq!(self.phase, Phase::Loading, "the log is loaded only once");
-        self.now = now;
+        self.now = self.clock.for_timestamps(now);
         self.phase = Phase::Active;
         let prepared = self.transactions.iter().filter(|(_, t)| t.metadata.state.is_prepared());
         for id in prepared.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {
@@ -283,7 +291,7 @@ impl TransactionCoordinator {
 
     /// Handles one input. The resulting effects are returned by [`Self::poll_effect`].
     pub fn handle(&mut self, input: Input, now: Now, producer_ids: &mut dyn ProducerIds) {
-        self.now = now;
+        self.now = self.clock.for_timestamps(now);
         match input {
             Input::Request { token, api_version, request } => {
                 self.request(token, api_version, request, producer_ids);

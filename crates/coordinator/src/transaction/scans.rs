@@ -9,8 +9,6 @@ use std::sync::Arc;
 
 use ottla_protocol::planted::{Bug, has_bug};
 
-use ottla_protocol::time::ClockWatch;
-
 use super::coordinator::{TimerKey, Transaction, TransactionCoordinator};
 use super::interface::ProducerIds;
 use super::state::TransactionState;
@@ -24,7 +22,6 @@ const IDS_PER_SLICE: usize = 5_000;
 pub(super) struct Scans {
     timed_out: Scan,
     expired: Scan,
-    clock: ClockWatch,
 }
 
 #[derive(Debug, Default)]
@@ -37,7 +34,6 @@ struct Scan {
 impl TransactionCoordinator {
     /// Schedules the first scans.
     pub(super) fn schedule_scans(&mut self) {
-        self.scans.clock = ClockWatch::new(self.now);
         self.arm_timed_out(self.config.abort_timed_out_interval_ms);
         self.arm_expired(self.config.remove_expired_interval_ms);
     }
@@ -75,7 +71,7 @@ impl TransactionCoordinator {
             return;
         }
         let after = self.scans.expired.last.take();
-        if after.is_none() && self.scans.clock.jump_ms(self.now).is_some() {
+        if self.clock.check(self.now).trusted().is_none() {
             return self.arm_expired(self.config.remove_expired_interval_ms);
         }
         let (found, last) = self.scan_slice(after, Self::is_expired);

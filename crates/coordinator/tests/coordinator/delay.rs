@@ -117,7 +117,7 @@ impl World {
     }
 
     fn release(&mut self) -> bool {
-        let Some(release) = self.scheduler.take_release(Timestamp(self.now)) else { return false };
+        let Some(release) = self.scheduler.take_release(Timestamp(self.now).into()) else { return false };
         self.released.extend(release.due.into_iter().map(|(_, copy)| (self.now, copy)));
         for copy in release.forwarded {
             let headers: Vec<_> = copy.headers.iter().map(|it| (&*it.0, it.1.as_deref().unwrap())).collect();

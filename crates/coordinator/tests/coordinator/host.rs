@@ -10,6 +10,7 @@ use ottla_coordinator::group::{
 use ottla_coordinator::share_state::{self, ShareStateCoordinator};
 use ottla_coordinator::transaction::{self, ProducerIds, TransactionCoordinator};
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::clock::{ClockTrust, SharedClock};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{Offset, ProducerId};
@@ -82,6 +83,11 @@ impl<C: Coordinator> Host<C> {
         }
     }
 
+    /// Returns a decision that trusts only the true time.
+    pub fn clock(&self) -> SharedClock {
+        ClockTrust::without_peers(Now { wall: Timestamp(EPOCH_MS + self.now_ms), ..self.now() }).shared()
+    }
+
     pub fn handle(&mut self, input: C::Input) {
         let now = self.now();
         self.coordinator.handle(input, now);
@@ -93,7 +99,8 @@ impl<C: Coordinator> Host<C> {
             Ok(append) => append,
             Err(effect) => return Some(Output::Other(effect)),
         };
-        assert_eq!(timestamp, self.now().wall);
+        // A clock that is behind is replaced with the true time.
+        assert_eq!(timestamp.0, EPOCH_MS + self.now_ms + self.wall_error_ms.max(0));
         self.pending_appends.push_back((batch, contents.clone()));
         match self.log_mode {
             LogMode::Hold => {}
@@ -188,6 +195,7 @@ impl Host<GroupCoordinator> {
             }
         }
         let now = self.now();
+        self.coordinator.set_clock(self.clock());
         self.coordinator.loaded(now);
     }
 

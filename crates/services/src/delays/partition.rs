@@ -48,8 +48,8 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Minimum time between two deletions of released records.
 const DELETION_INTERVAL: Duration = Duration::from_secs(2);
-/// Time between two checks of a quota that is exceeded.
-const QUOTA_INTERVAL: Duration = Duration::from_millis(200);
+/// Time between two checks of a quota that is exceeded, or of a clock that is not trusted.
+const HOLD_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum size in bytes of uncompressed batches that are read without a job.
 const INLINE_SIZE_MAX: usize = 2 << 20;
 /// Maximum time to sleep. The wall clock may jump meanwhile.
@@ -199,6 +199,11 @@ impl Task {
 
     fn now(&self) -> Timestamp {
         self.monitor.sources.host.now().wall
+    }
+
+    fn is_clock_trusted(&self) -> bool {
+        let sources = &self.monitor.sources;
+        sources.clock.check(sources.host.now()).trusted().is_some()
     }
 
     async fn start_producer(&self, settings: &Settings) -> anyhow::Result<TransactionalProducer> {
@@ -358,8 +363,9 @@ impl Task {
             let is_current = self.shared.settings.get().is_some_and(|it| limits(&it) == limits(started_with));
             ensure!(is_current, "the max.message.bytes of a topic has changed");
             let release = self.take_release(&mut *attempt.scheduler.lock().await);
-            if self.shared.progress.borrow().is_throttled {
-                sleep(QUOTA_INTERVAL).await;
+            let is_suspended = release.is_none() && !self.is_clock_trusted();
+            if is_suspended || self.shared.progress.borrow().is_throttled {
+                sleep(HOLD_INTERVAL).await;
                 continue;
             }
             let Some(release) = release else {
@@ -400,7 +406,7 @@ impl Task {
             return None;
         }
 
-        let release = scheduler.take_release(now.wall)?;
+        let release = scheduler.take_release(sources.clock.check(now))?;
         if let Some(quota) = quota {
             let copies = release.due.iter().map(|(_, copy)| copy).chain(&release.forwarded);
             quota.record(copies.map(size_in_log).sum(), now.mono);

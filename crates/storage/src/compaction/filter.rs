@@ -93,8 +93,8 @@ pub(super) struct Filter<'a> {
     pub last_records: &'a BTreeMap<ProducerId, LastRecord>,
     /// End offset of the round.
     pub first_uncleanable: Offset,
-    /// Start time of the round.
-    pub now: Timestamp,
+    /// Start time of the round. Without a trusted one, no delete horizon is set, and none has passed.
+    pub now: Option<Timestamp>,
     pub delete_retention_ms: i64,
     /// Tombstones of the legacy formats, which have no delete horizon, may be removed.
     pub drops_legacy_tombstones: bool,
@@ -181,13 +181,13 @@ impl Filter<'_> {
             selection.push(is_retained, record.value.is_some());
         }
         let outcome = if selection.kept_count > 0 {
-            let sets_horizon =
-                (selection.has_tombstone || is_emptied_marker) && header.delete_horizon().is_none();
+            let sets_horizon = (selection.has_tombstone || is_emptied_marker)
+                && header.delete_horizon().is_none()
+                && self.now.is_some();
             if selection.kept_count == selection.kept.len() as u64 && !sets_horizon {
                 Outcome::Kept
             } else {
-                let horizon = Timestamp(self.now.0.saturating_add(self.delete_retention_ms));
-                let horizon = if sets_horizon { Some(horizon) } else { header.delete_horizon() };
+                let horizon = if sets_horizon { self.new_horizon() } else { header.delete_horizon() };
                 match rewrite(&header, &plain, &selection.kept, horizon) {
                     Ok(bytes) => Outcome::Rewritten(bytes),
                     // A producer can send a batch that cannot be rebuilt, such as a transactional batch
@@ -234,8 +234,8 @@ impl Filter<'_> {
             .map(|(record, _)| record)
             .collect();
         let outcome = if !kept.is_empty() {
-            let horizon = Timestamp(self.now.0.saturating_add(self.delete_retention_ms));
-            Outcome::Rewritten(convert(batch, &kept, selection.has_tombstone.then_some(horizon))?)
+            let horizon = if selection.has_tombstone { self.new_horizon() } else { None };
+            Outcome::Rewritten(convert(batch, &kept, horizon)?)
         } else if self.when_empty(&AnyHeader::Legacy(*header)) == WhenEmpty::Drop {
             Outcome::Dropped
         } else {
@@ -263,7 +263,13 @@ impl Filter<'_> {
 
     /// Returns `true` if the batch's delete horizon has passed and deletions may be removed.
     fn is_past_horizon(&self, header: &BatchHeader) -> bool {
-        !self.keeps_deletions && header.delete_horizon().is_some_and(|horizon| horizon <= self.now)
+        !self.keeps_deletions
+            && header.delete_horizon().zip(self.now).is_some_and(|(horizon, now)| horizon <= now)
+    }
+
+    /// Returns the delete horizon for a batch that gets one in this round.
+    fn new_horizon(&self) -> Option<Timestamp> {
+        self.now.map(|now| Timestamp(now.0.saturating_add(self.delete_retention_ms)))
     }
 
     fn when_empty(&self, header: &AnyHeader) -> WhenEmpty {

@@ -250,7 +250,9 @@ impl CleanPass {
             first_uncleanable: plan.first_uncleanable,
             now: plan.now,
             delete_retention_ms: plan.config.compaction.delete_retention_ms,
-            drops_legacy_tombstones: group.drops_legacy_tombstones && !plan.options.keeps_deletions,
+            drops_legacy_tombstones: group.drops_legacy_tombstones
+                && !plan.options.keeps_deletions
+                && plan.now.is_some(),
             keeps_deletions: plan.options.keeps_deletions,
         };
         let Some(batch) = reader.next()? else {

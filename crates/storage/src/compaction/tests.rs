@@ -11,6 +11,7 @@ mod transactions;
 
 use std::sync::Arc;
 
+use ottla_protocol::clock::CheckedTime;
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::record::legacy::{AnyHeader, LegacyView};
 use ottla_protocol::record::{BatchBuilder, BatchOptions, BatchView, records};
@@ -114,8 +115,12 @@ impl Fixture {
     }
 
     pub(super) fn clean_with(&mut self, now: i64, options: CleanerOptions) -> Result<Cleaned, CleanError> {
-        let cleanable = self.cleanable_stats(now).expect("something to compact");
-        let mut cleaning = self.log().plan_cleaning(&cleanable, options, Timestamp(now)).unwrap();
+        self.clean_at(Timestamp(now).into(), options)
+    }
+
+    fn clean_at(&mut self, now: CheckedTime, options: CleanerOptions) -> Result<Cleaned, CleanError> {
+        let cleanable = self.cleanable_stats(now.unchecked().0).expect("something to compact");
+        let mut cleaning = self.log().plan_cleaning(&cleanable, options, now).unwrap();
         loop {
             match cleaning.run(u64::MAX).1? {
                 CleaningStep::More(_) => panic!("an unlimited slice must not yield"),

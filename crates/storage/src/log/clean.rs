@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::clock::CheckedTime;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
@@ -73,7 +74,7 @@ impl Log {
     pub fn cleanable_stats(
         &mut self,
         high_watermark: Offset,
-        now: Timestamp,
+        now: impl Into<CheckedTime>,
     ) -> Result<Option<CleanableStats>, StorageError> {
         // A corrupt range may hide the marker that aborts a record, or the latest value of a key.
         if !self.config.cleanup_policy.compact || !self.corrupt.ranges.is_empty() {
@@ -82,6 +83,7 @@ impl Log {
         if Arc::strong_count(&self.corrupt.recopy_token) > 1 {
             return Ok(None);
         }
+        let now: CheckedTime = now.into();
         let first_dirty = self.first_dirty();
         let first_uncleanable = self.first_uncleanable(first_dirty, high_watermark, now)?;
         let end = self.segments.partition_point(|segment| segment.base_offset < first_uncleanable);
@@ -92,7 +94,7 @@ impl Log {
         if clean_bytes + dirty_bytes == 0 {
             return Ok(None);
         }
-        let overdue_ms = self.overdue_ms(first_dirty, now)?;
+        let overdue_ms = self.overdue_ms(first_dirty, now.unchecked())?;
         Ok(Some(CleanableStats { first_dirty, first_uncleanable, clean_bytes, dirty_bytes, overdue_ms }))
     }
 
@@ -118,7 +120,7 @@ impl Log {
         &mut self,
         cleanable: &CleanableStats,
         options: CleanerOptions,
-        now: Timestamp,
+        now: impl Into<CheckedTime>,
     ) -> Result<Box<Cleaning>, StorageError> {
         self.check_usable()?;
         let end = self.segments.partition_point(|segment| segment.base_offset < cleanable.first_uncleanable);
@@ -133,7 +135,7 @@ impl Log {
             dir: Arc::clone(&self.dir),
             config: Arc::clone(&self.config),
             generation: self.sync.generation(),
-            now,
+            now: now.into().trusted(),
             first_dirty: cleanable.first_dirty,
             first_uncleanable: cleanable.first_uncleanable,
             sources: sources.collect(),
@@ -168,7 +170,7 @@ impl Log {
         &mut self,
         first_dirty: Offset,
         high_watermark: Offset,
-        now: Timestamp,
+        now: CheckedTime,
     ) -> Result<Offset, StorageError> {
         let active = self.segments.len() - 1;
         let mut bound = self.last_stable_offset(high_watermark).min(self.active().base_offset);
@@ -179,7 +181,7 @@ impl Log {
                     break;
                 }
                 let largest = self.largest_timestamp(index)?;
-                if largest.0 > now.0.saturating_sub(lag_ms) {
+                if now.trusted().is_none_or(|now| largest.0 > now.0.saturating_sub(lag_ms)) {
                     bound = self.segments[index].base_offset;
                     break;
                 }

@@ -164,7 +164,7 @@ impl Log {
             return false;
         }
 
-        // The checkpoint may be that of a deleted topic with the same name. The leader epochs are the log's own.
+        // The checkpoint may be that of a deleted topic with the same name, unlike the leader epochs.
         let base_offset = self.active().base_offset;
         let had_records = context.recovery_point > base_offset.max(context.log_start_offset)
             && is_in_range(base_offset, context.recovery_point)
@@ -179,8 +179,8 @@ impl Log {
         had_records && !is_journaled && !restarts_after_remote
     }
 
-    /// Verifies a segment of an open log, whose file may have been removed or cut short, and keeps its corrupt
-    /// ranges. Blocks on disk I/O.
+    /// Verifies a segment of an open log, whose file may have been removed or cut short, and keeps its
+    /// corrupt ranges. Blocks on disk I/O.
     pub(super) fn check_segment(&mut self, base_offset: Offset, now: Timestamp) -> Result<(), StorageError> {
         let Some(index) = self.segments.index_of(base_offset) else { return Ok(()) };
         let size = self.restore_file(index)?.len()?;

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_protocol::clock::CheckedTime;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
@@ -77,7 +78,7 @@ impl Log {
     pub fn delete_old_segments(
         &mut self,
         high_watermark: Offset,
-        now: Timestamp,
+        now: impl Into<CheckedTime>,
     ) -> Result<Retained, StorageError> {
         self.apply_retention(high_watermark, Offset::ZERO, usize::MAX, now)
     }
@@ -92,9 +93,10 @@ impl Log {
         high_watermark: Offset,
         copied_end: Offset,
         count_max: usize,
-        now: Timestamp,
+        now: impl Into<CheckedTime>,
     ) -> Result<Retained, StorageError> {
         self.check_usable()?;
+        let now: CheckedTime = now.into();
         let tiering = self.config.tiering.filter(|tiering| !tiering.is_copy_disabled);
         let rules = Rules {
             log_start_offset: self.log_start_offset,
@@ -102,7 +104,7 @@ impl Log {
             retention_ms: tiering.map_or(self.config.retention_ms, |it| it.local_retention_ms),
             retention_bytes: tiering.map_or(self.config.retention_bytes, |it| it.local_retention_bytes),
             deletes_by_age_and_size: self.config.cleanup_policy.delete || tiering.is_some(),
-            now,
+            now: now.trusted(),
         };
         let mut reasons = self.select_expired(&rules, tiering.map(|_| copied_end), count_max)?;
         let mut awaited_copy_end = None;
@@ -113,7 +115,7 @@ impl Log {
                 .truncate((0..reasons.len()).take_while(|it| self.is_replaceable(*it, copied_end)).count());
             reasons.truncate(self.count_before_snapshot(reasons.len())?);
             if is_active_expired && reasons.len() + 1 == self.segments.len() {
-                self.roll(now)?;
+                self.roll(now.unchecked())?;
             }
         }
         let mut dropped = Vec::with_capacity(reasons.len());
@@ -121,7 +123,7 @@ impl Log {
             return Ok(Retained { dropped, unlink: Unlink::default(), awaited_copy_end });
         }
         if reasons.len() == self.segments.len() {
-            self.roll_at(self.log_end_offset, now)?;
+            self.roll_at(self.log_end_offset, now.unchecked())?;
         }
         let mut unlink = Unlink::default();
         for reason in reasons {
@@ -224,7 +226,7 @@ impl Log {
             let time = || match self.retention_timestamp(index)? {
                 // The record would keep its segment and all later ones on the disk, although they have
                 // remote copies. Source: KAFKA-20609.
-                largest if largest > rules.now && copied_end.is_some() => self.modified_at(index),
+                largest if Some(largest) > rules.now && copied_end.is_some() => self.modified_at(index),
                 largest => Ok(largest),
             };
             let Some(reason) = rules.reason(&candidate, time)? else { break };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::snapshot::Snapshot;
+use ottla_protocol::clock::CheckedTime;
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_replication::quorum::{Input, KRaftVersion, VoterSet};
 use ottla_storage::layout::SnapshotName;
@@ -49,7 +50,8 @@ impl MetadataLog {
             // The log may already start there, if a newer snapshot from the leader arrived while a local one
             // was being written.
             self.log.delete_prefix_lazily(DeletedPrefix::by_snapshot(kept));
-            let retained = self.log.delete_old_segments(self.high_watermark(), now.wall)?;
+            let retained =
+                self.log.delete_old_segments(self.high_watermark(), CheckedTime::untrusted(now.wall))?;
             if !retained.unlink.is_empty() {
                 let disk = Arc::clone(&self.disk);
                 self.jobs.push_back(QuorumJob::Unlink { disk, unlink: retained.unlink });

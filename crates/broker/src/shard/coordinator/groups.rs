@@ -91,6 +91,7 @@ impl Coordinator for GroupCoordinator {
         );
         let image = Arc::clone(&cx.image);
         coordinator.handle(Input::Metadata { image, changes: None }, Now::default());
+        coordinator.set_clock(cx.identity.clock.clone());
         coordinator
     }
 

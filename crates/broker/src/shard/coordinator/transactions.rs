@@ -80,13 +80,15 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn new(_runtime: &CoordinatorRuntime, cx: &ShardContext, partition: &Partition) -> Self {
-        Self::with_limits(
+        let mut coordinator = Self::with_limits(
             cx.config.transactions,
             cx.image.features.level(TRANSACTION_VERSION),
             partition.leader_epoch(),
             partition.topic_config().rules.batch_bytes_max as usize,
             CoordinatorRuntime::coordinator_memory(cx),
-        )
+        );
+        coordinator.set_clock(cx.identity.clock.clone());
+        coordinator
     }
 
     fn load(

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_metadata::config::LogManagerConfig;
+use ottla_protocol::clock::CheckedTime;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::compaction::{
@@ -153,11 +154,12 @@ impl LogManager {
                 self.forget_uncleanable(logs);
                 (logs.cursor(), None)
             });
+            let time = cx.identity.clock.check(now);
             let is_enabled = cx.config.log_manager.cleaner_enable && !cx.is_stopping;
             for id in
                 logs.advance(&mut cursor, cx.step_size).into_iter().filter(|id| is_enabled && !is_moving(*id))
             {
-                let Some(ratio) = self.cleanable(logs, id, now).map(|it| it.ratio()) else { continue };
+                let Some(ratio) = self.cleanable(logs, id, time).map(|it| it.ratio()) else { continue };
                 // Break ties by the lower id, so that the same inputs have the same effects.
                 if dirtiest.is_none_or(|(highest, other)| (ratio, other) > (highest, id)) {
                     dirtiest = Some((ratio, id));
@@ -168,7 +170,7 @@ impl LogManager {
                 break;
             }
             let id = dirtiest.map(|(_, id)| id).filter(|id| is_enabled && !is_moving(*id));
-            let chosen = id.and_then(|id| Some((id, self.cleanable(logs, id, now)?)));
+            let chosen = id.and_then(|id| Some((id, self.cleanable(logs, id, time)?)));
             if dirtiest.is_some() && chosen.is_none() {
                 // The log has changed during the scan, and others may be dirty too.
                 self.cleaner.next_scan = self.cleaner.next_scan.min(now.mono + BACKOFF_MIN);
@@ -234,7 +236,7 @@ impl LogManager {
         &mut self,
         logs: &mut Logs<impl ManagedLog>,
         id: PartitionId,
-        now: Now,
+        now: CheckedTime,
     ) -> Option<CleanableStats> {
         let partition = logs.get_mut(&id).filter(|it| it.topic_config().log.cleanup_policy.compact)?;
         let is_stalled = self.log_dirs.get(partition.log_dir()).is_stalled;
@@ -244,10 +246,10 @@ impl LogManager {
         let ratio_min = partition.topic_config().log.compaction.min_cleanable_dirty_ratio;
         let high_watermark = partition.high_watermark();
         let log = partition.log_if_open()?;
-        let cleanable = log.roll_if_overdue(now.wall).and_then(|has_rolled| {
+        let cleanable = log.roll_if_overdue(now.unchecked()).and_then(|has_rolled| {
             self.events.extend(has_rolled.then(|| LogEvent::Rolled { id, end: log.log_end_offset() }));
             // Unflushed records may be lost, so they must not supersede flushed ones.
-            log.cleanable_stats(high_watermark.min(log.recovery_point()), now.wall)
+            log.cleanable_stats(high_watermark.min(log.recovery_point()), now)
         });
         let cleanable = cleanable.map_err(|error| self.cleaning_failed(logs, id, error.into())).ok()?;
         cleanable.filter(|cleanable| cleanable.needs_cleaning(ratio_min))
@@ -268,7 +270,7 @@ impl LogManager {
         let Some(log) = logs.get_mut(&id).and_then(|partition| partition.log_if_open()) else {
             return false;
         };
-        match log.plan_cleaning(cleanable, options, now.wall) {
+        match log.plan_cleaning(cleanable, options, cx.identity.clock.check(now)) {
             Ok(cleaning) => {
                 self.continue_cleaning(cx, logs, id, CleaningStep::More(cleaning), now);
                 true

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::PartitionId;
+use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::log::{Retained, Unlink};
 
 use super::{LogEvent, LogManager, Logs, ManagedLog};
@@ -50,27 +50,13 @@ impl Removals {
 
 impl LogManager {
     /// Returns `true` if retention must be applied now, and schedules the next check.
-    ///
-    /// After a jump of the wall clock, segments may only appear to be old. The new time must then last for a
-    /// whole interval before anything is deleted because of it.
     pub(crate) fn is_retention_due(&mut self, cx: &ShardContext, now: Now) -> bool {
         if self.next_retention > now.mono {
             return false;
         }
         self.next_retention = now.mono + millis(cx.config.log_manager.retention_check_interval_ms);
         self.postponed_retention.clear();
-        let jump_ms = self.retention_clock.jump_ms(now);
-        if let Some(jump_ms) = jump_ms {
-            tracing::warn!(jump_ms, "wall clock jumped; skipping retention until the next check");
-        }
-        self.has_clock_jumped = jump_ms.is_some();
-        jump_ms.is_none()
-    }
-
-    /// Returns `true` unless the wall clock has jumped before or since the last regular check.
-    fn is_clock_steady(&self, now: Now) -> bool {
-        let mut clock = self.retention_clock;
-        !self.has_clock_jumped && clock.jump_ms(now).is_none()
+        true
     }
 
     /// Makes [`Self::run_retention`] check these logs.
@@ -80,9 +66,6 @@ impl LogManager {
 
     /// Applies retention to the next logs for which it is due, as far as one step allows.
     pub(crate) fn run_retention(&mut self, cx: &ShardContext, logs: &mut Logs<impl ManagedLog>, now: Now) {
-        if self.due_retention.is_empty() || !self.is_clock_steady(now) {
-            return self.due_retention.clear();
-        }
         let mut deleted = 0;
         let count_max = cx.step_size.div_ceil(LOGS_PER_DELETED_SEGMENT);
         for _ in 0..cx.step_size {
@@ -152,11 +135,11 @@ impl LogManager {
         let Some(partition) = logs.get_mut(&id).filter(|_| !self.cleaner.is_cleaning(id)) else {
             return false;
         };
-        let high_watermark = partition.high_watermark();
+        let deletable_end = deletable_end(partition);
         let is_lowered = *partition.has_lowered_retention();
         let Some(log) = partition.log_if_open() else { return false };
         let before = (log.log_start_offset(), log.segment_count());
-        let is_pending = is_lowered && !log.enforce_retention_bytes(high_watermark);
+        let is_pending = is_lowered && !log.enforce_retention_bytes(deletable_end);
         if let Err(error) = log.release_active_segment(now.wall) {
             self.events.push_back(LogEvent::Failed { id, error });
         }
@@ -194,24 +177,30 @@ impl LogManager {
             return 0;
         }
         let Some(partition) = logs.get_mut(&id) else { return 0 };
-        let high_watermark = partition.high_watermark();
+        let deletable_end = deletable_end(partition);
         let confirmed_end = partition.confirmed_copied_end();
         let copied_end = match cx.config.remote_storage.verifies_before_delete {
             true => confirmed_end.min(partition.verified_copy_end()),
             false => confirmed_end,
         };
-        let copied_end = if has_bug(Bug::DeleteBeforeCopied) { high_watermark } else { copied_end };
+        let copied_end = if has_bug(Bug::DeleteBeforeCopied) { deletable_end } else { copied_end };
         let is_full = self.is_reclaimed.get(partition.log_dir()) == Some(&true);
         let delay = if is_full { Duration::ZERO } else { partition.topic_config().log.file_delete_delay };
         if partition.has_log_job() {
             self.postponed_retention.insert(id);
         }
         let Some(log) = partition.log_if_open() else { return 0 };
-        log.expire_producers(now.wall);
-        let checked = log.check_segment_files().and_then(|()| log.check_transaction_indexes());
-        let retained =
-            checked.and_then(|()| log.apply_retention(high_watermark, copied_end, count_max, now.wall));
-        // The flush makes the log start offset durable, which distinguishes retention from a removal by hand.
+        let time = cx.identity.clock.check(now);
+        log.expire_producers(time);
+
+        // A lost file must not hold up the retention, which may have to free the space for restoring it.
+        if let Err(error) = log.check_segment_files() {
+            self.events.push_back(LogEvent::Failed { id, error });
+        }
+
+        let checked = log.check_transaction_indexes();
+        let retained = checked.and_then(|()| log.apply_retention(deletable_end, copied_end, count_max, time));
+        // The flush makes the log start offset durable.
         if log.has_unsynced_segment() || retained.as_ref().is_ok_and(|it| !it.dropped.is_empty()) {
             self.events.push_back(LogEvent::Rolled { id, end: log.active_segment_base_offset() });
         }
@@ -251,4 +240,18 @@ impl LogManager {
             }
         }
     }
+}
+
+/// Returns the offset below which retention may delete a replica's segments.
+///
+/// Only the leader raises the log start offset. A follower that deleted by its own clock or config would
+/// stay in the ISR, and as the next leader make all replicas delete the same records. Local retention of a
+/// tiered log keeps that offset, and deletes only what the bucket has.
+fn deletable_end(partition: &mut impl ManagedLog) -> Offset {
+    let high_watermark = partition.high_watermark();
+    let is_leader = partition.is_leader();
+    let Some(log) = partition.log_if_open() else { return Offset::ZERO };
+
+    let has_local_retention = log.config().tiering.is_some_and(|tiering| !tiering.is_copy_disabled);
+    if is_leader || has_local_retention { high_watermark } else { high_watermark.min(log.log_start_offset()) }
 }

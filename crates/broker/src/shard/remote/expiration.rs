@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::clock::CheckedTime;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, Uuid};
@@ -53,7 +54,7 @@ impl RemoteLogManager {
             return now.mono + SETUP_INTERVAL;
         };
         let state = &task.expiration;
-        let retained = retained_start(partition, (self.distrusts_clock_until <= now.mono).then_some(now));
+        let retained = retained_start(partition, cx.identity.clock.check(now));
         // Segments are also unknown if their records were lost, so the store must confirm their deletion.
         let listing = task.sweep.listing.filter(|_| self.segment_to_rescue(partition, task).is_none());
         let unlisted_end = listing.filter(|_| !self.consumer.is_incomplete()).map(|it| it.first_unknown);
@@ -278,8 +279,8 @@ pub(super) fn complete_epochs(partition: &mut Partition) {
 }
 
 /// Returns the first offset that the total retention keeps, if any remote segment has expired. Each offset
-/// counts once. Without `now`, nothing expires by age.
-fn retained_start(partition: &mut Partition, now: Option<Now>) -> Option<Offset> {
+/// counts once.
+fn retained_start(partition: &mut Partition, now: CheckedTime) -> Option<Offset> {
     let remote = partition.remote_log().filter(|_| partition.is_high_watermark_current())?;
     let copied_end = partition.copied_end();
     let log = partition.log_if_open().filter(|log| log.config().cleanup_policy.delete)?;
@@ -289,7 +290,7 @@ fn retained_start(partition: &mut Partition, now: Option<Now>) -> Option<Offset>
     let size =
         live().map(|range| range.size()).sum::<u64>() + log.size_between(copied_end, log.log_end_offset()).0;
     let mut excess = config.retention_bytes.map_or(0, |limit| size.saturating_sub(limit));
-    let oldest = config.retention_ms.zip(now).map(|(ms, now)| now.wall.0.saturating_sub(ms));
+    let oldest = config.retention_ms.zip(now.trusted()).map(|(ms, now)| now.0.saturating_sub(ms));
     let expired = live().take_while(|range| {
         let is_expired =
             excess >= range.size().max(1) || oldest.is_some_and(|it| range.segment.max_timestamp.0 < it);

@@ -827,6 +827,10 @@ impl ManagedLog for Partition {
         self.name()
     }
 
+    fn is_leader(&self) -> bool {
+        self.is_leader()
+    }
+
     fn log_dir(&self) -> usize {
         self.log_dir
     }

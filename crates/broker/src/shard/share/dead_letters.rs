@@ -198,7 +198,7 @@ fn start_write(
         group: Arc::clone(&key.group),
         topic: partition.topic().to_string(),
         partition: key.id.partition,
-        timestamp: now.wall,
+        timestamp: cx.identity.clock.for_timestamps(now).wall,
         size_max: if failures.was_too_large { destination.size_max / 2 } else { destination.size_max },
     };
     let mut builder = DeadLetterBuilder::new(source, pending);

@@ -300,6 +300,14 @@ pub(super) fn loaded(
         OffsetReset::Earliest => return start(share, cx, replicas, key, &state, log_start),
         OffsetReset::ByDuration(duration) => duration,
     };
+    if cx.identity.clock.awaits_comparison() {
+        return fail(share, cx, key, &share_error(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    }
+    // By a clock that is ahead, the group would skip records forever.
+    let Some(wall) = cx.identity.clock.check(now).trusted() else {
+        return start(share, cx, replicas, key, &state, log_start);
+    };
+
     if let Some(entry) = share.share_partitions.entry(key) {
         entry.state = EntryState::FindingStart(state);
     }
@@ -307,7 +315,7 @@ pub(super) fn loaded(
     let partition = ListOffsetsPartition {
         partition_index: key.id.partition,
         current_leader_epoch: LeaderEpoch::UNKNOWN.0,
-        timestamp: now.wall.0.saturating_sub(age_ms).max(0),
+        timestamp: wall.0.saturating_sub(age_ms).max(0),
     };
     let request = ListOffsetsRequest {
         replica_id: -1,

@@ -243,6 +243,10 @@ fn read_one(
     if active.is_key_ordered() && partition.replicas().is_some() && !cx.may(Action::DeliverInKeyOrder, now) {
         return Ok(Read::Nothing);
     }
+    // Nothing expires before the first comparison, so a restart would otherwise deliver expired records.
+    if active.has_expiry() && cx.identity.clock.awaits_comparison() {
+        return Ok(Read::Nothing);
+    }
     // Opening the log initializes the high watermark.
     partition.get_or_open_log(cx, now).map_err(share_error)?;
     let high_watermark = partition.high_watermark();
@@ -254,7 +258,7 @@ fn read_one(
     let member_count = entry.members.len();
     if active.needs_summaries() {
         active.log_start_moved(log.log_start_offset());
-        if let Some(write) = active.admit_summarized(now.wall) {
+        if let Some(write) = active.admit_summarized(cx.identity.clock.check(now)) {
             partitions::persist(share, cx, &key, write, None);
         }
         summaries::request(share, cx, partition, &key, bound, now).map_err(share_error)?;

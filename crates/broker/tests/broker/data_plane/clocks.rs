@@ -49,12 +49,15 @@ fn wall_clock_jumps_delete_nothing_and_keep_order() {
 }
 
 #[test]
-fn lasting_wall_clock_change_applies_to_retention() {
+fn retention_by_time_waits_for_a_trusted_clock() {
     let mut host = with_segments();
-    host.advance(ROUND);
     host.now.wall.0 += 30 * DAY_MS;
-    host.advance(ROUND);
-    assert!(is_kept(&mut host), "the jump may be temporary");
-    host.advance(ROUND);
+    for _ in 0..3 {
+        host.advance(ROUND);
+    }
+    assert!(is_kept(&mut host));
+
+    host.now.wall.0 -= 30 * DAY_MS;
+    host.advance(Duration::from_millis(8 * DAY_MS.unsigned_abs()));
     assert!(!is_kept(&mut host));
 }

@@ -50,6 +50,21 @@ fn follower_behind_log_start_restarts_at_leaders_log_start() {
 }
 
 #[test]
+fn follower_deletes_by_retention_only_below_its_leaders_log_start() {
+    let cluster = &mut Cluster::new(2, 1, &[("log.retention.check.interval.ms", "5000")]);
+    create(cluster, &[1, 2], &[("retention.ms", "60000")]);
+    acknowledged(cluster, 1, &["a"]);
+
+    // The error is too small for a suspension.
+    cluster.wall_errors.insert(2, 120_000);
+    cluster.advance(seconds(50));
+    assert_equal_logs(cluster, &[1, 2]);
+
+    cluster.advance(seconds(30));
+    assert!(cluster.log(2, 0).is_empty());
+}
+
+#[test]
 fn consumer_is_redirected_to_replica_in_its_rack() {
     // KIP-392.
     for shard_count in [1, 3] {

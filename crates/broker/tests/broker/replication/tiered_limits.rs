@@ -194,15 +194,18 @@ fn compaction_by_default_does_not_discard_remote_records() {
 }
 
 #[test]
-fn remote_segments_expire_only_after_a_clock_jump_has_lasted_for_a_retention_check() {
+fn remote_segments_expire_only_by_a_trusted_clock() {
     const YEAR_MS: i64 = 365 * 24 * 3_600_000;
     let cluster = &mut tiered_cluster(1, &[1, 2], &[("log.retention.check.interval.ms", "20000")]);
     write_segments(cluster, 1, &["a"]);
     cluster.now.wall.0 += YEAR_MS;
     cluster.advance(seconds(1));
     change(cluster, 2, &[1, 2], &[1, 2]);
-    cluster.advance(seconds(10));
+    cluster.advance(seconds(45));
     assert_eq!(objects(cluster, ".log"), [0]);
+
+    cluster.now.wall.0 -= YEAR_MS;
+    set_config(cluster, "retention.ms", "10000");
     cluster.advance(seconds(15));
     assert_eq!(objects(cluster, ".log"), [0; 0]);
 }

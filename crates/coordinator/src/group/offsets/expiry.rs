@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_metadata::config::is_service_id;
-use ottla_protocol::time::{ClockWatch, Timestamp};
+use ottla_protocol::time::Timestamp;
 
 use super::super::classic::ExpiryClock;
 use super::super::coordinator::{GroupCoordinator, TimerKey};
@@ -24,21 +24,14 @@ pub(in super::super) struct ExpiryScan {
     timer: Timer,
     /// The last group scanned, while a scan is in progress.
     last_group: Option<Arc<str>>,
-    clock: ClockWatch,
     /// The time at which a scan first found each consumer or streams group empty. Their records do not store
     /// it.
     empty_since: BTreeMap<Arc<str>, Timestamp>,
 }
 
 impl GroupCoordinator {
-    /// Starts the periodic scan for expired offsets.
-    pub(in super::super) fn begin_expiry(&mut self) {
-        self.expiry.clock = ClockWatch::new(self.shared.now);
-        self.schedule_expiry();
-    }
-
-    /// Schedules the next scan.
-    fn schedule_expiry(&mut self) {
+    /// Schedules the next scan for expired offsets.
+    pub(in super::super) fn schedule_expiry(&mut self) {
         self.arm_expiry(self.shared.config.groups.offsets_retention_check_interval_ms);
     }
 
@@ -57,7 +50,7 @@ impl GroupCoordinator {
 
     fn expire_slice(&mut self) {
         let after = self.expiry.last_group.take();
-        if after.is_none() && self.expiry.clock.jump_ms(self.shared.now).is_some() {
+        if self.clock.check(self.shared.now).trusted().is_none() {
             return self.schedule_expiry();
         }
         let mut scanned = 0;

@@ -283,7 +283,21 @@ fn wall_clock_jump_expires_no_offsets() {
         config retention=7d check=10m
         commit t-0=5                    => writes g t-0=5; commit t-0=5: ok
         clock-error 30d                 =>
-        after 11m                       =>
+        after 1h                        =>
+        clock-error 0s                  =>
+        after 1h                        =>
+        fetch t-0                       => fetch t-0: t-0=5
+    ",
+    );
+}
+
+#[test]
+fn offset_that_is_committed_while_the_clock_is_behind_does_not_expire_early() {
+    check(
+        r"
+        config retention=7d check=10m
+        clock-error -30d                =>
+        commit t-0=5                    => writes g t-0=5; commit t-0=5: ok
         clock-error 0s                  =>
         after 1h                        =>
         fetch t-0                       => fetch t-0: t-0=5

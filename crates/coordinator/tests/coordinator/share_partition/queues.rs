@@ -24,7 +24,7 @@ impl World {
             let records: Vec<_> = (0..).zip(log.chars()).filter(|it| it.1 != '_').map(summary).collect();
             self.partition.add_summaries(from, end, &records);
         }
-        if let Some(write) = self.partition.admit_summarized(Timestamp(5)) {
+        if let Some(write) = self.partition.admit_summarized(Timestamp(5).into()) {
             self.partition.written(write.token, WriteOutcome::Written, self.now);
         }
         let Some(fetch_offset) = self.partition.first_unblocked() else { return Vec::new() };

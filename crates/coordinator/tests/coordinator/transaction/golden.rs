@@ -11,6 +11,7 @@ use ottla_coordinator::transaction::{
     TransactionRequest, TransactionResponse, TxnPartitions,
 };
 use ottla_metadata::config::TransactionConfig;
+use ottla_protocol::clock::ClockTrust;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Message;
 use ottla_protocol::messages::{
@@ -192,7 +193,8 @@ fn transaction_records_match_kafka() {
     // Kafka's expiration check ran after the first two ids had expired, and before the last one had.
     twin.mono = Monotonic(3_600_000_000_000);
     twin.handle(Input::Timer);
-    assert_eq!(twin.written.len(), 36, "nothing expires in the first check after a wall clock jump");
+    assert_eq!(twin.written.len(), 36, "nothing expires without a trusted clock");
+    twin.coordinator.set_clock(ClockTrust::without_peers(twin.now()).shared());
     twin.mono = Monotonic(3_606_000_000_000);
     twin.handle(Input::Timer);
     let mut tombstones = twin.written.split_off(36);

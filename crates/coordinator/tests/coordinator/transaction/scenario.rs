@@ -205,6 +205,7 @@ impl World {
         for (offset, Record { key, value }) in (0..).zip(self.host.records()) {
             coordinator.load(Offset(offset), key, value.as_deref()).unwrap();
         }
+        coordinator.set_clock(self.host.clock());
         coordinator.loaded(self.host.now());
         self.host.coordinator.inner = coordinator;
         self.host.pending_appends.clear();

@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use ottla_coordinator::delay::{Checkpoint, RecordCopy, Release, Scheduler, Settings, Target};
 use ottla_metadata::config::queues::DELAY_ID_PREFIX;
+use ottla_protocol::clock::{CheckedTime, ClockTrust};
 use ottla_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -17,7 +18,7 @@ use ottla_protocol::messages::offset_for_leader_epoch_request::{
 use ottla_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestPartition;
 use ottla_protocol::record::queue_headers::DELAYED_BATCH_SIZE_MAX;
 use ottla_protocol::record::reader::RecordReader;
-use ottla_protocol::time::Timestamp;
+use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use super::super::auditor::stable_commit;
@@ -76,6 +77,11 @@ impl Host {
         Timestamp(wall_ms(&self.client.sim) - self.clock_lag_ms)
     }
 
+    fn trusted_now(&self) -> CheckedTime {
+        let now = Now { wall: self.now(), ..Now::default() };
+        ClockTrust::without_peers(now).shared().check(now)
+    }
+
     /// Releases records from the committed checkpoint on. Returns `None` after a failure.
     async fn attempt(&mut self, instance: usize, is_drained: &Cell<bool>) -> Option<()> {
         let sim = self.context.sim.clone();
@@ -120,7 +126,7 @@ impl Host {
             stable_end = stable_end.max(Offset(data.last_stable_offset));
             scheduler.set_stable_end(stable_end);
             // The server also takes releases while a read is in flight.
-            let early = sim.chance(300).then(|| scheduler.take_release(self.now())).flatten();
+            let early = sim.chance(300).then(|| scheduler.take_release(self.trusted_now())).flatten();
             if let Some(offset) = wanted {
                 scheduler
                     .on_read(offset, &data, &reader, self.now())
@@ -131,7 +137,7 @@ impl Host {
             if was_drained && is_at_end && is_idle {
                 break;
             }
-            if let Some(release) = early.or_else(|| scheduler.take_release(self.now())) {
+            if let Some(release) = early.or_else(|| scheduler.take_release(self.trusted_now())) {
                 self.commit(&mut producer, release).await?;
             }
         }

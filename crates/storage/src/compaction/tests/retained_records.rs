@@ -65,6 +65,20 @@ fn retained_records_are_found_by_offset_and_time_after_restarts() {
 }
 
 #[test]
+fn untrusted_time_neither_sets_a_delete_horizon_nor_passes_one() {
+    let mut log = Fixture::new(compacted(1 << 20));
+    log.append(&keyed(&[("a", None)]));
+
+    let untrusted = |now| CheckedTime::untrusted(Timestamp(now));
+    for now in [untrusted(0), Timestamp(5000).into(), untrusted(9000)] {
+        log.append(&keyed(&[("b", Some("1"))]));
+        log.roll();
+        log.clean_at(now, OPTIONS).unwrap();
+        assert_eq!(log.pairs(), ["a=-", "b=1"], "at {now:?}");
+    }
+}
+
+#[test]
 fn tombstone_is_removed_at_delete_horizon() {
     let mut log = Fixture::new(compacted(1 << 20));
     log.append(&keyed(&[("a", Some("0")), ("b", Some("1"))]));

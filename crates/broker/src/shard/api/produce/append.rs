@@ -110,7 +110,8 @@ fn append_to(
     if version < 7 && codec() == Some(Compression::Zstd) {
         return Err(Rejection::Code(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE));
     }
-    let inline = || apis.state.validation_queue.try_inline(params, records, topic_config, apis.cx, now.wall);
+    let wall = apis.cx.identity.clock.for_timestamps(now).wall;
+    let inline = || apis.state.validation_queue.try_inline(params, records, topic_config, apis.cx, wall);
     let Some(validated) = validated.or_else(inline) else {
         return Ok((PartitionProduceResponse::default(), Pending::Validation));
     };

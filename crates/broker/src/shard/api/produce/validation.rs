@@ -266,7 +266,7 @@ fn prepare_job(apis: &Apis<'_>, connection: ConnectionId, now: Now) -> Option<Va
         check_reservation,
         schemas: apis.cx.schemas.clone(),
         freshness,
-        now: now.wall,
+        now: apis.cx.identity.clock.for_timestamps(now).wall,
     })
 }
 
