@@ -15,9 +15,6 @@ use crate::parts::Part;
 use crate::workload::TOPICS;
 use crate::world::World;
 
-/// Maximum wall-clock error in milliseconds: less than half of the producer id expiration time.
-const WALL_ERROR_MAX: i64 = 11 * 3_600_000;
-
 /// Maximum downtime of a node in an outage, in nanoseconds: long enough for the controller to fence it.
 const OUTAGE_MAX: u64 = 15 * SECOND;
 
@@ -238,15 +235,7 @@ impl World {
                 sim.after(sim.range(SECOND, 15 * SECOND), Event::FaultEnd(FaultEnd::SlowDisk(index)));
             }
             ClusterFault::ColdCache => self.machines[index].disk.evict(),
-            ClusterFault::ClockJump => {
-                let most = [2_000, 60_000, 3_600_000, WALL_ERROR_MAX as u64][sim.index(4)];
-                let error = sim.range(0, 2 * most) as i64 - most as i64;
-                let machine = &mut self.machines[index];
-                if let (Some(tiering), Some(process)) = (&mut self.tiering, &machine.process) {
-                    tiering.checker.observe(process, machine.wall_error);
-                }
-                machine.wall_error = error;
-            }
+            ClusterFault::ClockJump => self.jump_clock(index),
             ClusterFault::SlowNetwork => self.degrade_network(NetworkConditions::Slow),
             ClusterFault::UnreliableNetwork => self.degrade_network(NetworkConditions::Unreliable),
             ClusterFault::BrokenConnections => {

@@ -110,6 +110,8 @@ pub struct History {
     pub violation: Option<Violation>,
     /// The time at which the audit last found the oldest undelivered record of the share group delivered.
     pub drained_at: u64,
+    /// Whether a clock has been so wrong that a broker may suspend the expiry of queued records.
+    pub may_suspend_expiry: bool,
     /// Counters of completed operations, by kind.
     pub operations: BTreeMap<&'static str, u64>,
     producers: Vec<Guarantee>,

@@ -11,6 +11,7 @@
 //! for byte.
 
 pub mod client;
+mod clocks;
 mod corruption;
 pub mod event;
 mod event_queue;

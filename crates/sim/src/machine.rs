@@ -23,6 +23,7 @@ use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::remote::RemoteStorage;
 
+use crate::clocks::COMMON_ERROR_MAX;
 use crate::event::Event;
 use crate::feature_change::ELR_FEATURE;
 use crate::kernel::{CLOCK_RATE_ERROR, MS, Sim};
@@ -247,6 +248,8 @@ impl Machine {
     /// Starts the broker. Errors: the reason why it failed to start.
     pub fn start(&mut self, sim: &Sim) -> Result<(), String> {
         self.incarnations += 1;
+        // A node that starts behind cannot know that while only one other node runs (docs/decisions/0073).
+        self.wall_error = self.wall_error.max(-COMMON_ERROR_MAX);
         self.mount_volumes();
         self.disk.set_time(self.wall(sim));
         let now = Now { wall: self.wall(sim), mono: Monotonic(0) };

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use ottla_broker::peer::PeerError;
 use ottla_storage::io::simulated::CrashMode;
 
+use crate::clocks::{self, COMMON_ERROR_MAX};
 use crate::corruption::Corruption;
 use crate::event::{Event, FaultEnd, Work};
 use crate::faults::ClusterFault;
@@ -68,6 +69,8 @@ pub struct World {
     /// The leaders that were replaced during a pause, and have just resumed.
     pub(crate) stale_leaders: Vec<StaleLeader>,
     pub(crate) feature_change: Option<FeatureChange>,
+    /// The machine whose clock may be wrong by days.
+    pub(crate) unreliable_clock: Option<usize>,
     pub(crate) checker: InvariantChecker,
     pub(crate) tiering: Option<TieringState>,
     pub(crate) operator: Operator,
@@ -283,6 +286,7 @@ impl World {
             corruption: None,
             stale_leaders: Vec::new(),
             feature_change: None,
+            unreliable_clock: None,
             checker: InvariantChecker::default(),
         }
     }
@@ -567,7 +571,12 @@ impl World {
         let now = process.clock(sim.now(), wall);
         let new_replicas = machine.new_replicas(thread, now);
         if let Some(process) = &mut machine.process {
+            let log_starts = (machine.wall_error > COMMON_ERROR_MAX).then(|| clocks::log_starts(process));
             process.run(&sim, thread, now);
+            if let Some(before) = log_starts {
+                let after = clocks::log_starts(process);
+                clocks::check_retention(&before, &after, &mut self.context.history());
+            }
         }
         if self.is_twin(index, incarnation) {
             return self.after_twin_work();
@@ -773,6 +782,7 @@ impl World {
             self.end_fault(FaultEnd::DiskFull(index));
             self.end_fault(FaultEnd::LowSpace(index));
             self.end_fault(FaultEnd::SlowDisk(index));
+            self.set_wall_error(index, 0);
             let machine = &mut self.machines[index];
             machine.planned_crash = None;
             machine.paused_until = 0;

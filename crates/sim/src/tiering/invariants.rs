@@ -11,6 +11,7 @@ use ottla_storage::remote::RemotePartition;
 
 use super::Retention;
 use super::view::{Batch, Replica, View, parse};
+use crate::clocks::COMMON_ERROR_MAX;
 use crate::history::History;
 use crate::invariants::local_start;
 use crate::kernel::MS;
@@ -50,7 +51,10 @@ pub(crate) struct TieringChecker {
 impl TieringChecker {
     /// Records the log start offsets of a process, which may crash before the next check.
     pub fn observe(&mut self, process: &Process, wall_error: i64) {
-        self.wall_error_max = self.wall_error_max.max(wall_error);
+        // A larger error is that of one node only, and excuses no deletion.
+        if wall_error <= COMMON_ERROR_MAX {
+            self.wall_error_max = self.wall_error_max.max(wall_error);
+        }
         for status in process.replica_statuses().filter(|status| status.log_start_offset > Offset::ZERO) {
             let highest = self.log_starts.entry(status.partition).or_insert(Offset::ZERO);
             *highest = status.log_start_offset.max(*highest);

@@ -279,7 +279,7 @@ impl Worker {
                 {
                     let detail = format!("{value} was delivered after {later:?}");
                     self.context.history().fail("the records of a key are delivered in order", detail);
-                } else if task.is_expired {
+                } else if task.is_expired && !self.context.history().may_suspend_expiry {
                     self.context.history().fail("no expired record is delivered", value.to_string());
                 } else if released_at.is_some_and(|at| sim.now() < at + BACKOFF_MIN) {
                     self.context
