@@ -28,7 +28,7 @@ WITHOUT_COMMAND = """
     disk_stalled duplicate_node_id early_fence false_fence mirror_not_synchronized no_controller
     queue_configs_ignored quorum_unknown registry_lost_schemas registry_skipped_records registry_unavailable
     repaired_log schema_workers_unavailable skewed_partition slow_consumer under_min_isr undiagnosed_node
-    unreachable_node upload_failing upload_stuck
+    unreachable_node upload_failing upload_stuck wrong_clock
 """.split()
 # The findings that report a past event for a fixed time, so that no command ends them.
 PAST_EVENTS = ["lost_records"]

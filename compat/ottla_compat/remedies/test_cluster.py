@@ -1,5 +1,7 @@
 """The remedies of the findings about nodes, replicas and leaders."""
 
+import time
+
 import pytest
 
 from ottla_compat.remedies.incident import until
@@ -80,6 +82,19 @@ def test_broker_returns_to_service(cluster):
     cluster.run("cluster drain 3")
     finding = cluster.finding("cordoned_broker")
     cluster.follow(finding, "cluster uncordon")
+    cluster.expect_gone(finding)
+
+
+def test_clock_is_accepted_after_a_jump(cluster):
+    node = cluster.add()
+    node.stop()
+    # A node leaves this file after its clock has jumped forward by a day.
+    with open(f"{node.data}/.ottla_suspect_clock", "w") as file:
+        file.write(f"{int(time.time() * 1000)} 86400000\n")
+    node.start()
+
+    finding = cluster.finding("unconfirmed_clock")
+    cluster.follow(finding, "cluster accept-clock")
     cluster.expect_gone(finding)
 
 

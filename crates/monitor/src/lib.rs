@@ -13,6 +13,7 @@
 mod balancer;
 mod budgets;
 mod clients;
+mod clock;
 mod clusters;
 pub mod control_plane;
 mod counters;

@@ -237,6 +237,7 @@ impl Monitor {
                     balancer::findings(self, viewer),
                     crate::registry::findings(self, viewer),
                     safe_mode::findings(&self.sources, viewer),
+                    crate::clock::findings(&self.sources, viewer),
                     fences::findings(&self.sources, viewer),
                     logged_errors::findings(self.sources.config.node.id, viewer, &partitions.latest()),
                 ];

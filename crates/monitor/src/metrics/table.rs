@@ -524,6 +524,12 @@ metrics! {
     }
 
     Node "Process" {
+        ClockTrusted: Gauge "ottla_clock_trusted" []
+            ""
+            "1 if this node deletes and releases by its wall clock, and 0 while that is suspended.";
+        ClockErrorSeconds: Gauge "ottla_clock_error_seconds" []
+            ""
+            "Time by which a suspect clock seems to be ahead; negative if it is behind, and otherwise 0.";
         BrokerState: Gauge "kafka_server_kafkaserver_brokerstate" []
             "kafka.server:type=KafkaServer,name=BrokerState"
             "1 while starting, 2 in recovery, 3 while running, 6 in controlled shutdown, 7 while stopping.";

@@ -100,6 +100,14 @@ Examples:
         #[arg(long)]
         end: bool,
     },
+    /// Confirm the time after a jump of a node's clock, so that retention by time resumes.
+    #[command(after_help = "\
+A node accepts its clock if it is within five minutes of this machine's, unless most other nodes disagree.
+
+Examples:
+  ottla cluster accept-clock --dry-run
+  ottla cluster accept-clock")]
+    AcceptClock(Confirmation),
     /// Move all replicas off a broker, and cordon it so that it gets no new ones.
     #[command(after_help = "\
 Each replica needs a broker that does not have its partition yet. So a cluster of three brokers with three

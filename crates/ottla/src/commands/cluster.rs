@@ -3,6 +3,7 @@
 
 mod bandwidth;
 mod broker_lists;
+mod clock;
 mod cordon;
 mod elections;
 pub mod features;
@@ -67,6 +68,7 @@ impl ClusterAdmin {
             ClusterCommand::Maintenance { options, slow, end } => {
                 self.maintenance(BrokerId(options.node), slow, end, options.mode).await
             }
+            ClusterCommand::AcceptClock(confirmation) => self.accept_clock(confirmation).await,
             ClusterCommand::Uncordon(options) => self.uncordon(BrokerId(options.node), options.mode).await,
             ClusterCommand::Remove(options) => self.remove(BrokerId(options.node), options.mode).await,
             ClusterCommand::Reassignments { command } => match command {

@@ -8,7 +8,7 @@ use ottla_client::{
     Error, LogDir, RequestError,
 };
 use ottla_metadata::config::NumberSet;
-use ottla_metadata::image::{CORDONED_BROKERS, MAINTENANCE_BROKERS};
+use ottla_metadata::image::{CORDONED_BROKERS, MAINTENANCE_BROKERS, SUSPECT_CLOCK_BROKERS};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::report::{DiskReport, DiskState};
@@ -223,6 +223,11 @@ impl BrokerStatus {
     /// Returns `true` if the broker has reported that it is in maintenance.
     pub fn is_in_maintenance(&self) -> bool {
         self.is_listed_in(MAINTENANCE_BROKERS)
+    }
+
+    /// Returns `true` if the broker has reported that it does not trust its wall clock.
+    pub fn has_suspect_clock(&self) -> bool {
+        self.is_listed_in(SUSPECT_CLOCK_BROKERS)
     }
 
     /// Returns `true` if the broker has reported its own id in the config `key`.

@@ -65,6 +65,10 @@ impl ClusterAdmin {
             !brokers.iter().any(|it| it.id == first && it.is_in_maintenance()),
             "broker {first} is in maintenance, and cannot lead\n  Run `ottla cluster maintenance {first} --end` first."
         );
+        ensure!(
+            !brokers.iter().any(|broker| broker.id == first && broker.has_suspect_clock()),
+            "broker {first} does not trust its clock, and cannot lead\n  Run `ottla diagnose` for the remedy."
+        );
         if step.from == step.to && !options.mode.is_dry_run {
             // No replica moves, but the partition is pinned.
             self.admin.reassign_partitions(&[(name.clone(), Some(step.to.clone()))]).await?;
