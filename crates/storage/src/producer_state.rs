@@ -417,17 +417,10 @@ impl ProducerStates {
         self.producers.iter().map(|(producer_id, entry)| (*producer_id, entry))
     }
 
-    /// Loads the entries of a snapshot, skipping those that have expired.
-    pub(crate) fn load(
-        &mut self,
-        entries: Vec<(ProducerId, ProducerEntry)>,
-        now: Timestamp,
-        expiration_ms: i64,
-    ) {
+    /// Loads the entries of a snapshot. Expired ones stay until [`Self::expire`], because a log is also
+    /// opened while the clock is not trusted.
+    pub(crate) fn load(&mut self, entries: Vec<(ProducerId, ProducerEntry)>) {
         for (producer_id, entry) in entries {
-            if entry.is_expired(now, expiration_ms) {
-                continue;
-            }
             if let Some(first_offset) = entry.transaction_first_offset {
                 self.ongoing.insert(first_offset, producer_id);
             }

@@ -54,7 +54,7 @@ impl Log {
         context: &AppendContext,
     ) -> Result<LeaderAppended, StorageError> {
         self.check_usable()?;
-        self.complete_truncation(context.now.wall)?;
+        self.complete_truncation()?;
         let base_offset = self.log_end_offset;
         let result = self.append_batches(batches, context);
         if result.is_err() {
@@ -194,7 +194,7 @@ impl Log {
         context: &FollowerContext,
     ) -> Result<FollowerAppended, AppendError> {
         self.check_usable()?;
-        self.complete_truncation(context.now.wall)?;
+        self.complete_truncation()?;
         let mut appended =
             FollowerAppended { end_offset: self.log_end_offset, size: 0, max_timestamp: Timestamp::NONE };
         let mut rest = records;

@@ -58,7 +58,7 @@ impl Log {
                 self.recover_transaction_index(base_offset)
             }
             Some(DeferredWork::RestoreTransactionIndexes) => self.restore_transaction_indexes(),
-            Some(DeferredWork::CompleteTruncation) => self.complete_truncation(now),
+            Some(DeferredWork::CompleteTruncation) => self.complete_truncation(),
             Some(DeferredWork::RebuildSnapshot(offset)) => self.rebuild_snapshot(offset),
             Some(DeferredWork::FindCorruptRanges(base_offset)) => self.check_segment(base_offset, now),
         };

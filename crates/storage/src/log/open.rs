@@ -224,7 +224,7 @@ impl Log {
             log.rebuild_epochs()?;
             report.epochs_rebuilt = true;
         }
-        log.complete_derived_state(&report, has_lost_indexes, context.now.wall)?;
+        log.complete_derived_state(&report, has_lost_indexes)?;
         if let Some(journaled) = journaled.filter(|_| !has_bug(Bug::SkipJournalReplay)) {
             report.bytes_replayed += log.replay(journaled, marks_loss, context.now)?;
             log.sync.set_recovery_point(durable_to.min(log.log_end_offset), recovery_point);
@@ -270,13 +270,12 @@ impl Log {
         &mut self,
         report: &RecoveryReport,
         has_lost_indexes: bool,
-        now: Timestamp,
     ) -> Result<(), StorageError> {
         self.epochs.truncate_from_end(self.epochs_end());
         self.complete_epochs()?;
         self.epochs.truncate_from_start(self.log_start_offset);
         if report.segments_scanned == 0 {
-            self.rebuild_producers(now)?;
+            self.rebuild_producers()?;
         }
         if has_lost_indexes {
             // The first lookup would replace the missing files, the only sign of lost transaction indexes.

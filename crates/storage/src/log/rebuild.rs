@@ -6,7 +6,6 @@ use std::sync::Arc;
 use ottla_protocol::record::control::{may_reset_producers, resets_producers};
 use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
 use ottla_protocol::record::legacy::AnyHeader;
-use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
@@ -52,7 +51,7 @@ impl Log {
         // Set the current producer state aside, and load the state as of the segment's base offset.
         let current = std::mem::take(&mut self.producers);
         let mut entries = Vec::new();
-        let walked = self.load_producers(base_offset, Timestamp(i64::MIN)).and_then(|()| {
+        let walked = self.load_producers(base_offset).and_then(|()| {
             self.scan_headers(base_offset, end, |log, position, header, file| {
                 entries.extend(log.replay_header(position, header, file)?);
                 Ok(())
@@ -99,12 +98,12 @@ impl Log {
 
     /// Rebuilds the producer state as of the log end offset, from the newest valid snapshot and the batches
     /// after it. Blocks on disk I/O.
-    pub(super) fn rebuild_producers(&mut self, now: Timestamp) -> Result<(), StorageError> {
-        self.load_producers(self.log_end_offset, now)
+    pub(super) fn rebuild_producers(&mut self) -> Result<(), StorageError> {
+        self.load_producers(self.log_end_offset)
     }
 
     /// Loads the producer state as of `end`.
-    pub(super) fn load_producers(&mut self, end: Offset, now: Timestamp) -> Result<(), StorageError> {
+    pub(super) fn load_producers(&mut self, end: Offset) -> Result<(), StorageError> {
         self.producers.clear();
         let mut from = self.segments[0].base_offset;
         while let Some(offset) = self.snapshots.range(..=end).next_back().copied() {
@@ -113,7 +112,7 @@ impl Log {
             match snapshot::decode(&bytes) {
                 Ok(entries) => {
                     let entries = snapshot::producers(&entries);
-                    self.producers.load(entries, now, self.config.producer_id_expiration_ms);
+                    self.producers.load(entries);
                     from = from.max(offset);
                     self.restore_producer_batches(offset)?;
                     break;

@@ -268,7 +268,7 @@ impl Log {
             self.untrusted_snapshots.remove(&*self.disk, &self.dir)?;
             self.disk.sync_dir(&self.dir)?;
         }
-        self.load_producers(start, context.now.wall)?;
+        self.load_producers(start)?;
         self.log_end_offset = start;
         self.corrupt.epochs_before_scan = self.epochs.clone();
         self.corrupt.synced_end =
@@ -289,7 +289,7 @@ impl Log {
                 && self.maybe_keep(index, found, context, report)?
             {
                 bad = match found.has_valid_crc() {
-                    true => self.scan_again(index, context)?,
+                    true => self.scan_again(index)?,
                     false => self.scan_batches(index, found.position)?,
                 };
             }
@@ -297,7 +297,7 @@ impl Log {
                 self.truncate_at_bad_batch(index, &bad, context, report)?;
                 if bad.has_valid_crc() {
                     // The scan had already applied this batch to the derived state.
-                    self.scan_again(index, context)?;
+                    self.scan_again(index)?;
                 }
                 break;
             }
@@ -329,9 +329,9 @@ impl Log {
     }
 
     /// Discards the state derived from the segment at `index`, and scans it again.
-    fn scan_again(&mut self, index: usize, context: &OpenContext) -> Result<Option<BadBatch>, StorageError> {
+    fn scan_again(&mut self, index: usize) -> Result<Option<BadBatch>, StorageError> {
         let base_offset = self.segments[index].base_offset;
-        self.load_producers(base_offset, context.now.wall)?;
+        self.load_producers(base_offset)?;
         self.epochs.truncate_from_end(base_offset);
         self.log_end_offset = base_offset;
         self.scan(index)

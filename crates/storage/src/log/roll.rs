@@ -16,7 +16,7 @@ impl Log {
     /// Starts a new segment at the log end offset, unless the active one is empty.
     pub fn roll(&mut self, now: Timestamp) -> Result<(), StorageError> {
         self.check_usable()?;
-        self.complete_truncation(now)?;
+        self.complete_truncation()?;
         if self.active().size == 0 {
             return Ok(());
         }

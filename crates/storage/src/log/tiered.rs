@@ -185,7 +185,7 @@ impl Log {
         tracing::info!(dir = %self.dir.display(), %offset, "rebuilding producer snapshot");
         self.snapshots.remove(&offset);
         let current = std::mem::take(&mut self.producers);
-        let loaded = self.load_producers(offset, Timestamp(i64::MIN));
+        let loaded = self.load_producers(offset);
         let producers = std::mem::replace(&mut self.producers, current);
         loaded.and_then(|()| self.replace_snapshot(offset, &self.encode_snapshot(&producers)))
     }
@@ -277,7 +277,7 @@ impl Log {
         self.sync.mark_dir_changed();
         self.disk.sync_dir(&self.dir)?;
         self.sync.set_log_start_offset(log_start_offset);
-        self.complete_truncation(now).map(|()| unlink)
+        self.complete_truncation().map(|()| unlink)
     }
 
     /// Returns the index of the first closed segment with batches, from the one that contains `offset` on.

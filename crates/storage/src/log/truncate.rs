@@ -23,7 +23,7 @@ impl Log {
     /// batch's earlier records; Ottla fetches them again.
     pub(crate) fn truncate_to(&mut self, offset: Offset, now: Timestamp) -> Result<Unlink, StorageError> {
         self.check_usable()?;
-        self.complete_truncation(now)?;
+        self.complete_truncation()?;
         if offset >= self.log_end_offset {
             if let Some(first) = self.epochs.entries().first() {
                 self.former_first_epoch = Some(*first);
@@ -39,7 +39,7 @@ impl Log {
             let truncated = self.truncate_fully_and_start_at(start, None, now);
             // It may have failed after it emptied the log.
             self.is_start_lowered = self.log_end_offset == start;
-            return truncated.and_then(|unlink| self.complete_truncation(now).map(|()| unlink));
+            return truncated.and_then(|unlink| self.complete_truncation().map(|()| unlink));
         }
         let offset = self.batch_boundary_at(offset)?;
         debug_assert!(offset < self.log_end_offset, "a batch boundary is within the log");
@@ -68,7 +68,7 @@ impl Log {
             self.epochs.assign(epoch, offset);
         }
         self.lacks_producers = true;
-        self.complete_truncation(now).map(|()| unlink)
+        self.complete_truncation().map(|()| unlink)
     }
 
     /// Returns the epoch of the last record, if a truncation to `offset` leaves only deleted records.
@@ -89,7 +89,7 @@ impl Log {
 
     /// Runs the last steps of a truncation. Every write retries them if they have failed, for example for
     /// lack of disk space or file descriptors.
-    pub(super) fn complete_truncation(&mut self, now: Timestamp) -> Result<(), StorageError> {
+    pub(super) fn complete_truncation(&mut self) -> Result<(), StorageError> {
         if self.is_start_lowered {
             self.defer_if_nonblocking(DeferredWork::CompleteTruncation)?;
             self.store_lowered_start()?;
@@ -97,7 +97,7 @@ impl Log {
         }
         if self.lacks_producers {
             self.defer_if_nonblocking(DeferredWork::CompleteTruncation)?;
-            self.rebuild_producers(now)?;
+            self.rebuild_producers()?;
             self.lacks_producers = false;
         }
         Ok(())

@@ -332,7 +332,7 @@ fn snapshot_keeps_last_batch_and_open_transaction() {
     assert_eq!(bytes.len(), 2 + 4 + 4 + 3 * 46);
     let mut restored = Producers { end: log.end, ..Producers::default() };
     let entries = snapshot::producers(&decode(&bytes).unwrap());
-    restored.states.load(entries, Timestamp(0), 1000);
+    restored.states.load(entries);
     assert_eq!(restored.states.summaries(), log.states.summaries());
     assert_eq!(restored.unstable(), Some(5));
     assert_eq!(restored.data(2, 3, 2), "duplicate @3..=4");
