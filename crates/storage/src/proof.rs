@@ -9,7 +9,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
 use crate::StorageError;
 use crate::layout::SnapshotName;
-use crate::log::{LocalStart, Log};
+use crate::log::{KeptRange, LocalStart, Log, Patch};
 use crate::remote::RemoteLog;
 
 /// Proof that the records below an offset are deleted from the partition, and not merely absent from a log.
@@ -230,6 +230,47 @@ impl CommittedDeletion {
         let has_records = copy.recovery_point() >= until.min(copy.log_end_offset());
         (has_records && !copy.has_unsynced_deletion()).then_some(Self(()))
     }
+}
+
+/// Proof that the controller relies on no record of a replica, so that recovery may give up synced ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Redundant(());
+
+impl Redundant {
+    /// Checks that another replica leads, and that this one is not electable.
+    #[must_use]
+    pub fn check(role: Role) -> Option<Self> {
+        role.is_redundant().then_some(Self(()))
+    }
+}
+
+/// A patch, with the proof that it gives up no record without an operator's command.
+#[derive(Debug)]
+pub struct ApprovedPatch(Patch);
+
+impl ApprovedPatch {
+    /// Checks that `patch` is complete, or that its range in `partition`, such as `orders-0`, is among the
+    /// `skipped` ones of `ottla.skip.corrupt.ranges`.
+    #[must_use]
+    pub fn check(patch: Patch, partition: &str, skipped: &[String]) -> Option<Self> {
+        (!patch.is_skip() || is_skip_ordered(patch.range(), partition, skipped)).then_some(Self(patch))
+    }
+
+    /// Returns the patch.
+    #[must_use]
+    pub const fn patch(&self) -> &Patch {
+        &self.0
+    }
+
+    pub(crate) fn into_patch(self) -> Patch {
+        self.0
+    }
+}
+
+/// Returns `true` if `skipped`, the value of `ottla.skip.corrupt.ranges`, names `range` of `partition`.
+#[must_use]
+pub fn is_skip_ordered(range: &KeptRange, partition: &str, skipped: &[String]) -> bool {
+    skipped.contains(&format!("{partition}@{}", range.offsets.start))
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub(crate) use torn_tail::{NextValidBatch, Search, is_lost_write};
 use crate::error::StorageError;
 use crate::io::Disk;
 use crate::layout::{FileKind, FileName, FileState, parse_truncation_marker};
+use crate::proof::Redundant;
 
 /// Returns the size in bytes of the segments in `dir` that recovery scans after an unclean shutdown.
 pub fn unsynced_size(disk: &dyn Disk, dir: &Path, recovery_point: Offset) -> Result<u64, StorageError> {
@@ -42,8 +43,8 @@ pub enum OnCorruption {
     Truncate,
     /// Keep the corrupt range and the later batches (docs/decisions/0060).
     Keep {
-        /// `true` if another replica has all committed records, so that missing ones are fetched again.
-        is_redundant: bool,
+        /// Present if another replica has all committed records, so that missing ones are fetched again.
+        redundant: Option<Redundant>,
     },
     /// Like `Keep`, for a sole replica: also keep a corrupt last batch that was synced, so that its offsets
     /// are not used again.
@@ -52,7 +53,7 @@ pub enum OnCorruption {
 
 impl OnCorruption {
     pub(crate) const fn is_redundant(self) -> bool {
-        matches!(self, Self::Truncate | Self::Keep { is_redundant: true })
+        matches!(self, Self::Truncate | Self::Keep { redundant: Some(_) })
     }
 }
 

@@ -4,7 +4,7 @@ use ottla_protocol::time::Timestamp;
 
 use super::{Log, Unlink};
 use crate::error::StorageError;
-use crate::proof::{DeletedPrefix, Divergence, Superseded};
+use crate::proof::{ApprovedPatch, DeletedPrefix, Divergence, Superseded};
 
 impl Log {
     /// Raises the log start offset, at most to the log end offset. It is durable after the next flush, once
@@ -22,6 +22,12 @@ impl Log {
     /// high watermark to the new end. Blocks on disk I/O, unless only epochs without records are removed.
     pub fn truncate(&mut self, divergence: Divergence, now: Timestamp) -> Result<Unlink, StorageError> {
         self.truncate_to(divergence.offset(), now)
+    }
+
+    /// Closes the log durably, and replaces corrupt ranges. The caller must open the log again. Blocks on
+    /// disk I/O. Errors: the disk fails. Each range is then either patched or still corrupt.
+    pub fn close_and_apply(self, patches: Vec<ApprovedPatch>) -> Result<(), StorageError> {
+        self.close_and_patch(patches.into_iter().map(ApprovedPatch::into_patch).collect())
     }
 
     /// Removes all local records, and continues the log at [`Superseded::offset`]. Blocks on disk I/O.

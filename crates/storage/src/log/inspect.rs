@@ -166,7 +166,7 @@ impl Log {
     ) -> Vec<CorruptRange> {
         let overlay = OverlayDisk::new(Arc::clone(disk)).shared();
         let keeping =
-            OpenContext { on_corruption: OnCorruption::Keep { is_redundant: false }, ..context.clone() };
+            OpenContext { on_corruption: OnCorruption::Keep { redundant: None }, ..context.clone() };
         let Ok((log, _)) = Self::open(overlay, dir, Arc::clone(config), &keeping) else { return Vec::new() };
 
         log.corrupt_ranges().iter().filter(|range| range.is_hole).map(|hole| hole.bytes.clone()).collect()

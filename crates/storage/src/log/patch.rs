@@ -174,7 +174,7 @@ impl Log {
     /// disk I/O.
     ///
     /// Errors: the disk fails. Each range is then either patched or still corrupt.
-    pub fn close_and_patch(mut self, mut patches: Vec<Patch>) -> Result<(), StorageError> {
+    pub(crate) fn close_and_patch(mut self, mut patches: Vec<Patch>) -> Result<(), StorageError> {
         patches.retain(|patch| self.corrupt.ranges.iter().any(|range| range.bytes == patch.range.bytes));
         patches.sort_by_key(|patch| (patch.range.segment, patch.range.start()));
         if self.cleaned_up_to.is_some() && patches.iter().any(|patch| self.may_undo_deletion(patch)) {

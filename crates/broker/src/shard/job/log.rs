@@ -8,7 +8,8 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 use ottla_storage::config::LogConfig;
 use ottla_storage::io::{Disk, StorageError};
-use ottla_storage::log::{Log, LogFence, OpenContext, Patch, Recopy, Unlink};
+use ottla_storage::log::{Log, LogFence, OpenContext, Recopy, Unlink};
+use ottla_storage::proof::ApprovedPatch;
 use ottla_storage::recovery::{OpenError, RecoveryReport};
 
 use super::truncation::TruncateTask;
@@ -74,7 +75,7 @@ pub(crate) struct Opened {
 /// The batches that replace a log's corrupt ranges.
 #[derive(Debug)]
 pub(crate) enum Replacement {
-    Patches(Vec<Patch>),
+    Patches(Vec<ApprovedPatch>),
     Recopy(Box<Recopy>),
 }
 
@@ -82,7 +83,7 @@ impl Replacement {
     /// Closes the log, and writes the batches. Blocks on disk I/O.
     fn apply(self, log: Log) -> Result<(), StorageError> {
         match self {
-            Self::Patches(patches) => log.close_and_patch(patches),
+            Self::Patches(patches) => log.close_and_apply(patches),
             Self::Recopy(recopy) => log.close_and_swap(&recopy),
         }
     }

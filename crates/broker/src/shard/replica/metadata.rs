@@ -222,7 +222,7 @@ impl ReplicaManager {
             had_clean_shutdown: self.logs.dirs().get(log_dir).clean_shutdown,
             may_have_lost_writes: self.logs.dirs().get(log_dir).may_have_lost_writes,
             leader_epoch_max: None,
-            on_corruption: OnCorruption::Keep { is_redundant: false },
+            on_corruption: OnCorruption::Keep { redundant: None },
             journaled: found.as_ref().and_then(|_| {
                 self.logs.journaled_batches(id, log_dir, format!("{}-{}", topic.name, id.partition))
             }),

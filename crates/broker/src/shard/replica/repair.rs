@@ -13,6 +13,7 @@ use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::log::{KeptRange, Log, Patch};
+use ottla_storage::proof::{ApprovedPatch, is_skip_ordered};
 use ottla_storage::remote::{RemoteError, RemoteErrorKind};
 
 use super::partition::{LogState, Partition, REPAIR_TIME};
@@ -382,7 +383,11 @@ impl Repair {
 
     /// Starts the job that applies the patches.
     fn apply_patches(&mut self, cx: &mut ShardContext, partition: &mut Partition, now: Now) {
-        for patch in &self.patches {
+        let name = partition.name();
+        let approve = |patch| ApprovedPatch::check(patch, &name, &cx.config.node.skipped_corrupt_ranges);
+        let approved: Vec<_> = self.patches.drain(..).filter_map(approve).collect();
+
+        for patch in approved.iter().map(ApprovedPatch::patch) {
             let range = patch.range();
             self.patched.push(range.offsets.start);
             if patch.is_skip() {
@@ -396,7 +401,7 @@ impl Repair {
             }
         }
 
-        partition.begin_patching(cx, Replacement::Patches(std::mem::take(&mut self.patches)), now);
+        partition.begin_patching(cx, Replacement::Patches(approved), now);
     }
 }
 
@@ -412,5 +417,5 @@ fn report_repair(cx: &mut ShardContext, partition: &Partition, range: &KeptRange
 }
 
 fn is_skipped(cx: &ShardContext, partition: &Partition, range: &KeptRange) -> bool {
-    cx.config.node.skipped_corrupt_ranges.contains(&format!("{}@{}", partition.name(), range.offsets.start))
+    is_skip_ordered(range, &partition.name(), &cx.config.node.skipped_corrupt_ranges)
 }

@@ -100,7 +100,7 @@ impl ReplicaManager {
                 self.changed_directory(cx, partition.id(), registration)
                     .map(|directory| (partition.id(), directory)),
             );
-            if registration.other_electable_replica(cx.identity.node_id).is_some() {
+            if partition.role().is_replaceable() {
                 tracing::info!(
                     partition = partition.name(),
                     "log may lack records: another replica will lead"

@@ -14,7 +14,7 @@ const ALL_ROUNDS: i64 = 4;
 /// Builds a log whose segment at offset 3 deletes a key and aborts a transaction of the segment before it.
 fn replica(round_count: i64) -> Fixture {
     let mut log = Fixture::new(compacted(300));
-    log.open.on_corruption = OnCorruption::Keep { is_redundant: false };
+    log.open.on_corruption = OnCorruption::Keep { redundant: None };
     log.append(&keyed(&[("deleted", Some("1"))]));
     log.append(&in_transaction(7, 0, &[("aborted", Some("1"))]));
     log.append(&keyed(&[("kept", Some("1"))]));

@@ -22,7 +22,7 @@ fn batch_size() -> usize {
 /// Builds a log with two segments of four batches, each of two records. Nothing is flushed.
 fn written() -> Fixture {
     let mut log = Fixture::new(small_segments(4 * batch_size() as u32));
-    log.open.on_corruption = OnCorruption::Keep { is_redundant: false };
+    log.open.on_corruption = OnCorruption::Keep { redundant: None };
     (0..8).for_each(|index| _ = log.append(&batch(index, &["some value", "b"])));
     log
 }
@@ -141,7 +141,7 @@ fn patch_takes_only_batches_with_the_same_offsets_and_leader_epoch() {
 fn records_before_a_corrupt_marker_are_undecided_until_it_is_repaired() {
     let write = || {
         let mut log = Fixture::new(small_segments(10_000));
-        log.open.on_corruption = OnCorruption::Keep { is_redundant: false };
+        log.open.on_corruption = OnCorruption::Keep { redundant: None };
         log.append(&batch(0, &["plain"]));
         for (sequence, result) in [(0, TransactionResult::Abort), (1, TransactionResult::Commit)] {
             log.append(&transactional(7, 0, sequence, 1));
@@ -176,7 +176,7 @@ fn records_before_a_corrupt_marker_are_undecided_until_it_is_repaired() {
 fn deletion_of_a_corrupt_marker_ends_its_transaction() {
     for start in [2, 3, 4] {
         let mut log = Fixture::new(small_segments(10_000));
-        log.open.on_corruption = OnCorruption::Keep { is_redundant: false };
+        log.open.on_corruption = OnCorruption::Keep { redundant: None };
         log.append(&transactional(7, 0, 0, 1));
         log.mark(&marker(7, 0, TransactionResult::Commit));
         log.append(&batch(0, &["after"]));
@@ -300,7 +300,7 @@ fn patch_restores_the_leader_epochs_that_begin_in_its_range() {
     for epochs in [[0, 2, 4], [0, 4, 4]] {
         let write = || {
             let mut log = Fixture::new(small_segments(10_000));
-            log.open.on_corruption = OnCorruption::Keep { is_redundant: false };
+            log.open.on_corruption = OnCorruption::Keep { redundant: None };
             for epoch in epochs {
                 log.epoch = epoch;
                 log.append(&batch(0, &["some value", "b"]));

@@ -21,6 +21,7 @@ use ottla_replication::standing::{Evidence, Reason, Standing};
 use ottla_storage::io::Disk;
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
 use ottla_storage::log::{Log, LogFence, OpenContext};
+use ottla_storage::proof::Redundant;
 use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
 
 use super::{KeptCheckpoints, LogState, Partition};
@@ -199,7 +200,7 @@ impl Partition {
 
     fn on_corruption(&self) -> OnCorruption {
         match self.replicas {
-            Some(_) => OnCorruption::Keep { is_redundant: self.role().is_redundant() },
+            Some(_) => OnCorruption::Keep { redundant: Redundant::check(self.role()) },
             None => OnCorruption::KeepAll,
         }
     }
