@@ -93,6 +93,8 @@ pub struct EffectiveTopicConfig {
     pub ack_waits_for_sync: bool,
     /// `true` if the topic is tiered, but this broker has no remote storage.
     pub lacks_remote_storage: bool,
+    /// `true` if readers conclude from the latest offset that a record does not exist.
+    pub needs_current_end: bool,
 }
 
 impl EffectiveTopicConfig {
@@ -136,6 +138,8 @@ impl EffectiveTopicConfig {
         // Their records allow the deletion of local segments, or assign ids, so they must survive a power
         // loss of all nodes.
         config.ack_waits_for_sync |= is_remote_metadata || name == SCHEMAS;
+        // A registry that has read up to the latest offset rejects the schema ids that it does not know.
+        config.needs_current_end = name == SCHEMAS;
         config
     }
 
@@ -144,6 +148,7 @@ impl EffectiveTopicConfig {
             log: Arc::new(log_config(&topic, broker)),
             rules: batch_rules(&topic),
             schemas: None,
+            needs_current_end: false,
             ack_waits_for_sync: topic.ack_needs_sync() || topic.flush_messages == 1,
             lacks_remote_storage: topic.remote_storage_enable && !broker.remote_storage.is_enabled,
             topic,

@@ -4,7 +4,6 @@
 //! Source: Kafka `KafkaApis.handleListOffsetRequest`, `ReplicaManager.fetchOffset`,
 //! `Partition.fetchOffsetForTimestamp`.
 
-use ottla_metadata::topic_name::SCHEMAS;
 use ottla_protocol::collect::CollectTree;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -200,9 +199,9 @@ fn find(
     if !partition.is_leader() && request.replica_id != DEBUGGING_REPLICA_ID {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    // A registry concludes from this end that a schema does not exist, and a successor may have more.
-    if requested.timestamp == LATEST && !cx.may(Action::ReportLogEnd, now) && **partition.topic() == *SCHEMAS
-    {
+    // A successor may have more records.
+    let needs_current_end = requested.timestamp == LATEST && partition.topic_config().needs_current_end;
+    if needs_current_end && !cx.may(Action::ReportLogEnd, now) {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     // Opening the log initializes the high watermark.
