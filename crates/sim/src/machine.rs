@@ -281,6 +281,7 @@ impl Machine {
                 cluster_id: booted.cluster_id.clone(),
                 node_id: resolved.node.id,
                 kraft_version: booted.kraft_version,
+                origin: booted.origin,
                 clock: booted.node.shared_clock(),
             },
             disk: self.disk.clone(),

@@ -21,10 +21,8 @@ use serde_json::{Value, json};
 
 use crate::error::StorageError;
 use crate::io::{Disk, OpenMode, read_file};
-use crate::layout::{
-    COMMITTED_METADATA, HIGH_WATERMARK_CHECKPOINT, INCARNATION, LOCK, RECOVERY_POINT_CHECKPOINT,
-    TEMPORARY_SUFFIX,
-};
+use crate::layout::{INCARNATION, LOCK, TEMPORARY_SUFFIX};
+use crate::origin::DirectoryOrigin;
 
 const FILE_SIZE_MAX: u64 = 64 << 10;
 
@@ -43,17 +41,13 @@ pub struct IncarnationFile {
 
 /// Reads the incarnation file. Returns `None` if it is missing or unreadable, or if writes may have been lost
 /// since it was written. Blocks on disk I/O.
-pub fn read_if_intact(disk: &dyn Disk, log_dir: &Path) -> Option<IncarnationFile> {
-    let lifetime = lifetime(disk, log_dir)?;
-    // A tool such as rsync replaces only the files that differ from its backup, which the lock file never
-    // does.
-    let is_copy = |name: &str| disk.origin(&log_dir.join(name)).is_some_and(|origin| origin.is_copy);
-    if [INCARNATION, COMMITTED_METADATA, HIGH_WATERMARK_CHECKPOINT, RECOVERY_POINT_CHECKPOINT]
-        .into_iter()
-        .any(is_copy)
-    {
+pub fn read_if_intact(disk: &dyn Disk, log_dir: &Path, origin: DirectoryOrigin) -> Option<IncarnationFile> {
+    // A restore may leave the lock file, and with it the lifetime, unchanged.
+    if origin.has_restored_files {
         return None;
     }
+
+    let lifetime = lifetime(disk, log_dir)?;
     let bytes = read_file(disk, &log_dir.join(INCARNATION), FILE_SIZE_MAX).ok()??;
     let incarnation: Value = serde_json::from_slice(&bytes).ok()?;
     let broker_epoch = incarnation.get("brokerEpoch")?.as_i64()?;
@@ -102,11 +96,16 @@ mod tests {
     use super::*;
     use crate::io::posix::PosixDisk;
     use crate::io::simulated::{CrashMode, SimulatedDisk};
+    use crate::layout::HIGH_WATERMARK_CHECKPOINT;
 
     const DIR: &str = "/data";
 
     const EXAMPLE: IncarnationFile =
         IncarnationFile { broker_epoch: 42, successor: Some(Uuid([7; 16])), may_have_lost_writes: false };
+
+    fn read_if_intact(disk: &dyn Disk, dir: &Path) -> Option<IncarnationFile> {
+        super::read_if_intact(disk, dir, DirectoryOrigin::detect(disk, dir))
+    }
 
     fn disk_with_file() -> SimulatedDisk {
         let disk = SimulatedDisk::new(0);

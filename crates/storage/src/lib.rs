@@ -31,6 +31,7 @@ pub mod log_dir;
 pub mod meta_properties;
 #[cfg(test)]
 mod model_tests;
+pub mod origin;
 pub mod partition_metadata;
 pub mod producer_state;
 pub mod proof;

@@ -31,6 +31,7 @@ use ottla_protocol::types::{BrokerId, Uuid};
 use ottla_replication::quorum::VoterEndpoint;
 use ottla_storage::io::Disk;
 use ottla_storage::log::mark_stray;
+use ottla_storage::origin::DirectoryOrigin;
 
 use self::directories::open_directories;
 use self::previous_incarnation::{PreviousIncarnation, common_epoch};
@@ -103,6 +104,8 @@ pub struct Booted {
     pub local_scram_credentials: ScramImage,
     /// The cluster id from `meta.properties`.
     pub cluster_id: String,
+    /// The origin of the metadata directory, which shows whether the node has started on a copy.
+    pub origin: DirectoryOrigin,
     /// The broker epoch: the offset of this broker's registration record.
     pub broker_epoch: i64,
     /// Level of `kraft.version`, which is not part of the image. ApiVersions lists it with the other
@@ -134,13 +137,12 @@ impl Node {
         let config = BrokerConfig::resolve(&layers)?;
         check_startup(&layers)?;
         let directories = open_directories(&disk, setup, &config, now, &mut random)?;
+        let origin = directories.of_metadata().origin;
         let mut control = QuorumController::open(&disk, setup, &config, &directories, now, &mut random)?;
         check_startup(&control.layers(&control.committed_image()))?;
         control.start(now)?;
-        let mut clean_shutdowns = Vec::new();
-        for directory in &directories.online {
-            clean_shutdowns.push(directory.dir.take_clean_shutdown());
-        }
+        let clean_shutdowns: Vec<_> =
+            directories.online.iter().map(|directory| directory.dir.take_clean_shutdown()).collect();
         let identity = Identity {
             node_id: config.node.id,
             cluster_id: directories.cluster_id.clone(),
@@ -154,7 +156,7 @@ impl Node {
         let paths: Vec<_> = registered().map(|directory| directory.dir.path()).collect();
         // An offline directory may have lost data, so the previous incarnation cannot be trusted.
         let previous = if directories.offline.is_empty() {
-            PreviousIncarnation::read(&*disk, &paths, clean_shutdown_epoch)
+            PreviousIncarnation::read(&*disk, registered(), clean_shutdown_epoch)
         } else {
             PreviousIncarnation::default()
         };
@@ -226,6 +228,7 @@ impl Node {
             image,
             local_scram_credentials,
             cluster_id,
+            origin,
             broker_epoch,
             kraft_version,
             log_levels,

@@ -19,6 +19,7 @@ use ottla_protocol::random::{Random, SecretRandom};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, PartitionId};
 use ottla_storage::io::Disk;
+use ottla_storage::origin::DirectoryOrigin;
 use ottla_storage::remote::RemoteStorage;
 use rustc_hash::FxBuildHasher;
 use topic_creation::TopicCreation;
@@ -59,6 +60,8 @@ pub struct Identity {
     pub node_id: BrokerId,
     /// Level of `kraft.version`, which the metadata image does not have.
     pub kraft_version: KRaftLevel,
+    /// The origin of the metadata directory, which shows whether the node has started on a copy.
+    pub origin: DirectoryOrigin,
     /// The handle of the control plane's decision whether the wall clock is trusted.
     pub clock: SharedClock,
 }

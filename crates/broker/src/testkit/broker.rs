@@ -308,6 +308,7 @@ impl BrokerHost {
                 cluster_id: "cluster".into(),
                 node_id,
                 kraft_version: KRaftLevel::default(),
+                origin: Default::default(),
                 clock: ClockTrust::without_peers(self.now).shared(),
             },
             disk: Arc::new(self.disk.clone()),

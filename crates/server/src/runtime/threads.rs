@@ -126,6 +126,7 @@ fn identity_of(booted: &Booted, config: &BrokerConfig) -> Identity {
         cluster_id: booted.cluster_id.clone(),
         node_id: config.node.id,
         kraft_version: booted.kraft_version.clone(),
+        origin: booted.origin,
         clock: booted.node.shared_clock(),
     }
 }

@@ -14,7 +14,7 @@
 //! shows that both use the same controller. Otherwise an operator must confirm it (docs/decisions/0056).
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, MutexGuard, PoisonError};
 
 use ottla_protocol::types::{BrokerId, Uuid};
@@ -24,6 +24,7 @@ use super::backup::{Owner, to_json};
 use super::{RemoteError, RemoteErrorKind, RemoteStorage};
 use crate::io::{Disk, read_file, replace_file};
 use crate::layout::REMOTE_WRITER;
+use crate::origin::DirectoryOrigin;
 
 /// The cluster-wide config that holds [`Writer::probe`].
 pub const PROBE_ID_CONFIG: &str = "ottla.remote.storage.probe.id";
@@ -49,6 +50,8 @@ pub struct Writer {
     pub disk: Arc<dyn Disk>,
     /// Its metadata directory.
     pub dir: PathBuf,
+    /// The origin of that directory.
+    pub origin: DirectoryOrigin,
 }
 
 /// The result of [`RemoteStorage::renew`].
@@ -100,8 +103,8 @@ struct TokenObject {
 
 impl Tokens {
     /// Reads the file. One that is missing or corrupt proves nothing, and gives `None`.
-    fn read(writer: &Writer) -> Option<Self> {
-        let bytes = read_file(&*writer.disk, &writer.dir.join(REMOTE_WRITER), FILE_SIZE_MAX).ok()??;
+    fn read(disk: &dyn Disk, dir: &Path) -> Option<Self> {
+        let bytes = read_file(disk, &dir.join(REMOTE_WRITER), FILE_SIZE_MAX).ok()??;
         serde_json::from_slice(&bytes).ok()
     }
 
@@ -123,8 +126,10 @@ impl RemoteStorage {
         let newest = own_numbers.last().map(|number| self.get_token(&dir, broker, *number)).transpose()?;
         let running = self.confirmed().clone().filter(|it| it.owner == *owner).map(|it| it.tokens);
         let is_running = running.is_some();
-        let created_ns = writer.disk.origin(&writer.dir).and_then(|origin| origin.created_ns);
-        let stored = running.or_else(|| Tokens::read(writer)).filter(|it| it.writers_dir == dir);
+        let created_ns = writer.origin.created_ns;
+        let stored =
+            running.or_else(|| Tokens::read(&*writer.disk, &writer.dir)).filter(|it| it.writers_dir == dir);
+        // A copy that was confirmed has since stored tokens with its own birth time.
         let is_copy = !is_running && stored.as_ref().is_some_and(|it| it.created_ns != created_ns);
         let is_current = |it: &Tokens| !is_copy && newest.as_ref().is_some_and(|newest| it.contains(newest));
         let doubt = match &stored {
@@ -270,6 +275,11 @@ impl RemoteStorage {
     fn confirmed(&self) -> MutexGuard<'_, Option<Confirmed>> {
         self.confirmed.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns `true` if `dir` has tokens from a directory whose birth time was not `created_ns`.
+pub(crate) fn has_foreign_tokens(disk: &dyn Disk, dir: &Path, created_ns: Option<i64>) -> bool {
+    Tokens::read(disk, dir).is_some_and(|tokens| tokens.created_ns != created_ns)
 }
 
 fn token_key(dir: &str, broker: BrokerId, number: u64) -> String {

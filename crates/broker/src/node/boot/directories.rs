@@ -22,6 +22,7 @@ use ottla_storage::layout::{
 };
 use ottla_storage::log_dir::{Checkpoints, CleanShutdown, LogDir, LogDirError, MetaProperties};
 use ottla_storage::meta_properties::check_agreement;
+use ottla_storage::origin::DirectoryOrigin;
 use ottla_storage::partition_metadata::{self, PartitionMetadata};
 
 use super::identity::{forget, forget_absent, forget_deleted, lower_recovery_points, repair_topic_id};
@@ -42,6 +43,7 @@ pub(in crate::node) struct Directory {
     pub(in crate::node) directory_id: DirectoryId,
     /// `true` if the directory is in `log.dirs`.
     pub(in crate::node) holds_replicas: bool,
+    pub(in crate::node) origin: DirectoryOrigin,
 }
 
 /// The node's log directories.
@@ -59,8 +61,13 @@ pub(in crate::node) struct Directories {
 impl Directories {
     /// Returns the id of the metadata directory.
     pub(in crate::node) fn metadata_id(&self) -> DirectoryId {
+        self.of_metadata().directory_id
+    }
+
+    /// Returns the metadata directory.
+    pub(in crate::node) fn of_metadata(&self) -> &Directory {
         let metadata = self.online.iter().find(|directory| directory.dir.path() == self.metadata);
-        metadata.expect("the metadata directory is online").directory_id
+        metadata.expect("the metadata directory is online")
     }
 }
 
@@ -106,7 +113,11 @@ pub(in crate::node) fn open_directories(
         };
         cluster_id.get_or_insert(found);
         let holds_replicas = config.node.log_dirs.iter().any(|path| Path::new(path) == dir.path());
-        online.push(Directory { index, dir, directory_id, holds_replicas });
+        let origin = DirectoryOrigin::detect(&**disk, dir.path());
+        if origin.is_copy() {
+            tracing::info!(path = %dir.path().display(), "log directory is a copy, or was restored from one");
+        }
+        online.push(Directory { index, dir, directory_id, holds_replicas, origin });
     }
     if !online.iter().any(|directory| directory.holds_replicas) {
         return Err(BootError::NoLogDirs(config.node.log_dirs.clone()));
@@ -407,7 +418,7 @@ pub(in crate::node) fn take_inventory(
     let journal = Journal::new(Arc::clone(dir.disk()), dir.path(), file_size, journaled);
 
     let has_logs = !replicas.is_empty() || !copies.is_empty();
-    let previous = ottla_storage::incarnation::read_if_intact(&**dir.disk(), dir.path());
+    let previous = ottla_storage::incarnation::read_if_intact(&**dir.disk(), dir.path(), directory.origin);
     let was_only_killed = previous.is_some_and(|previous| !previous.may_have_lost_writes);
     let booted = BootedLogDir {
         index: directory.index,

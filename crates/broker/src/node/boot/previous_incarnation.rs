@@ -7,6 +7,8 @@ use ottla_protocol::types::Uuid;
 use ottla_storage::incarnation::{self, IncarnationFile};
 use ottla_storage::io::Disk;
 
+use super::directories::Directory;
+
 /// The previous incarnation, as recorded in the log directories.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PreviousIncarnation {
@@ -21,9 +23,13 @@ pub(super) struct PreviousIncarnation {
 impl PreviousIncarnation {
     /// Reads the incarnation files. `clean_shutdown_epoch` is the epoch in the clean shutdown markers. A
     /// killed process has lost no data either, as long as the machine has not rebooted.
-    pub fn read(disk: &dyn Disk, log_dirs: &[&Path], clean_shutdown_epoch: Option<i64>) -> Self {
+    pub fn read<'a>(
+        disk: &dyn Disk,
+        log_dirs: impl Iterator<Item = &'a Directory>,
+        clean_shutdown_epoch: Option<i64>,
+    ) -> Self {
         let incarnations: Option<Vec<_>> =
-            log_dirs.iter().map(|dir| incarnation::read_if_intact(disk, dir)).collect();
+            log_dirs.map(|found| incarnation::read_if_intact(disk, found.dir.path(), found.origin)).collect();
         let has_all_writes =
             incarnations.as_ref().is_some_and(|files| files.iter().all(|file| !file.may_have_lost_writes));
         let incarnations = incarnations.unwrap_or_default();

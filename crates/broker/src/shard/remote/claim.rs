@@ -143,6 +143,7 @@ impl RemoteLogManager {
             token: cx.random.uuid(),
             disk: Arc::clone(&cx.disk),
             dir: cx.config.node.metadata_log_dir.clone().into(),
+            origin: cx.identity.origin,
         };
         let step = match claim.state {
             _ if cx.id.0 != 0 => ClaimStep::Check,

@@ -7,6 +7,7 @@ use super::super::backup::Owner;
 use super::super::writers::{Renewal, Writer};
 use super::*;
 use crate::io::simulated::SimulatedDisk;
+use crate::origin::DirectoryOrigin;
 
 const DIR: &str = "/data";
 
@@ -14,6 +15,7 @@ const DIR: &str = "/data";
 struct Process {
     storage: RemoteStorage,
     disk: SimulatedDisk,
+    origin: DirectoryOrigin,
     broker: i32,
     incarnation: u128,
     renewals: Cell<u128>,
@@ -24,7 +26,8 @@ impl Process {
         disk.create_dir_all(Path::new(DIR)).unwrap();
         let storage = RemoteStorage::new(Arc::new(store.clone()), PREFIX, 1 << 20);
         storage.claim(&Owner::default()).unwrap();
-        Self { storage, disk: disk.clone(), broker, incarnation, renewals: Cell::new(0) }
+        let origin = DirectoryOrigin::detect(disk, Path::new(DIR));
+        Self { storage, disk: disk.clone(), origin, broker, incarnation, renewals: Cell::new(0) }
     }
 
     /// Renews the token, with metadata in which the incarnations `peers` are registered too. The first
@@ -39,6 +42,7 @@ impl Process {
             token: Uuid::from_u128(self.incarnation << 64 | self.renewals.replace(self.renewals.get() + 1)),
             disk: self.disk.shared(),
             dir: DIR.into(),
+            origin: self.origin,
         };
         self.storage.renew(&Owner::default(), &writer)
     }
@@ -69,6 +73,7 @@ fn restarted_broker_is_confirmed_after_any_failed_renewal() {
         drop(before.try_renew(&[]));
         store.set_faults(&[], 0);
         let after = Process::start(&store, &before.disk, 1, 11);
+        assert!(!after.origin.is_copy());
         assert_eq!(after.renew(), Renewal::Confirmed, "{fault:?}");
         store.apply_late_writes();
         assert!(after.renew() == Renewal::Confirmed && after.may_write(), "{fault:?}");
@@ -79,6 +84,7 @@ fn restarted_broker_is_confirmed_after_any_failed_renewal() {
 fn copy_of_the_files_only_reads_even_if_it_starts_first() {
     let (store, original) = running_broker();
     let copy = Process::start(&store, &original.disk.copy(Some(5)), 1, 11);
+    assert!(copy.origin.is_copy());
     assert!(matches!(copy.renew(), Renewal::Unconfirmed(_)) && !copy.may_write());
     assert!(original.renew() == Renewal::Confirmed && original.may_write());
 }

@@ -77,6 +77,7 @@ fn start_shard(id: ShardId, authorizer: Option<&str>) -> Shard {
             cluster_id: "cluster".into(),
             node_id: BrokerId(1),
             kraft_version: Default::default(),
+            origin: Default::default(),
             clock: Default::default(),
         },
         disk: Arc::new(disk),

@@ -1,0 +1,46 @@
+//! The signs that a data directory is a copy, or was restored from one (docs/decisions/0056).
+//!
+//! A node reads them once, when it starts, because its own writes erase them. An image of the whole device
+//! shows none.
+
+use std::path::Path;
+
+use crate::io::Disk;
+use crate::layout::{COMMITTED_METADATA, HIGH_WATERMARK_CHECKPOINT, INCARNATION, RECOVERY_POINT_CHECKPOINT};
+use crate::remote::writers;
+
+/// The files that a running node keeps changing. A tool such as rsync replaces only files that differ.
+const CHANGING_FILES: [&str; 4] =
+    [INCARNATION, COMMITTED_METADATA, HIGH_WATERMARK_CHECKPOINT, RECOVERY_POINT_CHECKPOINT];
+
+/// The origin of a data directory. The default shows no sign of a copy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DirectoryOrigin {
+    /// The directory's birth time in nanoseconds, if the file system records it.
+    pub(crate) created_ns: Option<i64>,
+    /// `true` if one of [`CHANGING_FILES`] was modified before it was created.
+    pub(crate) has_restored_files: bool,
+    /// `true` if the tokens for the bucket were written in a directory with another birth time.
+    has_foreign_tokens: bool,
+}
+
+impl DirectoryOrigin {
+    /// Examines the directory `dir`. Blocks on disk I/O.
+    #[must_use]
+    pub fn detect(disk: &dyn Disk, dir: &Path) -> Self {
+        let created_ns = disk.origin(dir).and_then(|origin| origin.created_ns);
+        let is_restored = |name: &str| disk.origin(&dir.join(name)).is_some_and(|origin| origin.is_copy);
+
+        Self {
+            created_ns,
+            has_restored_files: CHANGING_FILES.into_iter().any(is_restored),
+            has_foreign_tokens: writers::has_foreign_tokens(disk, dir, created_ns),
+        }
+    }
+
+    /// Returns `true` if the directory showed any sign of a copy when the node started.
+    #[must_use]
+    pub const fn is_copy(self) -> bool {
+        self.has_restored_files || self.has_foreign_tokens
+    }
+}
