@@ -2,6 +2,7 @@
 
 mod alter;
 mod delete_records;
+mod disable_tiering;
 mod filter;
 mod list;
 mod skip_corrupt;

@@ -257,6 +257,22 @@ fn new_replica_copies_only_the_tail_and_knows_earlier_producers() {
 }
 
 #[test]
+fn moved_leader_has_the_local_retention_when_tiering_is_disabled() {
+    let cluster = &mut tiered_cluster(1, &[1], &[]);
+    set_config(cluster, "local.retention.ms", "-2");
+    write_segments(cluster, 1, &["a", "b"]);
+    change(cluster, 1, &[1, 2], &[1]);
+    cluster.advance(seconds(1));
+    change(cluster, 2, &[1, 2], &[1, 2]);
+
+    set_config(cluster, "remote.log.delete.on.disable", "true");
+    set_config(cluster, "remote.storage.enable", "false");
+    cluster.advance(seconds(3));
+    assert_eq!([starts(cluster, 1), starts(cluster, 2)], [(0, 0); 2]);
+    assert_eq!(read_from(cluster, 2, 0), "ab");
+}
+
+#[test]
 fn segments_of_a_lost_lineage_are_not_served_after_an_unclean_election() {
     with_tiers(|cluster| {
         write_segments(cluster, 1, &["a"]);

@@ -38,6 +38,7 @@ impl Topics {
         lookup::config_keys(self.admin.client(), &resource, delete).await?;
         if !changes.is_empty() {
             self.admin.validate_configs(&resource, &changes).await?;
+            self.check_disabled_tiering(&current, options).await?;
         }
         if let Some(total) = *partitions {
             self.admin.validate_partitions(topic, total).await?;

@@ -6,6 +6,7 @@ use ottla_seaweedfs::{ACCESS_KEY_ID, BUCKET, SECRET_ACCESS_KEY, SeaweedFs};
 use rustix::process::Signal;
 
 use super::fixture::{RECORDS_PER_MIB, Store, Topic, broker, broker_at};
+use crate::command::Shell;
 
 async fn check_records_outlive_local_segments(store: &Store) {
     let mut server = broker_at(&store.url());
@@ -70,4 +71,23 @@ async fn s3_configuration_for_aivens_plugin_works_and_its_secrets_are_hidden() {
     let output = server.output();
     let warnings: Vec<_> = output.lines().filter(|line| line.contains("no effect")).collect();
     assert!(matches!(warnings[..], [line] if line.contains("rsm.config.chunk.size")), "{warnings:?}");
+}
+
+#[tokio::test]
+async fn tiering_is_not_disabled_while_a_replica_lacks_the_local_retention() {
+    let store = Store::directory();
+    let mut server = broker_at(&store.url());
+    server.start().await;
+    let mut topic = Topic::create(&server, 1, 1).await;
+    topic.produce(&server, 2 * RECORDS_PER_MIB).await;
+    topic.wait_until_only_remote(&server, RECORDS_PER_MIB).await;
+
+    let shell = Shell::default().with("OTTLA_BOOTSTRAP", server.address());
+    let disable =
+        "topic alter orders --set remote.storage.enable=false --set remote.log.delete.on.disable=true";
+    shell.run("topic alter orders --delete local.retention.bytes", "").unwrap();
+    shell.fails(disable, "lacks the records of orders-0");
+
+    shell.run("topic alter orders --set local.retention.ms=1", "").unwrap();
+    shell.run(disable, "").unwrap();
 }
