@@ -185,8 +185,7 @@ impl DirectoryCheck<'_> {
                 return Ok(None);
             }
             ReplicaDirKind::Stray => {
-                let description =
-                    "stray replica: an earlier start found no partition for this directory, and renamed it";
+                let description = "stray replica: an earlier run has set these records aside, because no partition has them";
                 findings.push(
                     Finding::problem(path, description)
                         .with_start("the directory is left unchanged")
