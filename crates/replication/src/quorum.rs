@@ -33,6 +33,7 @@
 //!   follower's log.
 //! * `membership`, `voter_change`: voters change one at a time, and a change takes effect as soon as it is in
 //!   the log.
+//! * `lost_records`: a replica whose disk has lost records votes as if it had them, and does not lead.
 //! * `outbox`: no message is sent before the election state that it depends on is durable.
 //!
 //! Sources: KIP-595 (the protocol), KIP-630 (snapshots), KIP-853 (dynamic voters), KIP-996 (pre-vote);
@@ -53,6 +54,7 @@ mod jitter;
 mod leader;
 mod liveness;
 mod log_state;
+mod lost_records;
 mod membership;
 mod observer;
 mod outbox;
@@ -82,6 +84,7 @@ pub use control::{ControlRecord, control_batch};
 pub use effect::{Effect, Fault, Input};
 pub use election_state::{ElectionState, ElectionStateError};
 pub use log_state::{EpochStart, LogState, OffsetAndEpoch, SyncPoint, Validity};
+pub use lost_records::FormerLog;
 pub use membership::{BOOTSTRAP_VOTERS_OFFSET, Membership};
 use outbox::Outbox;
 pub use planted::Bug;
@@ -119,6 +122,8 @@ pub struct Quorum {
     high_watermark: Option<Offset>,
     /// See [`Self::load_committed`].
     committed_at_start: OffsetAndEpoch,
+    /// See [`Self::load_former_log`].
+    former_log: Option<FormerLog>,
     /// The last epoch that another process with this id was said to lead, and since when.
     foreign_epoch: Option<(LeaderEpoch, Monotonic)>,
     /// See [`Self::is_caught_up`].
@@ -170,6 +175,7 @@ impl Quorum {
             state: State::unattached(Monotonic::NEVER),
             high_watermark: None,
             committed_at_start: OffsetAndEpoch::ZERO,
+            former_log: None,
             foreign_epoch: None,
             is_caught_up: false,
             controllers: BTreeSet::new(),
@@ -244,6 +250,10 @@ impl Quorum {
             }
             Input::Resign(epoch) => self.on_resign(epoch, now),
             Input::Shutdown => self.is_shutting_down = true,
+        }
+        if self.is_caught_up {
+            // This frees the salvaged batches.
+            self.former_log = None;
         }
         self.poll(now);
     }
@@ -506,13 +516,7 @@ impl Quorum {
     /// Returns `true` if this replica may start an election: it is a voter, or its removal may not be
     /// committed yet.
     fn may_start_election(&self) -> bool {
-        self.membership.may_be_voter(self.config.local.key, self.high_watermark) && self.lost_end().is_none()
-    }
-
-    /// Returns the end of the committed records that this replica has lost and not fetched again, if there
-    /// are any.
-    fn lost_end(&self) -> Option<OffsetAndEpoch> {
-        Some(self.committed_at_start).filter(|end| !self.is_caught_up && self.log.end_offset() < end.offset)
+        self.membership.may_be_voter(self.config.local.key, self.high_watermark) && !self.has_lost_records()
     }
 
     /// Returns the offset below which the records of the local log are known to be committed.

@@ -24,6 +24,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use super::Quorum;
 use super::leader::Leader;
 use super::log_state::{OffsetAndEpoch, Validity};
+use super::lost_records::REPAIR_RACK_ID;
 use super::role::State;
 use super::rpc::{Attachment, METADATA_PARTITION, METADATA_TOPIC, RequestContext, leader_endpoint};
 use super::voters::ReplicaKey;
@@ -89,6 +90,13 @@ impl Quorum {
             max_wait: Duration::from_millis(max_wait),
             token: request.session_id,
         };
+        if request.rack_id == REPAIR_RACK_ID
+            && let Err(error) = self.check_is_leader(params.epoch)
+        {
+            let response = self.fetch_response(self.partition_data(error), &context);
+            let records = self.committed_records_after(params.position, params.max_bytes);
+            return self.respond(context.id, response.into(), records);
+        }
         self.fetch(context, params, now);
     }
 

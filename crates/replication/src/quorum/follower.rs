@@ -21,6 +21,7 @@ use super::connections::{Destination, Status};
 use super::fetched_batches;
 use super::liveness::{NO_TOKEN, PendingFetch};
 use super::log_state::OffsetAndEpoch;
+use super::lost_records::REPAIR_RACK_ID;
 use super::role::State;
 use super::rpc::{LeaderHint, METADATA_PARTITION, METADATA_TOPIC, Request};
 use super::snapshot::FetchingSnapshot;
@@ -83,6 +84,7 @@ impl Follower {
 impl Quorum {
     pub(super) fn poll_follower(&mut self, now: Now) -> Monotonic {
         self.maybe_suspect_leader(now);
+        self.maybe_forget_leader_contact(now);
         let State::Follower(follower) = &self.state else { return Monotonic::NEVER };
         if self.is_shutting_down {
             return Monotonic::NEVER;
@@ -179,7 +181,7 @@ impl Quorum {
         }
         if self.config.bootstrap_servers.is_empty() {
             // The voter set may have changed, and may no longer contain this replica.
-            let voters = super::bootstrap_servers(&self.config, self.membership.voters());
+            let voters = super::bootstrap_servers(&self.config, self.latest_known_voters());
             self.connections.set_bootstrap(voters);
         }
         let to = match self.connections.ready_bootstrap_server(&mut self.random, now.mono) {
@@ -218,6 +220,7 @@ impl Quorum {
             max_wait_ms: i32::try_from(limits.fetch_wait_max.as_millis()).unwrap_or(i32::MAX),
             max_bytes: limits.fetch_bytes_max,
             session_id: if let State::Follower(follower) = &self.state { follower.token } else { NO_TOKEN },
+            rack_id: if self.has_lost_records() { REPAIR_RACK_ID.into() } else { String::new() },
             topics: vec![FetchTopic {
                 topic: METADATA_TOPIC.into(),
                 topic_id: TopicId::METADATA.0,
@@ -237,6 +240,9 @@ impl Quorum {
             .collect();
         let token = response.session_id;
         let Some(partition) = metadata_partition(response) else { return false };
+        if partition.error_code != 0 {
+            self.maybe_restore(&partition.records.clone().unwrap_or_default());
+        }
         let leader = &partition.current_leader;
         let hint = LeaderHint::new(partition.error_code, leader.leader_epoch, leader.leader_id)
             .with_endpoints(nodes.into_iter(), &self.config.listener);
@@ -305,7 +311,7 @@ impl Quorum {
         self.outbox.push(Effect::Truncate(offset));
     }
 
-    fn append_fetched(&mut self, bytes: &Bytes) {
+    pub(super) fn append_fetched(&mut self, bytes: &Bytes) {
         let end = self.log.end();
         let (batches, size) = fetched_batches::validate_batches(bytes, end, self.election.epoch);
         for batch in &batches {

@@ -35,6 +35,9 @@ impl Quorum {
     /// Returns the membership request that this follower needs to send, if any.
     pub(super) fn membership_request(&self) -> Option<Request> {
         let State::Follower(follower) = &self.state else { return None };
+        if self.has_lost_records() {
+            return None;
+        }
         let local = &self.config.local;
         let voters = self.membership.voters();
         let version = self.membership.kraft_version();

@@ -115,7 +115,7 @@ impl Quorum {
         }
         self.announce_role();
         // A sole voter need not wait for a timeout, because there can be no other leader.
-        if self.membership.voters().is_only_voter(local) && !self.is_leader() {
+        if self.is_only_voter() && !self.is_leader() {
             self.become_prospective(now);
         }
     }

@@ -168,7 +168,9 @@ impl Quorum {
         if let Some(handled) = self.on_leader_hint(hint, now) {
             return handled;
         }
-        let is_deleted = ErrorCode::from(partition.error_code) == ErrorCode::SNAPSHOT_NOT_FOUND
+        // A leader that has written a corrupt snapshot again may have a shorter file with the same id.
+        let error = ErrorCode::from(partition.error_code);
+        let is_deleted = matches!(error, ErrorCode::SNAPSHOT_NOT_FOUND | ErrorCode::POSITION_OUT_OF_RANGE)
             || partition.snapshot_id.end_offset < 0
             || partition.snapshot_id.epoch < 0;
         if partition.error_code != 0 && !is_deleted {

@@ -4,6 +4,7 @@
 mod election;
 mod follower;
 mod leader;
+mod lost_records;
 mod single_voter;
 
 use std::time::Duration;
