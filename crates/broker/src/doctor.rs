@@ -131,9 +131,15 @@ fn read_metadata(
     let dir = paths.iter().map(|path| path.join(CLUSTER_METADATA_DIR)).find(|dir| disk.list(dir).is_ok())?;
     let overlay = OverlayDisk::new(Arc::clone(disk)).shared();
     match read_stored(&overlay, &dir, now) {
-        Ok(StoredMetadata { image, report, .. }) => {
+        Ok(StoredMetadata { image, report, corruption, has_lost_records, .. }) => {
             diagnosis.findings.extend(replica::torn_tail(&dir, &report));
-            Some(image)
+            let loss = has_lost_records.then(|| "the metadata log is missing records".to_owned());
+            if let Some(description) = corruption.or(loss) {
+                let finding = Finding::problem(&dir, description).with_start(startup::REPAIRS_METADATA);
+                diagnosis.findings.push(finding.with_remedy("start the node, and check its disk and memory"));
+            }
+            // With outdated metadata, the replicas of later topics would count as stray.
+            (!has_lost_records).then_some(image)
         }
         Err(error) => {
             let finding = Finding::problem(&dir, error.to_string()).preventing_start();

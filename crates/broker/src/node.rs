@@ -708,6 +708,9 @@ impl Node {
             self.report_directories();
             self.apply_accepted_clock();
         }
+        if let Some(control) = self.control.as_mut().filter(|control| !control.in_transaction()) {
+            control.metadata_log.continue_repair(&self.published, self.now)?;
+        }
         if is_new {
             self.maybe_snapshot();
         }
@@ -729,6 +732,9 @@ impl Node {
         self.check_not_replaced(&committed.image)?;
         self.snapshots.bytes_since += committed.bytes;
         let image = Arc::new(committed.image);
+        if committed.changes.has_broker_configs() {
+            self.control().configure_scrubber(&image);
+        }
         if !committed.changes.is_empty() {
             self.count_isr_changes(&image, &committed.changes);
             self.track_fences(&image, &committed.changes);

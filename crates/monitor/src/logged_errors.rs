@@ -8,6 +8,7 @@ use ottla_broker::log_event::{FailedRead, ForeignNode, LogEvent};
 use ottla_client::Address;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::image::ConfigResource;
+use ottla_metadata::topic_name::CLUSTER_METADATA;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::{duration, plural};
@@ -81,7 +82,7 @@ fn repaired_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opt
         severity: Severity::Notice,
         subject: Subject::Broker(node.0),
         summary: format!(
-            "Broker {node} has repaired corrupt records in {} from other replicas.",
+            "Broker {node} has repaired corrupt records in {} from intact copies.",
             plural(partitions.len(), "partition")
         ),
         evidence: partitions.into_values().take(EVIDENCE_MAX).collect(),
@@ -264,7 +265,12 @@ fn failed_reads<'a>(
         else {
             continue;
         };
-        if viewer.image.topics.by_name(topic).is_some() && viewer.sees_topic(topic) {
+        let is_visible = if topic == CLUSTER_METADATA {
+            viewer.sees_all()
+        } else {
+            viewer.image.topics.by_name(topic).is_some() && viewer.sees_topic(topic)
+        };
+        if is_visible {
             // The cause names a file or an object, which a restricted viewer must not see.
             let details =
                 if viewer.sees_all() { truncated(format_args!(": {cause}")) } else { String::new() };

@@ -65,6 +65,13 @@ pub const REMOTE_METADATA_SNAPSHOT_PREFIX: &str = "remote-log-metadata-";
 pub const CLUSTER_METADATA_DIR: &str = "__cluster_metadata-0";
 /// The quorum's vote and epoch, in [`CLUSTER_METADATA_DIR`].
 pub const QUORUM_STATE: &str = "quorum-state";
+/// A copy of the latest voters of a dynamic quorum, in [`CLUSTER_METADATA_DIR`]. Apache Kafka ignores this
+/// file and the next two entries.
+pub const KNOWN_VOTERS: &str = ".ottla_voters";
+/// The end that the metadata log had before corruption shortened it, until it has the records again.
+pub const FORMER_METADATA_LOG: &str = ".ottla_former_log";
+/// Directory with the files that the latest repair has taken out of the metadata log.
+pub const CORRUPT_METADATA_DIR: &str = "corrupt";
 
 /// The topic's id, in a replica's directory.
 pub const PARTITION_METADATA: &str = "partition.metadata";

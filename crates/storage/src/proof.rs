@@ -159,6 +159,13 @@ impl Superseded {
         Self { offset: snapshot.offset, remote: None, at_risk: None }
     }
 
+    /// Returns the restart of a follower's corrupt metadata log at `offset`, where its committed image ends.
+    /// The log's former end must be on the disk (docs/decisions/0071).
+    #[must_use]
+    pub const fn by_metadata_image(offset: Offset) -> Self {
+        Self { offset, remote: None, at_risk: None }
+    }
+
     /// Checks that a tiered `log` ends before `start`, which follows the segments of `remote`. The remote
     /// segments below `expired_end` were deleted.
     #[must_use]

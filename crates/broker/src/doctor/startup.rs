@@ -17,6 +17,8 @@ use crate::node::{BootError, NodeFailure, NodeSetup, OpenMetadataLogError, dry_r
 /// The remedy for a metadata log that cannot be used.
 pub(super) const RESTORE_METADATA: &str = "restore __cluster_metadata-0 from a backup; or, if the other \
      controllers of the cluster are healthy, replace this node with an empty one";
+/// The effect of a start on a corrupt metadata log, unless the dry run fails.
+pub(super) const REPAIRS_METADATA: &str = "the node repairs the log from a snapshot or from the other voters";
 /// The remedy for a failed file operation.
 pub(super) const CHECK_DISK: &str = "check that the path is right, that its disk is mounted, and that the \
      broker's user may read and write it";
@@ -36,6 +38,9 @@ impl Diagnosis {
             Ok(run) => run.has_controllers,
             Err(failure) => return self.add_startup_failure(failure_finding(&failure, metadata_dir)),
         };
+        if self.findings.iter().any(is_repaired_at_start) {
+            return;
+        }
         let is_used = self.directories.iter().any(|dir| dir.was_clean || !dir.replicas.is_empty());
         if is_used && image.features.metadata_version.is_none() {
             let finding = Finding::problem(&log, "the metadata log is missing or empty")
@@ -56,13 +61,18 @@ impl Diagnosis {
     /// Adds `failure` in place of the findings that describe the same fault, unless one offers a repair.
     fn add_startup_failure(&mut self, failure: Finding) {
         let is_same = |found: &Finding| {
-            found.description == failure.description || (found.prevents_start() && found.path == failure.path)
+            found.description == failure.description
+                || ((found.prevents_start() || is_repaired_at_start(found)) && found.path == failure.path)
         };
         if !self.findings.iter().any(|found| is_same(found) && found.repair.is_some()) {
             self.findings.retain(|found| !is_same(found));
             self.findings.push(failure);
         }
     }
+}
+
+fn is_repaired_at_start(finding: &Finding) -> bool {
+    finding.at_start.as_deref() == Some(REPAIRS_METADATA)
 }
 
 fn failure_finding(failure: &NodeFailure, metadata_dir: &Path) -> Finding {

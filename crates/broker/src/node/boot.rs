@@ -221,17 +221,15 @@ impl Node {
             booted_dirs = node.open_log_dirs(&config, directories, clean_shutdowns, &image)?;
         }
         node.begin();
-        let log_levels = Arc::clone(&node.log_levels);
-        let kraft_version = node.kraft_version.clone();
         Ok(Booted {
+            log_levels: Arc::clone(&node.log_levels),
+            kraft_version: node.kraft_version.clone(),
             node,
             image,
             local_scram_credentials,
             cluster_id,
             origin,
             broker_epoch,
-            kraft_version,
-            log_levels,
             log_dirs: booted_dirs,
             is_cluster_mode: !is_single_node,
         })

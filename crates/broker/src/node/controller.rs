@@ -157,6 +157,7 @@ impl QuorumController {
             quorum: quorum_config(setup, config, directories),
             static_voters: static_voters(config),
             config: config.metadata_log,
+            scrubber: config.scrubber,
             seed: random.next_u64(),
         };
         let (mut metadata_log, image) = MetadataLog::open(Arc::clone(disk), options, now)?;
@@ -215,6 +216,7 @@ impl QuorumController {
 
     /// Starts participating in the quorum.
     pub(super) fn start(&mut self, now: Now) -> Result<(), QuorumError> {
+        self.configure_scrubber(&self.committed_image());
         self.metadata_log.start(now)
     }
 
@@ -288,6 +290,13 @@ impl QuorumController {
     pub(super) fn layers(&self, image: &MetadataImage) -> ConfigLayers {
         let ControllerConfig { static_config, node_id, .. } = &self.controller_config;
         ConfigLayers::new(Arc::clone(static_config), &image.configs, *node_id)
+    }
+
+    /// Passes the scrubber's configs in `image` to the metadata log. Invalid configs change nothing.
+    pub(super) fn configure_scrubber(&mut self, image: &MetadataImage) {
+        if let Ok(config) = BrokerConfig::resolve(&self.layers(image)) {
+            self.metadata_log.set_scrubber(config.scrubber);
+        }
     }
 
     /// Registers this incarnation of the controller, if the metadata version supports controller

@@ -3,7 +3,7 @@
 //!
 //! Appended records get their offsets at once and wait in memory for the sync in progress. They are then
 //! written as one batch and committed by one sync. At most one batch is therefore unsynced, so a power loss
-//! cannot leave a hole that is followed by a valid batch. A log with such a hole is corrupt and is rejected.
+//! cannot leave a hole that is followed by a valid batch.
 //!
 //! ```text
 //! append ─► pending ─► one batch ─► Sync job ─► Synced ─► quorum ─► high watermark (committed)
@@ -17,17 +17,26 @@
 //!
 //! * `follower`: log operations of followers and observers.
 //! * `messages`: Raft requests and responses.
+//! * `inspection`, `runs`, `scan`, `former_log`: corruption that is found at a start.
+//! * `repair`, `verification`, `tail`: corruption that is found while the node runs.
 
 mod batch;
 mod committed;
 mod follower;
+mod former_log;
 mod history;
+mod inspection;
 mod job;
 mod messages;
 mod offline;
 mod open;
+mod repair;
 mod retention;
+mod runs;
+mod scan;
 mod snapshots;
+mod tail;
+mod verification;
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -46,18 +55,21 @@ use ottla_metadata::image::{MetadataImage, Provenance};
 use ottla_metadata::record::{self, MetadataRecord};
 use ottla_metadata::snapshot::Snapshot;
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
+use ottla_protocol::record::header::{LEADER_EPOCH_OFFSET, LENGTH_OFFSET, MAGIC_OFFSET};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_replication::quorum::{
     ControlRecord, Effect, ElectionState, Fault, Input, KRaftVersion, OffsetAndEpoch, Quorum, Role,
-    VoterEndpoint, control_batch, endpoint,
+    VoterEndpoint, VoterSet, control_batch, endpoint,
 };
 use ottla_storage::append::{AppendContext, AppendError, AppendOrigin, LeaderBatch};
 use ottla_storage::io::Disk;
 use ottla_storage::layout::{QUORUM_STATE, SnapshotName};
 use ottla_storage::log::{FlushTicket, Log};
 use ottla_storage::{StorageError, deleted_topics};
+use repair::Repair;
 use snapshots::{SnapshotTask, Snapshots};
+use tail::Tail;
 
 use crate::message::NodeResponse;
 use crate::peer::{PeerAddress, PeerRequest};
@@ -155,6 +167,15 @@ pub(crate) struct MetadataLog {
     snapshots: Snapshots,
     committed: CommittedFile,
     history: history::HistoryCheck,
+    tail: Tail,
+    verification: verification::Schedule,
+    repair: Option<Repair>,
+    /// See [`Self::repair_count`].
+    repair_count: u64,
+    /// The reason why the log was shortened, until it has all its records again.
+    shortened_by: Option<String>,
+    /// The voters that [`former_log::write_voters`] has recorded.
+    recorded_voters: VoterSet,
     /// The voters of a static quorum in `quorum-state`, when the log was opened.
     previous_voters: Vec<BrokerId>,
     /// See [`Self::take_bootstrap_records`].
@@ -205,7 +226,7 @@ struct Persisting {
 impl MetadataLog {
     /// Returns `true` if this replica is the only voter, and so leads as soon as it starts.
     pub(crate) fn is_only_voter(&self) -> bool {
-        self.quorum.membership().voters().is_only_voter(self.quorum.local().key)
+        self.quorum.is_only_voter()
     }
 
     /// Starts participating in the quorum. The only voter becomes leader at once and writes the first batch
@@ -229,6 +250,10 @@ impl MetadataLog {
         if !self.is_paused() {
             self.quorum.handle(Input::Tick, now);
         }
+        if let Some(repair) = &mut self.repair {
+            repair.tick(now.mono);
+        }
+        self.maybe_verify(now.mono);
         self.drain_effects(now)
     }
 
@@ -237,7 +262,9 @@ impl MetadataLog {
         let next = self.deferred_effect.as_ref().map_or_else(|| self.quorum.poll_deadline(), |(_, at)| *at);
         let retry_at = self.persisting.retry_at.filter(|_| !self.persisting.is_busy);
         let sync_retry_at = self.sync_retry_at.filter(|_| !self.is_syncing && !self.is_paused());
-        next.min(retry_at.unwrap_or(Monotonic::NEVER)).min(sync_retry_at.unwrap_or(Monotonic::NEVER))
+        let repair_at = self.repair.as_ref().map(Repair::deadline);
+        let others = [retry_at, sync_retry_at, repair_at, Some(self.verification_deadline())];
+        others.into_iter().flatten().fold(next, Monotonic::min)
     }
 
     /// Returns `true` while a write or sync waits to be retried, typically because the disk is full.
@@ -437,6 +464,9 @@ impl MetadataLog {
                     Ok(written) => written,
                     Err(error) if error.is_transient() => {
                         tracing::warn!(%error, "failed to write a metadata snapshot; the log is retained");
+                        if let Some(repair) = &mut self.repair {
+                            repair.on_snapshot_failed(now.mono);
+                        }
                         return Ok(());
                     }
                     Err(error) => return Err(error.into()),
@@ -444,7 +474,10 @@ impl MetadataLog {
                 let name = snapshots::offset_and_epoch(written.name());
                 self.quorum.handle(Input::SnapshotTaken { name, size: written.size() }, now);
                 self.snapshots.insert(written);
+                self.on_snapshot_written(written.name(), now)?;
             }
+            QuorumJobDone::Verified(verified) => self.on_verified(verified, now.mono),
+            QuorumJobDone::CopyKept => self.repair.iter_mut().for_each(Repair::on_copied),
             QuorumJobDone::Received(received) => self.snapshot_received(received?, now)?,
             QuorumJobDone::Unlinked(result) => result?,
         }
@@ -471,7 +504,7 @@ impl MetadataLog {
             }
         }
         self.record_committed();
-        Ok(())
+        Ok(self.update_former_log()?)
     }
 
     /// Records the end of the records that are both committed and synced.
@@ -510,7 +543,10 @@ impl MetadataLog {
             }
             Effect::AppendFetched { base_offset, bytes } => self.append_fetched(base_offset, &bytes, now)?,
             Effect::Truncate(offset) => self.truncate(offset, now)?,
-            Effect::AdvanceHighWatermark(offset) => self.log.on_high_watermark(offset),
+            Effect::AdvanceHighWatermark(offset) => {
+                self.log.on_high_watermark(offset);
+                self.tail.commit(offset);
+            }
             Effect::WriteSnapshot { name, position, bytes, is_last } => {
                 self.write_snapshot(name, position, &bytes, is_last)?;
             }
@@ -630,6 +666,11 @@ impl MetadataLog {
         let [batch] = batches;
         match batch.into_outcome() {
             Ok(_) => {
+                let mut written = bytes.to_vec();
+                written[..LENGTH_OFFSET].copy_from_slice(&base_offset.0.to_be_bytes());
+                written[LEADER_EPOCH_OFFSET..MAGIC_OFFSET].copy_from_slice(&epoch.0.to_be_bytes());
+                self.tail.append(&written.into());
+
                 let last_offset = self.log.log_end_offset().plus(-1);
                 self.quorum.handle(Input::Appended { epoch, base_offset, last_offset, control }, now);
                 Ok(())

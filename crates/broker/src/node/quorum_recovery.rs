@@ -71,6 +71,8 @@ pub struct QuorumRecovery {
     pub last_epoch: LeaderEpoch,
     /// End offset of that log (exclusive).
     pub end_offset: Offset,
+    /// `true` if the log has had later records, which corruption or a missing file keeps from being replayed.
+    pub has_lost_records: bool,
     /// Append time of the last metadata record.
     pub last_change: Timestamp,
     /// Number of topics in the metadata.
@@ -113,7 +115,8 @@ impl QuorumRecovery {
             return Err(no_metadata());
         };
         let overlay = OverlayDisk::new(Arc::clone(disk)).shared();
-        let StoredMetadata { image, end, voters, .. } = read_stored(&overlay, &log_path, now)?;
+        let StoredMetadata { image, end, voters, has_lost_records, .. } =
+            read_stored(&overlay, &log_path, now)?;
         let version = image.features.metadata_version.ok_or_else(no_metadata)?;
         if DYNAMIC_QUORUM_RELEASE.parse().is_ok_and(|first: MetadataVersion| version < first) {
             return Err(QuorumRecoveryError::StaticOnly(version));
@@ -143,6 +146,7 @@ impl QuorumRecovery {
             former_voters,
             last_epoch: end.epoch,
             end_offset: end.offset,
+            has_lost_records,
             last_change: image.provenance.last_contained_log_timestamp,
             topic_count: image.topics.iter().count(),
             stranded_partitions: stranded_partitions(&fenced, &lost),
@@ -256,7 +260,8 @@ fn stranded_partitions(image: &MetadataImage, lost: &[BrokerId]) -> Vec<String> 
     names
 }
 
-fn copy_durably(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), StorageError> {
+/// Copies a file, and syncs the copy.
+pub(super) fn copy_durably(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), StorageError> {
     let from = disk.open(from, OpenMode::ReadOnly)?;
     let to = disk.open(to, OpenMode::Truncate)?;
     let mut buffer = vec![0; COPY_SIZE];

@@ -138,6 +138,8 @@ pub struct ControllerCounters {
     pub appended_records: u64,
     /// Records that this node has fetched from the leader.
     pub fetched_records: u64,
+    /// Finished repairs of the metadata log or its snapshot.
+    pub metadata_log_repairs: u64,
     /// Commits on this node as the leader.
     pub commits: u64,
     /// The total time in milliseconds from the last append of each of those commits to the commit.
@@ -161,6 +163,7 @@ impl Node {
             status.counters = ControllerCounters {
                 early_fences: self.silence_detector.early_fence_count,
                 false_fences: self.silence_detector.false_fence_count,
+                metadata_log_repairs: control.metadata_log.repair_count(),
                 ..control.counters
             };
         }

@@ -186,6 +186,11 @@ impl LocalNode {
                 dir.display()
             )
         })?;
+        ensure!(
+            !stored.has_lost_records,
+            "{} is corrupt or incomplete. If other nodes have the metadata, move this directory away",
+            dir.display()
+        );
         if stored.image.features.metadata_version.is_none() {
             return Ok(None);
         }

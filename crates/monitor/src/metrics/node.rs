@@ -14,6 +14,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
     let status = &now.control_plane.status;
     let roles = monitor.sources.config.node.roles;
     let lag_ms = metadata_lag_ms(monitor, status);
+    out.add(Metric::MetadataLogRepairs, &[], status.counters.metadata_log_repairs);
     if roles.broker {
         out.add(Metric::BrokerState, &[], broker_state(status.state));
         out.add(Metric::BrokerMetadataLagMs, &[], lag_ms);

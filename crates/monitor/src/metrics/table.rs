@@ -439,6 +439,9 @@ metrics! {
         FalseFences: Counter "ottla_false_fences_total" []
             ""
             "Early fences after which the same process has returned within its session timeout.";
+        MetadataLogRepairs: Counter "ottla_metadata_log_repairs_total" []
+            ""
+            "Finished repairs of this node's metadata log or its snapshot.";
         EventQueueTimeMs: Quantiles "kafka_controller_controllereventmanager_eventqueuetimems" []
             "kafka.controller:type=ControllerEventManager,name=EventQueueTimeMs"
             "Upper bound of an input's wait for the control plane: the time since its queue was empty.";

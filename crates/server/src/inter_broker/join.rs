@@ -38,7 +38,7 @@ use ottla_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
 use ottla_storage::io::Disk;
-use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, META_PROPERTIES};
+use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, KNOWN_VOTERS, META_PROPERTIES};
 use responder::{JoinIdentity, Responder};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -490,11 +490,13 @@ impl Joiner<'_> {
     }
 }
 
-/// Returns `true` if the metadata directory has a snapshot or a segment with data.
+/// Returns `true` if the metadata directory has a snapshot, a segment with data, or a copy of the voters.
 fn has_metadata(metadata_log_dir: &Path) -> bool {
     let Ok(entries) = std::fs::read_dir(metadata_log_dir.join(CLUSTER_METADATA_DIR)) else { return false };
     entries.flatten().any(|entry| {
-        entry.path().extension().is_some_and(|extension| extension == "log" || extension == "checkpoint")
+        let has_records =
+            entry.path().extension().is_some_and(|extension| extension == "log" || extension == "checkpoint");
+        (has_records || entry.file_name() == KNOWN_VOTERS)
             && entry.metadata().is_ok_and(|file| file.len() > 0)
     })
 }

@@ -186,6 +186,14 @@ fn take_unmounted(
     let Ok(stored) = read_stored(&overlay, &metadata.path().join(CLUSTER_METADATA_DIR), now) else {
         return Vec::new();
     };
+    if stored.has_lost_records {
+        tracing::error!(
+            "empty log directories stay offline, because the metadata log has lost the records that show whether \
+             a disk is missing. Restart the broker once the metadata log is repaired"
+        );
+        let unformatted = opened.extract_if(.., |(_, dir)| is_unformatted(dir));
+        return unformatted.map(|(index, dir)| (index, dir.path().to_path_buf())).collect();
+    }
     let layers = ConfigLayers::new(Arc::clone(&setup.static_config), &stored.image.configs, config.node.id);
     let given_up = BrokerConfig::resolve(&layers).map(|it| it.node.lost_log_dir_ids).unwrap_or_default();
     let dirs: Vec<_> = opened.iter().map(|(_, dir)| dir).collect();

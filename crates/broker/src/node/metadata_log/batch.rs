@@ -51,6 +51,18 @@ impl MetadataReadError {
     pub(crate) const fn is_newer(&self) -> bool {
         matches!(self, Self::Newer { .. })
     }
+
+    /// Returns the file or directory, if the error shows that it is corrupt, shortened or removed.
+    pub(super) fn corrupt_path(&self) -> Option<&Path> {
+        match self {
+            Self::Corrupt { path, .. } => Some(path),
+            Self::Storage(error) => {
+                let is_shortened = error.source.kind() == std::io::ErrorKind::UnexpectedEof;
+                (error.is_corruption() || is_shortened || error.is_not_found()).then_some(&error.path)
+            }
+            Self::Newer { .. } => None,
+        }
+    }
 }
 
 /// Builds a data batch from record values, with null keys. The log assigns offsets and epoch. The caller must

@@ -16,7 +16,8 @@ use ottla_protocol::types::{DirectoryId, LeaderEpoch, Offset};
 use ottla_replication::quorum::OffsetAndEpoch;
 use ottla_storage::StorageError;
 use ottla_storage::io::{Disk, DiskFile, OpenMode, read_file};
-use ottla_storage::layout::COMMITTED_METADATA;
+use ottla_storage::layout::{COMMITTED_METADATA, META_PROPERTIES};
+use ottla_storage::log_dir::MetaProperties;
 
 const FILE_SIZE_MAX: u64 = 4096;
 
@@ -68,6 +69,13 @@ impl CommittedFile {
             tracing::debug!(%error, "failed to record the end of the committed metadata");
         }
     }
+}
+
+/// Returns the end in the file of the metadata directory `log_dir`, for a tool that does not know its id.
+pub(super) fn read_end(disk: &dyn Disk, log_dir: &Path) -> Result<OffsetAndEpoch, StorageError> {
+    let properties = MetaProperties::read(disk, &log_dir.join(META_PROPERTIES)).ok().flatten();
+    let directory_id = properties.and_then(|properties| properties.directory_id);
+    Ok(CommittedFile::read(disk, log_dir, directory_id.unwrap_or_default())?.end)
 }
 
 /// Returns the file's content, which always has the same length.

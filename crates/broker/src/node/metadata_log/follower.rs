@@ -22,8 +22,10 @@ use ottla_storage::proof::{Divergence, Superseded};
 
 use super::history::Registrations;
 use super::open::snapshot_image;
+use super::repair::Repair;
 use super::snapshots::{SNAPSHOT_SIZE_MAX, SnapshotWritten};
-use super::{MetadataLog, QuorumError, QuorumEvent, QuorumJob};
+use super::tail::Tail;
+use super::{MetadataLog, MetadataReadError, QuorumError, QuorumEvent, QuorumJob, former_log};
 
 /// A snapshot that is being fetched from the leader in chunks.
 #[derive(Debug)]
@@ -113,18 +115,24 @@ impl MetadataLog {
         let is_appended = |batch: &BatchView<'_>| batch.header().base_offset < end;
         let known = batches(bytes).map_while(Result::ok).take_while(is_appended);
         let rest = bytes.slice(known.map(|batch| batch.bytes().len()).sum::<usize>()..);
-        let context = FollowerContext { leader_epoch: self.quorum.epoch(), now };
-        match self.log.append_as_follower(&rest, &context) {
-            Ok(appended) => {
-                assert_eq!(appended.size, rest.len() as u64, "the quorum passes on only complete batches")
-            }
-            Err(AppendError::Storage(error)) => return Err(error.into()),
-            Err(error) => panic!("the log rejected batches that the quorum accepted: {error}"),
-        }
+        self.write_fetched(&rest, now)?;
         self.next_offset = self.log.log_end_offset();
+        self.tail.append(bytes);
         for batch in batches(bytes).map_while(Result::ok) {
             let batch = self.read_batch(&batch, &self.dir, |_, _| {})?;
             self.events.push_back(QuorumEvent::Fetched(batch));
+        }
+        Ok(())
+    }
+
+    fn write_fetched(&mut self, bytes: &Bytes, now: Now) -> Result<(), QuorumError> {
+        let context = FollowerContext { leader_epoch: self.quorum.epoch(), now };
+        match self.log.append_as_follower(bytes, &context) {
+            Ok(appended) => {
+                assert_eq!(appended.size, bytes.len() as u64, "the quorum passes on only complete batches")
+            }
+            Err(AppendError::Storage(error)) => return Err(error.into()),
+            Err(error) => panic!("the log rejected batches that the quorum accepted: {error}"),
         }
         Ok(())
     }
@@ -133,11 +141,45 @@ impl MetadataLog {
         tracing::info!(%offset, "truncating the metadata log to match the leader");
         let divergence = Divergence::uncommitted(offset, self.high_watermark())
             .ok_or_else(|| self.lacks_committed(offset))?;
-        let unlink = self.log.truncate(divergence, now.wall)?;
-        self.unlink(unlink);
+        self.repair.iter_mut().for_each(Repair::on_truncated);
+
+        // A corrupt header makes the log fail to find the batch, or find another one.
+        let starts_batch = self.tail.index_of(offset).is_some();
+        match self.log.truncate(divergence, now.wall) {
+            Ok(unlink) => self.unlink(unlink),
+            Err(error) if starts_batch => self.begin_repair(error.into())?,
+            Err(error) => return Err(error.into()),
+        }
+        if starts_batch && self.log.log_end_offset() != offset {
+            self.restart_with_tail(offset, now)?;
+        }
+
+        self.tail.truncate(offset);
         self.next_offset = self.log.log_end_offset();
         self.events.push_back(QuorumEvent::Truncated(offset));
         Ok(())
+    }
+
+    /// Replaces a log in which corruption hides the offset `end` with the uncommitted batches before it. The
+    /// snapshot of the repair replaces the committed ones.
+    fn restart_with_tail(&mut self, end: Offset, now: Now) -> Result<(), QuorumError> {
+        let reason = "no batch starts at the truncation offset".to_owned();
+        let error = MetadataReadError::Corrupt { path: self.dir.clone(), offset: end, reason };
+
+        // Until that snapshot is written, a restart finds a log that lacks records.
+        if !self.quorum.has_lost_records() {
+            former_log::write_end(&*self.disk, &self.dir, self.quorum.log().end(), &[])?;
+            self.shortened_by = Some(error.to_string());
+        }
+        self.begin_repair(error)?;
+
+        let start = self.tail.start_offset().unwrap_or(end);
+        let unlink = self.log.restart(&Superseded::by_metadata_image(start), now.wall)?;
+        self.unlink(unlink);
+        match self.tail.read(start, end, usize::MAX) {
+            Some(bytes) if start < end => self.write_fetched(&bytes.into(), now),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn write_snapshot(
@@ -206,6 +248,8 @@ impl MetadataLog {
         let unlink = self.log.restart(&Superseded::by_snapshot(name), now.wall)?;
         self.unlink(unlink);
         self.next_offset = self.log.log_end_offset();
+        self.tail = Tail::default();
+        self.repair.iter_mut().for_each(Repair::on_truncated);
         self.snapshots.drop_before(name.offset)?;
         let image = snapshot_image(&snapshot, name, &self.snapshots.path(name))?;
         self.events.push_back(QuorumEvent::Reloaded(Box::new(image)));

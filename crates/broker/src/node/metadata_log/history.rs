@@ -7,13 +7,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::fetch_response::{FetchResponse, PartitionData};
-use ottla_protocol::record::BatchHeader;
+use ottla_protocol::record::batch::Batches;
+use ottla_protocol::record::{BatchHeader, batches};
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replication::quorum::Fault;
@@ -92,7 +94,9 @@ impl MetadataLog {
         request.replica_id = -1;
         request.replica_state.replica_id = -1;
         request.max_wait_ms = 0;
-        request.max_bytes = i32::try_from(batch.size_bytes).unwrap_or(i32::MAX);
+        // Without a leader the check is never done, so its responses must also carry the lost records.
+        let lost_size_max = if self.quorum.has_lost_records() { request.max_bytes } else { 0 };
+        request.max_bytes = i32::try_from(batch.size_bytes).unwrap_or(i32::MAX).saturating_add(lost_size_max);
         self.history.in_flight.insert(id, batch);
     }
 
@@ -110,7 +114,12 @@ impl MetadataLog {
             return Ok(());
         };
         self.report_lower_epoch(partition, now);
-        let Some(own) = own.filter(|_| partition.error_code == 0) else { return Ok(()) };
+        let Some(own) = own else { return Ok(()) };
+        if partition.error_code != 0 {
+            partition.records =
+                partition.records.take().and_then(|records| self.continuation(&own, &records));
+            return Ok(());
+        }
         let other = partition.records.as_deref().and_then(|it| BatchHeader::parse(it).ok());
         let is_in_snapshot = partition.snapshot_id.epoch >= 0;
         if !is_in_snapshot && other.is_none_or(|it| (it.base_offset, it.crc) != (own.base_offset, own.crc)) {
@@ -120,6 +129,20 @@ impl MetadataLog {
         let current_leader = std::mem::take(&mut partition.current_leader);
         *partition = PartitionData { current_leader, high_watermark: -1, ..PartitionData::default() };
         Ok(())
+    }
+
+    /// Returns those of another replica's committed `records` that continue this log, if they start with the
+    /// batch `own`.
+    fn continuation(&self, own: &BatchHeader, records: &Bytes) -> Option<Bytes> {
+        if BatchHeader::parse(records).ok()? != *own {
+            return None;
+        }
+
+        let end = self.quorum.log().end();
+        let mut remaining = batches(records);
+        let mut headers = remaining.by_ref().map_while(Result::ok).map(|batch| *batch.header());
+        headers.find(|header| header.next_offset() == end.offset && header.leader_epoch == end.epoch)?;
+        Some(records.slice(Batches::position(&remaining)..))
     }
 
     /// Returns the fault of a leader whose log has another record at `offset`.
@@ -132,10 +155,14 @@ impl MetadataLog {
     fn last_committed_batch(&mut self) -> Option<BatchHeader> {
         let upper_bound = self.committed.end().offset.min(self.log.log_end_offset());
         let offset = Some(upper_bound.plus(-1)).filter(|last| *last >= self.log.log_start_offset())?;
-        let mut bytes = Vec::new();
-        self.read_into(&ReadRequest { offset, upper_bound, max_bytes: 1, min_one_batch: true }, &mut bytes)
-            .ok()?;
-        BatchHeader::parse(&bytes).ok()
+        match self.read_verified(&ReadRequest { offset, upper_bound, max_bytes: 1, min_one_batch: true }) {
+            Ok(bytes) => BatchHeader::parse(&bytes).ok(),
+            Err(error) => {
+                // A disk that has failed also fails the next append.
+                let _ = self.begin_repair(error);
+                None
+            }
+        }
     }
 
     /// Logs that the leader rejects this node's epoch, if it has done so for long.

@@ -9,7 +9,9 @@ use ottla_storage::io::{Disk, replace_file};
 use ottla_storage::log::{FlushTicket, Flushed, Unlink};
 
 use super::follower::{Received, ReceivedTask};
+use super::former_log::keep_copies;
 use super::snapshots::{SnapshotTask, SnapshotWritten};
+use super::verification::{Verified, VerifyTask};
 
 /// A blocking disk job of the metadata log.
 #[derive(Debug)]
@@ -22,6 +24,10 @@ pub(crate) enum QuorumJob {
     Snapshot(Box<SnapshotTask>),
     /// Completes a fetched snapshot.
     Received(ReceivedTask),
+    /// Verifies the log and its newest snapshot.
+    Verify(VerifyTask),
+    /// Copies the corrupt file `path` of the log in `dir` aside.
+    KeepCopy { disk: Arc<dyn Disk>, dir: PathBuf, path: PathBuf },
     /// Unlinks obsolete files.
     Unlink { disk: Arc<dyn Disk>, unlink: Unlink },
 }
@@ -44,6 +50,8 @@ pub(crate) enum QuorumJobDone {
     Synced(Result<(SyncPoint, Flushed), StorageError>),
     Snapshot(Result<SnapshotWritten, StorageError>),
     Received(Result<Received, StorageError>),
+    Verified(Verified),
+    CopyKept,
     Unlinked(Result<(), StorageError>),
 }
 
@@ -58,6 +66,11 @@ impl QuorumJob {
             Self::Sync(ticket, point) => QuorumJobDone::Synced(ticket.run().map(|flushed| (point, flushed))),
             Self::Snapshot(task) => QuorumJobDone::Snapshot(task.run()),
             Self::Received(task) => QuorumJobDone::Received(task.run()),
+            Self::Verify(task) => QuorumJobDone::Verified(task.run()),
+            Self::KeepCopy { disk, dir, path } => {
+                keep_copies(&*disk, &dir, &[path]);
+                QuorumJobDone::CopyKept
+            }
             Self::Unlink { disk, unlink } => QuorumJobDone::Unlinked(unlink.run(&*disk)),
         }
     }

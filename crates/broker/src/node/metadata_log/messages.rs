@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame;
 use ottla_protocol::time::Now;
+use ottla_protocol::types::Offset;
 use ottla_protocol::wire::{Reader, Writer};
 use ottla_replication::quorum::{
     Attachment, CorrelationId, Destination, Input, Request, RequestContext, RequestFailure, RequestId,
@@ -118,7 +119,10 @@ impl MetadataLog {
     ) -> Result<(), QuorumError> {
         let Some(request) = self.inbound.by_id.remove(&id) else { return Ok(()) };
         if let Some(attachment) = attachment {
-            response.attach(&self.read_attachment(attachment)?);
+            match self.read_attachment(attachment)? {
+                Some(bytes) => response.attach(&bytes.into()),
+                None => set_unreadable(&mut response),
+            }
         }
         let context = &request.context;
         let mut writer = Writer::new();
@@ -130,25 +134,75 @@ impl MetadataLog {
         Ok(())
     }
 
-    fn read_attachment(&mut self, attachment: Attachment) -> Result<Bytes, MetadataReadError> {
-        let mut bytes = Vec::new();
+    /// Returns the bytes of `attachment`, or `None` if they are deleted or corrupt. Corruption starts a
+    /// repair.
+    fn read_attachment(&mut self, attachment: Attachment) -> Result<Option<Vec<u8>>, MetadataReadError> {
+        let limit = |max_bytes| u32::try_from(max_bytes).unwrap_or(0).min(ATTACHMENT_SIZE_MAX);
         match attachment {
             Attachment::Records { from, up_to, max_bytes } => {
-                let max_bytes = u32::try_from(max_bytes).unwrap_or(0).min(ATTACHMENT_SIZE_MAX);
-                if from < up_to {
-                    let request =
-                        ReadRequest { offset: from, upper_bound: up_to, max_bytes, min_one_batch: true };
-                    self.read_into(&request, &mut bytes)?;
+                self.read_records(from, up_to, limit(max_bytes))
+            }
+            // The response may have waited for a write of `quorum-state`.
+            Attachment::Snapshot { name, .. } if self.quorum.log().snapshot_size(name).is_none() => Ok(None),
+            Attachment::Snapshot { name, position, max_bytes } => {
+                self.verification.is_requested |= position == 0;
+                let name = SnapshotName { offset: name.offset, epoch: name.epoch.0 };
+                match self.read_chunk(name, position, limit(max_bytes)) {
+                    Ok(bytes) => Ok(Some(bytes)),
+                    Err(error) => self.begin_repair(error).map(|()| None),
                 }
             }
-            Attachment::Snapshot { name, position, max_bytes } => {
-                let name = SnapshotName { offset: name.offset, epoch: name.epoch.0 };
-                let (file, size) = self.snapshots.open_file(name)?;
-                let max_bytes = u32::try_from(max_bytes).unwrap_or(0).min(ATTACHMENT_SIZE_MAX);
-                bytes.resize(size.saturating_sub(position).min(max_bytes.into()) as usize, 0);
-                read_exact_at(&*file, &mut bytes, position)?;
+        }
+    }
+
+    fn read_records(
+        &mut self,
+        from: Offset,
+        up_to: Offset,
+        max_bytes: u32,
+    ) -> Result<Option<Vec<u8>>, MetadataReadError> {
+        if let Some(bytes) = self.tail.read(from, up_to, max_bytes as usize) {
+            return Ok(Some(bytes));
+        }
+        if !(self.log.log_start_offset()..self.log.log_end_offset()).contains(&from) {
+            return Ok(None);
+        }
+
+        let request = ReadRequest { offset: from, upper_bound: up_to, max_bytes, min_one_batch: true };
+        match self.read_verified(&request) {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(error) => self.begin_repair(error).map(|()| None),
+        }
+    }
+
+    fn read_chunk(
+        &self,
+        name: SnapshotName,
+        position: u64,
+        max_bytes: u32,
+    ) -> Result<Vec<u8>, MetadataReadError> {
+        let (file, size) = self.snapshots.open_file(name)?;
+        let mut bytes = vec![0; size.saturating_sub(position).min(max_bytes.into()) as usize];
+        read_exact_at(&*file, &mut bytes, position)?;
+        Ok(bytes)
+    }
+}
+
+/// Gives a response without its attachment an error after which the replica fetches again. An empty response
+/// would claim that this log lacks the records.
+fn set_unreadable(response: &mut Response) {
+    match response {
+        Response::Fetch(response) => {
+            let partitions = response.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
+            for partition in partitions.filter(|partition| partition.error_code == 0) {
+                partition.error_code = ErrorCode::KAFKA_STORAGE_ERROR.into();
             }
         }
-        Ok(bytes.into())
+        Response::FetchSnapshot(response) => {
+            for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                partition.error_code = ErrorCode::SNAPSHOT_NOT_FOUND.into();
+            }
+        }
+        _ => {}
     }
 }

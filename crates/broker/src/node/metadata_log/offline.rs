@@ -15,8 +15,9 @@ use ottla_storage::log::{Log, OpenContext, ReadError, ReadRequest};
 use ottla_storage::recovery::{OnCorruption, RecoveryReport};
 
 use super::batch::{BatchContent, MetadataReadError, content};
-use super::open::{OpenMetadataLogError, snapshot_image};
-use super::snapshots::Snapshots;
+use super::committed;
+use super::inspection::Inspection;
+use super::open::{OpenMetadataLogError, read_quorum_state, snapshot_image};
 
 /// Size of one read of the log, in bytes.
 const READ_SIZE: u32 = 1 << 20;
@@ -32,23 +33,33 @@ pub struct StoredMetadata {
     pub voters: Option<VoterSet>,
     /// The repairs that opening the log made.
     pub report: RecoveryReport,
+    /// The description of a corrupt file, if there is one.
+    pub corruption: Option<String>,
+    /// `true` if the log has had later records, which cannot be replayed. `image` is outdated then.
+    pub has_lost_records: bool,
 }
 
 /// Reads the metadata log in `dir`. Opening recovers the log, so pass an overlay disk to leave it unchanged.
 ///
-/// Errors: the log or its newest snapshot cannot be read.
+/// Errors: the disk failed, or an intact record cannot be decoded or replayed.
 pub fn read_stored(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     now: Now,
 ) -> Result<StoredMetadata, OpenMetadataLogError> {
-    let mut snapshots = Snapshots::open(Arc::clone(disk), dir)?;
+    // The log can be read without `quorum-state`.
+    let election = read_quorum_state(&**disk, dir).ok().and_then(|(election, _)| election);
+    let quorum_epoch = election.map_or(LeaderEpoch(0), |election| election.epoch);
+    let committed = committed::read_end(&**disk, dir.parent().unwrap_or(dir))?;
+    let inspection = Inspection::run(disk, dir, committed, quorum_epoch)?;
+    let corruption = inspection.corruption();
+    let has_lost_records = inspection.lost_end().is_some();
+    inspection.reduce()?;
+
+    let Inspection { snapshots, snapshot, .. } = inspection;
     let newest = snapshots.newest();
-    let (image, mut voters) = match newest {
-        Some(name) => {
-            let snapshot = snapshots.read(name)?;
-            (snapshot_image(&snapshot, name, &snapshots.path(name))?, snapshot.voters)
-        }
+    let (image, mut voters) = match newest.zip(snapshot) {
+        Some((name, snapshot)) => (snapshot_image(&snapshot, name, &snapshots.path(name))?, snapshot.voters),
         None => (MetadataImage::default(), None),
     };
     let mut epoch = LeaderEpoch(newest.map_or(0, |name| name.epoch));
@@ -112,5 +123,12 @@ pub fn read_stored(
         }
     }
     let voters = voters.as_ref().map(VoterSet::from_record);
-    Ok(StoredMetadata { image: delta.apply(), end: OffsetAndEpoch { epoch, offset }, voters, report })
+    Ok(StoredMetadata {
+        image: delta.apply(),
+        end: OffsetAndEpoch { epoch, offset },
+        voters,
+        report,
+        corruption,
+        has_lost_records,
+    })
 }

@@ -5,7 +5,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_metadata::config::MetadataLogConfig;
+use bytes::Bytes;
+use ottla_metadata::config::{MetadataLogConfig, ScrubberConfig};
 use ottla_metadata::image::{MetadataImage, Provenance};
 use ottla_metadata::record::MetadataRecord;
 use ottla_metadata::snapshot::{Snapshot, image_of};
@@ -14,12 +15,11 @@ use ottla_protocol::record::{BatchView, batches};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_replication::quorum::{
-    ControlRecord, ElectionState, ElectionStateError, EpochStart, KRaftVersion, LogState, Quorum,
+    ControlRecord, ElectionState, ElectionStateError, EpochStart, FormerLog, KRaftVersion, LogState, Quorum,
     QuorumReplicaConfig, VoterSet,
 };
 use ottla_storage::StorageError;
 use ottla_storage::config::{CleanupPolicy, LogConfig};
-use ottla_storage::io::overlay::OverlayDisk;
 use ottla_storage::io::{Disk, read_exact_at, read_file};
 use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, QUORUM_STATE, SnapshotName};
 use ottla_storage::log::{Log, OpenContext, ReadError, ReadRequest};
@@ -29,9 +29,12 @@ use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
 use super::batch::{self, BatchContent, MetadataReadError};
 use super::committed::CommittedFile;
 use super::follower::membership_of;
+use super::inspection::Inspection;
 use super::messages::InboundRequests;
 use super::snapshots::{BOOTSTRAP_SNAPSHOT, Snapshots, offset_and_epoch};
-use super::{MetadataLog, Persisting, read_stored};
+use super::tail::Tail;
+use super::verification::Schedule;
+use super::{MetadataLog, Persisting};
 
 /// Maximum size of `quorum-state` in bytes. A real file has about a hundred.
 const QUORUM_STATE_SIZE_MAX: u64 = 1 << 20;
@@ -49,6 +52,8 @@ pub(crate) struct MetadataLogOptions {
     pub(crate) static_voters: VoterSet,
     /// Segment, snapshot and retention limits.
     pub(crate) config: MetadataLogConfig,
+    /// The settings of the background verification.
+    pub(crate) scrubber: ScrubberConfig,
     /// Seed of the segment roll jitter and the election timeouts.
     pub(crate) seed: u64,
 }
@@ -93,6 +98,13 @@ pub enum OpenMetadataLogError {
         /// The end of the committed records.
         committed: Offset,
     },
+    /// The log of the only voter is corrupt, and no snapshot covers the corruption.
+    #[error(
+        "{0}, and there is no other voter to repair it from. Nothing was changed. Replace the file with an intact \
+         copy. Without one, `ottla storage recover-quorum` continues with the metadata before the corruption \
+         (docs/guide/self-healing.md)"
+    )]
+    Corrupt(String),
     /// A majority of the configured voters may lack the records that the previous voters have committed.
     #[error(
         "controller.quorum.voters has the nodes {configured:?}, but this node has run with the voters {previous:?}, \
@@ -140,10 +152,18 @@ impl MetadataLog {
         disk.make_private(&options.log_dir.join(BOOTSTRAP_CHECKPOINT));
         let directory_id = options.quorum.local.key.directory_id.unwrap_or_default();
         let committed = CommittedFile::read(&*disk, &options.log_dir, directory_id)?;
-        check_has_committed(&disk, &dir, &options, committed.end().offset, now)?;
-        let mut snapshots = Snapshots::open(Arc::clone(&disk), &dir)?;
+        let (durable, current_voters) = read_quorum_state(&*disk, &dir)?;
+        let static_voters = static_voters(&options, &current_voters);
+
+        let quorum_epoch = durable.as_ref().map_or(LeaderEpoch(0), |state| state.epoch);
+        let inspection = Inspection::run(&disk, &dir, committed.end(), quorum_epoch)?;
+        let former_log = reduce_to_intact(&inspection, &dir, &options.quorum, &static_voters)?;
+        let is_shortened = former_log.is_some() || inspection.has_recorded_end();
+        let shortened_by =
+            inspection.corruption().or_else(|| is_shortened.then(|| "records were missing".into()));
+
+        let Inspection { mut snapshots, mut snapshot, recorded_voters, .. } = inspection;
         let newest = snapshots.newest();
-        let mut snapshot = newest.map(|name| snapshots.read(name)).transpose()?;
         let bootstrap = snapshot.as_mut().filter(|_| newest == Some(BOOTSTRAP_SNAPSHOT));
         // These records are not committed, so they must stay out of the image.
         let bootstrap_records = bootstrap.map(|it| std::mem::take(&mut it.records)).unwrap_or_default();
@@ -157,12 +177,10 @@ impl MetadataLog {
         }
         snapshots.drop_before(log.log_start_offset())?;
 
-        let (durable, current_voters) = read_quorum_state(&*disk, &dir)?;
         let image = match (&snapshot, newest) {
             (Some(snapshot), Some(name)) => snapshot_image(snapshot, name, &snapshots.path(name))?,
             _ => MetadataImage::default(),
         };
-        let static_voters = static_voters(&options, &current_voters);
         let state = log_state(&log, &snapshots);
         let next_offset = state.end_offset();
         let listener = options.quorum.listener.as_str().into();
@@ -170,6 +188,9 @@ impl MetadataLog {
         let request_timeout = options.quorum.limits.request_timeout;
         let mut quorum = Quorum::new(options.quorum, static_voters, durable, state, options.seed);
         quorum.load_committed(committed.end());
+        if let Some(former_log) = former_log {
+            quorum.load_former_log(former_log);
+        }
         if let (Some(snapshot), Some(name)) = (&snapshot, newest) {
             load_snapshot_membership(&mut quorum, snapshot, name);
         }
@@ -181,6 +202,12 @@ impl MetadataLog {
             snapshots,
             committed,
             history: Default::default(),
+            tail: Tail::default(),
+            verification: Schedule::new(options.scrubber, now.mono),
+            repair: None,
+            repair_count: 0,
+            shortened_by,
+            recorded_voters: recorded_voters.map(|(_, voters)| voters).unwrap_or_default(),
             previous_voters: current_voters,
             bootstrap_records,
             config: options.config,
@@ -242,6 +269,7 @@ impl MetadataLog {
             let mut control = Vec::new();
             let loaded =
                 metadata_log.read_batch(batch, path, |offset, record| control.push((offset, record)))?;
+            metadata_log.tail.append(&Bytes::copy_from_slice(batch.bytes()));
             for (offset, record) in &control {
                 metadata_log.quorum.load_control(*offset, record);
             }
@@ -334,36 +362,45 @@ impl MetadataLog {
     }
 }
 
-/// Checks that the log in `dir` reaches the offset `committed`, or that other voters may have the missing
-/// records. Changes nothing, so that an operator can put missing segments back.
-fn check_has_committed(
-    disk: &Arc<dyn Disk>,
+/// Reduces the log in `dir` to the part that can be replayed. Returns its remains, if it must fetch records
+/// again.
+///
+/// Errors: records are lost, and no other voter can have them. Nothing is changed then, so that an operator
+/// can put files back.
+fn reduce_to_intact(
+    inspection: &Inspection,
     dir: &Path,
-    options: &MetadataLogOptions,
-    committed: Offset,
-    now: Now,
-) -> Result<(), OpenMetadataLogError> {
-    let overlay = || OverlayDisk::new(Arc::clone(disk)).shared();
-    let newest = Snapshots::open(overlay(), dir)?.newest();
-    if newest.map_or(Offset::ZERO, |name| name.offset) >= committed
-        || open_log(&overlay(), dir, options, newest, now)?.0.log_end_offset() >= committed
-    {
-        return Ok(());
+    config: &QuorumReplicaConfig,
+    static_voters: &VoterSet,
+) -> Result<Option<FormerLog>, OpenMetadataLogError> {
+    let voters = inspection.voters().map_or_else(|| static_voters.clone(), |(_, voters)| voters);
+    let knows_controllers = voters.count() > 0 || !config.bootstrap_servers.is_empty();
+    let has_source = knows_controllers && !voters.is_only_voter(config.local.key);
+    let end = inspection.kept_end().offset;
+    let lost_end = inspection.lost_end();
+    if !has_source && (lost_end.is_some() || inspection.has_lost_bootstrap()) {
+        let committed = lost_end.map_or(end, |lost| lost.offset);
+        return Err(match inspection.corruption() {
+            Some(corruption) => OpenMetadataLogError::Corrupt(corruption),
+            None => OpenMetadataLogError::LostRecords { dir: dir.to_path_buf(), end, committed },
+        });
     }
-    let stored = read_stored(&overlay(), dir, now)?;
-    let (_, current_voters) = read_quorum_state(&**disk, dir)?;
-    let voters = stored.voters.unwrap_or_else(|| static_voters(options, &current_voters));
-    let end = stored.end.offset;
-    let has_source = voters.count() > 0 || !options.quorum.bootstrap_servers.is_empty();
-    if voters.is_only_voter(options.quorum.local.key) || !has_source {
-        return Err(OpenMetadataLogError::LostRecords { dir: dir.to_path_buf(), end, committed });
+
+    // The only voter records a commit before it responds. So an invalid last batch above that offset counts
+    // as a torn write there, while another voter may have acknowledged it to its leader.
+    inspection.keep_copies();
+    let former_log = if has_source { inspection.record_former_log()? } else { None };
+    inspection.reduce()?;
+
+    if let Some(former_log) = &former_log {
+        tracing::warn!(
+            %end,
+            former_end = %former_log.end.offset,
+            cause = inspection.corruption(),
+            "the metadata log has lost records; this node cannot lead until it has fetched them again"
+        );
     }
-    tracing::warn!(
-        %end,
-        %committed,
-        "the metadata log has lost committed records; this node cannot lead until it has fetched them again"
-    );
-    Ok(())
+    Ok(former_log)
 }
 
 fn open_log(

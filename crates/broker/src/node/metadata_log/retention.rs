@@ -7,6 +7,7 @@ use ottla_metadata::snapshot::Snapshot;
 use ottla_protocol::clock::CheckedTime;
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_replication::quorum::{Input, KRaftVersion, VoterSet};
+use ottla_storage::StorageError;
 use ottla_storage::layout::SnapshotName;
 use ottla_storage::proof::DeletedPrefix;
 
@@ -17,16 +18,23 @@ impl MetadataLog {
     /// Starts writing a snapshot of a committed image, unless one already covers its offset or is being
     /// written. Returns `true` if it started one.
     pub(crate) fn maybe_snapshot(&mut self, image: &MetadataImage, now: Timestamp) -> bool {
+        let end = image.provenance.last_contained_offset.next();
+        let is_covered = self.snapshots.newest().is_some_and(|newest| end <= newest.offset);
+        if self.is_snapshotting || is_covered {
+            return false;
+        }
+        assert!(end <= self.high_watermark(), "a snapshot holds committed records only");
+        self.begin_snapshot(image.clone(), now);
+        true
+    }
+
+    /// Starts writing a snapshot of a committed image. It replaces a file with the same name.
+    pub(super) fn begin_snapshot(&mut self, image: MetadataImage, now: Timestamp) {
         let provenance = image.provenance;
         let name = SnapshotName {
             offset: provenance.last_contained_offset.next(),
             epoch: provenance.last_contained_epoch.0,
         };
-        let is_covered = self.snapshots.newest().is_some_and(|newest| name.offset <= newest.offset);
-        if self.is_snapshotting || is_covered {
-            return false;
-        }
-        assert!(name.offset <= self.high_watermark(), "a snapshot holds committed records only");
         let (kraft_version, voters) = self.quorum.membership().at(provenance.last_contained_offset);
         let is_dynamic = kraft_version >= KRaftVersion::Reconfigurable;
         let head = Snapshot {
@@ -36,9 +44,8 @@ impl MetadataLog {
             records: Vec::new(),
         };
         self.is_snapshotting = true;
-        let task = self.snapshots.task(name, head, image.clone(), now);
+        let task = self.snapshots.task(name, head, image, now);
         self.snapshot_due = Some(Box::new(task));
-        true
     }
 
     /// Deletes the oldest snapshots, and the segments before the next one, while
@@ -46,19 +53,25 @@ impl MetadataLog {
     /// remains. Source: Kafka `KafkaRaftLog.maybeClean`.
     pub(crate) fn clean(&mut self, now: Now) -> Result<(), MetadataReadError> {
         while let Some(kept) = self.next_oldest_snapshot(now.wall) {
-            let keep_from = kept.offset;
-            // The log may already start there, if a newer snapshot from the leader arrived while a local one
-            // was being written.
-            self.log.delete_prefix_lazily(DeletedPrefix::by_snapshot(kept));
-            let retained =
-                self.log.delete_old_segments(self.high_watermark(), CheckedTime::untrusted(now.wall))?;
-            if !retained.unlink.is_empty() {
-                let disk = Arc::clone(&self.disk);
-                self.jobs.push_back(QuorumJob::Unlink { disk, unlink: retained.unlink });
-            }
-            self.snapshots.drop_before(keep_from)?;
-            self.quorum.handle(Input::LogStartAdvanced(keep_from), now);
+            self.delete_before(kept, now)?;
         }
+        Ok(())
+    }
+
+    /// Deletes the segments and snapshots before the snapshot `kept`.
+    pub(super) fn delete_before(&mut self, kept: SnapshotName, now: Now) -> Result<(), StorageError> {
+        let keep_from = kept.offset;
+        // The log may already start there, if a newer snapshot from the leader arrived while a local one
+        // was being written.
+        self.log.delete_prefix_lazily(DeletedPrefix::by_snapshot(kept));
+        let committed = self.high_watermark().max(keep_from);
+        let retained = self.log.delete_old_segments(committed, CheckedTime::untrusted(now.wall))?;
+        if !retained.unlink.is_empty() {
+            let disk = Arc::clone(&self.disk);
+            self.jobs.push_back(QuorumJob::Unlink { disk, unlink: retained.unlink });
+        }
+        self.snapshots.drop_before(keep_from)?;
+        self.quorum.handle(Input::LogStartAdvanced(keep_from), now);
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_metadata::image::MetadataImage;
-use ottla_metadata::snapshot::{self, Snapshot};
+use ottla_metadata::snapshot::{self, Snapshot, SnapshotError};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_replication::quorum::OffsetAndEpoch;
@@ -86,16 +86,15 @@ impl Snapshots {
 
     /// Reads a snapshot.
     pub(crate) fn read(&mut self, name: SnapshotName) -> Result<Snapshot, MetadataReadError> {
-        let path = self.path(name);
-        let corrupt =
-            |reason: String| MetadataReadError::Corrupt { path: path.clone(), offset: Offset::ZERO, reason };
-        let bytes = read_file(&*self.disk, &path, SNAPSHOT_SIZE_MAX)?;
-        let bytes = bytes.ok_or_else(|| corrupt("the file is missing".into()))?;
-        let snapshot = snapshot::decode(&bytes).map_err(|error| corrupt(error.to_string()))?;
+        let (snapshot, size) = read_snapshot(&*self.disk, &self.path(name))?;
         let timestamp = Some(snapshot.last_contained_log_timestamp);
-        self.files
-            .insert(name, SnapshotFile { size: bytes.len() as u64, last_contained_log_timestamp: timestamp });
+        self.files.insert(name, SnapshotFile { size, last_contained_log_timestamp: timestamp });
         Ok(snapshot)
+    }
+
+    /// Stops using a snapshot, and leaves its file.
+    pub(super) fn forget(&mut self, name: SnapshotName) {
+        self.files.remove(&name);
     }
 
     /// Opens a snapshot file, and returns it with its size in bytes.
@@ -173,6 +172,22 @@ impl Snapshots {
             self.files.pop_first();
         }
         Ok(())
+    }
+}
+
+/// Returns the content of a snapshot file, and its size in bytes.
+pub(super) fn read_snapshot(disk: &dyn Disk, path: &Path) -> Result<(Snapshot, u64), MetadataReadError> {
+    let offset = Offset::ZERO;
+    let corrupt = |reason: String| MetadataReadError::Corrupt { path: path.into(), offset, reason };
+    let bytes = read_file(disk, path, SNAPSHOT_SIZE_MAX)?;
+    let bytes = bytes.ok_or_else(|| corrupt("the file is missing".into()))?;
+    match snapshot::decode(&bytes) {
+        Ok(snapshot) => Ok((snapshot, bytes.len() as u64)),
+        // The checksum of the record's batch is valid.
+        Err(SnapshotError::Record(reason)) => {
+            Err(MetadataReadError::Newer { path: path.into(), offset, reason })
+        }
+        Err(error) => Err(corrupt(error.to_string())),
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod authorization;
 mod clocks;
+mod corruption;
 mod hangs;
 mod voters;
 

@@ -142,7 +142,7 @@ fn corrupt_obsolete_snapshot_is_deleted() {
 }
 
 #[test]
-fn corrupt_newest_snapshot_fails_startup_and_partial_one_is_removed() {
+fn corrupt_newest_snapshot_is_set_aside_and_partial_one_is_removed() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.advance(Duration::from_secs(3600));
@@ -153,7 +153,7 @@ fn corrupt_newest_snapshot_fails_startup_and_partial_one_is_removed() {
     disk.shared().open(&part, ottla_storage::io::OpenMode::Create).unwrap();
     Harness::start(&disk, &setup(""), 2).stop();
     assert_eq!(disk.contents(&part), None);
-    disk.flip_bit(&dir.join(newest), 8 * 100);
-    let error = boot_error(&disk, &setup(""));
-    assert!(matches!(error, BootError::Quorum(_)), "{error}");
+    disk.flip_bit(&dir.join(&newest), 8 * 100);
+    Harness::start(&disk, &setup(""), 3);
+    assert_eq!(disk.names(&dir.join("corrupt")), [newest]);
 }

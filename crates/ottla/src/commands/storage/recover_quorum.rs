@@ -75,6 +75,9 @@ fn describe(out: &mut impl Write, recovery: &QuorumRecovery) -> std::io::Result<
     let voters: Vec<_> = recovery.former_voters.iter().map(ToString::to_string).collect();
     let last_change = format_rfc3339(recovery.last_change.0);
     writeln!(out, "the metadata log of node {node_id} ends at epoch {last_epoch}, offset {end_offset}")?;
+    if recovery.has_lost_records {
+        writeln!(out, "the log is corrupt or incomplete after that offset: all later changes are given up")?;
+    }
     writeln!(out, "voters: {}; topics: {topic_count}; last change: {last_change}", voters.join(", "))?;
     writeln!(out, "later changes of topics, configs, ACLs and ISRs are lost, if other voters had any")?;
     let stranded = &recovery.stranded_partitions;

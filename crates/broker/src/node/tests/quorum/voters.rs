@@ -346,3 +346,20 @@ fn broker_shuts_down_if_no_controller_acknowledges_failed_directory() {
         cluster.run_until("the shutdown begins", |cluster| cluster.nodes[&4].node.phase != Phase::Running);
     assert_eq!(waited.as_secs(), 5);
 }
+
+/// Its bootstrap snapshot names it as the only voter, and it has no bootstrap servers.
+#[test]
+fn first_controller_remembers_other_voters_without_its_log() {
+    let mut cluster = start(&[1], joining_the_first);
+    cluster.run_until("the first leads", |cluster| cluster.leader() == Some(1));
+    cluster.join(2);
+    cluster.run_until("two vote", |cluster| cluster.has_voters(&[1, 2]));
+    cluster.join(3);
+    cluster.run_until("three vote", |cluster| cluster.has_voters(&[1, 2, 3]));
+
+    cluster.kill(1, Some(CrashMode::ProcessKill));
+    cluster.disk(1).remove_file(&corruption::segment()).unwrap();
+    cluster.boot(1);
+    assert_eq!(cluster.leader(), None);
+    cluster.run_until("it has the log again", |cluster| cluster.has_voters(&[1, 2, 3]));
+}
