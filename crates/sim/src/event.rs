@@ -93,6 +93,8 @@ pub enum Event {
     Replace,
     /// The next step of repairing a corrupt replica is due.
     Repair,
+    /// The next check of a corrupt metadata log is due.
+    RepairMetadata,
     /// The next step of a feature change is due.
     ChangeFeature,
     /// The next step of the operator who makes mistakes is due.

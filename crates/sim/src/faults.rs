@@ -65,6 +65,8 @@ pub enum ClusterFault {
     BitFlip,
     /// A segment of one replica is removed or emptied while the broker is down.
     LostSegment,
+    /// A bit flips in the metadata log or the newest snapshot of one node.
+    MetadataFlip,
     /// Another program nearly fills the node's disks.
     LowSpace,
     /// An operator drains the node, beside the balancer.
@@ -98,8 +100,15 @@ const ALL: [ClusterFault; 12] = [
 
 impl ClusterFault {
     /// The kinds that `--force` accepts.
-    const FORCIBLE: [Self; 6] =
-        [Self::BitFlip, Self::LostSegment, Self::LowSpace, Self::Drain, Self::Rebuild, Self::Pause];
+    const FORCIBLE: [Self; 7] = [
+        Self::BitFlip,
+        Self::LostSegment,
+        Self::MetadataFlip,
+        Self::LowSpace,
+        Self::Drain,
+        Self::Rebuild,
+        Self::Pause,
+    ];
 
     /// Parses the argument of `--force`. Errors: it names no kind that can be forced.
     pub fn from_argument(text: &str) -> Result<Self, String> {
@@ -139,6 +148,7 @@ impl ClusterFault {
                 | Self::DiskError
                 | Self::BitFlip
                 | Self::LostSegment
+                | Self::MetadataFlip
                 | Self::Outage
                 | Self::RemovedReplica
                 | Self::Mistake
@@ -164,6 +174,7 @@ impl ClusterFault {
             Self::Replacement => "replacement",
             Self::BitFlip => "bit flip",
             Self::LostSegment => "lost segment",
+            Self::MetadataFlip => "metadata flip",
             Self::LowSpace => "low space",
             Self::Drain => "drain",
             Self::Rebuild => "rebuild",
@@ -248,6 +259,7 @@ impl World {
             }
             ClusterFault::Partition => self.partition_network(index),
             ClusterFault::BitFlip | ClusterFault::LostSegment => self.begin_corruption(index, cluster_fault),
+            ClusterFault::MetadataFlip => self.begin_metadata_flip(index),
             ClusterFault::LowSpace => self.begin_low_space(index),
             ClusterFault::Drain => self.begin_drain(index),
             ClusterFault::Rebuild => self.begin_rebuild(index),
@@ -271,6 +283,9 @@ impl World {
         }
         if cluster_fault == ClusterFault::Mistake && !self.may_make_mistake(index) {
             cluster_fault = ClusterFault::ColdCache;
+        }
+        if cluster_fault == ClusterFault::MetadataFlip && !self.may_flip_metadata() {
+            cluster_fault = ClusterFault::Kill;
         }
         let corrupts = matches!(cluster_fault, ClusterFault::BitFlip | ClusterFault::LostSegment);
         if corrupts && self.unhealthy_reason().is_some() {

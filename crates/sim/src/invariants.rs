@@ -293,6 +293,9 @@ impl World {
     /// Returns the reason why the cluster is not healthy, or `None` if every node is ready and every replica
     /// is intact and in sync.
     pub(crate) fn unhealthy_reason(&self) -> Option<String> {
+        if let Some(flip) = &self.metadata_flip {
+            return Some(flip.to_string());
+        }
         let down = |machine: &Machine| machine.process.as_ref().is_none_or(|process| !process.is_ready);
         if let Some((index, _)) = self.present().find(|(_, machine)| down(machine)) {
             return Some(format!("node {} is not ready", index + 1));

@@ -21,6 +21,7 @@ pub mod history;
 pub mod invariants;
 pub mod kernel;
 pub mod machine;
+mod metadata_flip;
 mod minimize;
 mod moves;
 pub mod network;

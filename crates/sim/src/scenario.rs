@@ -47,6 +47,7 @@ impl Scenario {
         let count = kinds.len();
         if self.has_corruption {
             kinds.extend(CORRUPTION_FAULTS.repeat(count.div_ceil(2)));
+            kinds.extend([ClusterFault::MetadataFlip].repeat(count.div_ceil(3)));
         }
         if self.has_moves {
             kinds.extend(MOVE_FAULTS.repeat(count.div_ceil(4)));

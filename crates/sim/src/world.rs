@@ -16,6 +16,7 @@ use crate::history::{ClientContext, History, Violation};
 use crate::invariants::InvariantChecker;
 use crate::kernel::{Kernel, MICRO, MS, Phase, SECOND, Sim};
 use crate::machine::{ClusterConfig, DesiredState, Machine, Quorum, VOTERS_MAX, log_dirs};
+use crate::metadata_flip::MetadataFlip;
 use crate::moves::check_reassignments;
 use crate::network::{Caller, Frame, LinkId, NetworkConditions, RequestError};
 use crate::operator::Operator;
@@ -66,6 +67,7 @@ pub struct World {
     pub(crate) replacing_fault: Option<u32>,
     pub(crate) replacement: Option<Replacement>,
     pub(crate) corruption: Option<Corruption>,
+    pub(crate) metadata_flip: Option<MetadataFlip>,
     /// The leaders that were replaced during a pause, and have just resumed.
     pub(crate) stale_leaders: Vec<StaleLeader>,
     pub(crate) feature_change: Option<FeatureChange>,
@@ -284,6 +286,7 @@ impl World {
             replacing_fault,
             replacement: None,
             corruption: None,
+            metadata_flip: None,
             stale_leaders: Vec::new(),
             feature_change: None,
             unreliable_clock: None,
@@ -372,6 +375,7 @@ impl World {
     /// Describes an operator's unfinished replacement, repair or mistake, if there is one.
     fn unfinished_operation(&self) -> Option<String> {
         let repair = self.corruption.as_ref().map(Corruption::to_string);
+        let repair = repair.or_else(|| self.metadata_flip.as_ref().map(MetadataFlip::to_string));
         self.unfinished_replacement().or(repair).or_else(|| self.operator.unfinished_mistake())
     }
 
@@ -438,6 +442,7 @@ impl World {
             Event::FaultEnd(fault_end) => self.end_fault(fault_end),
             Event::Replace => self.replace(),
             Event::Repair => self.check_repair(),
+            Event::RepairMetadata => self.check_metadata_repair(),
             Event::Operate => self.operate(),
             Event::ChangeFeature => self.change_feature(),
             Event::NextPhase => match sim.phase() {
@@ -727,6 +732,7 @@ impl World {
         }
         self.maybe_remove_replica(index);
         self.maybe_corrupt(index);
+        self.maybe_flip_metadata(index);
         self.maybe_back_up(index);
         let machine = &mut self.machines[index];
         let started = machine.start(&sim);
