@@ -1,5 +1,6 @@
 //! Results and errors of log recovery.
 
+mod damaged_batch;
 mod leftovers;
 mod torn_tail;
 
@@ -9,7 +10,7 @@ use std::path::{Path, PathBuf};
 use ottla_protocol::types::{Offset, TopicId};
 
 pub(crate) use leftovers::{SegmentFiles, clean_up_dir};
-pub(crate) use torn_tail::{NextValidBatch, Search, is_lost_write};
+pub(crate) use torn_tail::{Damage, NextValidBatch, Search};
 
 use crate::error::StorageError;
 use crate::io::Disk;
@@ -46,12 +47,15 @@ pub enum OnCorruption {
         /// Present if another replica has all committed records, so that missing ones are fetched again.
         redundant: Option<Redundant>,
     },
-    /// Like `Keep`, for a sole replica: also keep a corrupt last batch that was synced, so that its offsets
-    /// are not used again.
+    /// Like `Keep`, for a sole replica.
     KeepAll,
 }
 
 impl OnCorruption {
+    pub(crate) const fn keeps_ranges(self) -> bool {
+        matches!(self, Self::Keep { .. } | Self::KeepAll)
+    }
+
     pub(crate) const fn is_redundant(self) -> bool {
         matches!(self, Self::Truncate | Self::Keep { redundant: Some(_) })
     }

@@ -72,7 +72,7 @@ fn write_spliced(
     for range in ranges {
         repaired.copy_from(&original, from, range.from)?;
         if range.is_epoch_only {
-            // The records are intact, so give the batch the epoch of the previous one.
+            // The records are intact, so only the epoch is replaced.
             let position = repaired.end + LEADER_EPOCH_OFFSET as u64;
             repaired.copy_from(&original, range.from, range.to)?;
             repaired.file.write_at(&[IoSlice::new(&range.epoch.0.to_be_bytes())], position)?;

@@ -29,7 +29,7 @@ use super::patch::CRC;
 use crate::error::StorageError;
 use crate::io::{Entry, OpenMode};
 use crate::layout::{CorruptionMarker, FileKind, FileName, parse_dirty_marker};
-use crate::leader_epochs::LeaderEpochs;
+use crate::leader_epochs::{EpochEntry, LeaderEpochs};
 
 /// Size in bytes of a batch with a transaction marker.
 const MARKER_SIZE: u64 = 78;
@@ -84,10 +84,10 @@ pub(super) struct KeptRanges {
     pub(super) recopy_token: Arc<()>,
     /// The checkpointed leader epochs, which a scan of recovery overwrites with those of the batches.
     pub(super) epochs_before_scan: LeaderEpochs,
-    /// The recovery point of that scan, with [`OnCorruption::KeepAll`](crate::recovery::OnCorruption).
-    pub(super) synced_end: Option<Offset>,
-    /// The same offset, unless it may lie in a gap that compaction has left.
-    pub(super) expected_end: Option<Offset>,
+    /// The offset of the newest producer snapshot before that scan.
+    pub(super) newest_snapshot: Option<Offset>,
+    /// The leader epoch and the first offset of each range of that scan whose epoch is still evident.
+    pub(super) range_epochs: Vec<EpochEntry>,
     /// The offset from which that scan does not trust the page cache, unless other replicas can repair the
     /// log.
     pub(super) unsynced_from: Option<Offset>,
@@ -134,7 +134,10 @@ impl Log {
     #[must_use]
     pub fn may_hide_divergence(&self, end: Offset, offset: Offset) -> bool {
         let mut unreplayed = self.corrupt.ranges.iter().filter(|range| range.undecided_from.is_some());
-        unreplayed.any(|range| range.offsets.end == end && offset > range.offsets.start)
+        let has_epoch = |range: &KeptRange| {
+            self.corrupt.range_epochs.iter().any(|entry| entry.start_offset == range.offsets.start)
+        };
+        unreplayed.any(|range| range.offsets.end == end && offset > range.offsets.start && !has_epoch(range))
             && self.epoch_at(end) != self.epoch_at(end.plus(-1))
     }
 
@@ -170,12 +173,13 @@ impl Log {
         let end = self.segment_end(index);
         let size = self.segments[index].size;
         let file = self.segments[index].file(&*Arc::clone(&self.disk), &Arc::clone(&self.dir))?;
+        let check = self.epoch_check(index, &file);
         // This also forgets that a verification has failed.
         self.segments[index].verified = None;
         let before = self.corrupt.ranges.clone();
         self.corrupt.truncate(base_offset, 0);
         for range in
-            find_corrupt_ranges_in_segment(&file, (base_offset, size), Some(end), (&mut None, &self.epochs))
+            find_corrupt_ranges_in_segment(&file, (base_offset, size), Some(end), (&mut None, &check))
                 .inspect_err(|_| self.corrupt.ranges.clone_from(&before))?
         {
             let overlaps = |it: &&KeptRange| {

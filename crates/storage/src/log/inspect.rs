@@ -6,14 +6,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
-use ottla_protocol::record::{BatchError, BatchHeader};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
+use super::epoch_check::{EpochCheck, checkpoint_complete_to};
 use super::open::{Extent, OpenContext};
-use super::recover::{BadBatch, BatchBounds, Previous, check_batch, locate_corruption};
+use super::recover::{BadBatch, BatchBounds, Previous, locate_corruption};
 use crate::batch_scanner::{Access, BatchFault, CHUNK_SIZE, HeaderReader, SCAN_SIZE};
+use crate::checkpoint::read_epochs;
 use crate::config::LogConfig;
 use crate::error::StorageError;
 use crate::index::transaction::AbortedTransactionEntry;
@@ -21,7 +21,7 @@ use crate::io::overlay::OverlayDisk;
 use crate::io::{Disk, DiskFile, OpenMode};
 use crate::layout::{FileKind, FileName, FileState, LEADER_EPOCH_CHECKPOINT};
 use crate::leader_epochs::LeaderEpochs;
-use crate::recovery::{OnCorruption, OpenError, RecoveryReport, Search, is_lost_write};
+use crate::recovery::{OnCorruption, OpenError, RecoveryReport, Search};
 
 /// Amount of a log that an inspection reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub struct CorruptRange {
     pub offset: Offset,
     /// Offset of the next valid batch, or `None` if the corruption extends to the end of the log.
     pub resumes_at: Option<Offset>,
-    /// Leader epoch of the preceding batch.
+    /// Leader epoch of the preceding batch, or the right one if only the epoch is wrong.
     pub epoch: LeaderEpoch,
     /// Only the batch's leader epoch is wrong. Its records are intact.
     pub is_epoch_only: bool,
@@ -131,6 +131,9 @@ impl Log {
             Err(error) => matches!(error, OpenError::Corrupt(_)),
         };
         if depth == ScanDepth::Thorough {
+            // Only this open has compared the last batch with the leader epoch checkpoint.
+            let torn_tail = found.open_result.as_ref().ok().and_then(|report| report.torn_tail.as_ref());
+            is_corrupt |= torn_tail.is_some_and(|tail| tail.below_recovery_point);
             match try_open(Extent::Whole) {
                 Ok((mut whole, report)) => {
                     is_corrupt |= report.torn_tail.is_some_and(|tail| tail.below_recovery_point);
@@ -138,14 +141,13 @@ impl Log {
                         && !is_corrupt
                     {
                         found.stale = log.stale_files(&mut whole)?;
-                        found.corruption = log.raised_last_epochs(&mut whole)?;
                     }
                 }
                 Err(_) => is_corrupt = true,
             }
         }
         if is_corrupt {
-            found.corruption = find_corrupt_ranges(&**disk, &files, context)?;
+            found.corruption = find_corrupt_ranges(disk, dir, &files, context)?;
         }
 
         if is_corrupt {
@@ -170,42 +172,6 @@ impl Log {
         let Ok((log, _)) = Self::open(overlay, dir, Arc::clone(config), &keeping) else { return Vec::new() };
 
         log.corrupt_ranges().iter().filter(|range| range.is_hole).map(|hole| hole.bytes.clone()).collect()
-    }
-
-    /// Returns the last batches of closed segments whose leader epochs are above both the checkpointed one
-    /// and that of the next batch in `whole`. A scan compares epochs only within a segment.
-    fn raised_last_epochs(&self, whole: &mut Self) -> Result<Vec<CorruptRange>, StorageError> {
-        let disk = Arc::clone(&whole.disk);
-        let dir = Arc::clone(&whole.dir);
-        let mut ranges = Vec::new();
-        for index in 0..whole.segments.len() - 1 {
-            let end = whole.segment_end(index);
-            let Ok(Some(last)) = whole.find_batch(index, end.plus(-1), Access::Wait) else { continue };
-            let (Some(epoch), Some(next)) = (self.epoch_at(last.base_offset), whole.epoch_at(end)) else {
-                continue;
-            };
-            let segment = &mut whole.segments[index];
-            let mut header = [0; RECORD_BATCH_OVERHEAD];
-            segment.file(&*disk, &dir)?.read_at(&mut header, last.position.into())?;
-            let Ok(header) = BatchHeader::parse(&header) else { continue };
-            if header.leader_epoch > epoch.max(next) {
-                ranges.push(CorruptRange {
-                    path: segment.path(&dir, FileKind::Log),
-                    from: last.position.into(),
-                    to: segment.size.into(),
-                    offset: last.base_offset,
-                    resumes_at: Some(end),
-                    epoch,
-                    is_epoch_only: true,
-                    reason: format!(
-                        "its leader epoch {} is beyond that of the next segment",
-                        header.leader_epoch
-                    ),
-                    intact_batches: Vec::new(),
-                });
-            }
-        }
-        Ok(ranges)
     }
 
     /// Returns the derived files of this log that lack entries found in `whole`, a fully scanned copy.
@@ -286,7 +252,8 @@ fn segment_files(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentFile>, Storag
 /// Finds every corrupt range of a log. Invalid bytes after the last valid batch that are not known to be
 /// synced are a torn tail, not corruption.
 fn find_corrupt_ranges(
-    disk: &dyn Disk,
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
     files: &[SegmentFile],
     context: &OpenContext,
 ) -> Result<Vec<CorruptRange>, StorageError> {
@@ -295,20 +262,40 @@ fn find_corrupt_ranges(
         journaled.map_or(context.recovery_point, |it| it.segments_synced_to(context.recovery_point));
     let mut corruption = Vec::new();
     let mut epoch = None;
+    let entries = read_epochs(&**disk, &dir.join(LEADER_EPOCH_CHECKPOINT)).ok().flatten();
+    let checkpoint = LeaderEpochs::new(entries.unwrap_or_default());
     for (index, segment) in files.iter().enumerate() {
         let next = files.get(index + 1).map(|next| next.base_offset);
         let file = disk.open(&segment.path, OpenMode::ReadOnly)?;
         let size = u32::try_from(segment.size).unwrap_or(u32::MAX);
-        for range in find_corrupt_ranges_in_segment(
-            &file,
-            (segment.base_offset, size),
-            next,
-            (&mut epoch, &LeaderEpochs::default()),
-        )? {
+        let check = EpochCheck {
+            disk: Arc::clone(disk),
+            file: Arc::clone(&file),
+            previous_segment: None,
+            next_segment: files[index + 1..].iter().find(|next| next.size > 0).map(|next| next.path.clone()),
+            epoch_before: epoch,
+            epochs: checkpoint.clone(),
+            complete_to: checkpoint_complete_to(&checkpoint, recovery_point, context),
+            epoch_max: context.leader_epoch_max,
+        };
+        for range in
+            find_corrupt_ranges_in_segment(&file, (segment.base_offset, size), next, (&mut epoch, &check))?
+        {
             // Recovery truncates the log at such a hole, and replays the journal. A repair would fill the
             // hole with an empty batch instead.
             let is_unsynced = journaled.is_some() && range.offset >= recovery_point;
-            if is_unsynced && is_lost_write(&file, (range.from as u32, range.to as u32), range.offset)? {
+            let from = range.from as u32;
+            let search = Search {
+                file: &file,
+                segment: segment.base_offset,
+                size,
+                from,
+                expected: range.offset,
+                may_be_torn: true,
+            };
+            if is_unsynced
+                && search.is_lost_write(&search.run()?, range.to as u32, context.may_have_lost_writes)?
+            {
                 return Ok(corruption);
             }
             corruption.push(range);
@@ -320,13 +307,14 @@ fn find_corrupt_ranges(
 }
 
 /// Verifies the segment with this base offset and size. `next` is the base offset of the next one, `epoch`
-/// that of the preceding batch, and `epochs` are those of the log, as far as they are certain.
+/// that of the preceding batch, and `check` has the evidence for the leader epochs.
 pub(super) fn find_corrupt_ranges_in_segment(
     file: &Arc<dyn DiskFile>,
     (base_offset, size): (Offset, u32),
     next: Option<Offset>,
-    (epoch, epochs): (&mut Option<LeaderEpoch>, &LeaderEpochs),
+    (epoch, check): (&mut Option<LeaderEpoch>, &EpochCheck),
 ) -> Result<Vec<CorruptRange>, StorageError> {
+    let epochs = &check.epochs;
     let mut headers = vec![0; SCAN_SIZE];
     let mut bytes = vec![0; CHUNK_SIZE];
     let mut reader = HeaderReader::new(file, size, Access::Wait, &mut headers);
@@ -339,7 +327,7 @@ pub(super) fn find_corrupt_ranges_in_segment(
     let mut corruption = Vec::new();
     while position < size {
         let range = BatchBounds { base_offset, expected, end, epoch: *epoch, checks_crc: true };
-        let fault = match check_batch(&mut reader, position, &range, &mut bytes)? {
+        let fault = match check.check_batch(&mut reader, position, &range, &mut bytes)? {
             Ok(header) => {
                 let now = Previous::new(position, expected, *epoch, header);
                 *epoch = Some(now.epoch());
@@ -359,7 +347,7 @@ pub(super) fn find_corrupt_ranges_in_segment(
             {
                 first.with_raised_epoch(&bad, *got, expected)
             }
-            _ => locate_corruption(before.as_ref(), bad, epochs),
+            _ => locate_corruption(before.as_ref(), bad),
         };
         let search = Search {
             file,
@@ -367,29 +355,17 @@ pub(super) fn find_corrupt_ranges_in_segment(
             size,
             from: bad.position,
             expected: bad.expected,
-            reaches_beyond: matches!(bad.fault, BatchFault::Framing(BatchError::Incomplete { .. })),
-        };
-        let next_epoch = match bad.fault {
-            BatchFault::EpochAhead { next_epoch, .. } => LeaderEpoch(next_epoch),
-            _ => LeaderEpoch::UNKNOWN,
+            may_be_torn: false,
         };
         let next_valid = match bad.fault {
             BatchFault::Misplaced { next, position } | BatchFault::EpochAhead { next, position, .. } => {
                 Some((position, Offset(next)))
             }
-            _ => search.run()?.map(|next_valid| (next_valid.position, next_valid.base_offset)),
+            _ => search.run()?.next_valid.map(|next_valid| (next_valid.position, next_valid.base_offset)),
         };
-        corruption.push(CorruptRange {
-            path: file.path().to_path_buf(),
-            from: bad.position.into(),
-            to: next_valid.map_or(size, |(position, _)| position).into(),
-            offset: bad.expected,
-            resumes_at: next_valid.map(|(_, offset)| offset).or(next),
-            epoch: bad.epoch_before.unwrap_or(next_epoch),
-            is_epoch_only: matches!(bad.fault, BatchFault::EpochAhead { .. }),
-            reason: bad.fault.to_string(),
-            intact_batches: Vec::new(),
-        });
+        let to = next_valid.map_or(size, |(position, _)| position);
+        let resumes_at = next_valid.map(|(_, offset)| offset).or(next);
+        corruption.push(bad.range_to(&**file, to, resumes_at));
         *epoch = bad.epoch_before;
         let Some((next_position, offset)) = next_valid else { break };
         position = next_position;

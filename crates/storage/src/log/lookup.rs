@@ -314,10 +314,18 @@ impl Log {
                 }
                 Err(fault) => fault,
             };
-            let before = last.take();
+            let mut before = last.take();
+            let mut bad = BadBatch { position, expected, epoch_before: None, fault };
+
+            // A wrong length or last offset shows only at the next batch.
+            if let Some((start, header, previous)) = before
+                && let Err(fault) = check_crc(&mut reader, start, &header, &mut vec![0; CHUNK_SIZE])?
+            {
+                bad = previous.with_fault(fault);
+                before = None;
+            }
             let entry = before.as_ref().map(|(position, header, _)| (*position, *header));
-            let bad = BadBatch { position, expected, epoch_before: None, fault };
-            let bad = locate_corruption(before.as_ref().map(|(.., previous)| previous), bad, &self.epochs);
+            let bad = locate_corruption(before.as_ref().map(|(.., previous)| previous), bad);
             expected = bad.expected;
             if bad.has_valid_crc() {
                 // The previous batch was the corrupt one, so check the current one again.
@@ -330,11 +338,11 @@ impl Log {
                 file: &file,
                 segment: base_offset,
                 size,
-                from: position,
+                from: bad.position,
                 expected,
-                reaches_beyond: false,
+                may_be_torn: false,
             };
-            let Some(next_valid) = search.run()? else { break };
+            let Some(next_valid) = search.run()?.next_valid else { break };
             position = next_valid.position;
             expected = next_valid.base_offset;
         }

@@ -271,6 +271,10 @@ impl Log {
         report: &RecoveryReport,
         has_lost_indexes: bool,
     ) -> Result<(), StorageError> {
+        for entry in &self.corrupt.range_epochs {
+            self.epochs.reconcile(entry.epoch, entry.start_offset);
+            self.epochs.insert(entry.epoch, entry.start_offset);
+        }
         self.epochs.truncate_from_end(self.epochs_end());
         self.complete_epochs()?;
         self.epochs.truncate_from_start(self.log_start_offset);

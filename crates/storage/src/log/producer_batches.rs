@@ -75,7 +75,10 @@ impl Log {
         self.ensure_indexes(index)?;
         let found = self.indexed_offset_from(index, size - bytes, Access::Wait);
         let Some(offset) = found.map_err(ReadFault::into_storage)? else { return Ok((index, 0)) };
-        let batch = self.find_batch(index, offset, Access::Wait).map_err(ReadFault::into_storage)?;
-        Ok((index, batch.map_or(0, |batch| batch.position)))
+        match self.find_batch(index, offset, Access::Wait).map_err(ReadFault::into_storage) {
+            // A corrupt batch must not keep the log from opening. Its readers report it.
+            Err(error) if error.is_corruption() => Ok((index, size)),
+            found => Ok((index, found?.map_or(0, |batch| batch.position))),
+        }
     }
 }

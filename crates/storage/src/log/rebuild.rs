@@ -166,10 +166,14 @@ impl Log {
     }
 
     /// Returns the leader epoch and base offset of the batch that contains `offset`, or `None` if there is no
-    /// such batch or it has no epoch.
+    /// such batch, or it is unreadable or has no epoch.
     pub(super) fn epoch_of_batch(&mut self, offset: Offset) -> Result<Option<EpochEntry>, StorageError> {
         let index = self.segment_of(offset);
-        let found = self.find_batch(index, offset, Access::Wait).map_err(ReadFault::into_storage)?;
+        let found = match self.find_batch(index, offset, Access::Wait).map_err(ReadFault::into_storage) {
+            // A corrupt batch must not keep the log from opening. Its readers report it.
+            Err(error) if error.is_corruption() => None,
+            found => found?,
+        };
         let Some(location) = found.filter(|location| location.base_offset <= offset) else { return Ok(None) };
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
@@ -272,6 +276,9 @@ impl Log {
         let latest = self.epochs.latest().map_or(LeaderEpoch::UNKNOWN, |latest| latest.epoch);
         if header.leader_epoch > latest {
             self.epochs.assign(header.leader_epoch, header.base_offset);
+        } else if self.epochs.epoch_at(header.base_offset).is_some() {
+            // The later entries may be stale too, and must not hide the start of this epoch.
+            self.epochs.insert(header.leader_epoch, header.base_offset);
         }
     }
 }

@@ -3,11 +3,6 @@
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use ottla_protocol::planted::{Bug, has_bug};
-use ottla_protocol::record::checksum::crc32c;
-use ottla_protocol::record::header::{
-    ATTRIBUTES_OFFSET, LEADER_EPOCH_OFFSET, LENGTH_OFFSET, RECORD_BATCH_OVERHEAD,
-};
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::record::{BatchError, BatchHeader};
 use ottla_protocol::time::Timestamp;
@@ -21,14 +16,11 @@ use crate::batch_scanner::{
 use crate::error::StorageError;
 use crate::io::DiskFile;
 use crate::layout::{FileKind, FileName};
-use crate::leader_epochs::LeaderEpochs;
+use crate::leader_epochs::{EpochEntry, LeaderEpochs};
 use crate::recovery::{
-    Corruption, NextValidBatch, OnCorruption, OpenError, RecoveryReport, Search, TornTail, is_lost_write,
+    Corruption, Damage, NextValidBatch, OnCorruption, OpenError, RecoveryReport, Search, TornTail,
 };
 use crate::segment::is_in_range;
-
-/// Maximum size in bytes of a log's invalid tail that may be one batch.
-const LAST_BATCH_SIZE_MAX: usize = 128 << 20;
 
 /// The invalid batch at which a scan stopped.
 pub(super) struct BadBatch {
@@ -44,6 +36,43 @@ impl BadBatch {
     /// CRC.
     pub const fn has_valid_crc(&self) -> bool {
         matches!(self.fault, BatchFault::Misplaced { .. } | BatchFault::EpochAhead { .. })
+    }
+
+    /// Returns the corrupt range of `file` that starts with this batch, and ends at the position `to`.
+    pub fn range_to(&self, file: &dyn DiskFile, to: u32, resumes_at: Option<Offset>) -> CorruptRange {
+        let epoch = match self.fault {
+            BatchFault::WrongEpoch { expected, .. } => LeaderEpoch(expected),
+            BatchFault::EpochAhead { next_epoch, .. } => self.epoch_before.unwrap_or(LeaderEpoch(next_epoch)),
+            _ => self.epoch_before.unwrap_or(LeaderEpoch::UNKNOWN),
+        };
+        CorruptRange {
+            path: file.path().to_path_buf(),
+            from: self.position.into(),
+            to: to.into(),
+            offset: self.expected,
+            resumes_at,
+            epoch,
+            is_epoch_only: matches!(
+                self.fault,
+                BatchFault::WrongEpoch { .. } | BatchFault::EpochAhead { .. }
+            ),
+            reason: self.fault.to_string(),
+            intact_batches: Vec::new(),
+        }
+    }
+
+    /// Returns the leader epoch of a corrupt range that ends at the position `to`, if it is only this batch.
+    fn epoch_of_range(&self, damage: &Damage, to: u32) -> Option<LeaderEpoch> {
+        let batch = damage.batch.as_ref().filter(|batch| batch.end() == to)?;
+        match self.fault {
+            BatchFault::WrongEpoch { expected, .. } => Some(LeaderEpoch(expected)),
+            BatchFault::Epoch { .. } => None,
+            _ => {
+                // If one bit elsewhere explains the fault, the epoch is intact.
+                let epoch = batch.header.leader_epoch;
+                (self.epoch_before == Some(epoch) || batch.is_within_one_bit()).then_some(epoch)
+            }
+        }
     }
 }
 
@@ -79,6 +108,11 @@ impl Previous {
     pub fn with_raised_epoch(&self, bad: &BadBatch, next_epoch: i32, next: Offset) -> BadBatch {
         let fault =
             BatchFault::EpochAhead { got: self.epoch().0, next_epoch, next: next.0, position: bad.position };
+        self.with_fault(fault)
+    }
+
+    /// Blames this batch for `fault`.
+    pub const fn with_fault(&self, fault: BatchFault) -> BadBatch {
         BadBatch { position: self.position, expected: self.expected, epoch_before: self.epoch_before, fault }
     }
 }
@@ -98,9 +132,7 @@ impl Log {
             return self.scan_from(self.segment_of(segment.min(synced_to)), context, report);
         }
         if extent == Extent::End {
-            let is_known =
-                context.on_corruption == OnCorruption::KeepAll && context.recovery_point > Offset::ZERO;
-            if self.find_clean_end(report)? && !(is_known && self.log_end_offset > context.recovery_point) {
+            if self.find_clean_end(report)? && !self.ends_after_close(context) {
                 return Ok(());
             }
             // The last segment is invalid despite the clean shutdown marker.
@@ -120,6 +152,17 @@ impl Log {
         self.scan_from(first, context, report)
     }
 
+    /// Returns `true` if the last batch ends above the offset at which the log was closed.
+    fn ends_after_close(&self, context: &OpenContext) -> bool {
+        let snapshot = self.snapshots.last().copied().filter(|offset| *offset > self.active().base_offset);
+
+        // The recovery point of a replicated log is capped at its high watermark, which may lag.
+        let is_known =
+            context.on_corruption == OnCorruption::KeepAll && context.recovery_point > Offset::ZERO;
+        let closed_at = if is_known { Some(context.recovery_point) } else { snapshot };
+        closed_at.is_some_and(|closed_at| self.log_end_offset > closed_at)
+    }
+
     /// Returns `true` if the leader epoch checkpoint disagrees with the batch before `offset`. A commit to
     /// the journal advances the recovery point without writing that file, so it may lack the epochs of one
     /// segment.
@@ -129,12 +172,7 @@ impl Log {
         let Some(known) = self.epochs.epoch_at(last).filter(|_| last >= self.segments[0].base_offset) else {
             return Ok(false);
         };
-        match self.epoch_of_batch(last) {
-            Ok(found) => Ok(found.is_some_and(|found| found.epoch != known)),
-            // Readers report corruption in the synced part of the log.
-            Err(error) if error.is_corruption() => Ok(false),
-            Err(error) => Err(error),
-        }
+        Ok(self.epoch_of_batch(last)?.is_some_and(|found| found.epoch != known))
     }
 
     /// Returns `true` if nothing was written since the log was closed cleanly at `recovery_point`. A crash
@@ -227,12 +265,15 @@ impl Log {
         let mut end = base_offset;
         let mut max = segment.max_timestamp().map_or(Timestamp::NONE, |max| max.timestamp);
         let mut bytes_since_entry = 0;
+        let mut last = None;
         while position < size {
             let Ok(header) = reader.at(position).map_err(ReadFault::into_storage)? else { return Ok(None) };
             let is_indexed = entry.is_some_and(|entry| entry.position == position);
             let expected =
                 entry.filter(|_| is_indexed).map(|entry| base_offset.plus(i64::from(entry.relative_offset)));
-            let is_in_order = header.last_offset() >= end && is_in_range(base_offset, header.last_offset());
+            let first_offset = header.base_offset().unwrap_or(header.last_offset());
+            let is_in_order = (end..=header.last_offset()).contains(&first_offset)
+                && is_in_range(base_offset, header.last_offset());
             if !is_in_order || expected.is_some_and(|expected| expected != header.last_offset()) {
                 return Ok(None);
             }
@@ -244,10 +285,17 @@ impl Log {
                 });
             }
             end = header.next_offset();
+            last = Some((position, header));
             position += header.size_bytes() as u32;
             bytes_since_entry = if is_indexed { 0 } else { bytes_since_entry + header.size_bytes() as u32 };
         }
         segment.set_bytes_since_index_entry(bytes_since_entry);
+
+        if let Some((position, header)) = last
+            && !self.is_last_header_confirmed(&mut reader, position, &header)?
+        {
+            return Ok(None);
+        }
         let is_beyond = |relative: u32| base_offset.plus(i64::from(relative)) >= end;
         Ok((!time_entry.is_some_and(|entry| is_beyond(entry.relative_offset))).then_some(end))
     }
@@ -260,6 +308,7 @@ impl Log {
         report: &mut RecoveryReport,
     ) -> Result<(), OpenError> {
         let start = self.segments[first].base_offset;
+        self.corrupt.newest_snapshot = self.snapshots.last().copied();
         // Later snapshots may be torn, or describe records that were truncated.
         self.untrusted_snapshots.add(self.snapshots.split_off(&start.next()));
         if self.segments.range(first..).any(|segment| segment.transactions.has_file()) {
@@ -271,9 +320,6 @@ impl Log {
         self.load_producers(start)?;
         self.log_end_offset = start;
         self.corrupt.epochs_before_scan = self.epochs.clone();
-        self.corrupt.synced_end =
-            (context.on_corruption == OnCorruption::KeepAll).then_some(context.recovery_point);
-        self.corrupt.expected_end = self.expected_end(context);
         self.corrupt.unsynced_from =
             (!context.on_corruption.is_redundant()).then_some(context.recovery_point);
         for index in first..self.segments.len() {
@@ -284,20 +330,20 @@ impl Log {
             }
             let mut bad = self
                 .check_gap(index, first, context)
-                .map_or_else(|| self.scan(index), |bad| Ok(Some(bad)))?;
+                .map_or_else(|| self.scan(index, context), |bad| Ok(Some(bad)))?;
             while let Some(found) = &bad
                 && self.maybe_keep(index, found, context, report)?
             {
                 bad = match found.has_valid_crc() {
-                    true => self.scan_again(index)?,
-                    false => self.scan_batches(index, found.position)?,
+                    true => self.scan_again(index, context)?,
+                    false => self.scan_batches(index, found.position, context)?,
                 };
             }
             if let Some(bad) = bad {
                 self.truncate_at_bad_batch(index, &bad, context, report)?;
                 if bad.has_valid_crc() {
                     // The scan had already applied this batch to the derived state.
-                    self.scan_again(index)?;
+                    self.scan_again(index, context)?;
                 }
                 break;
             }
@@ -329,24 +375,29 @@ impl Log {
     }
 
     /// Discards the state derived from the segment at `index`, and scans it again.
-    fn scan_again(&mut self, index: usize) -> Result<Option<BadBatch>, StorageError> {
+    fn scan_again(&mut self, index: usize, context: &OpenContext) -> Result<Option<BadBatch>, StorageError> {
         let base_offset = self.segments[index].base_offset;
         self.load_producers(base_offset)?;
         self.epochs.truncate_from_end(base_offset);
         self.log_end_offset = base_offset;
-        self.scan(index)
+        self.scan(index, context)
     }
 
     /// Verifies every batch of a segment, and rebuilds the derived state.
-    fn scan(&mut self, index: usize) -> Result<Option<BadBatch>, StorageError> {
+    fn scan(&mut self, index: usize, context: &OpenContext) -> Result<Option<BadBatch>, StorageError> {
         self.segments[index].reset_indexes(&*self.disk, &self.dir)?;
         // The scan verifies every batch that remains.
         self.segments[index].written_from = 0;
-        self.scan_batches(index, 0)
+        self.scan_batches(index, 0, context)
     }
 
     /// Continues the scan of a segment at `position`.
-    fn scan_batches(&mut self, index: usize, mut position: u32) -> Result<Option<BadBatch>, StorageError> {
+    fn scan_batches(
+        &mut self,
+        index: usize,
+        mut position: u32,
+        context: &OpenContext,
+    ) -> Result<Option<BadBatch>, StorageError> {
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let index_interval_bytes = self.config.index_interval_bytes;
@@ -363,6 +414,7 @@ impl Log {
         let end = self.segments.get(index + 1).map_or(Offset(i64::MAX), |next| next.base_offset);
         let mut previous = None::<Previous>;
         let mut unsynced_from = self.corrupt.unsynced_from;
+        let check = self.epoch_check_of_scan(index, &file, context);
         while position < size {
             // A sync of the previous process may have failed. The next one would succeed without these bytes.
             if unsynced_from.take_if(|from| *from <= self.log_end_offset).is_some() {
@@ -377,18 +429,20 @@ impl Log {
             let expected = self.log_end_offset;
             let epoch = previous.as_ref().map(Previous::epoch);
             let range = BatchBounds { base_offset, expected, end, epoch, checks_crc: true };
-            let header = match check_batch(&mut reader, position, &range, &mut bytes)? {
+            let header = match check.check_batch(&mut reader, position, &range, &mut bytes)? {
                 Ok(header) => header,
                 Err(fault) => {
                     let bad = BadBatch { position, expected, epoch_before: epoch, fault };
-                    return Ok(Some(locate_corruption(
-                        previous.as_ref(),
-                        bad,
-                        &self.corrupt.epochs_before_scan,
-                    )));
+                    return Ok(Some(locate_corruption(previous.as_ref(), bad)));
                 }
             };
-            if let Some(fault) = self.check_last_base_offset(index, position, &header) {
+            let next_position = position + header.size_bytes() as u32;
+            if let Some(got) = header.base_offset().filter(|got| *got > expected)
+                && context.on_corruption.keeps_ranges()
+                && reader.at(next_position).map_err(ReadFault::into_storage)?.is_err()
+                && self.is_base_offset_raised(index, got, header.next_offset(), context)
+            {
+                let fault = BatchFault::Order { expected: expected.0, got: got.0 };
                 return Ok(Some(BadBatch { position, expected, epoch_before: epoch, fault }));
             }
             self.apply_scanned_batch(index, position, &header, &file)?;
@@ -396,44 +450,9 @@ impl Log {
             self.segments[index].maybe_spill(&*disk, &dir)?;
             self.log_end_offset = header.next_offset();
             previous = Some(Previous::new(position, expected, epoch, header));
-            position += header.size_bytes() as u32;
+            position = next_position;
         }
         Ok(None)
-    }
-
-    /// Detects a raised base offset in the last batch of the log. The CRC does not cover that field, and no
-    /// later batch contradicts it. The evidence is a gap before the batch, without which the log would end
-    /// exactly where it is expected to.
-    fn check_last_base_offset(&self, index: usize, position: u32, header: &AnyHeader) -> Option<BatchFault> {
-        let expected_end = self.corrupt.expected_end?;
-        let base_offset = header.base_offset()?;
-
-        // In any other segment, the base offset of the next one limits the offsets.
-        let is_last_segment = index + 1 == self.segments.len() || has_bug(Bug::TakeGapForCorruption);
-        let is_last_batch = position + header.size_bytes() as u32 == self.segments[index].size;
-        if !is_last_segment || !is_last_batch || self.may_have_fetched_gap(base_offset) {
-            return None;
-        }
-
-        let gap = base_offset.0 - self.log_end_offset.0;
-        let is_raised = gap > 0 && header.next_offset().plus(-gap) == expected_end;
-        is_raised.then_some(BatchFault::Order { expected: self.log_end_offset.0, got: base_offset.0 })
-    }
-
-    /// Returns the offset with which [`Self::check_last_base_offset`] compares the end of a sole replica, or
-    /// `None` if the recovery point is no evidence of that end.
-    fn expected_end(&self, context: &OpenContext) -> Option<Offset> {
-        if context.on_corruption != OnCorruption::KeepAll {
-            return None;
-        }
-
-        // After a crash, the checkpoint may be older than a compaction, and lie in one of its gaps. For
-        // example, a log with the offsets 0 and 2 is intact, even if its recovery point is still 2.
-        let may_lie_in_gap = !context.had_clean_shutdown && self.may_have_gaps(context);
-        if may_lie_in_gap && !has_bug(Bug::TakeGapForCorruption) {
-            return None;
-        }
-        Some(context.recovery_point)
     }
 
     /// Returns `true` if compaction may have removed offsets from a log that is being opened.
@@ -457,49 +476,57 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the first valid batch after an invalid one, or `None` if that is the start of a torn tail.
-    fn find_end_of_corruption(
-        &mut self,
+    /// Returns the search for the batches after `bad` in `file`, the segment at `index`.
+    fn search_after<'a>(
+        &self,
         index: usize,
+        file: &'a Arc<dyn DiskFile>,
         bad: &BadBatch,
         context: &OpenContext,
-    ) -> Result<Option<NextValidBatch>, StorageError> {
-        let Some(next_valid) = self.find_next_valid(index, bad)? else { return Ok(None) };
-        let file = self.segments[index].file(&*self.disk, &self.dir)?;
-        let is_in_later = next_valid.position == 0;
-        let end = if is_in_later { self.segments[index].size } else { next_valid.position };
-        let is_short = is_in_later
-            && matches!(
-                bad.fault,
-                BatchFault::Framing(BatchError::Incomplete { .. }) | BatchFault::Gap { .. }
-            );
-        let is_lost = bad.expected >= context.recovery_point
-            && !bad.has_valid_crc()
-            && (is_short || is_lost_write(&file, (bad.position, end), bad.expected)?);
-        Ok((!is_lost).then_some(next_valid))
+    ) -> Search<'a> {
+        Search {
+            file,
+            segment: self.segments[index].base_offset,
+            size: self.segments[index].size,
+            from: bad.position,
+            expected: bad.expected,
+            may_be_torn: bad.expected >= context.recovery_point,
+        }
     }
 
-    /// Returns the end offset of `bad`, if it is the last batch of a sole replica, was synced, and has all
-    /// its bytes. It is no torn write then.
-    fn end_of_synced_last_batch(
+    /// Returns the extent of the damage that starts with `bad`, or `None` if a lost write explains why valid
+    /// batches follow it. A valid batch in a later segment has the position 0.
+    fn find_damage(
         &mut self,
         index: usize,
         bad: &BadBatch,
-    ) -> Result<Option<Offset>, StorageError> {
-        let Some(synced_end) = self.corrupt.synced_end else { return Ok(None) };
-        let end = self.segments.get(index + 1).map_or(synced_end, |next| next.base_offset);
-        let size = (self.segments[index].size - bad.position) as usize;
-        if bad.expected >= end
-            || end > synced_end
-            || !(RECORD_BATCH_OVERHEAD..=LAST_BATCH_SIZE_MAX).contains(&size)
-        {
+        search: &Search<'_>,
+        context: &OpenContext,
+    ) -> Result<Option<Damage>, StorageError> {
+        if matches!(bad.fault, BatchFault::Gap { .. }) {
             return Ok(None);
         }
-        let bytes = read_batch(&self.segments[index].file(&*self.disk, &self.dir)?, bad.position, size)?;
-        let has_length =
-            bytes[LENGTH_OFFSET..LEADER_EPOCH_OFFSET] == ((size - LEADER_EPOCH_OFFSET) as u32).to_be_bytes();
-        let has_crc = bytes[super::patch::CRC] == crc32c(&bytes[ATTRIBUTES_OFFSET..]).to_be_bytes();
-        Ok((has_length || has_crc).then_some(end))
+
+        let mut damage = search.run()?;
+        if let BatchFault::Misplaced { next, position } = bad.fault {
+            damage.next_valid = Some(NextValidBatch { position, base_offset: Offset(next) });
+            return Ok(Some(damage));
+        }
+
+        let end = damage.next_valid.map_or(search.size, |next_valid| next_valid.position);
+        if damage.next_valid.is_none() {
+            damage.next_valid = self.find_later_valid_segment(index, bad)?;
+        }
+        if !search.may_be_torn || damage.next_valid.is_none() {
+            return Ok(Some(damage));
+        }
+
+        let is_short = end == search.size
+            && damage.batch.is_none()
+            && matches!(bad.fault, BatchFault::Framing(BatchError::Incomplete { .. }));
+        let is_lost = (is_short && context.may_have_lost_writes)
+            || search.is_lost_write(&damage, end, context.may_have_lost_writes)?;
+        Ok((!is_lost).then_some(damage))
     }
 
     /// Keeps the corrupt range that starts with `bad`, or restores it from the journal. Returns `false` if
@@ -511,21 +538,26 @@ impl Log {
         context: &OpenContext,
         report: &mut RecoveryReport,
     ) -> Result<bool, StorageError> {
-        if !matches!(context.on_corruption, OnCorruption::Keep { .. } | OnCorruption::KeepAll) {
+        if !context.on_corruption.keeps_ranges() {
             return Ok(false);
         }
-        let next_valid = self.find_end_of_corruption(index, bad, context)?;
-        let (to, end) = match &next_valid {
+
+        let file = self.segments[index].file(&*self.disk, &self.dir)?;
+        let search = self.search_after(index, &file, bad, context);
+        let Some(damage) = self.find_damage(index, bad, &search, context)? else { return Ok(false) };
+        let (to, end) = match damage.next_valid {
             Some(NextValidBatch { position: 0, .. }) => (self.segments[index].size, self.segment_end(index)),
             Some(next_valid) => (next_valid.position, next_valid.base_offset),
-            None => match self.end_of_synced_last_batch(index, bad)? {
-                Some(end) => (self.segments[index].size, end),
+            None => match self.end_of_corrupt_last_batch(index, bad, &search, &damage, context)? {
+                Some(end) => end,
                 None => return Ok(false),
             },
         };
-        let file = self.segments[index].file(&*self.disk, &self.dir)?;
+        let epoch = bad.epoch_of_range(&damage, to);
+
         let journaled = context.journaled.iter().flat_map(|it| it.batches_in(&(bad.expected..end), &[]));
-        let has_epoch = |header: BatchHeader| self.epoch_at(header.base_offset) == Some(header.leader_epoch);
+        let has_epoch =
+            |header: BatchHeader| epoch.or(self.epoch_at(header.base_offset)) == Some(header.leader_epoch);
         let intact: Vec<u8> =
             journaled.filter(|it| BatchHeader::parse(it).is_ok_and(has_epoch)).flatten().collect();
         if intact.len() == (to - bad.position) as usize
@@ -535,25 +567,13 @@ impl Log {
             report.bytes_replayed += intact.len() as u64;
             return Ok(true);
         }
-        if next_valid.is_none() && !intact.is_empty() {
+        if damage.next_valid.is_none() && !intact.is_empty() {
             // The replay of the journal appends them after the truncation.
             return Ok(false);
         }
-        let (is_epoch_only, next_epoch) = match bad.fault {
-            BatchFault::EpochAhead { next_epoch, .. } => (true, LeaderEpoch(next_epoch)),
-            _ => (false, LeaderEpoch::UNKNOWN),
-        };
-        let range = CorruptRange {
-            path: file.path().to_path_buf(),
-            from: bad.position.into(),
-            to: to.into(),
-            offset: bad.expected,
-            resumes_at: Some(end),
-            epoch: bad.epoch_before.unwrap_or(next_epoch),
-            is_epoch_only,
-            reason: bad.fault.to_string(),
-            intact_batches: Vec::new(),
-        };
+
+        self.corrupt.range_epochs.extend(epoch.map(|epoch| EpochEntry { epoch, start_offset: bad.expected }));
+        let range = bad.range_to(&*file, to, Some(end));
         self.keep_range(index, range, None).map(|()| true)
     }
 
@@ -569,7 +589,11 @@ impl Log {
         let dir = Arc::clone(&self.dir);
         let below_recovery_point = bad.expected < context.recovery_point;
         let path = self.segments[index].path(&dir, FileKind::Log);
-        if let Some(next_valid) = self.find_end_of_corruption(index, bad, context)? {
+        let file = self.segments[index].file(&*disk, &dir)?;
+        let search = self.search_after(index, &file, bad, context);
+        if let Some(next_valid) =
+            self.find_damage(index, bad, &search, context)?.and_then(|damage| damage.next_valid)
+        {
             let corruption = Corruption {
                 path,
                 position: u64::from(bad.position),
@@ -636,38 +660,14 @@ impl Log {
         Ok(removed)
     }
 
-    /// Finds the first valid batch after an invalid one: in the same segment, or in a later one,
-    /// which is returned as position 0.
-    fn find_next_valid(
+    /// Finds the first segment after the one at `index` that has a valid batch, and returns its start.
+    fn find_later_valid_segment(
         &mut self,
         index: usize,
         bad: &BadBatch,
     ) -> Result<Option<NextValidBatch>, StorageError> {
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
-        let segment = &mut self.segments[index];
-        let base_offset = segment.base_offset;
-        let size = segment.size;
-        let search = Search {
-            file: &segment.file(&*disk, &dir)?,
-            segment: base_offset,
-            size,
-            from: bad.position,
-            expected: bad.expected,
-            reaches_beyond: matches!(bad.fault, BatchFault::Framing(BatchError::Incomplete { .. })),
-        };
-        if matches!(bad.fault, BatchFault::Gap { .. }) {
-            // The fault is a gap between segments, so the batch itself is valid.
-            return Ok(Some(NextValidBatch { position: 0, base_offset }));
-        }
-        if let BatchFault::Misplaced { next, position } | BatchFault::EpochAhead { next, position, .. } =
-            bad.fault
-        {
-            return Ok(Some(NextValidBatch { position, base_offset: Offset(next) }));
-        }
-        if let Some(next_valid) = search.run()? {
-            return Ok(Some(next_valid));
-        }
         let mut bytes = vec![0; CHUNK_SIZE];
         for later in index + 1..self.segments.len() {
             let segment = &mut self.segments[later];
@@ -683,8 +683,9 @@ impl Log {
             let range =
                 BatchBounds { base_offset, expected, end: Offset(i64::MAX), epoch: None, checks_crc: true };
             let search =
-                Search { file: &file, segment: base_offset, size, from: 0, expected, reaches_beyond: true };
-            if check_batch(&mut reader, 0, &range, &mut bytes)?.is_ok() || search.run()?.is_some() {
+                Search { file: &file, segment: base_offset, size, from: 0, expected, may_be_torn: true };
+            if check_batch(&mut reader, 0, &range, &mut bytes)?.is_ok() || search.run()?.next_valid.is_some()
+            {
                 return Ok(Some(NextValidBatch { position: 0, base_offset }));
             }
         }
@@ -745,30 +746,16 @@ pub(crate) fn epoch_of(header: &AnyHeader) -> LeaderEpoch {
     }
 }
 
-/// Decides which of two adjacent batches is corrupt, since the CRC covers neither the base offset nor the
-/// leader epoch. The previous batch is blamed if it left an offset gap that the current batch fills, or if it
-/// raised the epoch, unknown to `epochs`, and the current batch continues with the earlier one.
-pub(super) fn locate_corruption(
-    previous: Option<&Previous>,
-    bad: BadBatch,
-    epochs: &LeaderEpochs,
-) -> BadBatch {
-    let Some(previous @ &Previous { position, expected, epoch_before, header }) = previous else {
+/// Decides which of two overlapping batches is corrupt, since the CRC does not cover the base offset. The
+/// previous batch is blamed if it follows a gap, and would fit before the current one without that gap.
+pub(super) fn locate_corruption(previous: Option<&Previous>, bad: BadBatch) -> BadBatch {
+    let Some(&Previous { position, expected, epoch_before, header }) = previous else { return bad };
+    let BatchFault::Order { got, .. } = bad.fault else { return bad };
+
+    let gap = header.base_offset().map_or(0, |base_offset| base_offset.0 - expected.0);
+    if gap == 0 || got < header.next_offset().0 - gap {
         return bad;
-    };
-    match bad.fault {
-        BatchFault::Order { got, .. }
-            if header.base_offset().is_some_and(|base| base > expected) && got >= expected.0 =>
-        {
-            let fault = BatchFault::Misplaced { next: got, position: bad.position };
-            BadBatch { position, expected, epoch_before, fault }
-        }
-        BatchFault::Epoch { got, .. }
-            if got >= epoch_before.map_or(0, |before| before.0.max(0))
-                && previous.agrees_with(epochs) != Some(true) =>
-        {
-            previous.with_raised_epoch(&bad, got, header.next_offset())
-        }
-        _ => bad,
     }
+    let fault = BatchFault::Misplaced { next: got, position: bad.position };
+    BadBatch { position, expected, epoch_before, fault }
 }

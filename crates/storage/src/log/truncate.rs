@@ -44,6 +44,11 @@ impl Log {
         let offset = self.batch_boundary_at(offset)?;
         debug_assert!(offset < self.log_end_offset, "a batch boundary is within the log");
         let epoch_at_start = self.epoch_of_emptied_log(offset)?;
+        if offset < self.active().base_offset && self.may_be_compacted() && !self.may_have_fetched_gap(offset)
+        {
+            // A compacted segment becomes the last one, where recovery expects each gap to have a marker.
+            self.mark_fetched_gaps(offset, &[])?;
+        }
         self.begin_truncation(offset)?;
         let mut unlink = Unlink::default();
         while self.active().base_offset > offset {
@@ -80,11 +85,7 @@ impl Log {
             return Ok(None);
         }
 
-        match self.epoch_of_batch(offset.plus(-1)) {
-            Ok(entry) => Ok(entry.map(|entry| entry.epoch)),
-            Err(error) if error.is_corruption() => Ok(None),
-            Err(error) => Err(error),
-        }
+        Ok(self.epoch_of_batch(offset.plus(-1))?.map(|entry| entry.epoch))
     }
 
     /// Runs the last steps of a truncation. Every write retries them if they have failed, for example for

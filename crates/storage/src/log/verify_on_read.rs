@@ -17,14 +17,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
+use super::epoch_check::EpochCheck;
 use super::read::{ColdRead, Region};
-use super::recover::{BadBatch, BatchBounds, Previous, check_batch, locate_corruption};
+use super::recover::{BadBatch, BatchBounds, Previous, locate_corruption};
 use super::{KeptRange, Log};
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, SCAN_SIZE};
 use crate::error::StorageError;
 use crate::io::DiskFile;
 use crate::layout::{FileKind, FileName};
-use crate::leader_epochs::LeaderEpochs;
 use crate::segment::Segment;
 
 /// Minimum number of bytes verified at once, so that a sequential reader finds the next batches verified.
@@ -125,6 +125,7 @@ impl VerifiedRanges {
 pub(super) struct BatchVerification {
     pub(super) file: Arc<dyn DiskFile>,
     verified: Arc<VerifiedRanges>,
+    check: Box<EpochCheck>,
     /// Base offset of the segment.
     base_offset: Offset,
     /// Size in bytes of the segment, or of its part before a corrupt range.
@@ -161,7 +162,7 @@ impl BatchVerification {
             let base_offset = self.base_offset;
             let end = self.end;
             let bounds = BatchBounds { base_offset, expected, end, epoch, checks_crc: true };
-            match check_batch(&mut reader, position, &bounds, &mut bytes)? {
+            match self.check.check_batch(&mut reader, position, &bounds, &mut bytes)? {
                 Ok(header) => {
                     good = good_to(position, expected, epoch);
                     let now = Previous::new(position, expected, epoch, header);
@@ -174,7 +175,6 @@ impl BatchVerification {
                     let bad = locate_corruption(
                         previous.as_ref(),
                         BadBatch { position, expected, epoch_before: epoch, fault },
-                        &LeaderEpochs::default(),
                     );
                     self.verified.add(good_to(bad.position, bad.expected, bad.epoch_before));
                     if bad.position >= self.to {
@@ -286,6 +286,7 @@ impl Log {
         ColdRead::verifying(BatchVerification {
             file: Arc::clone(&region.file),
             verified,
+            check: Box::new(self.epoch_check(index, &region.file)),
             base_offset,
             size,
             end,

@@ -6,31 +6,32 @@
 
 use std::sync::Arc;
 
-use ottla_protocol::record::BatchView;
 use ottla_protocol::record::header::{
     ATTRIBUTES_OFFSET, HEADER_SIZE_UP_TO_MAGIC, LENGTH_OFFSET, LOG_OVERHEAD, MAGIC_OFFSET, MAGIC_V2,
     RECORD_BATCH_OVERHEAD,
 };
 use ottla_protocol::record::legacy::AnyHeader;
+use ottla_protocol::record::{BatchHeader, BatchView};
 use ottla_protocol::types::Offset;
 
+use super::damaged_batch::{DamagedBatch, SECTOR};
 use crate::batch_scanner::CHUNK_SIZE;
 use crate::error::StorageError;
 use crate::io::DiskFile;
 use crate::segment::is_in_range;
-
-/// Size in bytes of the unit that a disk writes atomically.
-const SECTOR: u64 = 512;
-
-/// Minimum number of zeros that count as a hole at the end of a file. A record without headers ends with a
-/// single zero.
-const HOLE_AT_END_MIN: usize = 2;
 
 /// The first valid batch after an invalid one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NextValidBatch {
     pub position: u32,
     pub base_offset: Offset,
+}
+
+/// The extent of the invalid bytes that begin with an invalid batch.
+pub(crate) struct Damage {
+    /// The invalid batch, unless it is incomplete or its header is destroyed.
+    pub batch: Option<DamagedBatch>,
+    pub next_valid: Option<NextValidBatch>,
 }
 
 /// A search for valid batches in the rest of a segment.
@@ -43,20 +44,130 @@ pub(crate) struct Search<'a> {
     pub from: u32,
     /// The offset that the invalid batch should start with.
     pub expected: Offset,
-    /// The invalid batch's length extends past the end of the file. All remaining bytes may then be its
-    /// records, so a batch found there counts only if it ends the file or another valid batch follows.
-    pub reaches_beyond: bool,
+    /// The invalid batch may be unsynced. If it is incomplete, all remaining bytes are then its own.
+    pub may_be_torn: bool,
 }
 
 impl Search<'_> {
-    /// Returns the first valid batch after the invalid one. Usually O(remaining bytes).
-    pub(crate) fn run(&self) -> Result<Option<NextValidBatch>, StorageError> {
+    /// Returns the size of the invalid batch, and the first valid one after it. Usually O(remaining bytes).
+    pub(crate) fn run(&self) -> Result<Damage, StorageError> {
+        let header = self.plausible_header(self.from)?;
+        let reaches_beyond = header.is_some_and(|header| self.reaches_beyond(self.from, &header));
+        let found = self.try_each_position(self.from + 1, reaches_beyond)?;
+
+        let rest = self.from..self.size;
+        let likely_end = found.map_or(self.size, |found| found.position);
+        let batch = match (DamagedBatch::with_valid_crc(self.file, &rest, likely_end)?, header) {
+            (None, Some(header)) => DamagedBatch::read(self.file, &rest, header.size_bytes)?,
+            (batch, _) => batch,
+        };
+
+        // `found` may be a batch that a producer has sent as a value, so it is the last resort.
+        let next_valid = match &batch {
+            Some(batch) => self.follow_lengths(batch.end())?,
+            None if reaches_beyond && self.may_be_torn => None,
+            None => found,
+        };
+        Ok(Damage { batch, next_valid })
+    }
+
+    /// Returns `true` if a lost write explains the unsynced `damage`, which ends at the position `end`. For
+    /// `may_have_lost_writes`, see [`OpenContext`](crate::log::OpenContext).
+    pub(crate) fn is_lost_write(
+        &self,
+        damage: &Damage,
+        end: u32,
+        may_have_lost_writes: bool,
+    ) -> Result<bool, StorageError> {
+        // Without a power loss, only a sync that failed just before the kill has lost anything. The writes of
+        // a sync begin with a batch.
+        if !may_have_lost_writes {
+            let mut head = [0; HEADER_SIZE_UP_TO_MAGIC];
+            self.file.read_at(&mut head, self.from.into())?;
+            return Ok(head == [0; HEADER_SIZE_UP_TO_MAGIC]);
+        }
+
+        // The CRC is no evidence for the first bytes of a batch.
+        if self.has_hole_before(self.from + 1)? {
+            return Ok(true);
+        }
+        if !self.has_hole_before(end)? {
+            return Ok(false);
+        }
+
+        let Some(batch) = damage.batch.as_ref().filter(|batch| batch.end() == end) else { return Ok(true) };
+        if batch.has_valid_crc() {
+            return Ok(false);
+        }
+
+        // A power loss tears last batches far more often than others, so one of them would sooner pass for a
+        // flipped bit. And its truncation discards no valid batch.
+        Ok(damage.next_valid.is_none() || !batch.has_only_flipped_bit())
+    }
+
+    /// Returns `true` if the bytes from the invalid batch up to `end` contain a hole: a sector, or its part
+    /// from that batch on, that reads as zeros. The hole may extend slightly past `end`, because a batch
+    /// still looks valid if only its base offset, which the CRC does not cover, was zeroed.
+    pub(crate) fn has_hole_before(&self, end: u32) -> Result<bool, StorageError> {
+        // A batch begins with the leading zeros of its base offset, so only a longer run is a hole.
+        let hole_at_start_min = (self.expected.0.leading_zeros() as usize / 8 + 1).min(size_of::<Offset>());
+        let mut start = u64::from(self.from);
+        let mut sector = [0; SECTOR as usize];
+        while start < u64::from(end) {
+            let sector_end = (start / SECTOR + 1) * SECTOR;
+            let part = &mut sector[..(sector_end - start) as usize];
+            let held = self.file.read_at(part, start)?;
+            let least = if start % SECTOR == 0 { 1 } else { hole_at_start_min };
+            if held >= least && part[..held].iter().all(|byte| *byte == 0) {
+                return Ok(true);
+            }
+            start = sector_end;
+        }
+        Ok(false)
+    }
+
+    /// Returns the first valid batch from `position` on, where a batch should begin.
+    fn follow_lengths(&self, mut position: u32) -> Result<Option<NextValidBatch>, StorageError> {
+        while let Some(header) = self.plausible_header(position)? {
+            if self.reaches_beyond(position, &header) {
+                return if self.may_be_torn { Ok(None) } else { self.try_each_position(position, true) };
+            }
+
+            let mut crc_budget = u64::MAX;
+            if self.valid_batch(position, &mut crc_budget)?.is_some() {
+                return Ok(Some(NextValidBatch { position, base_offset: header.base_offset }));
+            }
+            position += header.size_bytes as u32;
+        }
+        self.try_each_position(position, false)
+    }
+
+    /// Returns the header at `position`, if it has the current format and a possible base offset.
+    fn plausible_header(&self, position: u32) -> Result<Option<BatchHeader>, StorageError> {
+        let mut head = [0; RECORD_BATCH_OVERHEAD];
+        let held = self.file.read_at(&mut head, position.into())?;
+        let header = BatchHeader::parse(&head[..held]).ok();
+        Ok(header.filter(|header| {
+            header.base_offset >= self.expected && is_in_range(self.segment, header.base_offset)
+        }))
+    }
+
+    const fn reaches_beyond(&self, position: u32, header: &BatchHeader) -> bool {
+        position as usize + header.size_bytes > self.size as usize
+    }
+
+    /// Returns the first bytes from `at` on that form a valid batch. If they may be records of a batch that
+    /// `reaches_beyond` the file, they count only if they end the file or another valid batch follows.
+    fn try_each_position(
+        &self,
+        mut at: u32,
+        reaches_beyond: bool,
+    ) -> Result<Option<NextValidBatch>, StorageError> {
         let left = self.size - self.from;
         // Batch headers forged inside records could otherwise force a CRC over the rest of the file at every
         // byte.
         let mut crc_budget = 4 * u64::from(left) + (1 << 20);
         let mut chunk = vec![0; CHUNK_SIZE];
-        let mut at = self.from + 1;
         while u64::from(at) + RECORD_BATCH_OVERHEAD as u64 <= u64::from(self.size) {
             let held = self.file.read_at(&mut chunk, u64::from(at))?;
             if held < RECORD_BATCH_OVERHEAD {
@@ -67,7 +178,7 @@ impl Search<'_> {
                 if !self.is_candidate(&chunk[start..held], at + start as u32) {
                     continue;
                 }
-                if let Some(next_valid) = self.check(at + start as u32, &mut crc_budget)? {
+                if let Some(next_valid) = self.check(at + start as u32, reaches_beyond, &mut crc_budget)? {
                     return Ok(Some(next_valid));
                 }
             }
@@ -90,10 +201,15 @@ impl Search<'_> {
         base_offset >= self.expected && is_in_range(self.segment, base_offset)
     }
 
-    fn check(&self, position: u32, crc_budget: &mut u64) -> Result<Option<NextValidBatch>, StorageError> {
+    fn check(
+        &self,
+        position: u32,
+        reaches_beyond: bool,
+        crc_budget: &mut u64,
+    ) -> Result<Option<NextValidBatch>, StorageError> {
         let Some((base_offset, end)) = self.valid_batch(position, crc_budget)? else { return Ok(None) };
         let next_valid = NextValidBatch { position, base_offset };
-        if !self.reaches_beyond || end == self.size {
+        if !reaches_beyond || end == self.size {
             return Ok(Some(next_valid));
         }
         let next = self.valid_batch(end, crc_budget)?;
@@ -125,31 +241,4 @@ impl Search<'_> {
         let batch = BatchView::first_of(&bytes[..held]);
         Ok(if batch.is_ok_and(|batch| batch.verify_crc().is_ok()) { found } else { None })
     }
-}
-
-/// Returns `true` if the bytes `from..to` contain a hole: a sector, or its part after `from`, that reads as
-/// zeros. `from` is the position of a batch that should have the base offset `expected`. The hole may extend
-/// slightly past `to`, because a batch still looks valid if only its base offset, which the CRC does not
-/// cover, was zeroed.
-pub(crate) fn is_lost_write(
-    file: &Arc<dyn DiskFile>,
-    (from, to): (u32, u32),
-    expected: Offset,
-) -> Result<bool, StorageError> {
-    // A batch begins with the leading zeros of its base offset, so only a longer run is a hole.
-    let hole_at_start_min = (expected.0.leading_zeros() as usize / 8 + 1).min(size_of::<Offset>());
-    let mut start = u64::from(from);
-    let to = u64::from(to);
-    let mut sector = [0; SECTOR as usize];
-    while start < to {
-        let end = (start / SECTOR + 1) * SECTOR;
-        let part = &mut sector[..(end - start) as usize];
-        let held = file.read_at(part, start)?;
-        let least = if start % SECTOR == 0 { HOLE_AT_END_MIN } else { hole_at_start_min };
-        if held >= least && part[..held].iter().all(|byte| *byte == 0) {
-            return Ok(true);
-        }
-        start = end;
-    }
-    Ok(false)
 }

@@ -1,0 +1,126 @@
+//! The rules of recovery for the last batch of a log, which no later batch confirms (docs/decisions/0060).
+
+use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::record::legacy::AnyHeader;
+use ottla_protocol::types::{LeaderEpoch, Offset};
+
+use super::recover::{BadBatch, epoch_of};
+use super::{Log, OpenContext};
+use crate::batch_scanner::{BatchFault, CHUNK_SIZE, HeaderReader, check_crc};
+use crate::error::StorageError;
+use crate::recovery::{Damage, Search};
+use crate::segment::is_in_range;
+
+impl Log {
+    /// Returns the offset up to which the log that is being scanned is known to have been synced.
+    pub(super) fn synced_end(&self, context: &OpenContext) -> Offset {
+        match self.corrupt.newest_snapshot {
+            Some(closed_at) if context.had_clean_shutdown => closed_at.max(context.recovery_point),
+            _ => context.recovery_point,
+        }
+    }
+
+    /// Returns `true` if the end offset and the last epoch of a closed log can be taken from `header`, that
+    /// of its last batch at `position`. Otherwise the segment must be scanned.
+    pub(super) fn is_last_header_confirmed(
+        &self,
+        reader: &mut HeaderReader<'_>,
+        position: u32,
+        header: &AnyHeader,
+    ) -> Result<bool, StorageError> {
+        let epoch = epoch_of(header);
+        let listed = self.epochs.epoch_at(header.last_offset());
+        if epoch != LeaderEpoch::UNKNOWN && listed.is_some_and(|listed| listed != epoch) {
+            return Ok(false);
+        }
+
+        // A close leaves a producer snapshot at the log end offset.
+        if self.snapshots.last() == Some(&header.next_offset()) {
+            return Ok(true);
+        }
+        Ok(check_crc(reader, position, header, &mut vec![0; CHUNK_SIZE])?.is_ok())
+    }
+
+    /// Returns `true` if the gap before the offsets `base_offset..end`, those of the last batch of the
+    /// segment at `index`, is due to a raised base offset.
+    pub(super) fn is_base_offset_raised(
+        &self,
+        index: usize,
+        base_offset: Offset,
+        end: Offset,
+        context: &OpenContext,
+    ) -> bool {
+        let count = end.0 - base_offset.0;
+        let end_without_gap = self.log_end_offset.plus(count);
+        if has_bug(Bug::TakeGapForCorruption) && end_without_gap == context.recovery_point {
+            return true;
+        }
+
+        // In any other segment, the base offset of the next one limits the offsets.
+        if index + 1 < self.segments.len() {
+            return false;
+        }
+
+        let snapshot = self.corrupt.newest_snapshot.unwrap_or(Offset::ZERO);
+        if end <= snapshot.max(context.recovery_point) {
+            return false;
+        }
+
+        // A close leaves a snapshot at the end, which gives the base offset even after a real gap.
+        let is_one_bit_from = |other: Offset| (base_offset.0 ^ other.0).cast_unsigned().is_power_of_two();
+        if context.had_clean_shutdown && snapshot >= end_without_gap {
+            return snapshot == end_without_gap || is_one_bit_from(snapshot.plus(-count));
+        }
+
+        if self.may_have_fetched_gap(base_offset) {
+            return false;
+        }
+
+        // Compaction spares the last segment, so a real gap in it has a marker, unless that was lost.
+        if !context.may_have_lost_writes && is_one_bit_from(self.log_end_offset) {
+            return true;
+        }
+
+        // The checkpoint may be older than a compaction, and lie in one of its gaps. For example, a log with
+        // the offsets 0 and 2 is intact, even if its recovery point is still 2.
+        end_without_gap == context.recovery_point && !self.may_have_gaps(context)
+    }
+
+    /// Returns the end position and the end offset of `bad`, which no valid batch follows, or `None` if it is
+    /// a torn tail. `damage` is the result of `search`, in the segment at `index`.
+    pub(super) fn end_of_corrupt_last_batch(
+        &self,
+        index: usize,
+        bad: &BadBatch,
+        search: &Search<'_>,
+        damage: &Damage,
+        context: &OpenContext,
+    ) -> Result<Option<(u32, Offset)>, StorageError> {
+        let Some(batch) = &damage.batch else { return Ok(None) };
+
+        let synced_end = self.synced_end(context);
+        let was_written_whole = if bad.expected < synced_end {
+            true
+        } else if context.may_have_lost_writes {
+            // On some file systems, a lost write leaves other bytes than zeros.
+            !search.is_lost_write(damage, batch.end(), true)? && batch.is_within_one_bit()
+        } else {
+            !search.has_hole_before(batch.end())? || batch.is_within_one_bit()
+        };
+        if !was_written_whole {
+            return Ok(None);
+        }
+
+        let has_wrong_offset = matches!(bad.fault, BatchFault::Order { .. } | BatchFault::Range(_))
+            || !is_in_range(bad.expected, batch.header.base_offset);
+        let base_offset = if has_wrong_offset { bad.expected } else { batch.header.base_offset };
+        let mut end = batch.offset_count().map_or(bad.expected, |count| base_offset.plus(count));
+        if batch.end() == search.size {
+            end = end.max(synced_end);
+        }
+        if let Some(next) = self.segments.get(index + 1) {
+            end = end.min(next.base_offset);
+        }
+        Ok((end > bad.expected).then_some((batch.end(), end)))
+    }
+}
