@@ -230,6 +230,12 @@ pub enum AppendError {
         /// Base offset of the batch.
         got: Offset,
     },
+    /// The base offset or the leader epoch of a fetched batch does not fit between its neighbors.
+    #[error("the batch at offset {base_offset} has a corrupt base offset or leader epoch on the leader")]
+    CorruptHeader {
+        /// Base offset of the batch, as fetched.
+        base_offset: Offset,
+    },
     /// The disk failed during this or an earlier append. No part of the batch is visible to readers.
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -238,7 +244,9 @@ pub enum AppendError {
 impl From<&AppendError> for ErrorCode {
     fn from(error: &AppendError) -> Self {
         match error {
-            AppendError::NotABatch(_) | AppendError::CorruptBatch { .. } => Self::CORRUPT_MESSAGE,
+            AppendError::NotABatch(_)
+            | AppendError::CorruptBatch { .. }
+            | AppendError::CorruptHeader { .. } => Self::CORRUPT_MESSAGE,
             AppendError::LargerThanSegment { .. } => Self::RECORD_LIST_TOO_LARGE,
             AppendError::OutOfOrderSequence { .. } => Self::OUT_OF_ORDER_SEQUENCE_NUMBER,
             AppendError::InvalidProducerEpoch { .. } => Self::INVALID_PRODUCER_EPOCH,

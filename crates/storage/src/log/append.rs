@@ -6,13 +6,13 @@
 use std::io::IoSlice;
 use std::sync::Arc;
 
-use ottla_protocol::record::BatchError;
 use ottla_protocol::record::BatchView;
 use ottla_protocol::record::control::resets_producers;
 use ottla_protocol::record::header::{BASE_OFFSET_OFFSET, LEADER_EPOCH_OFFSET, RECORD_BATCH_OVERHEAD};
 use ottla_protocol::record::legacy::{AnyHeader, LegacyView};
+use ottla_protocol::record::{BatchError, BatchHeader};
 use ottla_protocol::time::{Now, Timestamp};
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
 use super::recent_batches::RecentBatch;
@@ -227,6 +227,7 @@ impl Log {
     ) -> Result<(usize, Stop), AppendError> {
         let mut group = Group::default();
         let mut next_offset = self.log_end_offset;
+        let mut epoch = self.last_appended_epoch();
         let stop = loop {
             let rest = &bytes[group.size as usize..];
             let header = match self.check_follower_batch(rest, next_offset, context) {
@@ -237,6 +238,13 @@ impl Log {
             let size = header.size_bytes();
             let last_offset = header.last_offset();
             let base_offset = base_offset_of(&header, next_offset);
+            if let AnyHeader::Current(header) = &header {
+                let continues = base_offset == next_offset && epoch == Some(header.leader_epoch);
+                if !continues && is_contradicted(header, next_offset, epoch, &rest[size..]) {
+                    break Stop::Fault(AppendError::CorruptHeader { base_offset });
+                }
+                epoch = Some(header.leader_epoch);
+            }
             if base_offset > next_offset && !self.may_have_fetched_gap(base_offset) {
                 if group.count > 0 {
                     break Stop::Full;
@@ -311,6 +319,14 @@ impl Log {
             return Err(AppendError::UnexpectedOffset { expected, got });
         }
         Ok(Some(header))
+    }
+
+    /// Returns the leader epoch of the last batch, if this process has appended it. An epoch that was read
+    /// from the disk may be the wrong one, and must not keep intact batches out.
+    fn last_appended_epoch(&self) -> Option<LeaderEpoch> {
+        let last_offset = self.log_end_offset.plus(-1);
+        self.recent.holder_of(last_offset)?;
+        self.epochs.epoch_at(last_offset)
     }
 
     /// Returns `true` if the log holds no batch. Its end offset may then lie inside the first fetched batch,
@@ -450,6 +466,32 @@ impl Log {
         };
         Ok(waited > segment_ms)
     }
+}
+
+/// Returns `true` if the neighbors of a fetched batch agree with each other, but not with its base offset or
+/// leader epoch, which the CRC does not cover. The preceding batch ends at `expected` and has `epoch_before`,
+/// and `later` are the fetched bytes after the batch.
+#[cold]
+fn is_contradicted(
+    header: &BatchHeader,
+    expected: Offset,
+    epoch_before: Option<LeaderEpoch>,
+    later: &[u8],
+) -> bool {
+    let epoch = header.leader_epoch;
+    if epoch < LeaderEpoch::UNKNOWN {
+        return true;
+    }
+    let Ok(next) = BatchHeader::parse(later) else { return false };
+
+    let end_without_gap = expected.plus(i64::from(header.last_offset_delta) + 1);
+    if (end_without_gap..header.next_offset()).contains(&next.base_offset) {
+        return true;
+    }
+
+    let Some(before) = epoch_before.filter(|before| before.0 >= 0) else { return false };
+    let possible = before..=next.leader_epoch;
+    epoch != LeaderEpoch::UNKNOWN && !possible.is_empty() && !possible.contains(&epoch)
 }
 
 /// Returns a valid base offset for a segment that starts with this batch.
