@@ -4,6 +4,7 @@ mod append;
 mod checkpoints;
 mod corruption;
 mod cost;
+mod flipped_bits;
 mod flush;
 mod inspect;
 mod loss_marker;

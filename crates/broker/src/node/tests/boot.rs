@@ -149,6 +149,40 @@ fn restart_keeps_state_and_starts_new_epoch() {
 }
 
 #[test]
+fn power_loss_is_remembered_until_a_clean_shutdown() {
+    use ottla_storage::io::simulated::CrashMode::{LoseUnsynced, ProcessKill};
+
+    let disk = SimulatedDisk::new(0);
+    let mut harness = Harness::start(&disk, &setup(""), 1);
+    harness.create_topic("orders", 1);
+
+    let topic_id = Some(harness.node.image().topics.by_name("orders").unwrap().id);
+    let dir = harness.booted.log_dirs[0].path.join("orders-0");
+    let start = ottla_protocol::types::Offset::ZERO;
+    let now = ottla_protocol::time::Now::default();
+    let log = ottla_storage::log::Log::create(disk.shared(), &dir, Arc::default(), topic_id, start, now, 1);
+    log.unwrap().close().unwrap().run().unwrap();
+
+    let steps = [
+        (Some(ProcessKill), false),
+        (Some(LoseUnsynced), true),
+        (Some(ProcessKill), true),
+        (None, false),
+        (Some(ProcessKill), false),
+    ];
+    for (seed, (crash, expected)) in (2..).zip(steps) {
+        if let Some(mode) = crash {
+            drop(harness);
+            disk.crash(mode);
+        } else {
+            harness.stop();
+        }
+        harness = Harness::start(&disk, &setup(""), seed);
+        assert_eq!(harness.booted.log_dirs[0].may_have_lost_writes, expected, "start {seed}");
+    }
+}
+
+#[test]
 fn broker_leads_again_after_crash() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);

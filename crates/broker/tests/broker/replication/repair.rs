@@ -82,6 +82,25 @@ fn replicas_with_different_corrupt_batches_repair_each_other() {
 }
 
 #[test]
+fn last_replica_to_stop_repairs_its_last_batch() {
+    on_three_brokers(&[UNJOURNALED], |cluster| {
+        write(cluster);
+        [3, 2, 1].into_iter().for_each(|id| cluster.stop(id));
+        cluster.disk(1).corrupt(Path::new(SEGMENT), |bytes| {
+            let last = bytes.len() - bytes.len() / VALUES.len();
+            bytes[last + 11] ^= 4;
+        });
+
+        for id in [1, 2, 3] {
+            cluster.start_trusted(id);
+        }
+        cluster.advance(seconds(20));
+        assert_equal_logs(cluster, &[1, 2, 3]);
+        assert_eq!(read(cluster, 1), VALUES);
+    });
+}
+
+#[test]
 fn intact_replica_is_elected_before_one_with_a_corrupt_range() {
     let mut cluster = Cluster::new(3, 1, &[]);
     create(&mut cluster, &[1, 2], &[("min.insync.replicas", "2"), UNJOURNALED]);

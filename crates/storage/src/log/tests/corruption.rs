@@ -52,12 +52,12 @@ fn read(log: &mut Fixture, offset: i64) -> Option<Vec<u8>> {
     panic!("the deferred work does not end")
 }
 
-fn unreadable(log: &mut Fixture) -> Vec<i64> {
+pub(super) fn unreadable(log: &mut Fixture) -> Vec<i64> {
     (0..log.log().log_end_offset().0).filter(|offset| read(log, *offset).is_none()).collect()
 }
 
 /// Patches every range, with the batches of `source` or with a gap.
-fn patch(log: &mut Fixture, mut source: Option<&mut Fixture>) {
+pub(super) fn patch(log: &mut Fixture, mut source: Option<&mut Fixture>) {
     let mut patches: Vec<Patch> = Vec::new();
     for range in log.log().corrupt_ranges().to_vec() {
         let mut patch = log.log().new_patch(range);
@@ -308,7 +308,7 @@ fn patch_restores_the_leader_epochs_that_begin_in_its_range() {
             log
         };
         let mut log = write();
-        log.disk.corrupt(&log.path(FIRST), |bytes| bytes[batch_size() + 70] ^= 1);
+        log.disk.corrupt(&log.path(FIRST), |bytes| bytes[batch_size()..][..30].fill(0xff));
         log.reopen().unwrap();
         assert_eq!(log.log().epoch_at(Offset(2)), Some(LeaderEpoch(0)), "the checkpoint was behind");
         assert_eq!([2, 4].map(|end| log.log().may_hide_divergence(Offset(4), Offset(end))), [false, true]);

@@ -57,11 +57,7 @@ fn flipped_bit_is_never_served() {
         let first = if name.contains('8') { 8 } else { 0 };
         let whole = fetch(&mut log, first, u32::MAX).unwrap();
         assert_eq!(whole, good);
-        // Only a following batch can reveal that an epoch is too high, and the segment's last batch has none.
-        let last_epoch = (good.len() / 4 * 3 + 12) as u64;
-        let is_unknown =
-            |bit: u64| (last_epoch..last_epoch + 4).contains(&(bit / 8)) && bit != last_epoch * 8 + 7;
-        for bit in (0..good.len() as u64 * 8).filter(|bit| !is_unknown(*bit)) {
+        for bit in 0..good.len() as u64 * 8 {
             log.disk.flip_bit(&path, bit);
             log.disk.evict();
             let mut offset = first;
