@@ -82,6 +82,8 @@ pub const LOSS_MARKER: &str = ".ottla_may_lack_records";
 /// An empty file in the directory of a replica whose segments the cleaner has replaced at least once. Apache
 /// Kafka ignores it.
 pub const COMPACTION_MARKER: &str = ".ottla_compacted";
+/// The name under which the file of a large patch is created, and unlinked at once.
+pub const STAGED_PATCH: &str = ".ottla_patch.tmp";
 /// Prefix of the name of a [`Seal`].
 pub const SEAL_PREFIX: &str = ".ottla_seal.";
 /// An empty file without which the seals of a replica are void. Apache Kafka and earlier releases of Ottla

@@ -47,6 +47,7 @@ mod roll;
 mod roll_marker;
 mod seals;
 mod segments;
+mod staging;
 mod stray;
 mod swap;
 #[cfg(test)]
@@ -93,6 +94,7 @@ pub use retain::{Retained, RetentionReason, Unlink};
 use seals::Seals;
 pub(crate) use seals::unseal_closed_log;
 use segments::Segments;
+pub(crate) use staging::Staged;
 pub use stray::StrayCopy;
 pub use swap::SwapError;
 pub use tiered::LocalStart;

@@ -13,7 +13,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use crate::error::StorageError;
 use crate::io::{Disk, DiskFile, OpenMode, read_exact_at};
 use crate::layout::{FileKind, FileName, TEMPORARY_SUFFIX};
-use crate::log::{CorruptRange, unseal_closed_log};
+use crate::log::{CorruptRange, Staged, unseal_closed_log};
 
 /// Size of the copy buffer in bytes.
 const COPY_SIZE: usize = 1 << 20;
@@ -32,19 +32,28 @@ pub fn remove_corrupt_ranges(
     ranges: &[CorruptRange],
 ) -> Result<PathBuf, StorageError> {
     let backup = back_up(disk, path)?;
-    splice(disk, path, ranges, &[FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex])?;
+    splice(
+        disk,
+        path,
+        ranges,
+        &[],
+        &[FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex],
+    )?;
     Ok(backup)
 }
 
 /// Rewrites a segment as [`remove_corrupt_ranges`] describes, without a backup, and removes these `indexes`.
+/// The `staged` batches of a range precede its intact ones.
 pub(crate) fn splice(
     disk: &dyn Disk,
     path: &Path,
     ranges: &[CorruptRange],
+    staged: &[&Staged],
     indexes: &[FileKind],
 ) -> Result<(), StorageError> {
     let temporary = with_suffix(path, TEMPORARY_SUFFIX);
-    write_spliced(disk, path, &temporary, ranges).inspect_err(|_| drop(disk.remove_file(&temporary)))?;
+    write_spliced(disk, path, &temporary, ranges, staged)
+        .inspect_err(|_| drop(disk.remove_file(&temporary)))?;
     let dir = path.parent().unwrap_or(Path::new("."));
     if let Some(name) = path.file_name().and_then(|name| FileName::parse(name.to_str()?)) {
         unseal_closed_log(disk, dir, name.offset)?;
@@ -64,6 +73,7 @@ fn write_spliced(
     path: &Path,
     to: &Path,
     ranges: &[CorruptRange],
+    staged: &[&Staged],
 ) -> Result<(), StorageError> {
     let original = disk.open(path, OpenMode::ReadOnly)?;
     let size = original.len()?;
@@ -79,6 +89,15 @@ fn write_spliced(
         } else {
             let mut next = range.offset;
             let mut epoch = range.epoch;
+
+            let offsets = range.offset..range.resumes_at.unwrap_or(range.offset);
+            if let Some(first) = staged.iter().find(|staged| offsets.contains(&staged.offsets.start)) {
+                repaired.write(&placeholder(next..first.offsets.start, epoch))?;
+                repaired.copy_from(&first.file, 0, first.size)?;
+                next = first.offsets.end;
+                epoch = first.last_epoch();
+            }
+
             for batch in &range.intact_batches {
                 let Ok(header) = BatchHeader::parse(batch) else { continue };
                 repaired.write(&placeholder(next..header.base_offset, epoch))?;

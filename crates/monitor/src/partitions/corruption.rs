@@ -23,7 +23,7 @@ impl Partitions {
                 partition: id.partition,
                 offset: range.offsets.start.0,
                 end_offset: range.offsets.end.0,
-                size_bytes: range.bytes.to - range.bytes.from,
+                size_bytes: range.lost_size,
                 reason: range.bytes.reason.clone(),
                 may_hold_marker: range.may_hold_marker,
             })

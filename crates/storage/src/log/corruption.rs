@@ -48,6 +48,8 @@ pub struct KeptRange {
     /// `true` if the batches are missing, because the segment file was removed or cut short. They may be much
     /// larger than `bytes`.
     pub is_hole: bool,
+    /// Size in bytes of the batches that cannot be read, as far as it is known.
+    pub lost_size: u64,
     /// Base offset of the segment.
     pub(super) segment: Offset,
     /// Set if the range is unreplayed: the first offset whose transaction may have ended in the range.
@@ -211,7 +213,9 @@ impl Log {
 
         let segment = self.segments[index].base_offset;
         let is_hole = self.seals.is_broken(segment) && bytes.to == u64::from(self.segments[index].size);
+        let mut lost_size = size;
         if is_hole {
+            lost_size = self.sealed_size_from(segment, bytes.from).unwrap_or(size);
             super::holes::REASON.clone_into(&mut bytes.reason);
         }
 
@@ -221,7 +225,16 @@ impl Log {
         let at = ranges.partition_point(|it| (it.segment, it.bytes.from) < (segment, bytes.from));
         ranges.insert(
             at,
-            KeptRange { offsets, bytes, may_hold_marker, is_hole, segment, undecided_from, stored_crc },
+            KeptRange {
+                offsets,
+                bytes,
+                may_hold_marker,
+                is_hole,
+                lost_size,
+                segment,
+                undecided_from,
+                stored_crc,
+            },
         );
         self.bound = None;
         Ok(())

@@ -69,6 +69,13 @@ impl Log {
         Ok(())
     }
 
+    /// Returns the number of bytes that the segment with this base offset had from `position` on, if its seal
+    /// has that.
+    pub(super) fn sealed_size_from(&self, segment: Offset, position: u64) -> Option<u64> {
+        let seal = self.seals.of(segment).filter(|seal| seal.size != UNKNOWN_SIZE)?;
+        u64::from(seal.size).checked_sub(position)
+    }
+
     /// Returns the hole at the end of the segment at `index`, if it has one.
     pub(super) fn hole_of(&self, index: usize) -> Option<&KeptRange> {
         self.corrupt.of(self.segments[index].base_offset).find(|range| range.is_hole)

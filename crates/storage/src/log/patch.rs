@@ -9,7 +9,7 @@ use ottla_protocol::record::header::{ATTRIBUTES_OFFSET, LENGTH_OFFSET};
 use ottla_protocol::record::{BatchHeader, batches};
 use ottla_protocol::types::Offset;
 
-use super::{CorruptRange, KeptRange, Log};
+use super::{CorruptRange, KeptRange, Log, Staged};
 use crate::error::StorageError;
 use crate::io::{Disk, OpenMode};
 use crate::layout::{CorruptionMarker, FileKind, FileName};
@@ -18,10 +18,15 @@ use crate::repair::{Copy, backup_path, splice};
 /// The position of a batch's CRC.
 pub(super) const CRC: Range<usize> = ATTRIBUTES_OFFSET - size_of::<u32>()..ATTRIBUTES_OFFSET;
 
+/// Size in bytes of the batches in memory from which a patch must be staged.
+const MEMORY_SIZE_MAX: u64 = 2 << 20;
+
 /// The replacement for one corrupt range. Offsets without a batch become a gap.
 #[derive(Clone, Debug)]
 pub struct Patch {
     range: KeptRange,
+    /// The batches before `batches`, if there were too many for the memory.
+    staged: Option<Staged>,
     batches: Vec<Vec<u8>>,
     /// The offset up to which `batches` are all that another replica has.
     next_offset: Offset,
@@ -42,10 +47,32 @@ impl Patch {
         Some(self.next_offset).filter(|next| *next < self.range.offsets.end)
     }
 
-    /// Gives up the offset [`Self::missing_from`], so that later batches can be added.
-    pub fn give_up_offset(&mut self) {
-        self.next_offset = self.next_offset.next();
+    /// Gives up the offsets from [`Self::missing_from`] up to `end`, and at least one.
+    pub fn give_up_before(&mut self, end: Offset) {
+        self.next_offset = end.min(self.range.offsets.end).max(self.next_offset.next());
         self.has_gap = true;
+    }
+
+    /// Returns the size of all batches in bytes.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.staged.as_ref().map_or(0, |staged| staged.size) + self.memory_size()
+    }
+
+    /// Returns `true` if [`Log::stage_patch`] must be called before more batches are added.
+    #[must_use]
+    pub fn needs_staging(&self) -> bool {
+        self.memory_size() >= MEMORY_SIZE_MAX
+    }
+
+    /// Returns `true` if the patch is so large that a later attempt should continue it.
+    #[must_use]
+    pub fn is_worth_resuming(&self) -> bool {
+        self.size() >= MEMORY_SIZE_MAX && !self.has_gap
+    }
+
+    fn memory_size(&self) -> u64 {
+        self.batches.iter().map(|batch| batch.len() as u64).sum()
     }
 
     /// Returns `true` if the patch may lose records.
@@ -61,7 +88,7 @@ impl Log {
     pub fn new_patch(&self, range: KeptRange) -> Patch {
         let is_deleted = range.offsets.end <= self.log_start_offset;
         let next_offset = if is_deleted { range.offsets.end } else { range.offsets.start };
-        Patch { range, batches: Vec::new(), next_offset, has_gap: false }
+        Patch { range, staged: None, batches: Vec::new(), next_offset, has_gap: false }
     }
 
     /// Adds `records`, the committed batches of another replica from [`Patch::missing_from`] on, to `patch`.
@@ -69,10 +96,12 @@ impl Log {
     pub fn extend_patch(&self, patch: &mut Patch, records: &[u8]) -> bool {
         let before = patch.next_offset;
         let end = patch.range.offsets.end;
-        let is_compacted = self.may_be_compacted();
+
+        // A lost segment may have had gaps from Apache Kafka's cleaner, which leaves no marker.
+        let may_have_gaps = self.may_be_compacted() || patch.range.is_hole;
         for batch in batches(records).map_while(Result::ok) {
             let header = batch.header();
-            let may_follow_gap = is_compacted || self.may_have_fetched_gap(header.base_offset);
+            let may_follow_gap = may_have_gaps || self.may_have_fetched_gap(header.base_offset);
             if header.base_offset > patch.next_offset.max(self.log_start_offset) && !may_follow_gap {
                 return false;
             }
@@ -95,6 +124,26 @@ impl Log {
             }
         }
         patch.next_offset > before
+    }
+
+    /// Moves the batches of `patch` from memory to a file. Like an append, it writes only to the page cache.
+    ///
+    /// Errors: the disk fails or is full, or the segment would be too large. The patch keeps its batches.
+    pub fn stage_patch(&self, patch: &mut Patch) -> Result<(), StorageError> {
+        let Some(first) = patch.batches.first().and_then(|batch| BatchHeader::parse(batch).ok()) else {
+            return Ok(());
+        };
+        if patch.range.bytes.from + patch.size() > i32::MAX as u64 {
+            return Err(StorageError::invalid_data(&self.dir, "the source's batches do not fit one segment"));
+        }
+
+        let staged = match patch.staged.take() {
+            Some(staged) => staged,
+            None => Staged::create(&*self.disk, &self.dir, &first)?,
+        };
+        patch.staged.insert(staged).append(&patch.batches)?;
+        patch.batches.clear();
+        Ok(())
     }
 
     /// Continues `patch` with a source's gap that ends at `end`, if this log may have that gap too.
@@ -140,10 +189,11 @@ impl Log {
         // Otherwise neither replica may have removed a record of the range.
         let headers = patch.batches.iter().filter_map(|batch| BatchHeader::parse(batch).ok());
         let record_count: i64 = headers.map(|header| i64::from(header.record_count)).sum();
-        let source_has_all = record_count == patch.next_offset.0 - range.offsets.start.0;
+        let staged_count = patch.staged.as_ref().map_or(0, |staged| staged.record_count);
+        let source_has_all = staged_count + record_count == patch.next_offset.0 - range.offsets.start.0;
         let log_had_all = match range.is_hole {
             true => !self.has_compaction_marker && self.cleaned_up_to.is_none() && !has_fetched_gap,
-            false => patch.batches.iter().map(Vec::len).sum::<usize>() == size,
+            false => patch.size() == size as u64,
         };
         !(source_has_all && log_had_all)
     }
@@ -182,6 +232,9 @@ impl Log {
         }
         self.forget_deleted_markers(&mut patches)?;
         for patch in &mut patches {
+            for entry in patch.staged.iter().flat_map(|staged| &staged.epochs) {
+                self.epochs.insert(entry.epoch, entry.start_offset.max(self.log_start_offset));
+            }
             for header in patch.batches.iter().filter_map(|batch| BatchHeader::parse(batch).ok()) {
                 self.epochs.insert(header.leader_epoch, header.base_offset.max(self.log_start_offset));
             }
@@ -206,7 +259,8 @@ impl Log {
                     it.len() == size && (it[..LENGTH_OFFSET] == head[..LENGTH_OFFSET] || it[CRC] == head[CRC])
                 };
                 let bytes = batches.iter().find(is_same).map_or_else(|| batches.concat(), Vec::clone);
-                if bytes.len() == size {
+                let is_whole = patch.staged.is_none() || batches.iter().any(|batch| is_same(&batch));
+                if bytes.len() == size && is_whole && !range.is_hole {
                     file.write_at(&[IoSlice::new(&bytes)], range.bytes.from)?;
                     continue;
                 }
@@ -226,8 +280,10 @@ impl Log {
             }
             file.sync_data()?;
             if !resized.is_empty() {
+                let staged: Vec<_> = of_segment.iter().filter_map(|patch| patch.staged.as_ref()).collect();
+
                 // The transaction index may know of an abort whose marker is lost.
-                splice(&*disk, &path, &resized, &[FileKind::OffsetIndex, FileKind::TimeIndex])?;
+                splice(&*disk, &path, &resized, &staged, &[FileKind::OffsetIndex, FileKind::TimeIndex])?;
             }
             if ranges.iter().filter(|range| range.segment == segment).count() == of_segment.len() {
                 remove_marker(&*disk, &dir, segment)?;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::FetchRequest;
+use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::log::{KeptRange, Log, Patch};
@@ -23,6 +24,7 @@ use crate::peer::PeerResponseBody;
 use crate::shard::context::ShardContext;
 use crate::shard::job::log::Replacement;
 use crate::shard::job::repair::RepairJobDone;
+use crate::shard::log_manager::LogManager;
 use crate::shard::rpc::fetch::RepairScope;
 use crate::shard::rpc::outbound::decode_response;
 use recopy::{Recopying, Step};
@@ -41,7 +43,9 @@ const INTERVALS: [Duration; 2] = [Duration::from_millis(500), Duration::from_sec
 const BUSY_BACKOFF: Duration = Duration::from_millis(20);
 /// Time after which a leader resigns whose followers cannot get past a range.
 const RESIGNATION_DELAY: Duration = Duration::from_secs(5);
-/// Size in bytes of the ranges from which a round takes no further one.
+/// Maximum number of incomplete patches that a log keeps for later rounds.
+const SUSPENDED_MAX: usize = 4;
+/// Size in bytes of the patches from which a round takes no further one.
 const ROUND_SIZE_MAX: u64 = 64 << 20;
 /// The errors of a replica whose copy of the offset is corrupt too.
 const UNREADABLE: [ErrorCode; 2] = [ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::CORRUPT_MESSAGE];
@@ -57,6 +61,8 @@ pub(super) struct Repair {
     pending: Vec<KeptRange>,
     /// The patch that is being fetched.
     current: Option<Patch>,
+    /// Large patches that earlier rounds could not complete.
+    suspended: Vec<Patch>,
     sources: Sources,
     /// The results of this round.
     patches: Vec<Patch>,
@@ -126,8 +132,7 @@ impl ReplicaManager {
         let Some(repair) = self.repairs.get_mut(&id) else { return };
         let data = decode_response::<FetchRequest>(body)
             .and_then(|response| response.responses.into_iter().next()?.partitions.into_iter().next());
-        let is_unreadable =
-            data.as_ref().is_some_and(|data| UNREADABLE.contains(&ErrorCode(data.error_code)));
+        let failure = data.as_ref().map_or(Failure::Absent, failure_of);
         let records =
             data.filter(|data| data.error_code == 0).and_then(|data| data.records).unwrap_or_default();
 
@@ -139,7 +144,6 @@ impl ReplicaManager {
             }
             recopying.on_fetched(records);
         } else if let Some(log) = self.partitions.get_mut(&id).and_then(Partition::log_if_open) {
-            let failure = if is_unreadable { Failure::Unreadable } else { Failure::Absent };
             repair.extend_patch(failure, |patch| _ = log.extend_patch(patch, &records));
         }
         self.continue_repair(cx, id, now);
@@ -230,12 +234,13 @@ impl ReplicaManager {
             last.offsets.end > partition.high_watermark() && corrupt_for >= RESIGNATION_DELAY;
         let is_irreparable = ranges.iter().any(|range| repair.has_come_back(range));
         if repair.current.is_none() && repair.patches.is_empty() {
+            repair.suspended.retain(|patch| ranges.contains(patch.range()));
             repair.pending = ranges.into_iter().rev().collect();
             repair.needs_recopy = false;
         }
 
         let next_round = now.mono + INTERVALS[usize::from(corrupt_for >= REPAIR_TIME)];
-        if repair.fetch_next(cx, partition) {
+        if repair.fetch_next(cx, &self.logs, partition) {
             repair.next_step = Monotonic::NEVER;
         } else if repair.patches.is_empty() {
             if repair.needs_recopy && repair.next_recopy <= now.mono && partition.serves_consumers() {
@@ -326,18 +331,18 @@ impl Repair {
     }
 
     /// Sends the next request of this round. Returns `false` if the round is over.
-    fn fetch_next(&mut self, cx: &mut ShardContext, partition: &Partition) -> bool {
+    fn fetch_next(&mut self, cx: &mut ShardContext, logs: &LogManager, partition: &Partition) -> bool {
         let LogState::Open(log) = partition.log_state() else { return false };
         loop {
             let Some(mut patch) = self.current.take() else {
-                let size: u64 =
-                    self.patches.iter().map(|it| it.range().bytes.to - it.range().bytes.from).sum();
+                let size: u64 = self.patches.iter().map(Patch::size).sum();
                 let Some(range) = self.pending.pop().filter(|_| size < ROUND_SIZE_MAX) else {
                     self.pending.clear();
                     return false;
                 };
                 self.sources = Sources::default();
-                self.current = Some(log.new_patch(range));
+                let resumed = self.suspended.extract_if(.., |patch| *patch.range() == range).next();
+                self.current = Some(resumed.unwrap_or_else(|| log.new_patch(range)));
                 continue;
             };
 
@@ -345,6 +350,10 @@ impl Repair {
                 self.on_patch_complete(cx, partition, log, patch);
                 continue;
             };
+            if patch.needs_staging() && !stage(cx, logs, partition, &mut patch) {
+                self.suspend(patch);
+                continue;
+            }
             if let Some(scope) = self.scope(partition, log, patch.range())
                 && self.sources.request(cx, partition, offset.max(log.log_start_offset()), scope)
             {
@@ -353,15 +362,23 @@ impl Repair {
             }
 
             if !self.may_skip(cx, partition, patch.range()) {
+                self.suspend(patch);
                 continue;
             }
-            if self.sources.has_failure(Failure::Unreadable) {
-                patch.give_up_offset();
+            if let Some(end) = self.sources.unreadable_end(offset) {
+                patch.give_up_before(end);
                 self.current = Some(patch);
                 self.sources.on_advanced();
             } else {
                 self.patches.push(patch);
             }
+        }
+    }
+
+    /// Keeps an incomplete patch for the next round, if it is large.
+    fn suspend(&mut self, patch: Patch) {
+        if patch.is_worth_resuming() && self.suspended.len() < SUSPENDED_MAX {
+            self.suspended.push(patch);
         }
     }
 
@@ -402,6 +419,39 @@ impl Repair {
         }
 
         partition.begin_patching(cx, Replacement::Patches(approved), now);
+    }
+}
+
+/// Moves the batches of `patch` to a file. Returns `false` if the patch must wait.
+fn stage(cx: &ShardContext, logs: &LogManager, partition: &Partition, patch: &mut Patch) -> bool {
+    let LogState::Open(log) = partition.log_state() else { return false };
+
+    // The job writes the segment again, with the patch. That must not take the space of produced records.
+    let needed = usize::try_from(patch.range().bytes.from + patch.size()).unwrap_or(usize::MAX);
+    if !logs.has_space_for_copy(cx, partition.log_dir(), needed) {
+        tracing::warn!(
+            partition = partition.name(),
+            needed,
+            "repair is paused: the disk has too little free space"
+        );
+        return false;
+    }
+
+    let staged = log.stage_patch(patch);
+    if let Err(error) = &staged {
+        tracing::warn!(partition = partition.name(), %error, "failed to store the records of a repair; retrying");
+    }
+    staged.is_ok()
+}
+
+/// Returns the reason why a replica's response has no records for a patch.
+fn failure_of(data: &PartitionData) -> Failure {
+    if !UNREADABLE.contains(&ErrorCode(data.error_code)) {
+        Failure::Absent
+    } else if data.last_stable_offset > 0 {
+        Failure::Hole(Offset(data.last_stable_offset))
+    } else {
+        Failure::Unreadable
     }
 }
 

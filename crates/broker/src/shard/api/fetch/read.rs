@@ -117,9 +117,10 @@ pub(super) fn read_one(
     {
         return Err(error);
     }
-    let is_probe = reader.params.replica_id == REPAIR_REPLICA_ID && target.fetch_offset == PROBE_OFFSET;
-    if is_probe && !log.corrupt_ranges().is_empty() {
-        return Err(ErrorCode::CORRUPT_MESSAGE);
+    if reader.params.replica_id == REPAIR_REPLICA_ID
+        && let Some(fetched) = corruption_for_broker(log, target)
+    {
+        return Ok(Read::Done(fetched));
     }
     let diverging_epoch = divergence(log, target)?;
     if is_follower && diverging_epoch.is_none() {
@@ -180,6 +181,25 @@ pub(super) fn read_one(
         request.offset = log.local_log_start_offset();
     }
     read_local(cx, partition, target.fetch_offset, &request, disk, reader, fetched)
+}
+
+/// Returns the error for another broker that probes a corrupt log, or that fetches from a hole.
+///
+/// The last stable offset is the end of the range, so that a skip need not try each of its offsets.
+fn corruption_for_broker(log: &Log, target: &FetchTarget) -> Option<Fetched> {
+    let offset = target.fetch_offset;
+    let mut ranges = log.corrupt_ranges().iter();
+    let range =
+        ranges.find(|range| offset == PROBE_OFFSET || (range.is_hole && range.offsets.contains(&offset)))?;
+
+    let partition = PartitionData {
+        partition_index: target.partition,
+        error_code: ErrorCode::CORRUPT_MESSAGE.into(),
+        high_watermark: -1,
+        last_stable_offset: range.offsets.end.0,
+        ..PartitionData::default()
+    };
+    Some(Fetched { partition, end: Offset::UNKNOWN, ..Fetched::default() })
 }
 
 /// Errors: the reader's leader epoch is wrong, this replica does not serve such a reader, or a follower is

@@ -34,6 +34,8 @@ pub(super) enum Failure {
     Absent,
     /// The source's copy of the offset is corrupt too, so it may have the next one.
     Unreadable,
+    /// The source has a hole too, which ends at this offset.
+    Hole(Offset),
     /// The object store has an outage.
     Outage,
 }
@@ -99,6 +101,17 @@ impl Sources {
     /// Returns `true` if a source has failed in this way at the patch's next offset.
     pub fn has_failure(&self, failure: Failure) -> bool {
         self.failed.iter().any(|(_, other)| *other == failure)
+    }
+
+    /// Returns the first offset after `offset`, the patch's next one, that a source with a corrupt copy may
+    /// have. Returns `None` if there is no such source.
+    pub fn unreadable_end(&self, offset: Offset) -> Option<Offset> {
+        let ends = self.failed.iter().filter_map(|(_, failure)| match failure {
+            Failure::Unreadable => Some(offset.next()),
+            Failure::Hole(end) => Some(*end),
+            Failure::Absent | Failure::Outage => None,
+        });
+        ends.min()
     }
 
     /// Stops using the source of the last request. Returns `false` if there is none.
