@@ -6,6 +6,7 @@ mod durability;
 mod failover;
 mod follower;
 mod groups;
+mod holes;
 mod hung_nodes;
 mod leader;
 mod log_jobs;

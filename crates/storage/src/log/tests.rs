@@ -6,6 +6,7 @@ mod corruption;
 mod cost;
 mod flipped_bits;
 mod flush;
+mod holes;
 mod inspect;
 mod loss_marker;
 mod nonblocking;

@@ -27,7 +27,7 @@ fn with_long_polls(scenario: impl Fn(&mut Cluster)) {
     }
 }
 
-fn reassign(cluster: &mut Cluster, replicas: &[i32]) {
+pub(super) fn reassign(cluster: &mut Cluster, replicas: &[i32]) {
     let partitions = vec![ReassignablePartition {
         partition_index: 0,
         replicas: Some(replicas.to_vec()),

@@ -172,3 +172,17 @@ fn full_disk_leaves_no_partial_segment() {
     log.clean(0);
     assert_eq!(log.pairs(), ["a=2", "b=3", "c=5"]);
 }
+
+#[test]
+fn compacted_log_has_hole_only_if_its_cleaned_segment_is_removed() {
+    let mut log = log_of(compacted(1 << 20), &[&["a", "b", "a"], &["b"]]);
+    log.open.on_corruption = crate::recovery::OnCorruption::KeepAll;
+    log.clean(0);
+    assert_eq!(log.restart_uncleanly().unwrap().corrupt_range_count, 0);
+
+    let path = FileName::live(Offset(0), FileKind::Log).in_dir(log.log().dir());
+    log.disk.shared().remove_file(&path).unwrap();
+    assert_eq!(log.restart_uncleanly().unwrap().corrupt_range_count, 1);
+    assert_eq!(log.log().log_start_offset(), Offset(0));
+    assert!(log.cleanable_stats(0).is_none());
+}

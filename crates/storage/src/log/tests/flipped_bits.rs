@@ -15,7 +15,7 @@ use crate::recovery::OnCorruption;
 use crate::testing::*;
 
 const SEGMENTS: [&str; 2] = ["00000000000000000000.log", "00000000000000000006.log"];
-const REPLICATED: OnCorruption = OnCorruption::Keep { is_redundant: false };
+const REPLICATED: OnCorruption = OnCorruption::Keep { redundant: None };
 /// A leader epoch that a flipped bit can raise and lower.
 const EPOCH: i32 = 5;
 

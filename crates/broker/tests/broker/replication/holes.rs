@@ -1,0 +1,90 @@
+//! A lost segment is repaired, and is neither served around nor replicated (docs/decisions/0070).
+
+use std::path::Path;
+
+use ottla_metadata::image::ConfigResource;
+use ottla_protocol::error::ErrorCode;
+use ottla_storage::io::Disk;
+
+use super::long_polls::reassign;
+use super::*;
+
+const MIDDLE: &str = "/data/orders-0/00000000000000000001.log";
+
+/// Returns a cluster whose partition has three segments. The second has `middle`, with one batch per value.
+fn written(replicas: &[i32], middle: &[&str]) -> Cluster {
+    let mut cluster = Cluster::new(3, 1, &[]);
+    create(&mut cluster, replicas, &[("segment.ms", "1000")]);
+    for segment in [&["a"][..], middle, &["z"][..]] {
+        for value in segment {
+            acknowledged(&mut cluster, 1, &[value]);
+        }
+        cluster.advance(seconds(6));
+    }
+    cluster
+}
+
+/// Empties the second segment of a running broker, and returns the error of the first fetch of it.
+fn empty_middle(cluster: &mut Cluster, id: i32) -> ErrorCode {
+    cluster.disk(id).corrupt(Path::new(MIDDLE), Vec::clear);
+    ErrorCode(fetch(cluster, id, 1).error_code)
+}
+
+fn has_stray(cluster: &mut Cluster, id: i32) -> bool {
+    cluster.disk(id).list(Path::new("/data")).unwrap().iter().any(|entry| entry.name.ends_with("-stray"))
+}
+
+#[test]
+fn large_segment_that_was_removed_is_fetched_again() {
+    let value = "b".repeat(800_000);
+    let mut cluster = written(&[1, 2], &[value.as_str(); 4]);
+    cluster.stop(2);
+    assert!(cluster.disk(2).remove_file(Path::new(MIDDLE)).unwrap());
+
+    cluster.start_trusted(2);
+    cluster.advance(seconds(6));
+    assert_equal_logs(&cluster, &[1, 2]);
+}
+
+#[test]
+fn running_leader_repairs_emptied_segment_and_keeps_its_directory() {
+    let mut cluster = written(&[1, 2], &["b"]);
+    empty_middle(&mut cluster, 1);
+
+    cluster.advance(seconds(2));
+    assert_eq!(state(&mut cluster), "1 / 1,2");
+    assert_eq!(values(&fetch(&mut cluster, 1, 1)), ["b"]);
+}
+
+#[test]
+fn new_replica_passes_hole_only_after_skip() {
+    let mut cluster = written(&[1], &["b", "c"]);
+    assert_ne!(empty_middle(&mut cluster, 1), ErrorCode::NONE);
+    reassign(&mut cluster, &[2]);
+    cluster.advance(seconds(10));
+    assert_eq!(state(&mut cluster), "1 / 1");
+
+    let resource = ConfigResource::cluster_default();
+    cluster.controller().store_config(&resource, "ottla.skip.corrupt.ranges", Some("orders-0@1"));
+    cluster.publish();
+    cluster.advance(seconds(15));
+    assert_eq!(state(&mut cluster), "2 / 2");
+    assert_eq!(values(&fetch(&mut cluster, 2, 3)), ["z"]);
+}
+
+#[test]
+fn surplus_replica_is_deleted_only_if_another_is_intact() {
+    for has_hole in [false, true] {
+        let mut cluster = written(&[1, 2], &["b"]);
+        if has_hole {
+            // With the same hole on both, no repair precedes the reassignment.
+            cluster.disk(2).corrupt(Path::new(MIDDLE), Vec::clear);
+            assert_ne!(empty_middle(&mut cluster, 1), ErrorCode::NONE);
+        }
+
+        reassign(&mut cluster, &[1]);
+        cluster.advance(seconds(30));
+        assert!(cluster.log(2, 0).is_empty());
+        assert_eq!(has_stray(&mut cluster, 2), has_hole);
+    }
+}

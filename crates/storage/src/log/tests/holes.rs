@@ -1,0 +1,313 @@
+//! Tests of logs whose segment files were removed or cut short, and of gaps that are no holes.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ottla_protocol::record::BatchMut;
+use ottla_protocol::record::control::TransactionResult;
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::{LeaderEpoch, Offset};
+
+use super::corruption::{patch, unreadable};
+use crate::config::TieringConfig;
+use crate::io::Disk;
+use crate::io::simulated::CrashMode;
+use crate::log::{Log, ScanDepth};
+use crate::recovery::OnCorruption;
+use crate::testing::*;
+
+#[derive(Clone, Copy, Debug)]
+enum Loss {
+    AllFiles,
+    LogFile,
+    /// All but this number of bytes.
+    CutTo(usize),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Moment {
+    Stopped,
+    /// After a power loss, with a checkpoint that knows of no record.
+    Crashed,
+    Running,
+}
+
+fn batch_size() -> usize {
+    batch(0, &["a", "b"]).len()
+}
+
+/// Builds a flushed sole replica with segments at 0, 4, 8 and 12. A batch's timestamp is its base offset.
+fn written() -> Fixture {
+    let mut log = Fixture::new(small_segments(2 * batch_size() as u32));
+    log.open.on_corruption = OnCorruption::KeepAll;
+    for index in 0..8 {
+        log.append(&batch(2 * index, &["a", "b"]));
+    }
+    log.flush();
+    log
+}
+
+fn segment(base_offset: i64) -> PathBuf {
+    Path::new(DIR).join(format!("{base_offset:020}.log"))
+}
+
+fn lose(log: &Fixture, base_offset: i64, loss: Loss) {
+    match loss {
+        Loss::AllFiles => {
+            for name in log.names().iter().filter(|name| name.starts_with(&format!("{base_offset:020}"))) {
+                log.disk.remove_file(&log.path(name)).unwrap();
+            }
+        }
+        Loss::LogFile => assert!(log.disk.remove_file(&segment(base_offset)).unwrap()),
+        Loss::CutTo(size) => log.disk.corrupt(&segment(base_offset), |bytes| bytes.truncate(size)),
+    }
+}
+
+fn holes(log: &mut Fixture) -> Vec<(i64, i64)> {
+    let holes = log.log().corrupt_ranges().iter().filter(|range| range.is_hole);
+    holes.map(|hole| (hole.offsets.start.0, hole.offsets.end.0)).collect()
+}
+
+/// Checks that exactly the offsets `lost` fail, also after a power loss, until another replica provides them.
+fn check_repair(log: &mut Fixture, lost: Range<i64>, case: &str) {
+    assert_eq!(unreadable(log), Vec::from_iter(lost.clone()), "{case}");
+    assert_eq!(log.append(&batch(16, &["later"])), 16, "{case}");
+
+    log.flush();
+    log.disk.crash(CrashMode::LoseUnsynced);
+    log.restart_uncleanly().unwrap();
+    assert_eq!(holes(log), [(lost.start, lost.end)], "{case}");
+
+    let mut intact = written();
+    patch(log, Some(&mut intact));
+    assert_eq!(log.records_from(0)[..16], intact.records_from(0), "{case}");
+}
+
+#[test]
+fn lost_offsets_of_closed_segment_fail_until_they_are_repaired() {
+    let size = batch_size();
+    let losses = [
+        (Loss::AllFiles, 0),
+        (Loss::LogFile, 0),
+        (Loss::CutTo(0), 0),
+        (Loss::CutTo(size), 2),
+        (Loss::CutTo(2 * size - 1), 2),
+    ];
+
+    for moment in [Moment::Stopped, Moment::Crashed, Moment::Running] {
+        for base_offset in [0, 4, 8] {
+            for (loss, kept_count) in losses {
+                let mut log = written();
+                if moment == Moment::Crashed {
+                    log.disk.sync_dir(Path::new(DIR)).unwrap();
+                    log.disk.crash(CrashMode::LoseUnsynced);
+                } else {
+                    log.restart_cleanly();
+                }
+
+                lose(&log, base_offset, loss);
+                if moment != Moment::Running {
+                    log.reopen().unwrap();
+                }
+
+                let case = format!("{loss:?} at {base_offset}, {moment:?}");
+                check_repair(&mut log, base_offset + kept_count..base_offset + 4, &case);
+            }
+        }
+    }
+}
+
+#[test]
+fn sole_replica_keeps_offsets_of_lost_active_segment() {
+    for moment in [Moment::Stopped, Moment::Running] {
+        for loss in [Loss::AllFiles, Loss::CutTo(0)] {
+            let mut log = written();
+            log.restart_cleanly();
+            log.open.recovery_point = Offset(16);
+
+            lose(&log, 12, loss);
+            if moment == Moment::Stopped {
+                log.reopen().unwrap();
+            }
+            check_repair(&mut log, 12..16, &format!("{loss:?}, {moment:?}"));
+        }
+    }
+}
+
+#[test]
+fn replica_without_newest_segments_ends_before_them() {
+    let mut log = written();
+    log.open.on_corruption = OnCorruption::Keep { redundant: None };
+    lose(&log, 8, Loss::AllFiles);
+    lose(&log, 12, Loss::AllFiles);
+
+    let report = log.reopen().unwrap();
+    assert!(report.lacks_newest_segments);
+    assert_eq!(report.corrupt_range_count, 0);
+    assert_eq!(log.log().log_end_offset(), Offset(8));
+}
+
+#[test]
+fn removed_file_is_restored_from_its_open_descriptor() {
+    let mut log = written();
+    let content = log.disk.contents(&segment(12));
+    lose(&log, 12, Loss::LogFile);
+
+    log.log().set_nonblocking(true);
+    let error = log.log().check_segment_files().unwrap_err();
+    assert!(log.log().suspect_hole(&error));
+    log.log().set_nonblocking(false);
+    log.log().run_deferred_work(Timestamp(0)).unwrap();
+
+    assert_eq!(log.disk.contents(&segment(12)), content);
+    assert_eq!(log.log().corrupt_ranges(), []);
+}
+
+#[test]
+fn hole_ends_when_its_file_is_put_back_or_it_is_skipped() {
+    let mut log = written();
+    let content = log.disk.contents(&segment(4)).unwrap();
+    lose(&log, 4, Loss::AllFiles);
+    lose(&log, 8, Loss::AllFiles);
+    log.reopen().unwrap();
+    assert_eq!(holes(&mut log), [(4, 8), (8, 12)]);
+
+    log.disk.corrupt(&segment(4), |bytes| bytes.clone_from(&content));
+    log.reopen().unwrap();
+    assert_eq!(holes(&mut log), [(8, 12)]);
+
+    patch(&mut log, None);
+    assert_eq!(log.restart_uncleanly().unwrap().corrupt_range_count, 0);
+    assert_eq!(log.records_from(0).len(), 12);
+}
+
+#[test]
+fn staged_patch_restores_same_bytes() {
+    let mut intact = written();
+    for staged_end in [6, 8] {
+        let mut log = written();
+        lose(&log, 4, Loss::LogFile);
+        log.reopen().unwrap();
+
+        let range = log.log().corrupt_ranges()[0].clone();
+        let lost_size = range.lost_size;
+        let mut patch = log.log().new_patch(range);
+        while let Some(offset) = patch.missing_from() {
+            assert!(log.log().extend_patch(&mut patch, &intact.read_up_to(offset.0, 16, 1)));
+            if offset.0 < staged_end {
+                log.log().stage_patch(&mut patch).unwrap();
+            }
+        }
+
+        assert_eq!(patch.size(), lost_size);
+        log.log.take().unwrap().close_and_patch(vec![patch]).unwrap();
+        assert_eq!(log.disk.contents(&segment(4)), intact.disk.contents(&segment(4)));
+    }
+}
+
+#[test]
+fn transaction_is_undecided_if_its_marker_may_be_in_hole() {
+    let mut log = written();
+    log.append(&transactional(7, 0, 0, 1));
+    log.log().roll(Timestamp(0)).unwrap();
+    log.mark(&marker(7, 0, TransactionResult::Abort));
+    log.log().roll(Timestamp(0)).unwrap();
+    log.restart_cleanly();
+
+    lose(&log, 17, Loss::AllFiles);
+    log.reopen().unwrap();
+    assert!(log.log().aborted_transactions(Offset(16), Offset(17)).unwrap_err().is_corruption());
+}
+
+#[test]
+fn seek_by_time_does_not_pass_hole() {
+    let mut log = written();
+    lose(&log, 4, Loss::AllFiles);
+    log.reopen().unwrap();
+
+    let found = [2, 6, 10].map(|timestamp| {
+        let lookup = log.log().offset_for_timestamp(Timestamp(timestamp)).unwrap();
+        lookup.run().ok().map(|found| found.unwrap().offset.0)
+    });
+    assert_eq!(found, [Some(2), None, Some(10)]);
+}
+
+#[test]
+fn hole_expires_with_next_segment() {
+    let mut log = written();
+    Arc::make_mut(&mut log.config).retention_ms = Some(100);
+    lose(&log, 0, Loss::CutTo(batch_size()));
+    log.reopen().unwrap();
+
+    for (now, start) in [(101, 0), (107, 8)] {
+        drop(log.log().delete_old_segments(Offset(16), Timestamp(now)).unwrap());
+        assert_eq!(log.log().log_start_offset(), Offset(start));
+    }
+    assert_eq!(log.restart_uncleanly().unwrap().corrupt_range_count, 0);
+}
+
+#[test]
+fn inspection_reports_hole_and_changes_nothing() {
+    let mut log = written();
+    log.restart_cleanly();
+    log.open.on_corruption = OnCorruption::Fail;
+    lose(&log, 4, Loss::LogFile);
+    lose(&log, 8, Loss::CutTo(batch_size() + 9));
+
+    let dir = Path::new(DIR);
+    let entries = log.disk.list(dir).unwrap();
+    let found = Log::inspect(&log.disk.shared(), dir, &log.config, &log.open, ScanDepth::Quick).unwrap();
+
+    assert_eq!(found.holes.iter().map(|hole| hole.offset.0).collect::<Vec<_>>(), [4, 10]);
+    assert_eq!(found.corruption, []);
+    assert_eq!(log.disk.list(dir).unwrap(), entries);
+}
+
+#[test]
+fn only_removal_of_tiered_segment_by_hand_is_hole() {
+    let mut log = written();
+    let tiering = TieringConfig { local_retention_bytes: Some(0), ..TieringConfig::default() };
+    Arc::make_mut(&mut log.config).tiering = Some(tiering);
+    log.restart_cleanly();
+    let retained = log.log().apply_retention(Offset(16), Offset(4), usize::MAX, Timestamp(0)).unwrap();
+    assert_eq!(retained.dropped.len(), 1);
+
+    lose(&log, 4, Loss::AllFiles);
+    log.restart_uncleanly().unwrap();
+    assert_eq!(holes(&mut log), [(4, 8)]);
+}
+
+#[test]
+fn changes_by_kafka_are_no_holes_but_later_losses_are() {
+    let mut log = written();
+    log.restart_cleanly();
+    log.void_seals();
+    lose(&log, 0, Loss::AllFiles);
+    lose(&log, 4, Loss::CutTo(batch_size()));
+    log.reopen().unwrap();
+    assert_eq!(log.records_from(4).len(), 10);
+
+    lose(&log, 8, Loss::LogFile);
+    log.reopen().unwrap();
+    assert_eq!(holes(&mut log), [(8, 12)]);
+}
+
+/// A mirror and a new replica of a formerly compacted topic both fetch gaps.
+#[test]
+fn truncation_and_fetched_gaps_leave_no_hole() {
+    let mut log = written();
+    drop(log.log().truncate_to(Offset(6), Timestamp(0)).unwrap());
+    for offset in [20, 30, 1 << 40] {
+        let mut bytes = batch(0, &["a"]);
+        let mut fetched = BatchMut::first_of(&mut bytes).unwrap();
+        fetched.set_base_offset(Offset(offset));
+        fetched.set_leader_epoch(LeaderEpoch(0));
+        log.append_as_follower(&bytes).unwrap();
+    }
+    log.flush();
+
+    log.disk.crash(CrashMode::LoseUnsynced);
+    assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
+    assert_eq!(log.records_from(0).len(), 9);
+}
