@@ -44,6 +44,8 @@ struct Replay {
     last_epoch: LeaderEpoch,
     /// `false` until the pass has reached the end. An earlier state may have deleted schemas.
     is_published: bool,
+    /// `true` if the leader could not read a batch before the replay had caught up.
+    has_met_corruption: bool,
     skipped: Vec<String>,
     responded_at: Instant,
 }
@@ -189,7 +191,17 @@ impl Service {
             replay.snapshot.end = first.offset.unwrap_or_default();
             bail!("the topic {SCHEMAS} was truncated");
         }
+
+        let is_unreadable = [ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::CORRUPT_MESSAGE]
+            .contains(&ErrorCode(data.error_code));
+        replay.has_met_corruption |= is_unreadable && !replay.is_published;
         ottla_client::ApiError::check(data.error_code, None)?;
+
+        // The repair may have removed the tombstone of a schema that is already replayed.
+        if replay.has_met_corruption {
+            *replay = self.new_replay(Some(topic_id));
+            bail!("the topic {SCHEMAS} is readable again, and is loaded from its start");
+        }
         Ok(data)
     }
 
@@ -206,6 +218,7 @@ impl Service {
             snapshot: Snapshot { state, topic_id, end: Offset::ZERO, leader_epoch: LeaderEpoch::UNKNOWN },
             last_epoch: LeaderEpoch::UNKNOWN,
             is_published: false,
+            has_met_corruption: false,
             skipped: Vec::new(),
             responded_at: Instant::now(),
         }
