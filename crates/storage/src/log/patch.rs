@@ -149,7 +149,7 @@ impl Log {
     /// Continues `patch` with a source's gap that ends at `end`, if this log may have that gap too.
     pub fn extend_patch_with_gap(&self, patch: &mut Patch, end: Offset) {
         let end = end.min(patch.range.offsets.end);
-        if self.may_be_compacted() || self.may_have_fetched_gap(end) {
+        if self.may_be_compacted() || patch.range.is_hole || self.may_have_fetched_gap(end) {
             patch.next_offset = patch.next_offset.max(end);
         }
     }
@@ -168,8 +168,8 @@ impl Log {
         has_successor && self.epoch_at(start.plus(-1)) == self.epoch_at(end)
     }
 
-    /// Returns `true` if the source of `patch` may have compacted the range differently, so that the patch may
-    /// bring back a deleted key or an aborted record. The log then needs a [`Recopy`](super::Recopy).
+    /// Returns `true` if the source of `patch` may have compacted the range differently, so that the patch
+    /// may bring back a deleted key or an aborted record. The log then needs a [`Recopy`](super::Recopy).
     #[must_use]
     pub fn may_undo_deletion(&self, patch: &Patch) -> bool {
         let range = &patch.range;

@@ -138,8 +138,8 @@ impl Log {
                 "a deleted segment has expired, or has a remote copy"
             );
 
-            // The transaction would stay open without a trace. The repair deletes this segment instead, together
-            // with the state that lacks its marker.
+            // The transaction would stay open without a trace. The repair deletes this segment instead,
+            // together with the state that lacks its marker.
             if self.corrupt.of(base_offset).any(KeptRange::may_hide_outcome) {
                 break;
             }

@@ -1,8 +1,8 @@
 //! Repair of a log's corrupt ranges with the batches of other copies (docs/decisions/0060).
 //!
-//! A *round* requests each range from its [`sources`], and a job then applies all patches at once. A range that
-//! no source provides is skipped if `ottla.skip.corrupt.ranges` names it, and is otherwise left for the next
-//! round. If the sources have compacted a range differently, a [`recopy`] replaces the whole log.
+//! A *round* requests each range from its [`sources`], and a job then applies all patches at once. A range
+//! that no source provides is skipped if `ottla.skip.corrupt.ranges` names it, and is otherwise left for the
+//! next round. If the sources have compacted a range differently, a [`recopy`] replaces the whole log.
 
 use std::collections::btree_map::Entry;
 use std::time::Duration;

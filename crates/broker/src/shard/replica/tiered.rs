@@ -78,7 +78,8 @@ impl ReplicaManager {
         partition.has_log_job()
     }
 
-    /// Applies retention to a log without waiting for the next check, because more of its copies are verified.
+    /// Applies retention to a log without waiting for the next check, because more of its copies are
+    /// verified.
     pub(crate) fn on_copies_verified(&mut self, id: PartitionId) {
         self.logs.schedule_retention(&[id]);
     }

@@ -137,8 +137,8 @@ impl RepairScope {
     }
 }
 
-/// The offset with which such a broker probes a replica. One with a corrupt range returns CORRUPT_MESSAGE. Any
-/// other returns OFFSET_OUT_OF_RANGE, and so does Apache Kafka.
+/// The offset with which such a broker probes a replica. One with a corrupt range returns CORRUPT_MESSAGE.
+/// Any other returns OFFSET_OUT_OF_RANGE, and so does Apache Kafka.
 pub(crate) const PROBE_OFFSET: Offset = Offset(-2);
 
 /// Partitions of another shard to read.
