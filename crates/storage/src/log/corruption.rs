@@ -79,7 +79,7 @@ pub(super) struct KeptRanges {
     pub(super) ranges: Vec<KeptRange>,
     /// The markers in the directory.
     markers: BTreeSet<CorruptionMarker>,
-    futile_checks: u8,
+    pub(super) futile_checks: u8,
     /// The offsets of the dirty markers in the directory.
     pub(super) dirty_markers: BTreeSet<Offset>,
     /// Shared with a [recopy](super::recopy) in progress.

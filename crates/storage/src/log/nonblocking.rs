@@ -25,6 +25,8 @@ pub(super) enum DeferredWork {
     RebuildSnapshot(Offset),
     /// The verification of the segment with this base offset, after a read of it has failed.
     FindCorruptRanges(Offset),
+    /// The same, after the scrubber has found a fault on the disk, which the page cache may hide.
+    CheckScrubbedSegment(Offset),
 }
 
 impl Log {
@@ -60,6 +62,9 @@ impl Log {
             Some(DeferredWork::RestoreTransactionIndexes) => self.restore_transaction_indexes(),
             Some(DeferredWork::CompleteTruncation) => self.complete_truncation(),
             Some(DeferredWork::RebuildSnapshot(offset)) => self.rebuild_snapshot(offset),
+            Some(DeferredWork::CheckScrubbedSegment(base_offset)) => {
+                self.check_scrubbed_segment(base_offset, now)
+            }
             Some(DeferredWork::FindCorruptRanges(base_offset)) => self.check_segment(base_offset, now),
         };
 

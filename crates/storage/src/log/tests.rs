@@ -14,4 +14,5 @@ mod open;
 mod power_loss;
 mod read;
 mod removal;
+mod scrub;
 mod verify_on_read;

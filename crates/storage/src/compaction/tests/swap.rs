@@ -1,7 +1,7 @@
 //! Swapping a cleaned segment into the log, and rejecting a stale one.
 
 use super::*;
-use crate::log::SwapError;
+use crate::log::{ScrubOutcome, SwapError};
 
 /// Runs a round until its first group is ready.
 fn ready(log: &mut Fixture) -> Box<Cleaning> {
@@ -150,4 +150,22 @@ fn modification_time_is_preserved() {
     log.clean(0);
     let path = crate::layout::FileName::live(Offset(0), FileKind::Log).in_dir(log.log().dir());
     assert_eq!(log.disk.stat(&path).unwrap().map(|stat| stat.modified), Some(Timestamp(1234)));
+}
+
+#[test]
+fn scrubber_finds_no_corruption_in_a_segment_that_is_swapped_during_its_step() {
+    let mut log = two_segments();
+    let mut cursor = log.log().begin_scrub(Offset::ZERO);
+    let stale = log.log().next_scrub_step(&mut cursor, 1000, Timestamp(0)).unwrap();
+    log.clean(0);
+    assert!(matches!(log.log().finish_scrub_step(&mut cursor, stale.run()), ScrubOutcome::Inconclusive));
+
+    let mut intact_size = 0;
+    while let Some(step) = log.log().next_scrub_step(&mut cursor, 1000, Timestamp(0)) {
+        match log.log().finish_scrub_step(&mut cursor, step.run()) {
+            ScrubOutcome::Intact { size } => intact_size += size,
+            outcome => panic!("{outcome:?}"),
+        }
+    }
+    assert_eq!(intact_size, log.log().size());
 }
