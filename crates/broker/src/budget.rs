@@ -10,6 +10,7 @@ use ottla_protocol::budget::{Budget, Tenant};
 use ottla_protocol::record::reader::RecordReader;
 
 use crate::budget::cleaner_threads::CleanerThreads;
+use crate::budget::pacer::Pacer;
 use crate::quota::client::ClientQuotaUsage;
 use crate::quota::replication::{ReplicationQuota, ReplicationQuotas};
 use crate::quota::service::ServiceWrites;
@@ -17,6 +18,7 @@ use crate::telemetry::instances::ClientInstances;
 
 pub(crate) mod cleaner_threads;
 pub(crate) mod fair_queue;
+pub(crate) mod pacer;
 
 /// The budgets of one broker. Clones share their counters: create one value and give a clone to every shard.
 #[derive(Clone, Debug, Default)]
@@ -35,6 +37,8 @@ pub struct BrokerBudgets {
     pub(crate) cleaner_threads: CleanerThreads,
     /// Byte rate of compaction (`log.cleaner.io.max.bytes.per.second`).
     pub(crate) cleaner_io: ReplicationQuota,
+    /// Byte rate of the scrubber (`ottla.scrubber.io.max.bytes.per.second`).
+    pub(crate) scrubber_io: Pacer,
     /// Byte rate of moves between log directories (`replica.alter.log.dirs.io.max.bytes.per.second`).
     pub(crate) move_io: ReplicationQuota,
     /// Byte rate of copies to remote storage (`remote.log.manager.copy.max.bytes.per.second`).

@@ -38,6 +38,10 @@ pub struct ShardMetrics {
     pub expired_records: u64,
     /// Corrupt ranges that were replaced with the batches of another replica.
     pub repaired_ranges: u64,
+    /// Bytes of batches that the scrubber has found intact.
+    pub scrubbed_bytes: u64,
+    /// Segments that the scrubber has found corrupt, shortened or removed.
+    pub scrubber_corrupt_segments: u64,
     /// ISR changes that the controller has rejected, or that have timed out.
     pub failed_isr_updates: u64,
     /// The time from the start of a flush job to its result.
@@ -112,6 +116,8 @@ impl ShardMetrics {
         self.backed_off_records += other.backed_off_records;
         self.expired_records += other.expired_records;
         self.repaired_ranges += other.repaired_ranges;
+        self.scrubbed_bytes += other.scrubbed_bytes;
+        self.scrubber_corrupt_segments += other.scrubber_corrupt_segments;
         self.failed_isr_updates += other.failed_isr_updates;
         self.flush_time.add(&other.flush_time);
         self.shard_messages += other.shard_messages;

@@ -81,6 +81,7 @@ pub use coordinator::group_pages::{GroupPage, GroupPageCursor};
 pub use log_manager::dirs::LogDirs;
 pub use remote::RemoteStorageSnapshot;
 pub use replica::lag::ReadableRange;
+pub use replica::scrubber::schedule::ScrubSchedule;
 pub use replica::snapshot::{
     LogDirSnapshot, LogManagerSnapshot, LogSnapshot, OpenTransaction, ReplicaSnapshot, TieringSnapshot,
 };
@@ -759,6 +760,7 @@ impl Shard {
             JobDone::Cleaned { partition, bytes, result } => {
                 replicas.on_cleaned(cx, partition, bytes, result, now)
             }
+            JobDone::Scrubbed(done) => replicas.on_scrub_job_done(cx, *done, now),
             JobDone::Copied { partition, number, result } => {
                 replicas.on_copied(cx, partition, number, result, now)
             }

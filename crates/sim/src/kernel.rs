@@ -40,6 +40,8 @@ const THINK_TIME_MAX: u64 = 20 * SECOND;
 const AUTHORIZER_STREAM: u64 = 0xac1 << 32;
 /// Selects the generator that decides whether a seed has tiered storage, and with which settings.
 const TIERING_STREAM: u64 = 0x71e2 << 32;
+/// Selects the generator that decides whether a seed has the scrubber.
+const SCRUBBER_STREAM: u64 = 0x5c2b << 32;
 
 /// Index of a task.
 pub type TaskId = usize;
@@ -84,6 +86,8 @@ pub struct Kernel {
     only: Parts,
     /// Whether the nodes enforce ACLs.
     pub has_authorizer: bool,
+    /// Whether the brokers run the scrubber, as they do in a quarter of the seeds.
+    pub has_scrubber: bool,
     /// Whether an operator makes mistakes.
     pub has_operator: bool,
     /// The optional features of the run.
@@ -124,6 +128,7 @@ impl Kernel {
             think_time_factor: options.think_time_factor,
             only: options.only,
             has_authorizer: Random::new(seed ^ AUTHORIZER_STREAM).range(0, 100) < options.authorizer_percent,
+            has_scrubber: Random::new(seed ^ SCRUBBER_STREAM).range(0, 100) < 25,
             has_operator: options.has_operator,
             scenario: Scenario::choose(seed, options),
             cordoned: RefCell::default(),

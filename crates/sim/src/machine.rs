@@ -402,6 +402,12 @@ impl Machine {
             ("metadata.log.max.record.bytes.between.snapshots", text("20000")),
         ];
         configs.extend(self.quorum_configs(sim));
+        if sim.has_scrubber {
+            // The rate allows eight steps per second, so that a pass is cheap and meets many faults.
+            configs.push(("ottla.scrubber.enable", text("true")));
+            configs.push(("ottla.scrubber.interval.ms", text("10000")));
+            configs.push(("ottla.scrubber.io.max.bytes.per.second", text("524288")));
+        }
         if let Some(tiered) = sim.tiering.as_ref().map(|tiering| tiering.config.broker_configs()) {
             configs.retain(|(key, _)| tiered.iter().all(|(replaced, _)| replaced != key));
             configs.extend(tiered);

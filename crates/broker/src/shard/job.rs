@@ -26,6 +26,7 @@ use regexes::RegexResolution;
 use remote::{RemoteJob, RemoteJobDone, RemoteReadDone, RemoteReadJob, TieredSearch};
 use repair::{RepairJob, RepairJobDone};
 use replica_copy::{Copied, CopyError, CopyTask};
+use scrub::{ScrubJob, ScrubJobDone};
 use summaries::{Summarized, SummaryJob};
 use validation::{Validated, ValidationJob};
 
@@ -38,6 +39,7 @@ pub(crate) mod regexes;
 pub(crate) mod remote;
 pub(crate) mod repair;
 pub(crate) mod replica_copy;
+pub(crate) mod scrub;
 pub(crate) mod summaries;
 pub(crate) mod truncation;
 pub(crate) mod validation;
@@ -159,6 +161,8 @@ pub enum Job {
         /// The next step of the round.
         task: CleanTask,
     },
+    /// Continue the scrubber's pass.
+    Scrub(Box<ScrubJob>),
     /// Continue copying a replica to another log directory.
     Copy {
         /// The partition.
@@ -308,6 +312,8 @@ pub enum JobDone {
         /// The round's next step; `None` if the round was abandoned.
         result: Option<Result<CleaningStep, CleanError>>,
     },
+    /// A job of the scrubber ended.
+    Scrubbed(Box<ScrubJobDone>),
     /// A part of a replica was copied.
     Copied {
         /// The partition.
@@ -380,6 +386,7 @@ impl Job {
             Self::Remote(job) => job.queue(),
             Self::Repair(_, job) => job.queue(),
             Self::Clean { cleaning, .. } => JobQueue::Read(cleaning.dir()),
+            Self::Scrub(job) => JobQueue::Read(job.path()),
             Self::Copy { task, .. } => JobQueue::Read(task.path()),
             // A search may visit every segment of a log.
             Self::Search { lookup, .. } | Self::ReadTimestamps(lookup) => JobQueue::Bulk(lookup.dir()),
@@ -438,6 +445,7 @@ impl Job {
                 cleaning.abandon();
                 JobDone::Cleaned { partition, bytes: 0, result: None }
             }
+            Self::Scrub(job) => JobDone::Scrubbed(Box::new(job.run())),
             Self::Copy { partition, number, task } => {
                 JobDone::Copied { partition, number, result: task.run() }
             }

@@ -26,6 +26,7 @@ use leader::IsrChanges;
 use partition::{Partition, PartitionWaiters};
 use producer_limit::ProducerEntries;
 use repair::Repair;
+use scrubber::Scrubber;
 use sweeps::{Sweep, Task};
 use tiered::PausedFollower;
 
@@ -48,6 +49,7 @@ mod recovery;
 mod repair;
 mod reports;
 mod resignation;
+pub(crate) mod scrubber;
 mod shutdown;
 pub(crate) mod snapshot;
 pub(crate) mod status;
@@ -94,6 +96,7 @@ pub(crate) struct ReplicaManager {
     repairs: BTreeMap<PartitionId, Repair>,
     /// Removed replicas that may be the last intact copies.
     surplus: BTreeMap<PartitionId, surplus::Surplus>,
+    scrubber: Scrubber,
     producer_entries: ProducerEntries,
     /// Partitions whose log has not been opened yet.
     unopened: VecDeque<PartitionId>,
@@ -134,6 +137,7 @@ impl ReplicaManager {
             moves: ReplicaMoves::default(),
             repairs: BTreeMap::new(),
             surplus: BTreeMap::new(),
+            scrubber: Scrubber::new(&cx.config, now.mono),
             producer_entries: ProducerEntries::new(&cx.budgets),
             unopened: VecDeque::new(),
             awaited_at_stop: Vec::new(),
@@ -234,7 +238,8 @@ impl ReplicaManager {
             .min(moves)
             .min(self.next_repair(cx))
             .min(self.next_probe(cx));
-        replication.min(self.next_checkpoint).min(self.next_flush()).min(self.logs.next_deadline())
+        let background = self.logs.next_deadline().min(self.next_scrub(cx));
+        replication.min(self.next_checkpoint).min(self.next_flush()).min(background)
     }
 
     /// Advances a changed partition: its move, its high watermark, its flush and its ISR.
@@ -292,6 +297,7 @@ impl ReplicaManager {
         self.tick_moves(cx, now);
         self.tick_repairs(cx, now);
         self.tick_surplus(cx, now);
+        self.tick_scrubber(cx, now);
         self.logs.run_removals(cx, now.mono);
         if self.isr_changes.take_due_lag_check(now.mono) {
             self.start_sweep(cx, Task::Lag, now);

@@ -14,6 +14,7 @@ mod long_polls;
 mod moves;
 mod repair;
 mod repair_sources;
+mod scrubber;
 mod share_groups;
 mod tiered;
 mod tiered_faults;

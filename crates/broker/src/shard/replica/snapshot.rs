@@ -9,6 +9,7 @@ use ottla_storage::log::KeptRange;
 
 use super::ReplicaManager;
 use super::partition::LogState;
+use super::scrubber::schedule::ScrubSchedule;
 
 /// Maximum number of corrupt ranges in the snapshot of a log.
 const CORRUPT_RANGES_MAX: usize = 100;
@@ -98,6 +99,8 @@ pub struct LogManagerSnapshot {
     pub unrecovered_count: usize,
     /// Time of the cleaner's last scan for a log to compact, or of the shard's start.
     pub last_cleaner_scan: Monotonic,
+    /// The passes of the scrubber, or `None` if it is off or has not read its stored progress yet.
+    pub scrubber: Option<ScrubSchedule>,
 }
 
 /// The state of one log directory.
@@ -176,6 +179,7 @@ impl ReplicaManager {
             dirs: dirs.collect(),
             unrecovered_count: if self.is_recovering { self.unopened.len() + self.opening.len() } else { 0 },
             last_cleaner_scan: self.logs.last_cleaner_scan(),
+            scrubber: self.scrubber.schedule().cloned(),
         }
     }
 }
