@@ -212,6 +212,7 @@ impl Monitor {
             AnyQuery::TopicLoad(query) => json(query, &partitions.load(viewer, query)),
             AnyQuery::SafeToStop(query) => json(query, &probes::query_safe_to_stop(self, viewer, query)?),
             AnyQuery::Replicas(query) => json(query, &partitions.replicas(self, viewer, query)?),
+            AnyQuery::Scrubber(query) => json(query, &partitions.scrubber(&self.sources, viewer)?),
             AnyQuery::CorruptRanges(query) => json(query, &partitions.corrupt_ranges(viewer)),
 
             AnyQuery::Groups(query) => json(query, &groups.list(viewer, query)),

@@ -11,6 +11,7 @@ mod metrics;
 mod queries;
 pub(crate) mod replicas;
 pub(crate) mod replication;
+mod scrubber;
 mod tiering;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

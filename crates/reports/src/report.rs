@@ -14,6 +14,7 @@ mod mirrors;
 mod node;
 mod queues;
 mod registry;
+mod scrubber;
 mod tiering;
 mod topics;
 
@@ -30,6 +31,7 @@ pub use mirrors::*;
 pub use node::*;
 pub use queues::*;
 pub use registry::*;
+pub use scrubber::*;
 pub use tiering::*;
 pub use topics::*;
 
@@ -84,6 +86,7 @@ queries! {
     SafeToStop(SafeToStopQuery) -> Health;
     Replicas(ReplicasQuery) -> Vec<ReplicaReport>;
     CorruptRanges(CorruptRangesQuery) -> Vec<CorruptRangeReport>;
+    Scrubber(ScrubberQuery) -> ScrubberReport;
     Groups(GroupsQuery) -> Listing<GroupSummary>;
     Group(GroupQuery) -> Option<GroupReport>;
     Queues(QueuesQuery) -> QueuesReport;

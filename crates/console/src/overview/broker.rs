@@ -11,7 +11,7 @@ use ottla_protocol::types::BrokerId;
 use ottla_reports::json::Config;
 use ottla_reports::report::{
     BrokerReport, ClusterQuery, DiskReport, DisksQuery, HistoryQuery, NodeQuery, NodeReport,
-    RegistrationState, Sample,
+    RegistrationState, Sample, ScrubberQuery, ScrubberReport,
 };
 use ottla_reports::{Cluster, Unavailable};
 use serde::Serialize;
@@ -36,6 +36,8 @@ pub(super) struct Broker {
     history: Vec<Sample>,
     #[serde(rename = "log_dirs")]
     disks: Vec<DiskReport>,
+    /// The scrubber, or `None` if the broker did not report it.
+    scrubber: Option<ScrubberReport>,
     /// The configs that are not defaults, or `None` if they could not be read.
     configs: Option<Vec<Config>>,
     unavailable: Vec<Unavailable>,
@@ -45,17 +47,26 @@ async fn load(cluster: &Cluster, id: i32) -> Result<Broker, HttpError> {
     let brokers = cluster.query_any(&ClusterQuery {}).await?.brokers;
     let report = brokers.into_iter().find(|broker| broker.id == id);
     let report = report.ok_or_else(|| HttpError::not_found(format!("the cluster has no broker {id}")))?;
-    let mut broker =
-        Broker { report, node: None, history: vec![], disks: vec![], configs: None, unavailable: vec![] };
+    let mut broker = Broker {
+        report,
+        node: None,
+        history: vec![],
+        disks: vec![],
+        scrubber: None,
+        configs: None,
+        unavailable: vec![],
+    };
     if broker.report.is_fenced() {
         return Ok(broker);
     }
-    let (node, history, disks, configs) = tokio::join!(
+    let (node, history, disks, scrubber, configs) = tokio::join!(
         cluster.query(BrokerId(id), &NodeQuery {}),
         cluster.query(BrokerId(id), &HistoryQuery { after: 0 }),
         cluster.query(BrokerId(id), &DisksQuery {}),
+        cluster.query(BrokerId(id), &ScrubberQuery {}),
         within(CONFIG_TIMEOUT, configs(cluster, BrokerId(id))),
     );
+    broker.scrubber = scrubber.ok();
     broker.configs = configs.ok();
     match node.and_then(|node| Ok((Some(node), history?, disks?))).map_err(HttpError::from) {
         Ok(parts) => (broker.node, broker.history, broker.disks) = parts,
@@ -120,11 +131,21 @@ pub(super) async fn show(
             (traffic::charts(&broker.history))
             (Chart::new("Load", Unit::Ratio).series("Time in which the shards work", busy))
             (view::card("Disks", disks))
+            @if let Some(scrubber) = &broker.scrubber { (view::card("Scrubber", scrubber_facts(scrubber))) }
             (view::card("Configs that are set", config_table(&params, broker.configs.as_deref())))
         }
     };
     let title = format!("Broker {id}");
     Ok(Page::detail(&session, Section::Brokers, &title).subtitle(subtitle).render(view::live("broker", body)))
+}
+
+fn scrubber_facts(scrubber: &ScrubberReport) -> Markup {
+    view::facts(&[
+        ("State", html! { (scrubber.describe_state()) }),
+        ("Last pass", html! { (scrubber.describe_last_pass()) }),
+        ("Interval", html! { (format::duration(scrubber.interval_ms as f64 / 1000.0)) }),
+        ("Limit", html! { (format::byte_rate(scrubber.bytes_per_second_max as f64)) }),
+    ])
 }
 
 fn config_table(params: &ListParams, configs: Option<&[Config]>) -> Markup {

@@ -36,6 +36,8 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
         (Metric::RedeliveryDelayedRecords, total.backed_off_records),
         (Metric::ExpiredRecords, total.expired_records),
         (Metric::RepairedRanges, total.repaired_ranges),
+        (Metric::ScrubbedBytes, total.scrubbed_bytes),
+        (Metric::ScrubberCorruptSegments, total.scrubber_corrupt_segments),
         (Metric::FailedIsrUpdates, total.failed_isr_updates),
         (Metric::RequestQueueSize, 0),
         (Metric::ResponseQueueSize, 0),

@@ -320,6 +320,21 @@ metrics! {
         CorruptRanges: Gauge "ottla_corrupt_ranges" []
             ""
             "Number of known corrupt ranges in the node's logs.";
+        ScrubbedBytes: Counter "ottla_scrubber_verified_bytes_total" []
+            ""
+            "Bytes of partition logs that the scrubber has found intact.";
+        ScrubberCorruptSegments: Counter "ottla_scrubber_corrupt_segments_total" []
+            ""
+            "Segments that the scrubber has found corrupt, shortened or removed.";
+        ScrubberFailedSegments: Gauge "ottla_scrubber_failed_segments" []
+            ""
+            "Segments that the disks failed to read in the scrubber's current or last pass.";
+        ScrubberLastPass: Gauge "ottla_scrubber_last_pass_timestamp_seconds" []
+            ""
+            "Unix time at which the scrubber's last complete pass began, or 0 if none is known.";
+        ScrubberOverdue: Gauge "ottla_scrubber_overdue" []
+            ""
+            "1 if the scrubber's current pass has taken longer than ottla.scrubber.interval.ms.";
         UncleanablePartitionsCount: Gauge "kafka_log_logcleanermanager_uncleanable_partitions_count"
             ["logDirectory"]
             "kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count"

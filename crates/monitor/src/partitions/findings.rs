@@ -50,6 +50,7 @@ impl Partitions {
         findings.extend(lost_directories::finding(config.node.id, viewer).filter(|_| may_describe_cluster));
 
         findings.extend(self.corruption_finding(config.node.id, viewer));
+        findings.extend(self.scrubber_findings(sources, viewer));
         findings.extend(tiering::unknown_segments(viewer, &replicas));
 
         // A foreign prefix is the cause of all failing uploads, and has a remedy of its own.

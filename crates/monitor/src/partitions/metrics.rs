@@ -34,6 +34,7 @@ impl Partitions {
             write_assignments(sources, replication, &replicas, out);
             write_sample_totals(sources, &replicas, now, out);
             super::tiering::write_metrics(&image, &replicas, out);
+            self.write_scrubber_metrics(sources, out);
             write_disks(&self.disks.states(&replicas, sources), out);
         }
         if sources.config.node.roles.controller {

@@ -54,6 +54,14 @@ Examples:
   ottla broker alter 1 --log-level debug
   ottla broker alter --all --log-level ottla.storage=trace")]
     Alter(BrokerAlterOptions),
+    /// Show how far the running brokers have checked their logs for corruption.
+    #[command(after_help = "\
+The configs that start with `ottla.scrubber.` turn the scrubber on, and set its interval and its rate.
+
+Examples:
+  ottla broker scrubber
+  ottla broker scrubber --json")]
+    Scrubber,
 }
 
 /// Options of `ottla broker describe`.

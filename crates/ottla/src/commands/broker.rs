@@ -2,6 +2,7 @@
 
 mod alter;
 mod describe;
+mod scrubber;
 pub mod status;
 
 use std::process::ExitCode;
@@ -21,6 +22,7 @@ pub async fn run(args: BrokerArgs) -> anyhow::Result<ExitCode> {
         BrokerCommand::List => brokers.list().await,
         BrokerCommand::Describe(options) => brokers.describe(&options).await,
         BrokerCommand::Alter(options) => brokers.alter(&options).await.map_err(super::explain_timeout),
+        BrokerCommand::Scrubber => brokers.scrubber().await,
     }
 }
 
