@@ -20,6 +20,7 @@ TESTED_IN_RUST = {
     "missing_log_dir": "backups.rs",
     "safe_mode": "schemas.rs",
     "schema_input_refused": "schema_workers.rs",
+    "scrub_overdue": "corruption.rs",
     "unreadable_record": "isolation.rs",
 }
 # The findings whose remedy has no `ottla` command that changes something.
@@ -28,7 +29,7 @@ WITHOUT_COMMAND = """
     disk_stalled duplicate_node_id early_fence false_fence mirror_not_synchronized no_controller
     queue_configs_ignored quorum_unknown registry_lost_schemas registry_skipped_records registry_unavailable
     repaired_log schema_workers_unavailable skewed_partition slow_consumer under_min_isr undiagnosed_node
-    unreachable_node upload_failing upload_stuck wrong_clock
+    unreachable_node upload_failing upload_stuck wrong_clock scrub_failed
 """.split()
 # The findings that report a past event for a fixed time, so that no command ends them.
 PAST_EVENTS = ["lost_records"]

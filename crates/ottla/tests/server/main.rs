@@ -21,6 +21,7 @@ mod config_layers;
 mod config_mistakes;
 mod connections;
 mod consume;
+mod corruption;
 mod cost;
 mod doctor;
 mod dynamic_listeners;
