@@ -125,7 +125,7 @@ impl Bug {
     ];
 
     /// The bugs that need a cluster of several nodes.
-    pub const MULTI_NODE: [Self; 14] = [
+    pub const MULTI_NODE: [Self; 15] = [
         Self::HighWatermarkTooFar,
         Self::SkipTruncation,
         Self::TrustUncleanReplicas,
@@ -139,6 +139,7 @@ impl Bug {
         Self::Clock,
         Self::IgnoreShortPause,
         Self::FillDisks,
+        Self::Hole,
         Self::UnblockKeyEarly,
     ];
 

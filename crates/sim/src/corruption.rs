@@ -13,7 +13,7 @@ use ottla_protocol::record::batches;
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::CrashMode;
-use ottla_storage::layout::CLEAN_SHUTDOWN;
+use ottla_storage::layout::{CLEAN_SHUTDOWN, Seal, SealState};
 
 use crate::event::Event;
 use crate::faults::ClusterFault;
@@ -175,6 +175,7 @@ impl World {
     /// Returns `true` if a log of this node is corrupt, or is about to be.
     pub(crate) fn has_corruption(&self, index: usize) -> bool {
         self.corruption.as_ref().is_some_and(|corruption| corruption.machine == index)
+            || has_hole(&self.machines[index])
     }
 
     /// Describes the corruption in progress and its replica, for the message of a violation.
@@ -327,4 +328,17 @@ impl fmt::Display for Corruption {
             position + self.intact.len()
         )
     }
+}
+
+/// Returns `true` if a segment that an operator has removed is not restored yet.
+fn has_hole(machine: &Machine) -> bool {
+    let mut replicas =
+        workload::TOPICS.into_iter().flat_map(|(topic, count)| (0..count).map(move |index| (topic, index)));
+    replicas.any(|(topic, index)| {
+        let names = machine.disk.names(&machine.replica_dir(topic, index));
+        let mut seals = names.iter().filter_map(|name| Seal::parse(name));
+        seals.any(|seal| {
+            seal.state == SealState::Broken || !names.contains(&format!("{:020}.log", seal.base_offset.0))
+        })
+    })
 }

@@ -204,8 +204,9 @@ impl World {
     fn inject_fault(&mut self, part: Part) {
         let sim = Rc::clone(&self.sim);
         if self.unhealthy_reason().is_none() {
-            for machine in &mut self.machines {
-                machine.has_lost_data = false;
+            // A replica with a hole stays in the ISR.
+            for index in 0..self.machines.len() {
+                self.machines[index].has_lost_data = self.has_corruption(index);
             }
         }
         let present: Vec<usize> = self.present().map(|(index, _)| index).collect();
@@ -288,7 +289,7 @@ impl World {
             cluster_fault = ClusterFault::Kill;
         }
         let corrupts = matches!(cluster_fault, ClusterFault::BitFlip | ClusterFault::LostSegment);
-        if corrupts && self.unhealthy_reason().is_some() {
+        if corrupts && (self.unhealthy_reason().is_some() || self.has_corruption(index)) {
             cluster_fault = ClusterFault::Kill;
         }
         cluster_fault

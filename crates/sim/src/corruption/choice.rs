@@ -4,13 +4,16 @@ use std::ops::Range;
 
 use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
 use ottla_protocol::record::{BatchHeader, batches};
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::{BASE_OFFSET, Corruption, Kind, LEADER_EPOCH};
 use crate::faults::ClusterFault;
 use crate::kernel::Kernel;
 use crate::workload::{ARCHIVE, PARCELS, PROFILES, ZEROS_SIZE, may_have_gaps};
 use crate::world::World;
+
+/// Number of leader epochs that may begin between the choice of a batch and the start of its broker.
+const ELECTIONS_MAX: i32 = 8;
 
 /// A batch in a replica's log.
 struct Stored {
@@ -67,7 +70,10 @@ impl World {
         let last = &log[target.batches.end - 1];
         let offsets = first.header.base_offset..last.header.next_offset();
         let is_committed = status.log_start_offset < offsets.end && offsets.end <= status.high_watermark;
-        if !is_committed || (may_have_gaps && target.resembles_compaction(&log)) {
+        // Both are known gaps of docs/decisions/0013.
+        let is_undetectable = (may_have_gaps && target.stays_in_gap(&log))
+            || target.keeps_epochs_in_order(&log, status.leader_epoch);
+        if !is_committed || is_undetectable {
             return None;
         }
 
@@ -90,9 +96,25 @@ impl World {
 }
 
 impl Target {
-    /// Returns `true` if the corrupt log is also a valid compacted log: it only has other gaps.
-    fn resembles_compaction(&self, log: &[Stored]) -> bool {
-        let Kind::BitFlip { byte, bit } = self.kind else { return true };
+    /// Returns `true` if the fault gives a batch another leader epoch that it could have had.
+    fn keeps_epochs_in_order(&self, log: &[Stored], current: LeaderEpoch) -> bool {
+        let Kind::BitFlip { byte, bit } = self.kind else { return false };
+        if !LEADER_EPOCH.contains(&byte) {
+            return false;
+        }
+
+        let mut bytes = log[self.batches.start].header.leader_epoch.0.to_be_bytes();
+        bytes[byte - LEADER_EPOCH.start] ^= 1 << bit;
+
+        let lowest = log[..self.batches.start].last().map_or(0, |batch| batch.header.leader_epoch.0);
+        let highest =
+            log.get(self.batches.end).map_or(current.0 + ELECTIONS_MAX, |batch| batch.header.leader_epoch.0);
+        (lowest..=highest).contains(&i32::from_be_bytes(bytes))
+    }
+
+    /// Returns `true` if the fault moves a batch within the gaps around it.
+    fn stays_in_gap(&self, log: &[Stored]) -> bool {
+        let Kind::BitFlip { byte, bit } = self.kind else { return false };
         if !BASE_OFFSET.contains(&byte) {
             return false;
         }
@@ -105,7 +127,9 @@ impl Target {
 
         let previous_end =
             log[..self.batches.start].last().map_or(Offset::ZERO, |batch| batch.header.next_offset());
-        previous_end <= start && log.get(self.batches.end).is_none_or(|next| end <= next.header.base_offset)
+        let next_start =
+            log.get(self.batches.end).map_or(header.next_offset(), |batch| batch.header.base_offset);
+        previous_end <= start && end <= next_start
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, Offset, PartitionId};
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::layout::CLUSTER_METADATA_DIR;
@@ -299,11 +299,12 @@ impl World {
         machine.disk.set_capacity(u64::MAX);
     }
 
-    fn remove_files(&self, node: usize) {
+    fn remove_files(&mut self, node: usize) {
         let sim = &self.sim;
         let machine = &self.machines[node];
         let (topic, count) = TOPICS[sim.index(TOPICS.len())];
-        let replica = machine.replica_dir(topic, sim.index(count as usize) as i32);
+        let partition = sim.index(count as usize) as i32;
+        let replica = machine.replica_dir(topic, partition);
         let log_dir = PathBuf::from(LOG_DIRS[0]);
         let metadata = Path::new(LOG_DIRS[0]).join(CLUSTER_METADATA_DIR);
         let choices = [
@@ -330,6 +331,16 @@ impl World {
         sim.log(|| format!("the operator removes {names:?} in {} on node {}", dir.display(), node + 1));
         let removed = names.iter().try_for_each(|name| machine.disk.remove_file(&dir.join(name)).map(drop));
         removed.and_then(|()| machine.disk.sync_all(dir)).expect("the disk has no faults");
+
+        // The broker reports a removed segment as a corrupt range.
+        let topic_id = sim.image.borrow().topics.by_name(topic).map(|topic| topic.id);
+        if *dir == replica
+            && let Some(topic_id) = topic_id
+        {
+            for base_offset in names.iter().filter_map(|name| name.strip_suffix(".log")?.parse().ok()) {
+                self.checker.record_damage(node, PartitionId { topic_id, partition }, Offset(base_offset));
+            }
+        }
     }
 
     /// Returns `true` if the node may decline to start, because of the mistake that was made on it.
