@@ -163,6 +163,7 @@ impl TieringConfig {
             ("ottla.remote.upload.delay.max.ms", self.upload_delay_ms_max.to_string()),
             ("ottla.remote.backup.interval.ms", text("10000")),
             ("follower.fetch.last.tiered.offset.enable", self.skips_tiered_records.to_string()),
+            ("ottla.remote.verify.before.delete", (!self.skips_tiered_records).to_string()),
             ("log.initial.task.delay.ms", text("1000")),
             ("log.retention.check.interval.ms", text("2000")),
         ]

@@ -474,7 +474,7 @@ section! {
         task_backoff_max: Duration = internal("remote.log.manager.task.retry.backoff.max.ms", Long, Text("30000"), AtLeast(1.0), ReadOnly, "maximum retry backoff of remote tasks", Implemented);
         task_jitter: f64 = internal("remote.log.manager.task.retry.jitter", Double, Text("0.2"), Between(0.0, 0.5), ReadOnly, "jitter factor of the retry backoff", Implemented);
         upload_delay_max: Duration = key("ottla.remote.upload.delay.max.ms", Long, Text("3600000"), AtLeast(100.0), ClusterWide, "time after which the active segment of a tiered partition is rolled, so that its records are copied; it bounds what a restore loses", Implemented);
-        verifies_before_delete: bool = key("ottla.remote.verify.before.delete", Boolean, Text("true"), Any, ClusterWide, "each replica downloads and verifies the remote copy of a segment before local retention deletes its own", Implemented);
+        verifies_before_delete: bool = key("ottla.remote.verify.before.delete", Boolean, Text("false"), Any, ClusterWide, "each replica downloads and verifies the remote copy of a segment before local retention deletes its own", Implemented);
         backup_interval: Duration = key("ottla.remote.backup.interval.ms", Long, Text("60000"), AtLeast(100.0), ClusterWide, "interval between the copies of changed topics, configs, ACLs and group offsets to remote storage, for ottla restore", Implemented);
         /// `ottla.remote.storage.claim.id`; empty until an operator claims the prefix.
         claim_id: String {

@@ -197,7 +197,7 @@ fn missing_or_corrupt_object_is_an_error_for_its_range_only() {
 
 #[test]
 fn missing_or_corrupt_object_is_replaced_before_its_local_segment_is_deleted() {
-    let cluster = &mut tiered_cluster(1, &[1, 2], &[]);
+    let cluster = &mut tiered_cluster(1, &[1, 2], &[("ottla.remote.verify.before.delete", "true")]);
     set_config(cluster, "local.retention.ms", "-2");
     write_segments(cluster, 1, &["a", "b", "c", "d"]);
     cluster.store.set(&key_of(cluster, 1, ".indexes"), None);
