@@ -20,6 +20,7 @@ impl Log {
     pub fn close(mut self) -> Result<FlushTicket, StorageError> {
         self.set_nonblocking(false);
         self.check_usable()?;
+        self.restore_open_files();
         self.restore_transaction_indexes()?;
         if self.is_untouched() {
             return Ok(self.idle_ticket());

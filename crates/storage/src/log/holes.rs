@@ -210,6 +210,18 @@ impl Log {
         self.rebuild_indexes(index).map(drop)
     }
 
+    /// Restores the removed files that are still open, before their descriptors are closed. A failure is only
+    /// logged, because the next open finds the loss. Blocks on disk I/O.
+    pub(super) fn restore_open_files(&mut self) {
+        for index in 0..self.segments.len() {
+            if self.segments[index].open_file().is_some()
+                && let Err(error) = self.restore_file(index)
+            {
+                tracing::warn!(%error, "failed to restore a removed segment file");
+            }
+        }
+    }
+
     /// Opens the file of the segment at `index`, and creates it if it was removed. A descriptor that is still
     /// open then provides its content. Blocks on disk I/O.
     fn restore_file(&mut self, index: usize) -> Result<Arc<dyn DiskFile>, StorageError> {

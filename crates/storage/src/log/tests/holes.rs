@@ -165,6 +165,16 @@ fn removed_file_is_restored_from_its_open_descriptor() {
 }
 
 #[test]
+fn close_restores_removed_file_that_is_still_open() {
+    let mut log = written();
+    let records = log.records_from(0);
+    lose(&log, 12, Loss::LogFile);
+
+    assert_eq!(log.restart_cleanly().corrupt_range_count, 0);
+    assert_eq!(log.records_from(0), records);
+}
+
+#[test]
 fn hole_ends_when_its_file_is_put_back_or_it_is_skipped() {
     let mut log = written();
     let content = log.disk.contents(&segment(4)).unwrap();
