@@ -155,7 +155,7 @@ pub(crate) enum BatchFault {
     EpochAhead { got: i32, next_epoch: i32, next: i64, position: u32 },
     #[error("its leader epoch is {got} instead of {expected}")]
     WrongEpoch { got: i32, expected: i32 },
-    #[error("segment starts at {base}, but the log ends at {end}")]
+    #[error("it starts at {base}, but the log ends at {end}")]
     Gap { end: i64, base: i64 },
     #[error("last offset {0} lies outside of the segment")]
     Range(i64),

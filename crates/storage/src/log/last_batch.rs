@@ -8,7 +8,7 @@ use super::recover::{BadBatch, epoch_of};
 use super::{Log, OpenContext};
 use crate::batch_scanner::{BatchFault, CHUNK_SIZE, HeaderReader, check_crc};
 use crate::error::StorageError;
-use crate::recovery::{Damage, Search};
+use crate::recovery::{Damage, OnCorruption, Search};
 use crate::segment::is_in_range;
 
 impl Log {
@@ -84,6 +84,27 @@ impl Log {
         // The checkpoint may be older than a compaction, and lie in one of its gaps. For example, a log with
         // the offsets 0 and 2 is intact, even if its recovery point is still 2.
         end_without_gap == context.recovery_point && !self.may_have_gaps(context)
+    }
+
+    /// Returns `true` if the last batch of the segment at `index` must be fetched again, because nothing
+    /// explains the gap before its `base_offset`.
+    ///
+    /// After a power loss, a raised base offset looks like a real gap whose marker was lost. So the batch is
+    /// not called corrupt, but dropped like any unsynced one. A sole replica could not fetch it again.
+    pub(super) fn is_gap_unconfirmed(
+        &self,
+        index: usize,
+        base_offset: Offset,
+        context: &OpenContext,
+    ) -> bool {
+        let is_replicated = matches!(context.on_corruption, OnCorruption::Keep { .. });
+        let is_unsynced = context.may_have_lost_writes
+            && !context.had_clean_shutdown
+            && self.log_end_offset >= context.recovery_point;
+        let is_explained = self.may_have_fetched_gap(base_offset)
+            || self.corrupt.newest_snapshot.is_some_and(|snapshot| snapshot > base_offset);
+
+        index + 1 == self.segments.len() && is_replicated && is_unsynced && !is_explained
     }
 
     /// Returns the end position and the end offset of `bad`, which no valid batch follows, or `None` if it is

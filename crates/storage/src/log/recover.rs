@@ -440,10 +440,16 @@ impl Log {
             if let Some(got) = header.base_offset().filter(|got| *got > expected)
                 && context.on_corruption.keeps_ranges()
                 && reader.at(next_position).map_err(ReadFault::into_storage)?.is_err()
-                && self.is_base_offset_raised(index, got, header.next_offset(), context)
             {
-                let fault = BatchFault::Order { expected: expected.0, got: got.0 };
-                return Ok(Some(BadBatch { position, expected, epoch_before: epoch, fault }));
+                let bad = |fault| BadBatch { position, expected, epoch_before: epoch, fault };
+                if self.is_base_offset_raised(index, got, header.next_offset(), context) {
+                    return Ok(Some(bad(BatchFault::Order { expected: expected.0, got: got.0 })));
+                }
+                if self.is_gap_unconfirmed(index, got, context)
+                    && self.is_tail(index, &file, next_position, context)?
+                {
+                    return Ok(Some(bad(BatchFault::Gap { end: expected.0, base: got.0 })));
+                }
             }
             self.apply_scanned_batch(index, position, &header, &file)?;
             self.segments[index].index_batch(position, &header, index_interval_bytes);
@@ -453,6 +459,33 @@ impl Log {
             position = next_position;
         }
         Ok(None)
+    }
+
+    /// Returns `true` if recovery keeps no valid batch after the invalid header at `position` of `file`, the
+    /// segment at `index`.
+    fn is_tail(
+        &self,
+        index: usize,
+        file: &Arc<dyn DiskFile>,
+        position: u32,
+        context: &OpenContext,
+    ) -> Result<bool, StorageError> {
+        let segment = &self.segments[index];
+        if position == segment.size {
+            return Ok(true);
+        }
+
+        let search = Search {
+            file,
+            segment: segment.base_offset,
+            size: segment.size,
+            from: position,
+            expected: self.log_end_offset,
+            may_be_torn: true,
+        };
+        let damage = search.run()?;
+        let Some(next_valid) = damage.next_valid else { return Ok(true) };
+        search.is_lost_write(&damage, next_valid.position, context.may_have_lost_writes)
     }
 
     /// Returns `true` if compaction may have removed offsets from a log that is being opened.

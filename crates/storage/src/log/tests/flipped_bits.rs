@@ -148,11 +148,21 @@ fn raised_base_offset_of_last_batch_is_found_in_a_compacted_log() {
 }
 
 #[test]
-fn fetched_gap_before_last_batch_is_no_raised_base_offset() {
-    let mut log = written(1, [EPOCH; 6], Stop::Kill);
-    log.append_as_follower(&placed(12 + 16, EPOCH)).unwrap();
+fn raised_base_offset_of_unsynced_last_batch_is_a_torn_tail_after_a_reboot() {
+    let mut log = written(1, [EPOCH; 6], Stop::Reboot);
+    flip(&log, 5, 6 * 8);
     assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
-    assert_eq!(log.log().log_end_offset(), Offset(30));
+    assert_eq!(log.log().log_end_offset(), Offset(10));
+}
+
+#[test]
+fn fetched_gap_before_last_batch_is_no_raised_base_offset() {
+    for stop in [Stop::Kill, Stop::Reboot] {
+        let mut log = written(1, [EPOCH; 6], stop);
+        log.append_as_follower(&placed(12 + 16, EPOCH)).unwrap();
+        assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
+        assert_eq!(log.log().log_end_offset(), Offset(30));
+    }
 }
 
 /// Otherwise the new leader rejects the fetches of the followers that have the batch.
