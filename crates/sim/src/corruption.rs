@@ -13,7 +13,7 @@ use ottla_protocol::record::batches;
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::CrashMode;
-use ottla_storage::layout::{CLEAN_SHUTDOWN, Seal, SealState};
+use ottla_storage::layout::{CLEAN_SHUTDOWN, Seal};
 
 use crate::event::Event;
 use crate::faults::ClusterFault;
@@ -337,8 +337,7 @@ fn has_hole(machine: &Machine) -> bool {
     replicas.any(|(topic, index)| {
         let names = machine.disk.names(&machine.replica_dir(topic, index));
         let mut seals = names.iter().filter_map(|name| Seal::parse(name));
-        seals.any(|seal| {
-            seal.state == SealState::Broken || !names.contains(&format!("{:020}.log", seal.base_offset.0))
-        })
+        seals
+            .any(|seal| seal.state.is_broken() || !names.contains(&format!("{:020}.log", seal.base_offset.0)))
     })
 }

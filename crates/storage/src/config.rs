@@ -72,6 +72,9 @@ pub struct LogConfig {
     pub compaction: CompactionConfig,
     /// Present if the topic uses tiered storage (`remote.storage.enable`).
     pub tiering: Option<TieringConfig>,
+    /// `true` if tiered storage may have been disabled (`remote.log.delete.on.disable`). The log start offset
+    /// on disk may then still be that of the remote segments.
+    pub was_tiered: bool,
     /// Delay between renaming files to `.deleted` and unlinking them, for readers that still use them
     /// (`file.delete.delay.ms`).
     pub file_delete_delay: Duration,
@@ -94,6 +97,7 @@ impl Default for LogConfig {
             cleanup_policy: CleanupPolicy { delete: true, compact: false },
             compaction: CompactionConfig::default(),
             tiering: None,
+            was_tiered: false,
             file_delete_delay: Duration::from_secs(60),
             producer_id_expiration_ms: DAY_MS,
         }

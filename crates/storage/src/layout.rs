@@ -260,16 +260,41 @@ pub enum SealState {
     Synced,
     /// Some were found to be missing.
     Broken,
+    /// They are missing if another copy has them.
+    Suspected(Suspicion),
+}
+
+/// The sign of a loss that no seal has recorded (docs/decisions/0070).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Suspicion {
+    /// A gap between two segments of a log that has all its other records.
+    Gap,
+    /// A first segment that begins after the log start offset.
+    LateStart,
 }
 
 impl SealState {
-    const ALL: [Self; 3] = [Self::Closed, Self::Synced, Self::Broken];
+    const ALL: [Self; 5] = [
+        Self::Closed,
+        Self::Synced,
+        Self::Broken,
+        Self::Suspected(Suspicion::Gap),
+        Self::Suspected(Suspicion::LateStart),
+    ];
+
+    /// Returns `true` if the segment ends with a hole.
+    #[must_use]
+    pub const fn is_broken(self) -> bool {
+        matches!(self, Self::Broken | Self::Suspected(_))
+    }
 
     const fn name(self) -> &'static str {
         match self {
             Self::Closed => "closed",
             Self::Synced => "synced",
             Self::Broken => "broken",
+            Self::Suspected(Suspicion::Gap) => "gap",
+            Self::Suspected(Suspicion::LateStart) => "late_start",
         }
     }
 }

@@ -50,6 +50,7 @@ mod seals;
 mod segments;
 mod staging;
 mod stray;
+mod suspected_holes;
 mod swap;
 #[cfg(test)]
 mod tests;

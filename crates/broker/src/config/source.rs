@@ -181,6 +181,7 @@ fn log_config(topic: &TopicConfig, broker: &BrokerConfig) -> LogConfig {
         file_delete_delay: Duration::from_millis(u64::try_from(topic.file_delete_delay_ms).unwrap_or(0)),
         producer_id_expiration_ms: broker.transactions.producer_id_expiration_ms.into(),
         tiering: topic.remote_storage_enable.then(|| tiering_config(topic)),
+        was_tiered: topic.remote_log_delete_on_disable,
     }
 }
 

@@ -13,7 +13,7 @@ use ottla_storage::checkpoint::read_epochs;
 use ottla_storage::config::{CleanupPolicy, LogConfig, TieringConfig};
 use ottla_storage::io::{Disk, Entry};
 use ottla_storage::journal::JournaledBatches;
-use ottla_storage::layout::{FileKind, FileName, LEADER_EPOCH_CHECKPOINT, Seal, SealState};
+use ottla_storage::layout::{FileKind, FileName, LEADER_EPOCH_CHECKPOINT, Seal};
 use ottla_storage::log::{CorruptRange, Log, LogInspection, OpenContext, ScanDepth, StaleFile};
 use ottla_storage::log_dir::Checkpoints;
 use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
@@ -213,8 +213,7 @@ fn rebuilt(path: &Path, report: &RecoveryReport) -> Vec<Finding> {
 /// Returns `true` if one of `entries` is a broken seal of the segment at `path`.
 fn has_broken_seal(entries: &[Entry], path: &Path) -> bool {
     entries.iter().filter_map(|entry| Seal::parse(&entry.name)).any(|seal| {
-        seal.state == SealState::Broken
-            && path.ends_with(FileName::live(seal.base_offset, FileKind::Log).to_string())
+        seal.state.is_broken() && path.ends_with(FileName::live(seal.base_offset, FileKind::Log).to_string())
     })
 }
 

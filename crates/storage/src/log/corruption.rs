@@ -28,7 +28,7 @@ use super::nonblocking::DeferredWork;
 use super::patch::CRC;
 use crate::error::StorageError;
 use crate::io::{Entry, OpenMode};
-use crate::layout::{CorruptionMarker, FileKind, FileName, parse_dirty_marker};
+use crate::layout::{CorruptionMarker, FileKind, FileName, Suspicion, parse_dirty_marker};
 use crate::leader_epochs::{EpochEntry, LeaderEpochs};
 
 /// Size in bytes of a batch with a transaction marker.
@@ -48,6 +48,8 @@ pub struct KeptRange {
     /// `true` if the batches are missing, because the segment file was removed or cut short. They may be much
     /// larger than `bytes`.
     pub is_hole: bool,
+    /// Set for a hole that is only a gap unless another copy has its records.
+    pub suspicion: Option<Suspicion>,
     /// Size in bytes of the batches that cannot be read, as far as it is known.
     pub lost_size: u64,
     /// Base offset of the segment.
@@ -213,10 +215,13 @@ impl Log {
 
         let segment = self.segments[index].base_offset;
         let is_hole = self.seals.is_broken(segment) && bytes.to == u64::from(self.segments[index].size);
+        let suspicion = if is_hole { self.seals.suspicion(segment) } else { None };
         let mut lost_size = size;
         if is_hole {
             lost_size = self.sealed_size_from(segment, bytes.from).unwrap_or(size);
-            super::holes::REASON.clone_into(&mut bytes.reason);
+            let reason =
+                if suspicion.is_some() { super::suspected_holes::REASON } else { super::holes::REASON };
+            reason.clone_into(&mut bytes.reason);
         }
 
         let may_hold_marker = is_hole || size == MARKER_SIZE || (size > MARKER_SIZE && !is_one_batch);
@@ -230,6 +235,7 @@ impl Log {
                 bytes,
                 may_hold_marker,
                 is_hole,
+                suspicion,
                 lost_size,
                 segment,
                 undecided_from,

@@ -34,7 +34,7 @@ pub(super) const REASON: &str = "the segment file was removed or cut short";
 /// Number of closed segments whose files one periodic check looks for.
 const CHECKED_SEGMENTS_MAX: usize = 8;
 /// The size in a broken seal if the former size is unknown. No segment is that large.
-const UNKNOWN_SIZE: u32 = u32::MAX;
+pub(super) const UNKNOWN_SIZE: u32 = u32::MAX;
 
 impl Log {
     /// Makes the check of a segment the deferred work, if `error` shows that bytes of its file are missing.
@@ -108,7 +108,7 @@ impl Log {
 
         for seal in self.seals.to_vec() {
             if !existing.contains(&seal.base_offset) {
-                self.store_seal(Seal { state: SealState::Broken, ..seal })?;
+                self.break_seal(seal)?;
                 removed.push(seal.base_offset);
             }
         }
@@ -146,7 +146,7 @@ impl Log {
                 || context.had_clean_shutdown
                 || !context.may_have_lost_writes;
             let is_cut_short = excludes_lost_write && self.segments[index].size < seal.size;
-            if is_cut_short || seal.state == SealState::Broken {
+            if is_cut_short || seal.state.is_broken() {
                 self.keep_hole(index, seal)?;
             }
         }
@@ -259,7 +259,7 @@ impl Log {
     /// corrupt range. Removes the seal instead if the segment is complete. Blocks on disk I/O.
     fn keep_hole(&mut self, index: usize, seal: Seal) -> Result<(), StorageError> {
         let base_offset = seal.base_offset;
-        self.store_seal(Seal { state: SealState::Broken, ..seal })?;
+        self.break_seal(seal)?;
         self.find_corrupt_ranges(base_offset)?;
         if self.hole_of(index).is_some() {
             return Ok(());
@@ -284,7 +284,7 @@ impl Log {
         self.unseal(base_offset)
     }
 
-    fn set_file_size(&mut self, index: usize, size: u32) -> Result<(), StorageError> {
+    pub(super) fn set_file_size(&mut self, index: usize, size: u32) -> Result<(), StorageError> {
         let file = self.segments[index].file(&*self.disk, &self.dir)?;
         file.set_len(size.into())?;
         self.resize_segment(index, size);

@@ -171,7 +171,15 @@ impl Log {
             OpenContext { on_corruption: OnCorruption::Keep { redundant: None }, ..context.clone() };
         let Ok((log, _)) = Self::open(overlay, dir, Arc::clone(config), &keeping) else { return Vec::new() };
 
-        log.corrupt_ranges().iter().filter(|range| range.is_hole).map(|hole| hole.bytes.clone()).collect()
+        // Only other replicas can confirm a new suspicion.
+        let is_sealed = |segment| {
+            log.seals.of(segment).is_some_and(|seal| disk.exists(&seal.in_dir(dir)).unwrap_or(false))
+        };
+        let holes = log.corrupt_ranges().iter().filter(|range| range.is_hole);
+        holes
+            .filter(|hole| hole.suspicion.is_none() || is_sealed(hole.segment))
+            .map(|hole| hole.bytes.clone())
+            .collect()
     }
 
     /// Returns the derived files of this log that lack entries found in `whole`, a fully scanned copy.

@@ -172,7 +172,7 @@ impl Log {
         report.files_removed = files.removed;
         log.load_markers(&entries);
         log.load_topic_id(context.topic_id)?;
-        let has_lost_indexes = log.load_segments(files, context.now.wall)?;
+        let mut has_lost_indexes = log.load_segments(files, context.now.wall)?;
         let epochs_are_known = log.load_epochs()?;
         if log.segments.is_empty() {
             log.begin_at(context.log_start_offset, context.now.wall)?;
@@ -192,6 +192,7 @@ impl Log {
             journaled: context.journaled.clone().filter(|_| journaled.is_some()),
             ..context.clone()
         };
+        has_lost_indexes |= log.suspect_holes(&entries, context)?;
         log.load_holes(context)?;
         log.find_end(context, extent, &mut report)?;
         log.load_corrupt_ranges()?;

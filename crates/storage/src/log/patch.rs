@@ -9,10 +9,11 @@ use ottla_protocol::record::header::{ATTRIBUTES_OFFSET, LENGTH_OFFSET};
 use ottla_protocol::record::{BatchHeader, batches};
 use ottla_protocol::types::Offset;
 
+use super::suspected_holes::has_all_records;
 use super::{CorruptRange, KeptRange, Log, Staged};
 use crate::error::StorageError;
 use crate::io::{Disk, OpenMode};
-use crate::layout::{CorruptionMarker, FileKind, FileName};
+use crate::layout::{CorruptionMarker, FileKind, FileName, Suspicion};
 use crate::repair::{Copy, backup_path, splice};
 
 /// The position of a batch's CRC.
@@ -20,6 +21,19 @@ pub(super) const CRC: Range<usize> = ATTRIBUTES_OFFSET - size_of::<u32>()..ATTRI
 
 /// Size in bytes of the batches in memory from which a patch must be staged.
 const MEMORY_SIZE_MAX: u64 = 2 << 20;
+/// Size in bytes of the batches from which a suspected hole is split. It may span any number of segments.
+const SPLIT_SIZE: u64 = 5 << 28;
+
+/// The change that a patch makes to its range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Action {
+    /// The batches replace the range.
+    Replace,
+    /// A suspected hole becomes a gap again.
+    Dismiss,
+    /// A suspected hole becomes two, which meet at the end of the batches.
+    Split,
+}
 
 /// The replacement for one corrupt range. Offsets without a batch become a gap.
 #[derive(Clone, Debug)]
@@ -32,6 +46,7 @@ pub struct Patch {
     next_offset: Offset,
     /// `true` if an offset before `next_offset` was given up.
     has_gap: bool,
+    action: Action,
 }
 
 impl Patch {
@@ -78,7 +93,37 @@ impl Patch {
     /// Returns `true` if the patch may lose records.
     #[must_use]
     pub fn is_skip(&self) -> bool {
-        self.has_gap || self.missing_from().is_some()
+        self.replaces_range() && (self.has_gap || self.missing_from().is_some())
+    }
+
+    /// Returns `false` if the patch only dismisses or splits a suspected hole.
+    #[must_use]
+    pub fn replaces_range(&self) -> bool {
+        self.action == Action::Replace
+    }
+
+    /// Returns the patch that makes a suspected hole a gap again. Panics for any other range.
+    #[must_use]
+    pub fn into_dismissal(self) -> Self {
+        self.without_batches(Action::Dismiss)
+    }
+
+    /// Returns `true` if the batches of a suspected hole may not fit one segment.
+    #[must_use]
+    pub fn needs_split(&self) -> bool {
+        self.range.suspicion.is_some() && self.size() >= SPLIT_SIZE
+    }
+
+    /// Returns the patch that splits a suspected hole at [`Self::missing_from`]. Panics for any other range.
+    #[must_use]
+    pub fn into_split(self) -> Self {
+        assert!(self.missing_from() > Some(self.range.offsets.start), "both parts have offsets");
+        self.without_batches(Action::Split)
+    }
+
+    fn without_batches(self, action: Action) -> Self {
+        assert!(self.range.suspicion.is_some(), "the hole is only suspected");
+        Self { staged: None, batches: Vec::new(), action, ..self }
     }
 }
 
@@ -88,7 +133,14 @@ impl Log {
     pub fn new_patch(&self, range: KeptRange) -> Patch {
         let is_deleted = range.offsets.end <= self.log_start_offset;
         let next_offset = if is_deleted { range.offsets.end } else { range.offsets.start };
-        Patch { range, staged: None, batches: Vec::new(), next_offset, has_gap: false }
+        Patch {
+            range,
+            staged: None,
+            batches: Vec::new(),
+            next_offset,
+            has_gap: false,
+            action: Action::Replace,
+        }
     }
 
     /// Adds `records`, the committed batches of another replica from [`Patch::missing_from`] on, to `patch`.
@@ -99,9 +151,14 @@ impl Log {
 
         // A lost segment may have had gaps from Apache Kafka's cleaner, which leaves no marker.
         let may_have_gaps = self.may_be_compacted() || patch.range.is_hole;
+        let needs_all_records = patch.range.suspicion == Some(Suspicion::Gap);
         for batch in batches(records).map_while(Result::ok) {
             let header = batch.header();
-            let may_follow_gap = may_have_gaps || self.may_have_fetched_gap(header.base_offset);
+            if needs_all_records && !has_all_records(header) {
+                return false;
+            }
+            let may_follow_gap =
+                !needs_all_records && (may_have_gaps || self.may_have_fetched_gap(header.base_offset));
             if header.base_offset > patch.next_offset.max(self.log_start_offset) && !may_follow_gap {
                 return false;
             }
@@ -148,6 +205,10 @@ impl Log {
 
     /// Continues `patch` with a source's gap that ends at `end`, if this log may have that gap too.
     pub fn extend_patch_with_gap(&self, patch: &mut Patch, end: Offset) {
+        if patch.range.suspicion == Some(Suspicion::Gap) {
+            return;
+        }
+
         let end = end.min(patch.range.offsets.end);
         if self.may_be_compacted() || patch.range.is_hole || self.may_have_fetched_gap(end) {
             patch.next_offset = patch.next_offset.max(end);
@@ -226,6 +287,15 @@ impl Log {
     /// Errors: the disk fails. Each range is then either patched or still corrupt.
     pub(crate) fn close_and_patch(mut self, mut patches: Vec<Patch>) -> Result<(), StorageError> {
         patches.retain(|patch| self.corrupt.ranges.iter().any(|range| range.bytes == patch.range.bytes));
+        for patch in &patches {
+            match patch.action {
+                Action::Replace => {}
+                Action::Dismiss => self.dismiss_hole(&patch.range)?,
+                Action::Split => self.split_hole(&patch.range, patch.next_offset)?,
+            }
+        }
+
+        patches.retain(Patch::replaces_range);
         patches.sort_by_key(|patch| (patch.range.segment, patch.range.start()));
         if self.cleaned_up_to.is_some() && patches.iter().any(|patch| self.may_undo_deletion(patch)) {
             self.mark_dirty_until(self.active().base_offset)?;

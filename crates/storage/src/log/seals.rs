@@ -20,7 +20,7 @@ use ottla_protocol::types::Offset;
 use super::Log;
 use crate::error::StorageError;
 use crate::io::{Disk, Entry, OpenMode};
-use crate::layout::{CLUSTER_METADATA_DIR, SEAL_GUARD, Seal, SealState};
+use crate::layout::{CLUSTER_METADATA_DIR, SEAL_GUARD, Seal, SealState, Suspicion};
 
 /// The seals in the directory of one log.
 #[derive(Debug, Default)]
@@ -55,7 +55,14 @@ impl Seals {
     }
 
     pub(super) fn is_broken(&self, segment: Offset) -> bool {
-        self.of(segment).is_some_and(|seal| seal.state == SealState::Broken)
+        self.of(segment).is_some_and(|seal| seal.state.is_broken())
+    }
+
+    pub(super) fn suspicion(&self, segment: Offset) -> Option<Suspicion> {
+        match self.of(segment)?.state {
+            SealState::Suspected(suspicion) => Some(suspicion),
+            _ => None,
+        }
     }
 
     pub(super) fn last(&self) -> Option<Seal> {
@@ -126,6 +133,12 @@ impl Log {
         Ok(())
     }
 
+    /// Stores `seal` as a broken one. A suspected hole stays suspected.
+    pub(super) fn break_seal(&mut self, seal: Seal) -> Result<(), StorageError> {
+        let state = if seal.state.is_broken() { seal.state } else { SealState::Broken };
+        self.store_seal(Seal { state, ..seal })
+    }
+
     /// Renames the empty file at `previous` to `path`, or creates it if there is none.
     pub(super) fn replace_marker(&self, previous: Option<&Path>, path: &Path) -> Result<(), StorageError> {
         if let Some(previous) = previous {
@@ -168,7 +181,7 @@ impl Log {
 /// because the hole does.
 pub(crate) fn unseal_closed_log(disk: &dyn Disk, dir: &Path, segment: Offset) -> Result<(), StorageError> {
     for seal in disk.list(dir)?.iter().filter_map(|entry| Seal::parse(&entry.name)) {
-        if seal.base_offset == segment && seal.state != SealState::Broken {
+        if seal.base_offset == segment && !seal.state.is_broken() {
             disk.remove_file(&seal.in_dir(dir))?;
         }
     }

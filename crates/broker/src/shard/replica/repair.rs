@@ -13,6 +13,7 @@ use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
+use ottla_storage::layout::Suspicion;
 use ottla_storage::log::{KeptRange, Log, Patch};
 use ottla_storage::proof::{ApprovedPatch, is_skip_ordered};
 use ottla_storage::remote::{RemoteError, RemoteErrorKind};
@@ -51,12 +52,19 @@ const ROUND_SIZE_MAX: u64 = 64 << 20;
 const UNREADABLE: [ErrorCode; 2] = [ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::CORRUPT_MESSAGE];
 /// Number of patches after which a range that comes back is not fetched again.
 const PATCHES_MAX: usize = 2;
+/// Minimum time before a suspected hole is dismissed. A follower must first learn the log start offset.
+const SUSPICION_TIME_MIN: Duration = Duration::from_secs(2);
+/// Time after which a suspected gap is served although a source has not responded. Consumers still retry.
+const SUSPICION_TIME_MAX: Duration = Duration::from_secs(25);
+const _: () = assert!(SUSPICION_TIME_MAX.as_secs() + INTERVALS[1].as_secs() < REPAIR_TIME.as_secs());
 
 /// The repair of one log.
 #[derive(Debug, Default)]
 pub(super) struct Repair {
     /// The time of the next step; never while a fetch or a job is in flight.
     next_step: Monotonic,
+    /// The time at which the repair began, or last applied patches.
+    progressed_at: Monotonic,
     /// The ranges that this round has yet to request, the last one first.
     pending: Vec<KeptRange>,
     /// The patch that is being fetched.
@@ -103,7 +111,7 @@ impl ReplicaManager {
             let reason = &range.bytes.reason;
             tracing::error!(partition = partition.name(), %path, offsets, reason, count, "log has corrupt ranges; the other records are served");
             partition.corrupt_for(now);
-            entry.insert(Repair::default());
+            entry.insert(Repair { progressed_at: now, ..Repair::default() });
         } else {
             partition.mark_intact();
         }
@@ -240,7 +248,7 @@ impl ReplicaManager {
         }
 
         let next_round = now.mono + INTERVALS[usize::from(corrupt_for >= REPAIR_TIME)];
-        if repair.fetch_next(cx, &self.logs, partition) {
+        if repair.fetch_next(cx, &self.logs, partition, now.mono) {
             repair.next_step = Monotonic::NEVER;
         } else if repair.patches.is_empty() {
             if repair.needs_recopy && repair.next_recopy <= now.mono && partition.serves_consumers() {
@@ -330,8 +338,30 @@ impl Repair {
             && !awaits_recopy
     }
 
+    /// Returns `true` if `patch`, which no source continues, is for a suspected hole that stays unconfirmed.
+    fn may_dismiss(&self, cx: &ShardContext, id: PartitionId, patch: &Patch, now: Monotonic) -> bool {
+        let Some(suspicion) = patch.range().suspicion else { return false };
+        let waited = now.since(self.progressed_at);
+        let has_no_batch = patch.size() == 0;
+        let is_nowhere = waited >= SUSPICION_TIME_MIN
+            && self.sources.all_replicas_lack(cx, id)
+            && !self.sources.has_failure(Failure::Outage);
+
+        match suspicion {
+            Suspicion::Gap => is_nowhere || (has_no_batch && waited >= SUSPICION_TIME_MAX),
+            // The log start offset would rise, and make an absent replica delete the only copy.
+            Suspicion::LateStart => is_nowhere && has_no_batch,
+        }
+    }
+
     /// Sends the next request of this round. Returns `false` if the round is over.
-    fn fetch_next(&mut self, cx: &mut ShardContext, logs: &LogManager, partition: &Partition) -> bool {
+    fn fetch_next(
+        &mut self,
+        cx: &mut ShardContext,
+        logs: &LogManager,
+        partition: &Partition,
+        now: Monotonic,
+    ) -> bool {
         let LogState::Open(log) = partition.log_state() else { return false };
         loop {
             let Some(mut patch) = self.current.take() else {
@@ -340,6 +370,9 @@ impl Repair {
                     self.pending.clear();
                     return false;
                 };
+                if log.awaits_later_gap(&range) {
+                    continue;
+                }
                 self.sources = Sources::default();
                 let resumed = self.suspended.extract_if(.., |patch| *patch.range() == range).next();
                 self.current = Some(resumed.unwrap_or_else(|| log.new_patch(range)));
@@ -350,6 +383,10 @@ impl Repair {
                 self.on_patch_complete(cx, partition, log, patch);
                 continue;
             };
+            if patch.needs_split() {
+                self.patches.push(patch.into_split());
+                continue;
+            }
             if patch.needs_staging() && !stage(cx, logs, partition, &mut patch) {
                 self.suspend(patch);
                 continue;
@@ -361,6 +398,16 @@ impl Repair {
                 return true;
             }
 
+            if self.may_dismiss(cx, partition.id(), &patch, now) {
+                let offsets = &patch.range().offsets;
+                tracing::warn!(
+                    partition = partition.name(),
+                    offsets = format!("{}..{}", offsets.start, offsets.end),
+                    "no other copy has provided the missing offsets; serving the log without them"
+                );
+                self.patches.push(patch.into_dismissal());
+                continue;
+            }
             if !self.may_skip(cx, partition, patch.range()) {
                 self.suspend(patch);
                 continue;
@@ -404,7 +451,8 @@ impl Repair {
         let approve = |patch| ApprovedPatch::check(patch, &name, &cx.config.node.skipped_corrupt_ranges);
         let approved: Vec<_> = self.patches.drain(..).filter_map(approve).collect();
 
-        for patch in approved.iter().map(ApprovedPatch::patch) {
+        self.progressed_at = now.mono;
+        for patch in approved.iter().map(ApprovedPatch::patch).filter(|patch| patch.replaces_range()) {
             let range = patch.range();
             self.patched.push(range.offsets.start);
             if patch.is_skip() {
@@ -446,7 +494,10 @@ fn stage(cx: &ShardContext, logs: &LogManager, partition: &Partition, patch: &mu
 
 /// Returns the reason why a replica's response has no records for a patch.
 fn failure_of(data: &PartitionData) -> Failure {
-    if !UNREADABLE.contains(&ErrorCode(data.error_code)) {
+    let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
+    if has_records || ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE {
+        Failure::Lacking
+    } else if !UNREADABLE.contains(&ErrorCode(data.error_code)) {
         Failure::Absent
     } else if data.last_stable_offset > 0 {
         Failure::Hole(Offset(data.last_stable_offset))

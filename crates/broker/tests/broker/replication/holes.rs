@@ -5,6 +5,7 @@ use std::path::Path;
 use ottla_metadata::image::ConfigResource;
 use ottla_protocol::error::ErrorCode;
 use ottla_storage::io::Disk;
+use ottla_storage::layout::SEAL_GUARD;
 
 use super::long_polls::reassign;
 use super::*;
@@ -86,5 +87,39 @@ fn surplus_replica_is_deleted_only_if_another_is_intact() {
         cluster.advance(seconds(30));
         assert!(cluster.log(2, 0).is_empty());
         assert_eq!(has_stray(&mut cluster, 2), has_hole);
+    }
+}
+
+/// Removes a segment and the evidence of all seals during a restart.
+fn restart_without(cluster: &mut Cluster, id: i32, segment: &str) {
+    cluster.stop(id);
+    assert!(cluster.disk(id).remove_file(Path::new(segment)).unwrap());
+    assert!(cluster.disk(id).remove_file(&Path::new(segment).with_file_name(SEAL_GUARD)).unwrap());
+    cluster.start_trusted(id);
+}
+
+#[test]
+fn segment_without_seal_is_fetched_again() {
+    for segment in ["/data/orders-0/00000000000000000000.log", MIDDLE] {
+        let mut cluster = written(&[1, 2], &["b"]);
+        restart_without(&mut cluster, 2, segment);
+        cluster.advance(seconds(6));
+        assert_equal_logs(&cluster, &[1, 2]);
+    }
+}
+
+#[test]
+fn suspected_hole_becomes_gap_if_no_replica_provides_it() {
+    for (replicas, wait) in [(&[1, 2][..], 5), (&[1, 2, 3][..], 30)] {
+        let mut cluster = written(replicas, &["b"]);
+        cluster.stop(3);
+        cluster.disk(1).corrupt(Path::new(MIDDLE), Vec::clear);
+        restart_without(&mut cluster, 2, MIDDLE);
+
+        // The file of a hole has one byte.
+        cluster.advance(seconds(1));
+        assert_eq!(cluster.disk(2).contents(Path::new(MIDDLE)), Some(vec![0]));
+        cluster.advance(seconds(wait));
+        assert_eq!(cluster.disk(2).contents(Path::new(MIDDLE)), Some(Vec::new()));
     }
 }

@@ -13,7 +13,8 @@ use super::corruption::{patch, unreadable};
 use crate::config::TieringConfig;
 use crate::io::Disk;
 use crate::io::simulated::CrashMode;
-use crate::log::{Log, ScanDepth};
+use crate::layout::Seal;
+use crate::log::{Log, Patch, ScanDepth};
 use crate::recovery::OnCorruption;
 use crate::testing::*;
 
@@ -320,4 +321,117 @@ fn truncation_and_fetched_gaps_leave_no_hole() {
     log.disk.crash(CrashMode::LoseUnsynced);
     assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
     assert_eq!(log.records_from(0).len(), 9);
+}
+
+/// Builds a stopped log like [`written`], but one of several replicas, that has lost these segments together
+/// with their seals.
+fn without_evidence(losses: &[(i64, Loss)]) -> Fixture {
+    let mut log = written();
+    log.open.on_corruption = OnCorruption::Keep { redundant: None };
+    log.restart_cleanly();
+    log.open.recovery_point = Offset(16);
+
+    for (base_offset, loss) in losses {
+        lose(&log, *base_offset, *loss);
+        for entry in log.disk.list(Path::new(DIR)).unwrap() {
+            if Seal::parse(&entry.name).is_some_and(|seal| seal.base_offset.0 == *base_offset) {
+                log.disk.remove_file(&log.path(&entry.name)).unwrap();
+            }
+        }
+    }
+    log
+}
+
+fn last_patch(log: &mut Fixture) -> Patch {
+    let range = log.log().corrupt_ranges().last().unwrap().clone();
+    log.log().new_patch(range)
+}
+
+fn apply(log: &mut Fixture, patch: Patch) {
+    log.log.take().unwrap().close_and_patch(vec![patch]).unwrap();
+    log.reopen().unwrap();
+}
+
+#[test]
+fn loss_without_seal_fails_until_it_is_repaired() {
+    for has_other_seals in [false, true] {
+        for base_offset in [0, 4, 8] {
+            for (loss, kept_count) in
+                [(Loss::AllFiles, 0), (Loss::CutTo(0), 0), (Loss::CutTo(batch_size()), 2)]
+            {
+                let mut log = without_evidence(&[(base_offset, loss)]);
+                if !has_other_seals {
+                    log.void_seals();
+                }
+                log.reopen().unwrap();
+
+                let case = format!("{loss:?} at {base_offset}, other seals: {has_other_seals}");
+                check_repair(&mut log, base_offset + kept_count..base_offset + 4, &case);
+            }
+        }
+    }
+}
+
+#[test]
+fn gap_is_not_suspected_if_batches_show_compaction() {
+    let mut log = without_evidence(&[(4, Loss::AllFiles)]);
+    log.void_seals();
+    log.disk.corrupt(&segment(8), |bytes| drop(bytes.drain(..batch_size())));
+    assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
+}
+
+#[test]
+fn late_start_is_not_suspected_after_retention_or_tiering() {
+    let mut log = without_evidence(&[]);
+    Arc::make_mut(&mut log.config).retention_ms = Some(100);
+    log.reopen().unwrap();
+    assert_eq!(log.log().delete_old_segments(Offset(16), Timestamp(103)).unwrap().dropped.len(), 1);
+    log.open.had_clean_shutdown = false;
+    for _ in 0..2 {
+        assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
+    }
+
+    let mut log = without_evidence(&[(0, Loss::AllFiles)]);
+    Arc::make_mut(&mut log.config).was_tiered = true;
+    assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
+}
+
+#[test]
+fn gap_in_source_dismisses_all_suspected_gaps_for_good() {
+    let mut log = without_evidence(&[(4, Loss::CutTo(0)), (8, Loss::CutTo(0))]);
+    log.reopen().unwrap();
+    let first = log.log().corrupt_ranges()[0].clone();
+    assert!(log.log().awaits_later_gap(&first));
+
+    let mut patch = last_patch(&mut log);
+    assert!(!log.log().extend_patch(&mut patch, &written().read_up_to(10, 16, 1)));
+    apply(&mut log, patch.into_dismissal());
+
+    assert_eq!(log.restart_uncleanly().unwrap().corrupt_range_count, 0);
+    assert_eq!(log.records_from(0).len(), 8);
+}
+
+#[test]
+fn dismissed_late_start_raises_log_start_offset() {
+    let mut log = without_evidence(&[(0, Loss::AllFiles)]);
+    log.reopen().unwrap();
+    let patch = last_patch(&mut log);
+    apply(&mut log, patch.into_dismissal());
+
+    assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
+    assert_eq!(log.log().log_start_offset(), Offset(4));
+}
+
+#[test]
+fn split_hole_is_repaired_as_two_segments() {
+    let mut intact = written();
+    let mut log = without_evidence(&[(0, Loss::AllFiles), (4, Loss::AllFiles)]);
+    log.reopen().unwrap();
+    let mut first = last_patch(&mut log);
+    assert!(log.log().extend_patch(&mut first, &intact.read_up_to(0, 16, 1)));
+
+    apply(&mut log, first.into_split());
+    assert_eq!(holes(&mut log), [(0, 2), (2, 8)]);
+    patch(&mut log, Some(&mut intact));
+    assert_eq!(log.records_from(0), intact.records_from(0));
 }

@@ -30,8 +30,10 @@ enum Source {
 /// The reason why a source has not provided an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// The source does not have the offset, or is a replica that does not respond.
+    /// The source does not have the offset yet, is a missing object, or is a replica that does not respond.
     Absent,
+    /// The replica's log does not include the offset, or has other batches in its place.
+    Lacking,
     /// The source's copy of the offset is corrupt too, so it may have the next one.
     Unreadable,
     /// The source has a hole too, which ends at this offset.
@@ -103,13 +105,27 @@ impl Sources {
         self.failed.iter().any(|(_, other)| *other == failure)
     }
 
+    /// Returns `true` if all other replicas have responded that they lack the patch's next offset. One that
+    /// is being added has only what it fetched from them.
+    pub fn all_replicas_lack(&self, cx: &ShardContext, id: PartitionId) -> bool {
+        let Some(registration) = cx.image.topics.partition(id) else { return false };
+        let lacks = |broker| {
+            self.failed.iter().any(|(source, failure)| {
+                *source == Source::Replica(broker) && matches!(failure, Failure::Lacking | Failure::Hole(_))
+            })
+        };
+
+        let mut others = registration.replicas.iter().filter(|broker| **broker != cx.identity.node_id);
+        others.all(|broker| lacks(*broker) || registration.adding_replicas.contains(broker))
+    }
+
     /// Returns the first offset after `offset`, the patch's next one, that a source with a corrupt copy may
     /// have. Returns `None` if there is no such source.
     pub fn unreadable_end(&self, offset: Offset) -> Option<Offset> {
         let ends = self.failed.iter().filter_map(|(_, failure)| match failure {
             Failure::Unreadable => Some(offset.next()),
             Failure::Hole(end) => Some(*end),
-            Failure::Absent | Failure::Outage => None,
+            Failure::Absent | Failure::Lacking | Failure::Outage => None,
         });
         ends.min()
     }
