@@ -317,9 +317,9 @@ impl ReplicaManager {
     }
 
     fn continue_copying(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
-        // The copy must neither use up the target's reserve, nor take over where no record can be produced.
+        // The copy must leave space for the producers of the target's partitions.
         let target = self.moves.moves.get(&id).map(|dir_move| dir_move.log_dir);
-        if target.is_some_and(|target| !self.logs.has_free_space(cx, target, 0, now.mono)) {
+        if target.is_some_and(|target| !self.logs.has_space_for_copy(cx, target, 0)) {
             return self.suspend_move(cx, id, now);
         }
         // A queued job keeps a file open. One always runs, so that slow readers cannot stop all moves.
@@ -447,7 +447,7 @@ impl ReplicaManager {
         }
         let size = step.region.as_ref().map_or(0, |region| region.size as usize);
         let target = self.moves.moves.get(&id).map(|dir_move| dir_move.log_dir);
-        if target.is_some_and(|target| !self.logs.has_free_space(cx, target, size, now.mono)) {
+        if target.is_some_and(|target| !self.logs.has_space_for_copy(cx, target, size)) {
             return self.suspend_move(cx, id, now);
         }
         let original = self.partitions.get_mut(&id).and_then(Partition::log_if_open);
