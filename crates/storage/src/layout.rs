@@ -12,6 +12,7 @@
 //!     <20-digit offset>.start (Ottla's own, after DeleteRecords)
 //!     .ottla_compacted (Ottla's own, from the first compaction on)
 //!     <20-digit offset>.gaps (Ottla's own, from the first fetched gap on)
+//!     .ottla_absent.<start offset>.<end offset> (Ottla's own, after tiering was disabled)
 //!     .ottla_seal.<base offset>.<end offset>.<size>.<state> (Ottla's own, for each closed segment)
 //!     <20-digit offset>.dirty (Ottla's own, from a repair until the log is compacted up to that offset)
 //!     <20-digit base offset>.unreadable .unreplayed (Ottla's own, while the segment has a corrupt range)
@@ -21,6 +22,7 @@
 //! Source: Kafka `LogFileUtils`, `LocalLog`, `UnifiedLog.parseTopicPartitionName`.
 
 use std::fmt;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use ottla_protocol::types::{Offset, TopicPartition, Uuid};
@@ -107,6 +109,8 @@ pub const ROLL_MARKER_SUFFIX: &str = ".gapless.deleted";
 /// Suffix of a gap marker, an empty file named after the end of the last gap that the log has fetched. Apache
 /// Kafka ignores it.
 pub const GAP_MARKER_SUFFIX: &str = ".gaps";
+/// Prefix of an empty file that names the offsets that a log gave up with its tiering. Kafka ignores it.
+const ABSENT_MARKER_PREFIX: &str = ".ottla_absent.";
 /// Suffix of compaction output that is still being written.
 pub const CLEANED_SUFFIX: &str = ".cleaned";
 /// Suffix of complete compaction output that is about to replace its source segments.
@@ -169,6 +173,18 @@ pub fn log_start_marker_name(offset: Offset) -> String {
 #[must_use]
 pub fn parse_log_start_marker(name: &str) -> Option<Offset> {
     offset_of(name.strip_suffix(LOG_START_SUFFIX)?)
+}
+
+/// Returns the file name of the marker for a log's absent prefix.
+pub(crate) fn absent_marker_name(offsets: &Range<Offset>) -> String {
+    format!("{ABSENT_MARKER_PREFIX}{:020}.{:020}", offsets.start.0, offsets.end.0)
+}
+
+/// Returns the offsets in the name of such a marker, or `None` for any other file.
+pub(crate) fn parse_absent_marker(name: &str) -> Option<Range<Offset>> {
+    let (start, end) = name.strip_prefix(ABSENT_MARKER_PREFIX)?.split_once('.')?;
+    let offsets = offset_of(start)?..offset_of(end)?;
+    (offsets.start <= offsets.end).then_some(offsets)
 }
 
 /// Returns the file name of the roll marker for the segments from `offset` on.

@@ -13,6 +13,7 @@
 //!
 //! Source: Kafka `UnifiedLog`, `LocalLog`, `LogSegment`.
 
+mod absent_prefix;
 mod append;
 mod clean;
 mod close;
@@ -124,6 +125,8 @@ pub struct Log {
     segments: Segments,
     /// First readable offset. Only truncation lowers it. Invariant: `log_start_offset <= log_end_offset`.
     log_start_offset: Offset,
+    /// The offsets before the log start offset that other replicas may still have.
+    absent: absent_prefix::AbsentPrefix,
     /// Offset of the next append.
     log_end_offset: Offset,
     /// End offset of the last batch, if a truncation in the middle of a batch has left a gap between it and
@@ -214,7 +217,12 @@ impl Log {
             if !was_tiered && self.log_start_offset == self.segments[0].base_offset {
                 self.sync.set_log_start_offset(Offset::ZERO);
             }
+
+            let former_start = self.log_start_offset;
             self.delete_records_before(self.local_log_start_offset());
+            if former_start < self.log_start_offset {
+                self.set_absent_from(former_start);
+            }
         }
     }
 

@@ -72,6 +72,9 @@ impl Log {
         self.epochs = original.epochs.clone();
         self.cleaned_up_to = original.cleaned_up_to;
         self.delete_records_before(original.log_start_offset);
+        if original.deleted_end() < original.log_start_offset {
+            self.set_absent_from(original.deleted_end());
+        }
 
         if self.active().size == 0 {
             self.write_snapshot(self.log_end_offset);

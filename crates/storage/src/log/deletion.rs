@@ -11,6 +11,7 @@ impl Log {
     /// [`Self::log_start_checkpoint`] has reached it. Retention then deletes the segments below it.
     pub fn delete_prefix(&mut self, deleted: DeletedPrefix) {
         self.delete_records_before(deleted.end().min(self.log_end_offset));
+        self.delete_absent_before(deleted.end());
     }
 
     /// Like [`Self::delete_prefix`], for obsolete records that may reappear after a crash.

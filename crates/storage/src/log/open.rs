@@ -10,6 +10,7 @@ use ottla_protocol::random::Random;
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
+use super::absent_prefix::AbsentPrefix;
 use super::corruption::KeptRanges;
 use super::fence::FencedDisk;
 use super::flush::SyncState;
@@ -208,6 +209,7 @@ impl Log {
         log.sync.set_recovery_point(recovery_point, recovery_point);
         log.log_start_offset = context.log_start_offset.max(log.implied_log_start());
         log.sync.set_log_start_offset(log.log_start_offset);
+        log.load_absent_prefix(&entries, context.log_start_offset);
         if marked_start > checkpointed_start && !context.had_clean_shutdown {
             // After a kill, the marker may be in the page cache only.
             log.sync.set_log_start_offset(checkpointed_start);
@@ -307,6 +309,7 @@ impl Log {
             segments: Segments::default(),
             log_start_offset: Offset::ZERO,
             log_end_offset: Offset::ZERO,
+            absent: AbsentPrefix::default(),
             hole_from: None,
             gapless_from: None,
             has_compaction_marker: false,

@@ -97,6 +97,8 @@ impl Log {
     ) -> Result<Retained, StorageError> {
         self.check_usable()?;
         let now: CheckedTime = now.into();
+        self.expire_absent_prefix(now.trusted());
+
         let tiering = self.config.tiering.filter(|tiering| !tiering.is_copy_disabled);
         let rules = Rules {
             log_start_offset: self.log_start_offset,

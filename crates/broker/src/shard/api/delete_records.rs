@@ -189,8 +189,8 @@ fn delete(
     }
 
     // An offset below the log start offset is not an error: the response reports the current one.
-    let log_start = offset.max(log.log_start_offset());
-    let is_raised = log_start > log.log_start_offset();
+    let log_start = offset.max(log.deleted_end());
+    let is_raised = log_start > log.deleted_end();
     let Some(deleted) = DeletedPrefix::by_order(role, log_start, high_watermark) else {
         return Err(apis.cx.beyond_log_end_error(now).unwrap_or(ErrorCode::OFFSET_OUT_OF_RANGE));
     };

@@ -375,6 +375,7 @@ impl ReplicaManager {
         // Records that the leader has deleted were committed: they are below its high watermark.
         if let Some(deleted) = DeletedPrefix::by_leader(role, log_start.min(high_watermark)) {
             log.delete_prefix(deleted);
+            log.inherit_absent_prefix(deleted.end());
         }
         partition.follow_high_watermark(high_watermark);
         self.mark_changed(id);

@@ -559,7 +559,7 @@ impl Partition {
         let LogState::Open(log) = &self.log else { return None };
         let synced_end =
             (self.replicates_only_flushed() || self.commits_only_flushed()).then(|| log.recovery_point());
-        Some(LeaderLog { start: log.log_start_offset(), end: log.log_end_offset(), synced_end })
+        Some(LeaderLog { start: log.deleted_end(), end: log.log_end_offset(), synced_end })
     }
 
     /// Sets a follower's high watermark. A truncation can lower it.

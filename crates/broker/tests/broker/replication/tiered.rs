@@ -272,6 +272,60 @@ fn moved_leader_has_the_local_retention_when_tiering_is_disabled() {
     assert_eq!(read_from(cluster, 2, 0), "ab");
 }
 
+/// Returns a cluster in which broker 2 has "ab" on its disk, and its leader, broker 1, only in the bucket.
+fn cluster_whose_leader_has_skipped_records() -> Cluster {
+    let mut cluster = tiered_cluster(1, &[2], &[("follower.fetch.last.tiered.offset.enable", "true")]);
+    set_config(&mut cluster, "local.retention.ms", "-2");
+    write_segments(&mut cluster, 2, &["a", "b"]);
+    change(&mut cluster, 2, &[1, 2], &[2]);
+    cluster.advance(seconds(2));
+    change(&mut cluster, 1, &[1, 2], &[1, 2]);
+    assert_eq!([starts(&cluster, 1), starts(&cluster, 2)], [(0, 2), (0, 0)]);
+    cluster
+}
+
+fn disable_tiering(cluster: &mut Cluster) {
+    set_config(cluster, "remote.log.delete.on.disable", "true");
+    set_config(cluster, "remote.storage.enable", "false");
+    cluster.advance(seconds(3));
+}
+
+#[test]
+fn follower_keeps_the_records_that_its_leader_gave_up_with_tiering() {
+    for is_disabled_while_down in [false, true] {
+        let cluster = &mut cluster_whose_leader_has_skipped_records();
+        if !is_disabled_while_down {
+            disable_tiering(cluster);
+        }
+        crash(cluster, 1, None);
+        disable_tiering(cluster);
+        cluster.start(1);
+        cluster.advance(seconds(5));
+
+        change(cluster, 1, &[1, 2], &[1]);
+        cluster.advance(seconds(3));
+        assert_eq!(state(cluster), "1 / 1,2");
+        assert_eq!([starts(cluster, 1), starts(cluster, 2)], [(2, 2), (0, 0)]);
+
+        change(cluster, 2, &[1, 2], &[1, 2]);
+        cluster.advance(seconds(1));
+        assert_eq!(read_from(cluster, 2, 0), "ab");
+    }
+}
+
+#[test]
+fn records_that_the_leader_lacks_are_deleted_by_an_order_and_by_retention() {
+    let cluster = &mut cluster_whose_leader_has_skipped_records();
+    disable_tiering(cluster);
+
+    delete_records(cluster, 1);
+    assert_eq!(starts(cluster, 2), (1, 1));
+
+    set_config(cluster, "retention.ms", "1000");
+    cluster.advance(seconds(5));
+    assert_eq!(starts(cluster, 2), (2, 2));
+}
+
 #[test]
 fn segments_of_a_lost_lineage_are_not_served_after_an_unclean_election() {
     with_tiers(|cluster| {

@@ -1,8 +1,8 @@
 //! The check that disabling tiered storage deletes no record that is within the local retention.
 //!
 //! A replica can be in sync without such records: it has skipped them (KIP-1023), or was restored from the
-//! bucket. Its log then begins at its first local record, and as the leader it makes the others delete
-//! theirs.
+//! bucket. Its log then begins at its first local record, and the earlier ones are unreadable while it
+//! leads.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ impl Topics {
             Ok(None) => {}
             Ok(Some(LocalStart { broker, partition, local_start })) => bail!(
                 "broker {broker} lacks the records of {name}-{partition} below offset {local_start}, although the \
-                 local retention keeps some; disabling tiered storage would delete them on all replicas\n  Keep \
+                 local retention keeps some; disabling tiered storage would delete its only copy of them\n  Keep \
                  them with `--set remote.log.copy.disable=true` and no local limits, or \
                  first give them up with `ottla topic \
                  delete-records`."

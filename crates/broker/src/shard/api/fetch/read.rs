@@ -146,7 +146,8 @@ pub(super) fn read_one(
         partition_index: target.partition,
         high_watermark: high_watermark.0,
         last_stable_offset: last_stable_offset.0,
-        log_start_offset: log.log_start_offset().0,
+        // A follower deletes its records below this offset.
+        log_start_offset: if is_follower { log.deleted_end().0 } else { log.log_start_offset().0 },
         aborted_transactions: None,
         ..PartitionData::default()
     };

@@ -1,0 +1,119 @@
+//! The *absent prefix*: the offsets that a log gave up when its tiering was disabled, because it had them
+//! only in remote storage (docs/decisions/0056).
+//!
+//! ```text
+//!  deleted_end        log_start_offset         log_end_offset
+//!       ├───── absent ──────┼────── readable ───────┤
+//! ```
+//!
+//! Other replicas may have these records on their disks, so a leader sends its followers only
+//! [`Log::deleted_end`]. An empty file, named after the offsets, keeps them across a restart. It applies
+//! while they end at the log start offset, so the deletion of any later record also deletes them.
+
+use std::ops::Range;
+
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::Offset;
+
+use super::Log;
+use crate::io::{Entry, OpenMode};
+use crate::layout::{absent_marker_name, parse_absent_marker};
+
+/// The absent prefix of a log, and the state of its marker.
+#[derive(Debug, Default)]
+pub(super) struct AbsentPrefix {
+    /// The range is empty once all of it is deleted.
+    offsets: Option<Range<Offset>>,
+    /// The offsets in the name of the marker.
+    stored: Option<Range<Offset>>,
+    /// The time of the first retention check of these offsets. The timestamps of their records are unknown.
+    written_before: Option<Timestamp>,
+}
+
+impl Log {
+    /// Returns the offset below which the records are deleted from the partition, and not merely absent from
+    /// this log. It is at most the log start offset.
+    #[must_use]
+    pub fn deleted_end(&self) -> Offset {
+        // The replicas of a tiered log share its remote segments, and so must begin at the same offset.
+        match self.absent_offsets() {
+            Some(absent) if !self.is_tiered() => absent.start,
+            _ => self.log_start_offset,
+        }
+    }
+
+    /// Handles the [`Self::deleted_end`] of a follower's leader. A log that was copied from one with an
+    /// absent prefix lacks the same records.
+    pub fn inherit_absent_prefix(&mut self, deleted_end: Offset) {
+        let is_disabled = self.config.was_tiered && !self.is_tiered();
+        let lacks_records = (Offset::ZERO..self.log_start_offset).contains(&deleted_end);
+        if is_disabled && lacks_records && self.absent_offsets().is_none() {
+            self.set_absent_from(deleted_end);
+        }
+    }
+
+    /// Reads the marker of a log that is being opened, and whose stored log start offset was `stored_start`.
+    pub(super) fn load_absent_prefix(&mut self, entries: &[Entry], stored_start: Offset) {
+        let markers = entries.iter().filter_map(|entry| parse_absent_marker(&entry.name));
+        let stored = markers.max_by_key(|offsets| (offsets.end, offsets.start));
+        self.absent = AbsentPrefix { offsets: stored.clone(), stored, written_before: None };
+
+        // Tiering may have been disabled while the log was closed.
+        let first_epoch_start =
+            self.epochs.entries().first().map_or(Offset::ZERO, |first| first.start_offset);
+        self.inherit_absent_prefix(stored_start.max(first_epoch_start));
+    }
+
+    /// Records that the offsets from `start` up to the log start offset are not deleted.
+    pub(super) fn set_absent_from(&mut self, start: Offset) {
+        self.absent.offsets = Some(start..self.log_start_offset);
+        self.absent.written_before = None;
+        self.store_absent_prefix();
+    }
+
+    /// Records that the absent records below `end` are deleted.
+    pub(super) fn delete_absent_before(&mut self, end: Offset) {
+        let end = end.min(self.log_start_offset);
+        if self.absent_offsets().is_some_and(|absent| absent.start < end) {
+            self.set_absent_from(end);
+        }
+    }
+
+    /// Applies `retention.ms` to the absent records, if `now` is trusted. An empty log has no segment whose
+    /// expiry would delete them.
+    pub(super) fn expire_absent_prefix(&mut self, now: Option<Timestamp>) {
+        self.store_absent_prefix();
+        let Some((absent, now)) = self.absent_offsets().zip(now) else { return };
+
+        let written_before = *self.absent.written_before.get_or_insert(now);
+        let age_ms = now.0.saturating_sub(written_before.0);
+        if self.config.cleanup_policy.delete && self.config.retention_ms.is_some_and(|limit| age_ms > limit) {
+            self.delete_absent_before(absent.end);
+        }
+    }
+
+    fn absent_offsets(&self) -> Option<Range<Offset>> {
+        self.absent.offsets.clone().filter(|offsets| offsets.end == self.log_start_offset)
+    }
+
+    /// Brings the marker up to date. After a failure, the next retention check tries again.
+    fn store_absent_prefix(&mut self) {
+        let current = self.absent_offsets();
+        if current == self.absent.stored {
+            return;
+        }
+
+        let path = |offsets: &Range<Offset>| self.dir.join(absent_marker_name(offsets));
+        let created =
+            current.iter().try_for_each(|new| self.disk.open(&path(new), OpenMode::Create).map(drop));
+        let replaced = created.and_then(|()| {
+            self.absent.stored.iter().try_for_each(|old| self.disk.remove_file(&path(old)).map(drop))
+        });
+        self.sync.mark_dir_changed();
+
+        match replaced {
+            Ok(()) => self.absent.stored = current,
+            Err(error) => tracing::warn!(%error, "failed to record the offsets that a log lacks; retrying"),
+        }
+    }
+}
