@@ -100,6 +100,15 @@ impl ReplicaManager {
             if **partition.topic_config() == **topic_config {
                 continue;
             }
+
+            // A follower may be out of sync because its disk is full, and it deletes only after its leader.
+            let lacks_follower =
+                cx.image.topics.partition(id).is_some_and(|state| state.isr.len() < state.replicas.len());
+            if partition.is_leader() && lacks_follower && retains_less(topic_config, partition.topic_config())
+            {
+                self.logs.schedule_retention(&[id]);
+            }
+
             let was_offline = partition.lacks_remote_storage();
             partition.set_topic_config(topic_config, &cx.config, now.mono);
             if partition.lacks_remote_storage() != was_offline {
@@ -109,6 +118,13 @@ impl ReplicaManager {
             self.mark_changed(id);
         }
     }
+}
+
+/// Returns `true` if `new` has a lower `retention.ms` or `retention.bytes` than `old`.
+fn retains_less(new: &EffectiveTopicConfig, old: &EffectiveTopicConfig) -> bool {
+    let age_max = |config: &EffectiveTopicConfig| config.log.retention_ms.unwrap_or(i64::MAX);
+    let size_max = |config: &EffectiveTopicConfig| config.log.retention_bytes.unwrap_or(u64::MAX);
+    age_max(new) < age_max(old) || size_max(new) < size_max(old)
 }
 
 fn partition_ids(topic: &TopicImage) -> impl Iterator<Item = PartitionId> {

@@ -50,6 +50,23 @@ fn follower_behind_log_start_restarts_at_leaders_log_start() {
 }
 
 #[test]
+fn leader_applies_a_lowered_retention_at_once_only_while_a_follower_is_out_of_sync() {
+    let cluster = &mut Cluster::new(3, 1, &[]);
+    create(cluster, &[1, 2, 3], &[]);
+    acknowledged(cluster, 1, &["a"]);
+    cluster.advance(seconds(3));
+
+    tiered::set_config(cluster, "retention.ms", "2000");
+    cluster.advance(seconds(1));
+    assert_eq!(cluster.replica(2).log_start_offset.0, 0);
+
+    tiered::crash(cluster, 3, None);
+    tiered::set_config(cluster, "retention.ms", "1000");
+    cluster.advance(seconds(1));
+    assert_eq!(cluster.replica(1).log_start_offset.0, 1);
+}
+
+#[test]
 fn follower_deletes_by_retention_only_below_its_leaders_log_start() {
     let cluster = &mut Cluster::new(2, 1, &[("log.retention.check.interval.ms", "5000")]);
     create(cluster, &[1, 2], &[("retention.ms", "60000")]);
