@@ -229,34 +229,68 @@ impl Log {
         has_successor && self.epoch_at(start.plus(-1)) == self.epoch_at(end)
     }
 
+    /// Returns `true` if this log itself shows that a cleaner may have removed records of `range`.
+    #[must_use]
+    pub fn shows_compaction_of(&self, range: &KeptRange) -> bool {
+        self.may_be_compacted() || self.may_have_fetched_gap(range.offsets.start.next())
+    }
+
     /// Returns `true` if the source of `patch` may have compacted the range differently, so that the patch
     /// may bring back a deleted key or an aborted record. The log then needs a [`Recopy`](super::Recopy).
     #[must_use]
     pub fn may_undo_deletion(&self, patch: &Patch) -> bool {
         let range = &patch.range;
-        let has_fetched_gap = self.may_have_fetched_gap(range.offsets.start.next());
-        let is_deleted = range.offsets.end <= self.log_start_offset;
-
-        // A tiered topic is not compacted, and its remote part mixes the segments of all leaders in any case.
-        if is_deleted || self.is_tiered() || !(self.may_be_compacted() || has_fetched_gap) {
-            return false;
-        }
-
         let size = (range.end() - range.start()) as usize;
-        if patch.batches.iter().any(|batch| batch.len() == size && batch[CRC] == range.stored_crc[..]) {
+        let is_deleted = range.offsets.end <= self.log_start_offset;
+        let is_lost_batch = |batch: &Vec<u8>| batch.len() == size && batch[CRC] == range.stored_crc[..];
+        if is_deleted || patch.batches.iter().any(is_lost_batch) {
             return false;
         }
 
-        // Otherwise neither replica may have removed a record of the range.
         let headers = patch.batches.iter().filter_map(|batch| BatchHeader::parse(batch).ok());
         let record_count: i64 = headers.map(|header| i64::from(header.record_count)).sum();
         let staged_count = patch.staged.as_ref().map_or(0, |staged| staged.record_count);
         let source_has_all = staged_count + record_count == patch.next_offset.0 - range.offsets.start.0;
-        let log_had_all = match range.is_hole {
-            true => !self.has_compaction_marker && self.cleaned_up_to.is_none() && !has_fetched_gap,
-            false => patch.size() == size as u64,
+
+        // Any topic may once have been compacted, and on some replicas only. But most were not, and a tiered
+        // log has no recopy. So these patches are rejected only if they differ from the lost batches.
+        if self.is_tiered() || !self.shows_compaction_of(range) {
+            let former_size = self.former_size(patch);
+            let may_add_value = former_size.is_some_and(|former| patch.size() > former);
+            let may_lack_deletion = !source_has_all && former_size != Some(patch.size());
+            let has_earlier_records = range.offsets.start > self.log_start_offset;
+            return may_add_value || (may_lack_deletion && has_earlier_records);
+        }
+
+        // Otherwise neither replica may have removed a record of the range.
+        let has_fetched_gap = self.may_have_fetched_gap(range.offsets.start.next());
+        let has_former_size = self.former_size(patch).is_none_or(|former| patch.size() == former);
+        let log_had_all = if range.is_hole {
+            has_former_size && !self.has_compaction_marker && self.cleaned_up_to.is_none() && !has_fetched_gap
+        } else {
+            patch.size() == size as u64
         };
         !(source_has_all && log_had_all)
+    }
+
+    /// Returns the size in bytes of the batches that the range of `patch` had, if that is known.
+    fn former_size(&self, patch: &Patch) -> Option<u64> {
+        let range = &patch.range;
+        if range.suspicion.is_some() {
+            return None;
+        }
+        if range.is_hole {
+            return self.sealed_size_from(range.segment, range.bytes.from);
+        }
+
+        // A segment that had no seal may have been cut short, within the patch's first batch.
+        let size = u64::from(range.end() - range.start());
+        let is_at_end = range.end() >= self.segments[self.segment_of(range.segment)].size;
+        let may_start_alike = size < CRC.end as u64
+            || patch.staged.is_some()
+            || patch.batches.first().is_some_and(|first| first[CRC] == range.stored_crc[..]);
+        let may_be_cut_short = is_at_end && may_start_alike && patch.size() > size;
+        (!may_be_cut_short).then_some(size)
     }
 
     /// Makes the log forget what precedes the last of `patches` that may lack a deleted marker; see
@@ -325,11 +359,14 @@ impl Log {
                 let mut head = [0; ATTRIBUTES_OFFSET];
                 file.read_at(&mut head, range.bytes.from)?;
                 // Compaction may have removed the neighbors here, and not yet on the other replica.
-                let is_same = |it: &&Vec<u8>| {
-                    it.len() == size && (it[..LENGTH_OFFSET] == head[..LENGTH_OFFSET] || it[CRC] == head[CRC])
-                };
-                let bytes = batches.iter().find(is_same).map_or_else(|| batches.concat(), Vec::clone);
-                let is_whole = patch.staged.is_none() || batches.iter().any(|batch| is_same(&batch));
+                // The CRC counts most, because a flipped bit may have turned the offset into a neighbor's.
+                let likeness =
+                    |it: &[u8]| (it[CRC] == head[CRC], it[..LENGTH_OFFSET] == head[..LENGTH_OFFSET]);
+                let alike = batches.iter().filter(|it| it.len() == size && likeness(it) != (false, false));
+                let lost_batch = alike.max_by_key(|it| likeness(it));
+
+                let bytes = lost_batch.map_or_else(|| batches.concat(), Vec::clone);
+                let is_whole = patch.staged.is_none() || lost_batch.is_some();
                 if bytes.len() == size && is_whole && !range.is_hole {
                     file.write_at(&[IoSlice::new(&bytes)], range.bytes.from)?;
                     continue;

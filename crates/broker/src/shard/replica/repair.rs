@@ -431,9 +431,10 @@ impl Repair {
 
     /// Keeps a patch for the end of the round, unless it may bring back deleted records.
     fn on_patch_complete(&mut self, cx: &ShardContext, partition: &Partition, log: &Log, patch: Patch) {
-        // The operator accepts that risk with a skip, but a recopy is tried first.
-        let is_accepted =
-            patch.is_skip() || (self.recopy_count > 0 && is_skipped(cx, partition, patch.range()));
+        // The operator accepts that risk with a skip, but a compacted log tries a recopy first. In any other
+        // log, the source has most likely skipped the range already.
+        let awaits_recopy = self.recopy_count == 0 && log.shows_compaction_of(patch.range());
+        let is_accepted = patch.is_skip() || (!awaits_recopy && is_skipped(cx, partition, patch.range()));
         if is_accepted || !log.may_undo_deletion(&patch) {
             return self.patches.push(patch);
         }

@@ -75,6 +75,46 @@ fn patch_may_undo_a_deletion_only_if_the_replicas_have_compacted_differently() {
 }
 
 #[test]
+fn patch_may_undo_a_deletion_although_the_log_shows_no_compaction() {
+    let build = |round_count: i64| {
+        let mut log = Fixture::new(compacted(300));
+        log.append(&keyed(&[("deleted", Some("1")), ("a", Some("1"))]));
+        log.roll();
+        log.append(&keyed(&[("deleted", None), ("b", Some("1"))]));
+        for (round, key) in (1..).zip(["c", "d", "e", "f"]) {
+            log.append(&keyed(&[(key, Some("1"))]));
+            log.roll();
+            log.flush();
+            if round <= round_count {
+                log.clean(5000 * round);
+            }
+        }
+        log
+    };
+
+    for (leader_rounds, source_rounds, segment) in [(0, ALL_ROUNDS, 2), (ALL_ROUNDS, 0, 0), (0, 0, 2)] {
+        // Each batch keeps a record, so the follower fetches no gap.
+        let mut leader = build(leader_rounds);
+        let mut log = Fixture::new(small_segments(300));
+        log.open.on_corruption = OnCorruption::Keep { redundant: None };
+        for (start, end) in [(0, 2), (2, 4), (4, 5)] {
+            log.append_as_follower(&leader.read_up_to(start, end, u32::MAX)).unwrap();
+            log.roll();
+        }
+        log.flush();
+        log.open.recovery_point = log.log().log_end_offset();
+        log.restart_cleanly();
+        corrupt(&mut log, segment, IN_CRC);
+
+        let range = log.log().corrupt_ranges()[0].clone();
+        let mut patch = log.log().new_patch(range);
+        let records = build(source_rounds).read_up_to(segment, i64::MAX, u32::MAX);
+        assert!(log.log().extend_patch(&mut patch, &records));
+        assert_eq!(log.log().may_undo_deletion(&patch), leader_rounds != source_rounds);
+    }
+}
+
+#[test]
 fn recopy_from_a_less_compacted_replica_is_compacted_again_despite_the_checkpoint() {
     let mut log = replica(ALL_ROUNDS);
     corrupt(&mut log, 0, IN_CRC);

@@ -85,6 +85,9 @@ impl Recopying {
         let is_validated = partition.serves_consumers();
         let Some(&source) = self.sources.last() else { return Step::Failed };
         let Some(log) = partition.log_if_open() else { return Step::Waiting };
+        if log.is_tiered() && self.recopy.is_none() {
+            return Step::Failed;
+        }
 
         let recopy = match self.recopy.take() {
             Some(recopy) => recopy,
