@@ -504,6 +504,7 @@ impl MetadataLog {
             }
         }
         self.record_committed();
+        self.record_synced()?;
         Ok(self.update_former_log()?)
     }
 
@@ -515,12 +516,33 @@ impl MetadataLog {
         // The log had lost records, and the leader lacks them too.
         let is_given_up = self.quorum.is_caught_up() && self.quorum.log().end_offset() < recorded;
         if offset > recorded || is_given_up {
-            let last = self.log.leader_epochs().iter().rfind(|entry| entry.start_offset < offset);
-            let epoch = last.map(|entry| entry.epoch);
-            let epoch = epoch.or_else(|| Some(self.quorum.log().latest_snapshot()?.epoch));
-            self.committed
-                .write(&*self.disk, OffsetAndEpoch { epoch: epoch.unwrap_or(LeaderEpoch(0)), offset });
+            self.committed.write(&*self.disk, self.end_at(offset));
         }
+    }
+
+    /// Records the end of the synced records, before any message acknowledges them.
+    fn record_synced(&mut self) -> Result<(), StorageError> {
+        // The only voter acknowledges no record before it is committed.
+        if self.is_only_voter() || self.quorum.has_lost_records() {
+            return Ok(());
+        }
+
+        let end = self.end_at(self.log.recovery_point());
+        self.committed.raise_synced_end(&*self.disk, end);
+
+        // Lost records may have turned out not to be committed.
+        match self.committed.lower_synced_end(&*self.disk, end) {
+            Err(error) if error.is_transient() => Ok(()),
+            lowered => lowered,
+        }
+    }
+
+    /// Returns `offset`, with the epoch of the record before it.
+    fn end_at(&self, offset: Offset) -> OffsetAndEpoch {
+        let last = self.log.leader_epochs().iter().rfind(|entry| entry.start_offset < offset);
+        let epoch = last.map(|entry| entry.epoch);
+        let epoch = epoch.or_else(|| Some(self.quorum.log().latest_snapshot()?.epoch));
+        OffsetAndEpoch { epoch: epoch.unwrap_or(LeaderEpoch(0)), offset }
     }
 
     fn next_effect(&mut self, now: Monotonic) -> Option<Effect> {

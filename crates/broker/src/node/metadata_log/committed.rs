@@ -4,8 +4,11 @@
 //! from backups or added by editing the voters does, and so does a log whose segments were deleted. With the
 //! file, the node still refuses after a restart to give up committed records (docs/decisions/0056).
 //!
-//! The file is one line with a checksum, which is overwritten in place and never synced. It names only synced
-//! records, so a power loss can make it too low, but not too high.
+//! A second line has the end of the synced records, which the node may have acknowledged to a leader. If the
+//! log loses them, the node must still vote as if it had them (docs/decisions/0071).
+//!
+//! Each line has a checksum. The file is overwritten in place, and synced only when the second line is
+//! lowered. It names only synced records, so a power loss can make it too low, but not too high.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -29,6 +32,7 @@ pub(super) struct CommittedFile {
     /// `None` until the first write.
     file: Option<Arc<dyn DiskFile>>,
     end: OffsetAndEpoch,
+    synced_end: OffsetAndEpoch,
 }
 
 impl CommittedFile {
@@ -44,13 +48,10 @@ impl CommittedFile {
             bytes => bytes?,
         };
         let text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default());
-        let parse = || {
-            let mut words = text.split(' ').skip(1);
-            let offset = Offset(words.next()?.parse().ok()?);
-            Some(OffsetAndEpoch { offset, epoch: LeaderEpoch(words.next()?.parse().ok()?) })
-        };
-        let end = parse().filter(|end| line(directory_id, *end) == text).unwrap_or(OffsetAndEpoch::ZERO);
-        Ok(Self { path, directory_id, file: None, end })
+        let mut ends = text.split_inclusive('\n').map(|text| parse_line(directory_id, text));
+        let end = ends.next().flatten().unwrap_or(OffsetAndEpoch::ZERO);
+        let synced_end = ends.next().flatten().unwrap_or(OffsetAndEpoch::ZERO);
+        Ok(Self { path, directory_id, file: None, end, synced_end })
     }
 
     /// Returns the offset after the last committed record, and that record's epoch.
@@ -58,16 +59,50 @@ impl CommittedFile {
         self.end
     }
 
-    /// Replaces the content. After a failure the file only protects fewer records, until the next commit.
+    /// Returns the offset after the last synced record, and that record's epoch.
+    pub(super) fn synced_end(&self) -> OffsetAndEpoch {
+        self.synced_end
+    }
+
+    /// Replaces the committed end. After a failure the file only protects fewer records, until the next
+    /// commit.
     pub(super) fn write(&mut self, disk: &dyn Disk, end: OffsetAndEpoch) {
         self.end = end;
-        let file = self.file.take().map_or_else(|| disk.open(&self.path, OpenMode::Create), Ok);
-        let written = file.and_then(|file| {
-            self.file.insert(file).write_at(&[IoSlice::new(line(self.directory_id, end).as_bytes())], 0)
-        });
-        if let Err(error) = written {
+        if let Err(error) = self.store(disk, self.synced_end) {
             tracing::debug!(%error, "failed to record the end of the committed metadata");
         }
+    }
+
+    /// Raises the synced end to `end`, if it is lower. A failure has the same effect as in [`Self::write`].
+    pub(super) fn raise_synced_end(&mut self, disk: &dyn Disk, end: OffsetAndEpoch) {
+        if end > self.synced_end {
+            self.synced_end = end;
+            if let Err(error) = self.store(disk, end) {
+                tracing::debug!(%error, "failed to record the end of the synced metadata");
+            }
+        }
+    }
+
+    /// Durably lowers the synced end to `end`, if it is higher. Blocks on disk I/O then.
+    pub(super) fn lower_synced_end(
+        &mut self,
+        disk: &dyn Disk,
+        end: OffsetAndEpoch,
+    ) -> Result<(), StorageError> {
+        if end < self.synced_end {
+            self.store(disk, end)?.sync_data()?;
+            self.synced_end = end;
+        }
+        Ok(())
+    }
+
+    /// Writes both lines, and returns the file.
+    fn store(&mut self, disk: &dyn Disk, synced_end: OffsetAndEpoch) -> Result<&dyn DiskFile, StorageError> {
+        let content = [self.end, synced_end].map(|end| line(self.directory_id, end)).concat();
+        let file = self.file.take().map_or_else(|| disk.open(&self.path, OpenMode::Create), Ok)?;
+        let file = self.file.insert(file);
+        file.write_at(&[IoSlice::new(content.as_bytes())], 0)?;
+        Ok(&**file)
     }
 }
 
@@ -78,7 +113,14 @@ pub(super) fn read_end(disk: &dyn Disk, log_dir: &Path) -> Result<OffsetAndEpoch
     Ok(CommittedFile::read(disk, log_dir, directory_id.unwrap_or_default())?.end)
 }
 
-/// Returns the file's content, which always has the same length.
+fn parse_line(directory_id: DirectoryId, text: &str) -> Option<OffsetAndEpoch> {
+    let mut words = text.split(' ').skip(1);
+    let offset = Offset(words.next()?.parse().ok()?);
+    let end = OffsetAndEpoch { offset, epoch: LeaderEpoch(words.next()?.parse().ok()?) };
+    (line(directory_id, end) == text).then_some(end)
+}
+
+/// Returns a line of the file, which always has the same length.
 fn line(directory_id: DirectoryId, end: OffsetAndEpoch) -> String {
     let fields = format!("{directory_id} {:020} {:010}", end.offset.0, end.epoch.0);
     format!("{fields} {:08x}\n", crc32c(fields.as_bytes()))

@@ -143,6 +143,9 @@ impl MetadataLog {
             .ok_or_else(|| self.lacks_committed(offset))?;
         self.repair.iter_mut().for_each(Repair::on_truncated);
 
+        // After a crash, the truncation must not look like a loss.
+        self.committed.lower_synced_end(&*self.disk, self.end_at(offset))?;
+
         // A corrupt header makes the log fail to find the batch, or find another one.
         let starts_batch = self.tail.index_of(offset).is_some();
         match self.log.truncate(divergence, now.wall) {

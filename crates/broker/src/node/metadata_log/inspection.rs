@@ -158,8 +158,17 @@ impl Inspection {
 
     /// Durably records and returns the remains of the log, if this replica may have acknowledged records
     /// beyond the kept end. Call it before [`Self::reduce`], which removes the evidence.
-    pub(super) fn record_former_log(&self) -> Result<Option<FormerLog>, StorageError> {
-        let Some(end) = self.lost_end().max(self.end_of_corrupt_tail()) else { return Ok(None) };
+    ///
+    /// `synced` is the end up to which the log is known to have been synced.
+    pub(super) fn record_former_log(
+        &self,
+        synced: OffsetAndEpoch,
+    ) -> Result<Option<FormerLog>, StorageError> {
+        // A fetched snapshot may have replaced uncommitted records of a higher epoch.
+        let is_lost = synced > self.kept_end() && synced.offset > self.expected.snapshot_end;
+        let end = self.lost_end().max(self.end_of_corrupt_tail()).max(is_lost.then_some(synced));
+        let Some(end) = end else { return Ok(None) };
+
         let salvaged = match &self.recorded {
             Some((recorded, salvaged)) if *recorded == end => salvaged.clone(),
             _ => self.salvage()?,

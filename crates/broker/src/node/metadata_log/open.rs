@@ -15,8 +15,8 @@ use ottla_protocol::record::{BatchView, batches};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 use ottla_replication::quorum::{
-    ControlRecord, ElectionState, ElectionStateError, EpochStart, FormerLog, KRaftVersion, LogState, Quorum,
-    QuorumReplicaConfig, VoterSet,
+    ControlRecord, ElectionState, ElectionStateError, EpochStart, FormerLog, KRaftVersion, LogState,
+    OffsetAndEpoch, Quorum, QuorumReplicaConfig, VoterSet,
 };
 use ottla_storage::StorageError;
 use ottla_storage::config::{CleanupPolicy, LogConfig};
@@ -157,7 +157,8 @@ impl MetadataLog {
 
         let quorum_epoch = durable.as_ref().map_or(LeaderEpoch(0), |state| state.epoch);
         let inspection = Inspection::run(&disk, &dir, committed.end(), quorum_epoch)?;
-        let former_log = reduce_to_intact(&inspection, &dir, &options.quorum, &static_voters)?;
+        let former_log =
+            reduce_to_intact(&inspection, committed.synced_end(), &dir, &options.quorum, &static_voters)?;
         let is_shortened = former_log.is_some() || inspection.has_recorded_end();
         let shortened_by =
             inspection.corruption().or_else(|| is_shortened.then(|| "records were missing".into()));
@@ -369,6 +370,7 @@ impl MetadataLog {
 /// can put files back.
 fn reduce_to_intact(
     inspection: &Inspection,
+    synced: OffsetAndEpoch,
     dir: &Path,
     config: &QuorumReplicaConfig,
     static_voters: &VoterSet,
@@ -389,7 +391,7 @@ fn reduce_to_intact(
     // The only voter records a commit before it responds. So an invalid last batch above that offset counts
     // as a torn write there, while another voter may have acknowledged it to its leader.
     inspection.keep_copies();
-    let former_log = if has_source { inspection.record_former_log()? } else { None };
+    let former_log = if has_source { inspection.record_former_log(synced)? } else { None };
     inspection.reduce()?;
 
     if let Some(former_log) = &former_log {

@@ -111,6 +111,21 @@ fn torn_write_is_no_corruption() {
 }
 
 #[test]
+fn loss_of_acknowledged_batch_is_noticed_above_committed_offset() {
+    let original = kill(&mut with_topics(&[1, 2, 3], combined), 3);
+    let last = positions(&original).pop().unwrap();
+
+    // This voids the first line, so that no record is known to be committed.
+    original.flip_bit(Path::new("/a/.ottla_committed_metadata"), 0);
+    for size in [last.start, last.end - 1, last.end] {
+        let disk = original.copy(None);
+        disk.corrupt(&segment(), |bytes| bytes.truncate(size));
+        let host = Harness::boot_with(&disk, &combined(3), 1).unwrap();
+        assert_eq!(has_lost_records(&host), size < last.end, "size {size}");
+    }
+}
+
+#[test]
 fn loss_is_remembered_after_power_loss_at_any_step_of_start() {
     let original = kill(&mut with_topics(&[1, 2, 3], combined), 3);
     // Only the corrupt log itself shows that the node has had the later records.
