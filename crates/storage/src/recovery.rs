@@ -176,6 +176,8 @@ pub struct TornTail {
     pub reason: String,
     /// The truncation is below the recovery point, so synced bytes are missing.
     pub below_recovery_point: bool,
+    /// The bytes were only the beginning of one batch, which is all that a kill can leave.
+    pub is_incomplete_batch: bool,
 }
 
 /// Failure to open a log.

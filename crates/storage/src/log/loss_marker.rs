@@ -40,7 +40,9 @@ impl Log {
         // If the journal had to restore synced records, the unsynced ones after them may be gone.
         let is_incomplete =
             report.lacks_newest_segments || report.corrupt_range_count > 0 || report.bytes_replayed > 0;
-        if is_incomplete || log.log_end_offset < end_min || (is_empty && !may_be_empty) {
+        // Whole batches may have been committed after the last checkpoint of the high watermark.
+        let has_lost_batches = report.torn_tail.as_ref().is_some_and(|tail| !tail.is_incomplete_batch);
+        if is_incomplete || has_lost_batches || log.log_end_offset < end_min || (is_empty && !may_be_empty) {
             // On a full disk too, the caller must learn of the loss.
             log.add_loss_marker().or_else(|error| error.is_transient().then_some(()).ok_or(error))?;
             report.may_lack_records = true;

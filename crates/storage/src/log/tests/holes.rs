@@ -435,3 +435,24 @@ fn split_hole_is_repaired_as_two_segments() {
     patch(&mut log, Some(&mut intact));
     assert_eq!(log.records_from(0), intact.records_from(0));
 }
+
+#[test]
+fn replica_may_lack_records_if_recovery_drops_whole_batch() {
+    for is_zeroed in [false, true] {
+        let mut log = written();
+        log.log = None;
+        log.open.on_corruption = OnCorruption::Keep { redundant: None };
+        log.open.may_have_lost_writes = false;
+        if is_zeroed {
+            log.disk.corrupt(&segment(12), |bytes| bytes[batch_size()..].fill(0));
+        } else {
+            lose(&log, 12, Loss::CutTo(2 * batch_size() - 1));
+        }
+
+        let config = Arc::clone(&log.config);
+        let (opened, report) =
+            Log::open_checked(log.disk.shared(), Path::new(DIR), config, &log.open, Offset::ZERO).unwrap();
+        assert_eq!(opened.log_end_offset(), Offset(14));
+        assert_eq!(report.may_lack_records, is_zeroed);
+    }
+}
