@@ -186,6 +186,34 @@ impl Log {
         had_records && !is_journaled && !restarts_after_remote
     }
 
+    /// Keeps the unexplained gap after the segment at `index`, which recovery has just scanned, as a hole
+    /// unless it is a torn tail. One of several replicas fetches the later records again instead.
+    pub(super) fn maybe_keep_gap_as_hole(
+        &mut self,
+        index: usize,
+        context: &OpenContext,
+    ) -> Result<(), StorageError> {
+        let base_offset = self.segments[index].base_offset;
+        let end_offset = self.segment_end(index);
+
+        // A flush covers all earlier segments.
+        let excludes_lost_write = !context.may_have_lost_writes || self.seals.is_synced(end_offset);
+        let fits_segment = is_in_range(base_offset, end_offset.plus(-1));
+        if context.on_corruption != OnCorruption::KeepAll || !excludes_lost_write || !fits_segment {
+            return Ok(());
+        }
+
+        let position = self.segments[index].size;
+        self.keep_hole(
+            index,
+            Seal { base_offset, end_offset, size: UNKNOWN_SIZE, state: SealState::Broken },
+        )?;
+        if let Some((_, end)) = self.pass_corrupt_range(base_offset, position)? {
+            self.log_end_offset = end;
+        }
+        Ok(())
+    }
+
     /// Verifies a segment of an open log, whose file may have been removed or cut short, and keeps its
     /// corrupt ranges. Blocks on disk I/O.
     pub(super) fn check_segment(&mut self, base_offset: Offset, now: Timestamp) -> Result<(), StorageError> {

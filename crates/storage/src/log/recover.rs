@@ -328,6 +328,9 @@ impl Log {
             if index > first {
                 self.write_snapshot(base_offset);
             }
+            if self.check_gap(index, first, context).is_some() {
+                self.maybe_keep_gap_as_hole(index - 1, context)?;
+            }
             let mut bad = self
                 .check_gap(index, first, context)
                 .map_or_else(|| self.scan(index, context), |bad| Ok(Some(bad)))?;
@@ -517,13 +520,17 @@ impl Log {
         bad: &BadBatch,
         context: &OpenContext,
     ) -> Search<'a> {
+        // The checkpoint of the recovery point may be older than the sync of a closed segment.
+        let segment = self.segments[index].base_offset;
+        let is_synced = context.on_corruption.keeps_ranges() && self.seals.is_synced(segment);
+
         Search {
             file,
-            segment: self.segments[index].base_offset,
+            segment,
             size: self.segments[index].size,
             from: bad.position,
             expected: bad.expected,
-            may_be_torn: bad.expected >= context.recovery_point,
+            may_be_torn: bad.expected >= context.recovery_point && !is_synced,
         }
     }
 

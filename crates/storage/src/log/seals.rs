@@ -54,6 +54,10 @@ impl Seals {
         self.by_segment.get(&segment).copied()
     }
 
+    pub(super) fn is_synced(&self, segment: Offset) -> bool {
+        self.of(segment).is_some_and(|seal| seal.state == SealState::Synced)
+    }
+
     pub(super) fn is_broken(&self, segment: Offset) -> bool {
         self.of(segment).is_some_and(|seal| seal.state.is_broken())
     }
@@ -104,8 +108,7 @@ impl Log {
         let segment = &self.segments[index];
 
         // A scan of recovery makes the indexes unsynced again, but not the batches.
-        let stored = self.seals.of(segment.base_offset);
-        let was_synced = stored.is_some_and(|seal| seal.state == SealState::Synced);
+        let was_synced = self.seals.is_synced(segment.base_offset);
 
         Seal {
             base_offset: segment.base_offset,

@@ -20,6 +20,9 @@ use crate::error::StorageError;
 use crate::io::DiskFile;
 use crate::segment::is_in_range;
 
+/// Minimum size in bytes of a page of the page cache.
+const PAGE_SIZE_MIN: u32 = 4096;
+
 /// The first valid batch after an invalid one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NextValidBatch {
@@ -80,11 +83,13 @@ impl Search<'_> {
         may_have_lost_writes: bool,
     ) -> Result<bool, StorageError> {
         // Without a power loss, only a sync that failed just before the kill has lost anything. The writes of
-        // a sync begin with a batch.
+        // a sync begin with a batch, and no page of them is lost in part.
         if !may_have_lost_writes {
-            let mut head = [0; HEADER_SIZE_UP_TO_MAGIC];
+            let page_end = (self.from + 1).next_multiple_of(PAGE_SIZE_MIN);
+            let size = page_end.min(end).saturating_sub(self.from) as usize;
+            let mut head = vec![0; size.max(HEADER_SIZE_UP_TO_MAGIC)];
             self.file.read_at(&mut head, self.from.into())?;
-            return Ok(head == [0; HEADER_SIZE_UP_TO_MAGIC]);
+            return Ok(head.iter().all(|byte| *byte == 0));
         }
 
         // The CRC is no evidence for the first bytes of a batch.

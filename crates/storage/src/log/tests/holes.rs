@@ -456,3 +456,30 @@ fn replica_may_lack_records_if_recovery_drops_whole_batch() {
         assert_eq!(report.may_lack_records, is_zeroed);
     }
 }
+
+#[test]
+fn zeros_that_no_lost_write_explains_cost_no_later_batch() {
+    // A synced segment after a power loss, and a header in the active one after a kill.
+    for (base_offset, size, may_have_lost_writes, end) in
+        [(4, 2 * batch_size(), true, 8), (12, 30, false, 14)]
+    {
+        let mut log = written();
+        log.open.may_have_lost_writes = may_have_lost_writes;
+        log.disk.corrupt(&segment(base_offset), |bytes| bytes[..size].fill(0));
+
+        log.reopen().unwrap();
+        assert_eq!(log.log().log_end_offset(), Offset(16));
+        assert_eq!(unreadable(&mut log), Vec::from_iter(base_offset..end));
+    }
+}
+
+#[test]
+fn gap_without_seal_costs_killed_sole_replica_no_later_segment() {
+    let mut log = written();
+    log.open.may_have_lost_writes = false;
+    log.void_seals();
+    lose(&log, 4, Loss::AllFiles);
+
+    log.reopen().unwrap();
+    check_repair(&mut log, 4..8, "killed");
+}
