@@ -24,8 +24,8 @@ use super::seals::Seals;
 use super::{KeptRange, Log, OpenContext};
 use crate::error::StorageError;
 use crate::io::{DiskFile, Entry, EntryKind, OpenMode};
-use crate::layout::{FileKind, FileName, FileState, Seal, SealState};
-use crate::recovery::{Corruption, OnCorruption, OpenError, RecoveryReport};
+use crate::layout::{COMPACTION_MARKER, FileKind, FileName, FileState, Seal, SealState};
+use crate::recovery::{self, Corruption, OnCorruption, OpenError, RecoveryReport};
 use crate::repair::Copy;
 use crate::segment::is_in_range;
 
@@ -90,8 +90,10 @@ impl Log {
         report: &mut RecoveryReport,
     ) -> Result<(), StorageError> {
         self.seals = Seals::load(&*self.disk, &self.dir, entries)?;
-        let Some(last_seal) = self.seals.last() else { return Ok(()) };
         let existing = segments_among(entries);
+        self.unseal_merged_segments(&existing)?;
+
+        let Some(last_seal) = self.seals.last() else { return Ok(()) };
         let mut removed = Vec::new();
 
         // A sealed segment is never the last one. A replica fetches a lost end again like any records, but a
@@ -118,6 +120,29 @@ impl Log {
             self.disk.open(&name.in_dir(&self.dir), OpenMode::Create)?;
             self.sync.mark_dir_changed();
             entries.push(Entry { name: name.to_string(), kind: EntryKind::File });
+        }
+        Ok(())
+    }
+
+    /// Removes the seals of the segments that compaction has merged into one of the `existing` ones. A copy
+    /// of a running broker may have the seals from before a swap, and the segment from after it.
+    fn unseal_merged_segments(&mut self, existing: &BTreeSet<Offset>) -> Result<(), StorageError> {
+        for (&base_offset, &next) in existing.iter().zip(existing.iter().skip(1)) {
+            let missing = self.seals.segments_in(base_offset.next()..next);
+            let Some(&first_missing) = missing.first() else { continue };
+
+            let path = FileName::live(base_offset, FileKind::Log).in_dir(&self.dir);
+            let end = recovery::end_offset(&*self.disk, &path, base_offset)?;
+            if end <= first_missing || end > next {
+                continue;
+            }
+
+            // Without a compaction, only a flipped bit can have raised that end.
+            if self.disk.exists(&self.dir.join(COMPACTION_MARKER))? || self.config.cleanup_policy.compact {
+                for merged in self.seals.segments_in(base_offset..end) {
+                    self.unseal(merged)?;
+                }
+            }
         }
         Ok(())
     }

@@ -12,6 +12,7 @@
 //! Seals need no sync, because directory entries reach the disk in the order in which they change.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 
 use ottla_protocol::planted::{Bug, has_bug};
@@ -71,6 +72,11 @@ impl Seals {
 
     pub(super) fn last(&self) -> Option<Seal> {
         self.by_segment.last_key_value().map(|(_, seal)| *seal)
+    }
+
+    /// Returns the base offsets within `offsets` that have a seal, in log order.
+    pub(super) fn segments_in(&self, offsets: Range<Offset>) -> Vec<Offset> {
+        self.by_segment.range(offsets).map(|(segment, _)| *segment).collect()
     }
 
     /// Returns all seals in log order.

@@ -98,7 +98,7 @@ fn swapped_range(
 }
 
 /// Returns the offset after the last batch of a segment file.
-fn end_offset(disk: &dyn Disk, path: &Path, base_offset: Offset) -> Result<Offset, StorageError> {
+pub(crate) fn end_offset(disk: &dyn Disk, path: &Path, base_offset: Offset) -> Result<Offset, StorageError> {
     let file = disk.open(path, OpenMode::ReadOnly)?;
     let size = u32::try_from(file.len()?).unwrap_or(u32::MAX);
     let mut buffer = vec![0; CHUNK_SIZE];

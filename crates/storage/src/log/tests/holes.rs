@@ -483,3 +483,16 @@ fn gap_without_seal_costs_killed_sole_replica_no_later_segment() {
     log.reopen().unwrap();
     check_repair(&mut log, 4..8, "killed");
 }
+
+#[test]
+fn copy_with_seals_from_before_compaction_has_no_hole() {
+    let mut log = written();
+    Arc::make_mut(&mut log.config).cleanup_policy.compact = true;
+    let retained = log.disk.contents(&segment(8)).unwrap().split_off(batch_size());
+    log.disk.corrupt(&segment(0), |bytes| bytes.clone_from(&retained));
+    lose(&log, 4, Loss::AllFiles);
+    lose(&log, 8, Loss::AllFiles);
+
+    assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
+    assert_eq!(log.records_from(0).len(), 6);
+}
