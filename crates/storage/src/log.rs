@@ -126,7 +126,7 @@ pub struct Log {
     /// First readable offset. Only truncation lowers it. Invariant: `log_start_offset <= log_end_offset`.
     log_start_offset: Offset,
     /// The offsets before the log start offset that other replicas may still have.
-    absent: absent_prefix::AbsentPrefix,
+    absent: Box<absent_prefix::AbsentPrefix>,
     /// Offset of the next append.
     log_end_offset: Offset,
     /// End offset of the last batch, if a truncation in the middle of a batch has left a gap between it and
@@ -141,9 +141,9 @@ pub struct Log {
     /// Offsets of the truncations that the recovery point checkpoint may not reflect.
     truncation_markers: TruncationMarkers,
     /// The known corrupt ranges.
-    corrupt: KeptRanges,
+    corrupt: Box<KeptRanges>,
     /// The evidence of the closed segments.
-    seals: Seals,
+    seals: Box<Seals>,
     epochs: LeaderEpochs,
     producers: ProducerStates,
     /// Rebuilding the producer state failed after a truncation. It must be retried before the next write.

@@ -56,7 +56,7 @@ impl Log {
     pub(super) fn load_absent_prefix(&mut self, entries: &[Entry], stored_start: Offset) {
         let markers = entries.iter().filter_map(|entry| parse_absent_marker(&entry.name));
         let stored = markers.max_by_key(|offsets| (offsets.end, offsets.start));
-        self.absent = AbsentPrefix { offsets: stored.clone(), stored, written_before: None };
+        *self.absent = AbsentPrefix { offsets: stored.clone(), stored, written_before: None };
 
         // Tiering may have been disabled while the log was closed.
         let first_epoch_start =

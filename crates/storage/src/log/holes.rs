@@ -89,7 +89,7 @@ impl Log {
         context: &OpenContext,
         report: &mut RecoveryReport,
     ) -> Result<(), StorageError> {
-        self.seals = Seals::load(&*self.disk, &self.dir, entries)?;
+        *self.seals = Seals::load(&*self.disk, &self.dir, entries)?;
         let existing = segments_among(entries);
         self.unseal_merged_segments(&existing)?;
 

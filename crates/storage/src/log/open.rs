@@ -10,13 +10,11 @@ use ottla_protocol::random::Random;
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
-use super::absent_prefix::AbsentPrefix;
 use super::corruption::KeptRanges;
 use super::fence::FencedDisk;
 use super::flush::SyncState;
 use super::loss_marker::NEVER_WRITTEN;
 use super::recent_batches::RecentBatches;
-use super::seals::Seals;
 use super::segments::Segments;
 use super::truncation_marker::TruncationMarkers;
 use super::untrusted_snapshots::UntrustedSnapshots;
@@ -263,7 +261,7 @@ impl Log {
     fn load_markers(&mut self, entries: &[Entry]) {
         self.gapless_from = entries.iter().find_map(|entry| parse_roll_marker(&entry.name));
         self.fetched_gaps_end = entries.iter().filter_map(|entry| parse_gap_marker(&entry.name)).max();
-        self.corrupt = KeptRanges::load(entries);
+        *self.corrupt = KeptRanges::load(entries);
         self.has_compaction_marker = entries.iter().any(|entry| entry.name == COMPACTION_MARKER);
     }
 
@@ -309,14 +307,14 @@ impl Log {
             segments: Segments::default(),
             log_start_offset: Offset::ZERO,
             log_end_offset: Offset::ZERO,
-            absent: AbsentPrefix::default(),
+            absent: Box::default(),
             hole_from: None,
             gapless_from: None,
             has_compaction_marker: false,
             fetched_gaps_end: None,
             truncation_markers: TruncationMarkers::default(),
-            corrupt: KeptRanges::default(),
-            seals: Seals::default(),
+            corrupt: Box::default(),
+            seals: Box::default(),
             epochs: LeaderEpochs::default(),
             producers: ProducerStates::default(),
             lacks_producers: false,
