@@ -9,6 +9,7 @@ use ottla_storage::config::LogConfig;
 use ottla_storage::io::OpenMode;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::journal::{Journal, JournalContents};
+use ottla_storage::layout::Seal;
 use ottla_storage::log::Log;
 use ottla_storage::log_dir::{CheckpointKind, LogDir, MetaProperties};
 
@@ -209,6 +210,11 @@ fn tiered_directory(epochs: &str) -> SimulatedDisk {
             .unwrap();
     }
     log.close().unwrap().run().unwrap();
+
+    // Local retention removes the seal before the segment.
+    let replica_dir = Path::new("/data/orders-0");
+    let seal = disk.list(replica_dir).unwrap().iter().find_map(|entry| Seal::parse(&entry.name)).unwrap();
+    disk.remove_file(&seal.in_dir(replica_dir)).unwrap();
     for suffix in ["log", "index", "timeindex"] {
         disk.remove_file(&Path::new(LOG).with_extension(suffix)).unwrap();
     }

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::io::Operation;
 use crate::io::simulated::{Fault, FaultKind};
-use crate::layout::FileName;
+use crate::layout::{FileName, SEAL_GUARD};
 
 #[test]
 fn flipped_bit_is_reported_and_changes_nothing() {
@@ -86,6 +86,8 @@ proptest! {
         log.log = None;
         let path = FileName::live(Offset(0), FileKind::Log).in_dir(DIR.as_ref());
         log.disk.corrupt(&path, |content| *content = bytes);
+        // Another program that writes a segment also voids the seals.
+        log.disk.shared().remove_file(&path.with_file_name(SEAL_GUARD)).unwrap();
         log.reopen().unwrap();
         if let Err(error) = log.clean_with(0, OPTIONS) {
             prop_assert!(!matches!(error, CleanError::Storage(_)), "{error}");

@@ -187,6 +187,7 @@ fn deletion_of_a_corrupt_marker_ends_its_transaction() {
         assert_eq!(log.log().open_transaction_count(), 2);
 
         log.log().delete_records_before(Offset(start));
+        log.log().release_active_segment(Timestamp(0)).unwrap();
         drop(log.log().delete_old_segments(Offset(4), Timestamp(0)).unwrap());
         log.restart_cleanly();
         assert_eq!(log.log().corrupt_ranges().len(), 1, "from {start}: the range is not hidden");

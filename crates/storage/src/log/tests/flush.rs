@@ -63,6 +63,9 @@ fn unmodified_log_closes_without_disk_operations() {
     // The replica becomes leader again, but writes nothing in the new epoch.
     log.log().assign_leader_epoch(LeaderEpoch(5));
     assert_eq!(log.records_from(0).len(), 10);
+
+    // A close checks that each open file still exists, because its descriptor may be the last copy.
+    log.log().release_files();
     let before = log.disk.operations();
     log.log.take().unwrap().close().unwrap().run().unwrap();
     assert_eq!(log.disk.operations(), before);
