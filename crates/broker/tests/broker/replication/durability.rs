@@ -321,7 +321,10 @@ fn follower_keeps_what_leader_from_empty_isr_lacks_unless_its_disk_is_full() {
 #[test]
 fn election_from_isr_makes_no_stray_copy() {
     on_two_replicas(&[TWO_IN_SYNC], |cluster| {
+        // A fetch that already waits at the leader would still get the record.
         cluster.partition(1, 2);
+        cluster.advance(seconds(1));
+
         let ticket = produce(cluster, 1, 1, &["x"]);
         assert_eq!(produced(cluster, ticket), Some((0, 2)));
         take_down(cluster, 1);

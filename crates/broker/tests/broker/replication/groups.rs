@@ -1,5 +1,7 @@
 //! Group coordinators on replicated partitions.
 
+use std::path::Path;
+
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
@@ -97,8 +99,10 @@ fn coordinator_with_a_corrupt_log_loads_as_soon_as_that_is_repaired() {
         cluster.fence(id);
     }
 
+    // Recovery would restore the batch from the journal.
     cluster.stop(1);
-    let segment = std::path::Path::new("/data/__consumer_offsets-0/00000000000000000000.log");
+    ottla_storage::journal::remove_files(cluster.disk(1), Path::new("/data")).unwrap();
+    let segment = Path::new("/data/__consumer_offsets-0/00000000000000000000.log");
     cluster.disk(1).corrupt(segment, |bytes| bytes[70] ^= 1);
     cluster.start_trusted(1);
 

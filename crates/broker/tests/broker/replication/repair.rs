@@ -10,7 +10,7 @@ use super::*;
 const SEGMENT: &str = "/data/orders-0/00000000000000000000.log";
 const VALUES: [&str; 4] = ["a", "b", "c", "d"];
 /// The config with which recovery cannot restore a batch from the journal.
-const UNJOURNALED: (&str, &str) = ("ack.durability", "replicated");
+pub const UNJOURNALED: (&str, &str) = ("ack.durability", "replicated");
 
 fn write(cluster: &mut Cluster) {
     VALUES.into_iter().for_each(|value| _ = acknowledged(cluster, 1, &[value]));

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use ottla_protocol::record::{BatchBuilder, BatchOptions};
 use ottla_storage::io::Disk;
 
+use super::repair::UNJOURNALED;
 use super::tiered::{change, read_from, set_config, tiered_cluster, write_segments};
 use super::*;
 
@@ -15,12 +16,13 @@ fn segment(base_offset: i64) -> PathBuf {
 #[test]
 fn range_is_assembled_from_replicas_that_have_alternate_batches() {
     let cluster = &mut Cluster::new(3, 1, &[]);
-    create(cluster, &[1, 2, 3], &[]);
+    create(cluster, &[1, 2, 3], &[UNJOURNALED]);
     let written = ["a", "b", "c", "d", "e", "f"];
     written.into_iter().for_each(|value| _ = acknowledged(cluster, 1, &[value]));
     cluster.advance(seconds(6));
 
     [3, 2, 1].into_iter().for_each(|id| cluster.stop(id));
+    [(1, 2), (1, 3), (2, 3)].into_iter().for_each(|(one, other)| cluster.partition(one, other));
     for (id, batches) in [(1, &[0, 1, 2, 3][..]), (2, &[0, 2]), (3, &[1, 3])] {
         cluster.disk(id).corrupt(&segment(0), |bytes| {
             let size = bytes.len() / written.len();
@@ -29,10 +31,13 @@ fn range_is_assembled_from_replicas_that_have_alternate_batches() {
         cluster.start_trusted(id);
     }
 
-    // The followers cannot repair each other first.
-    cluster.partition(2, 3);
     cluster.advance(seconds(3));
     assert_ne!(fetch(cluster, 1, 0).error_code, 0);
+
+    // Brokers 2 and 3 stay apart, so that they cannot repair each other first.
+    [2, 3].into_iter().for_each(|id| cluster.reconnect(1, id));
+    cluster.advance(seconds(3));
+    fetch(cluster, 1, 0);
     cluster.advance(seconds(20));
     assert_eq!(read(cluster, 1), written);
 }
@@ -44,7 +49,9 @@ fn sole_replica_repairs_a_corrupt_batch_and_a_hole_from_the_bucket() {
     write_segments(cluster, 1, &["a", "b", "c", "d"]);
     let intact = cluster.log(1, 0);
 
+    // Recovery would restore the batch from the journal.
     cluster.stop(1);
+    ottla_storage::journal::remove_files(cluster.disk(1), std::path::Path::new("/data")).unwrap();
     cluster.disk(1).corrupt(&segment(0), |bytes| bytes[65] ^= 1);
     cluster.disk(1).remove_file(&segment(2)).unwrap();
     cluster.start_trusted(1);
@@ -71,16 +78,22 @@ fn write_keyed(cluster: &mut Cluster, key: &str, value: Option<&str>) {
 #[test]
 fn key_stays_deleted_if_the_source_has_removed_the_corrupt_tombstone() {
     let cluster = &mut Cluster::new(3, 1, &[("log.cleaner.backoff.ms", "200")]);
-    let configs =
-        [("segment.ms", "1000"), ("delete.retention.ms", "100"), ("min.cleanable.dirty.ratio", "0")];
+    let configs = [
+        ("segment.ms", "1000"),
+        ("delete.retention.ms", "100"),
+        ("min.cleanable.dirty.ratio", "0"),
+        UNJOURNALED,
+    ];
     create(cluster, &[2, 1], &configs);
     write_keyed(cluster, "user", Some("deleted value"));
     write_keyed(cluster, "user", None);
     write_keyed(cluster, "other", Some("1"));
     let has_key = |cluster: &Cluster, id| cluster.log(id, 0).windows(4).any(|bytes| bytes == b"user");
 
-    // Broker 2 compacts alone, and then broker 1 returns with its old log.
+    // Broker 2 compacts alone, and then broker 1 returns with its old log. Its process must end, or it would
+    // delete the replica that is no longer assigned to it.
     cluster.stop(1);
+    cluster.kill(1, None);
     change(cluster, 2, &[2], &[2]);
     set_config(cluster, "cleanup.policy", "compact");
     (0..4).for_each(|_| write_keyed(cluster, "other", Some("2")));

@@ -179,6 +179,9 @@ fn leader_repairs_batch_that_it_reads_for_follower() {
         let follower = leader % 3 + 1;
         kill(&mut cluster, follower).corrupt(&segment(), Vec::clear);
         flip(cluster.disk(leader), 2, byte);
+
+        // The third voter would send its records as soon as the leader fails to.
+        cluster.partition(follower, follower % 3 + 1);
         cluster.boot(follower);
 
         wait_for_repair(&mut cluster, leader);
