@@ -1,6 +1,7 @@
 //! The finding and the metrics of a wall clock that this node does not trust.
 
 use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::image::{MetadataImage, SUSPECT_CLOCK_BROKERS};
 use ottla_protocol::clock::{Cause, Suspension};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::BrokerId;
@@ -17,6 +18,15 @@ pub(crate) fn findings(sources: &Sources, viewer: &Viewer<'_>) -> Vec<Finding> {
     }
     let Some(suspension) = sources.node_status().clock_suspension else { return Vec::new() };
     vec![finding(sources.config.node.id, suspension, sources.host.now().wall)]
+}
+
+/// Removes the findings about the choice of leaders while a running broker does not trust its clock. That
+/// broker cannot be elected, so their remedies would fail.
+pub(crate) fn omit_leader_findings(findings: &mut Vec<Finding>, image: &MetadataImage) {
+    let suspects = image.configs.listed_brokers(SUSPECT_CLOCK_BROKERS);
+    if image.cluster.brokers.values().any(|broker| !broker.fenced && suspects.contains(broker.id.0)) {
+        findings.retain(|finding| !matches!(finding.kind.as_str(), "not_preferred" | "unbalanced_leaders"));
+    }
 }
 
 pub(crate) fn write_metrics(out: &mut Writer, sources: &Sources) {
@@ -37,7 +47,7 @@ fn finding(id: BrokerId, suspension: Suspension, now: Timestamp) -> Finding {
     let is_ahead = suspension.lead_ms >= 0;
     let mut evidence = vec![
         "The node has suspended retention by time, the expiry of offsets and of queued records, and the \
-         release of delayed records. Its disks may fill meanwhile."
+         release of delayed records. Its disks may fill meanwhile. It leads only what no other replica can."
             .to_owned(),
     ];
 

@@ -38,6 +38,7 @@ impl Partitions {
         let may_describe_cluster = viewer.check_cluster(AclOperation::Describe).is_ok();
         let mut findings =
             if may_describe_cluster { health::findings(&cluster) } else { health::client_findings(&cluster) };
+        crate::clock::omit_leader_findings(&mut findings, &viewer.image);
 
         // DescribeProducers needs the same right to reveal producer ids.
         let is_readable = |topic: &str| viewer.is_allowed(AclOperation::Read, ResourceType::Topic, topic);

@@ -230,6 +230,15 @@ impl BrokerStatus {
         self.is_listed_in(SUSPECT_CLOCK_BROKERS)
     }
 
+    /// Returns why elections avoid the broker, as the words that follow "broker 3".
+    pub fn leadership_obstacle(&self) -> Option<&'static str> {
+        if self.is_in_maintenance() {
+            Some("is in maintenance")
+        } else {
+            self.has_suspect_clock().then_some("does not trust its clock")
+        }
+    }
+
     /// Returns `true` if the broker has reported its own id in the config `key`.
     fn is_listed_in(&self, key: &str) -> bool {
         let list = self.value::<String>(key).unwrap_or_default();
@@ -238,7 +247,9 @@ impl BrokerStatus {
 
     /// Returns the state for tables.
     pub fn state_label(&self) -> String {
-        format!("{}{}", self.state().name(), if self.is_in_maintenance() { ", maintenance" } else { "" })
+        let maintenance = if self.is_in_maintenance() { ", maintenance" } else { "" };
+        let clock = if self.has_suspect_clock() { ", untrusted clock" } else { "" };
+        format!("{}{maintenance}{clock}", self.state().name())
     }
 
     /// Checks that the broker runs and has responded.

@@ -30,9 +30,11 @@ impl ClusterAdmin {
         let mut plan: Vec<Move> = topics.iter().flat_map(|topic| unchanged(topic)).collect();
         plan.retain(|step| selected.is_empty() || selected.contains(&step.partition));
         plan.retain(|step| !is_elected(election_type, step.leader, &step.to));
-        if !options.unclean && !plan.is_empty() {
-            for broker in status::of_cluster(&self.admin).await?.iter().filter(|it| it.is_in_maintenance()) {
-                eprintln!("note: broker {} is in maintenance, and gets no leaderships", broker.id);
+        let is_election_needed = !plan.is_empty();
+        if !options.unclean && is_election_needed {
+            for broker in status::of_cluster(&self.admin).await? {
+                let Some(obstacle) = broker.leadership_obstacle() else { continue };
+                eprintln!("note: broker {} {obstacle}, and gets no leaderships", broker.id);
                 plan.retain(|step| step.to.first() != Some(&broker.id));
             }
         }
@@ -78,6 +80,8 @@ impl ClusterAdmin {
                 mode.select("elected", "would elect"),
                 plural(count, "leader")
             ))?;
+        } else if plan.is_empty() && is_election_needed {
+            self.print_message("nothing to do: every preferred replica that may lead does so")?;
         } else if plan.is_empty() {
             let state = if options.unclean { "has a leader" } else { "is led by its preferred replica" };
             self.print_message(&format!("nothing to do: every partition {state}"))?;

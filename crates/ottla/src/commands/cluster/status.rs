@@ -65,7 +65,14 @@ impl ClusterAdmin {
     pub(super) async fn status(&self) -> anyhow::Result<ExitCode> {
         let status = self.describe().await?;
         let snapshot = status.snapshot();
-        let findings = health::findings(&snapshot);
+        let mut findings = health::findings(&snapshot);
+
+        // A broker that does not trust its clock cannot be elected, so these remedies would fail.
+        if status.brokers.iter().any(BrokerStatus::has_suspect_clock) {
+            findings
+                .retain(|finding| !matches!(finding.kind.as_str(), "not_preferred" | "unbalanced_leaders"));
+        }
+
         if self.is_json {
             print_json(&status.to_json(&snapshot, &findings))?;
         } else {
