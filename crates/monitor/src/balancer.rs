@@ -86,7 +86,8 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
             "New replicas do not catch up with their leaders.",
             stalled,
             "Check the disks of their brokers. If the partitions get more bytes per second than the throttle, raise it \
-             with `ottla broker alter --all --set ottla.balancer.throttled.rate=BYTES`.",
+             with `ottla broker alter --all --set ottla.balancer.throttled.rate=BYTES`. A move also stops at \
+             corrupt records, so resolve `corrupt_log` first if it is reported.",
         );
     }
     findings

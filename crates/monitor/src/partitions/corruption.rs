@@ -45,7 +45,8 @@ impl Partitions {
                 format!(
                     "The other records are served. If another replica is down, start it: the broker copies the \
                      records from it. A compacted partition may need free space for a second copy, and a \
-                     tiered one its bucket. Otherwise give them up with `ottla topic skip-corrupt {}`. Then check the \
+                     tiered one its bucket. If you still have a removed file, stop the broker and put it \
+                     back. Otherwise give the records up with `ottla topic skip-corrupt {}`. Then check the \
                      disk.",
                     named.join(" ")
                 ),

@@ -57,6 +57,7 @@ Examples:
     /// Show how far the running brokers have checked their logs for corruption.
     #[command(after_help = "\
 The configs that start with `ottla.scrubber.` turn the scrubber on, and set its interval and its rate.
+The last pass is unknown until one has ended. `ottla diagnose` reports the corruption that a pass has found.
 
 Examples:
   ottla broker scrubber

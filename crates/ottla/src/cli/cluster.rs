@@ -83,7 +83,7 @@ Examples:
     },
     /// Move a broker's leaderships away, and keep its replicas from being rebuilt while it is down.
     #[command(after_help = "\
-The broker keeps its replicas, and keeps them in sync while it runs. The cluster is not balanced meanwhile.
+The broker keeps its replicas, and goes on copying while it runs. The cluster is not balanced meanwhile.
 
 Examples:
   ottla cluster maintenance 3
@@ -112,6 +112,9 @@ Examples:
     #[command(after_help = "\
 Each replica needs a broker that does not have its partition yet. So a cluster of three brokers with three
 replicas per partition needs a fourth broker first, or --replicas 2.
+
+The command waits for all moves, regardless of --timeout. If one makes no progress, run `ottla diagnose`:
+corrupt records stop a move until they are repaired or skipped.
 
 Examples:
   ottla cluster drain 3 --dry-run

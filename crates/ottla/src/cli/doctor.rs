@@ -13,6 +13,7 @@ Checks the records, and runs the startup of `ottla serve` with all writes kept i
 broker's user. It reads the same environment variables as `ottla serve`.
 
 Nothing is changed without --repair or --remove-strays. Exits with 1 if a problem is found.
+--repair gives corrupt records up. If another replica has them, start the broker instead, which copies them.
 The node may be running; a lock or a port that another program holds is a problem.
 
 Examples:
@@ -42,7 +43,7 @@ pub struct DoctorOptions {
     /// Repair problems where possible; replaced files are kept under another name
     #[arg(long)]
     pub repair: bool,
-    /// Delete the stray partition directories that earlier startups set aside, including their records
+    /// Delete the stray partition directories that the broker has set aside, including their records
     #[arg(long)]
     pub remove_strays: bool,
     /// The mode and the confirmation.

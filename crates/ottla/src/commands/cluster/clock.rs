@@ -30,6 +30,8 @@ impl ClusterAdmin {
         if self.is_json {
             print_json(&json!({ "time_ms": now_ms, "is_accepted": !is_dry_run }))?;
         }
+        eprintln!("note: a node with another time stays suspended; `ottla diagnose` reports it");
+        confirmation.mode.finish();
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -254,8 +254,8 @@ impl ClusterAdmin {
         }
         if !kept.is_empty() {
             eprintln!(
-                "warning: broker {node} still leads these partitions, whose other replicas are out of sync or in \
-                 maintenance: {}",
+                "warning: broker {node} still leads these partitions, which have no in-sync replica outside \
+                 of maintenance: {}",
                 list_partitions(&kept)
             );
         }
