@@ -126,7 +126,9 @@ impl Log {
             // On some file systems, a lost write leaves other bytes than zeros.
             !search.is_lost_write(damage, batch.end(), true)? && batch.is_within_one_bit()
         } else {
-            !search.has_hole_before(batch.end())? || batch.is_within_one_bit()
+            // If invalid bytes follow the batch, they may as well have begun inside an incomplete one.
+            let ends_file = batch.end() == search.size;
+            (ends_file && !search.has_hole_before(batch.end())?) || batch.is_within_one_bit()
         };
         if !was_written_whole {
             return Ok(None);

@@ -191,6 +191,18 @@ fn incomplete_last_batch_is_a_torn_tail_whatever_its_values_are() {
 }
 
 #[test]
+fn incomplete_last_batch_that_garbage_follows_is_a_torn_tail() {
+    let mut log = written(1, [EPOCH; 6], Stop::Kill);
+    log.disk.corrupt(&log.path(SEGMENTS[1]), |bytes| {
+        bytes.truncate(2 * batch_size() + 65);
+        bytes.resize(4 * batch_size(), 0xa5);
+    });
+
+    assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
+    assert_eq!(log.log().log_end_offset(), Offset(10));
+}
+
+#[test]
 fn power_loss_leaves_a_prefix_without_corrupt_ranges() {
     for seed in 0..300 {
         let mut log = written(seed, [0, 1, 1, 2, 4, 5], Stop::Reboot);
