@@ -234,13 +234,13 @@ fn corruption(range: &CorruptRange) -> Finding {
     let lost = match range.resumes_at {
         _ if range.is_epoch_only => "its records are intact".to_owned(),
         Some(end) if end.0 == range.offset.0 + 1 => {
-            format!("the record at offset {} is lost", range.offset)
+            format!("the record at offset {} is lost on this replica", range.offset)
         }
         Some(end) if end > range.offset => {
-            format!("the records at offsets {} to {} are lost", range.offset, end.plus(-1))
+            format!("the records at offsets {} to {} are lost on this replica", range.offset, end.plus(-1))
         }
         Some(_) => "no offset is lost".to_owned(),
-        None => format!("the records from offset {} on are lost", range.offset),
+        None => format!("the records from offset {} on are lost on this replica", range.offset),
     };
     let lost = match range.intact_batches.len() {
         0 => lost,
@@ -250,7 +250,9 @@ fn corruption(range: &CorruptRange) -> Finding {
     };
     let description = format!("{} bytes are corrupt: {}; {lost}", range.to - range.from, range.reason);
     let at_start = "the partition is served; fetches of the range fail until another replica provides it";
-    Finding::problem(&range.path, description).at(range.from).with_start(at_start)
+    let remedy = "if another replica or the bucket has the records, start the broker without a repair, and it \
+        fetches them";
+    Finding::problem(&range.path, description).at(range.from).with_start(at_start).with_remedy(remedy)
 }
 
 fn stale(file: &StaleFile) -> Finding {
