@@ -12,21 +12,34 @@
 //! the log serves, and take effect together, like the parts of a split segment in Kafka.
 
 use std::io::IoSlice;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::record::{BatchHeader, batches};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
+use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault};
 use crate::compaction::{cleaned, remove_cleaned_files};
 use crate::error::StorageError;
-use crate::io::{Disk, DiskFile, OpenMode};
+use crate::io::{Disk, DiskFile, OpenMode, read_exact_at};
 use crate::layout::{FileKind, FileName, FileState};
 use crate::leader_epochs::LeaderEpochs;
 use crate::repair::placeholder;
 use crate::segment::is_in_range;
+
+/// Consecutive batches of one segment, without a known corrupt range.
+#[derive(Debug)]
+struct ReadablePart {
+    /// Base offset of the segment.
+    segment: Offset,
+    offsets: Range<Offset>,
+    /// The positions in the segment's file.
+    bytes: Range<u32>,
+}
 
 /// A recopy in progress. Its log is not compacted meanwhile, because the cleaner uses the same file names.
 #[derive(Debug)]
@@ -39,6 +52,9 @@ pub struct Recopy {
     generation: u32,
     /// The log's leader epochs at that time.
     own_epochs: LeaderEpochs,
+    /// The parts of the log whose records the source must not have skipped. Empty for a compacted log, in
+    /// which a skip looks like a compaction.
+    protected: Vec<ReadablePart>,
     /// Size in bytes from which the next batch begins a new segment.
     segment_size_max: u64,
     /// Base offset of the first segment that is not replaced.
@@ -71,7 +87,8 @@ impl Recopy {
     /// Durably adds `records`, the source's committed batches from [`Self::missing_from`] on. Blocks on disk
     /// I/O.
     ///
-    /// Errors: the disk fails, or the batches do not continue this log. The recopy must then be discarded.
+    /// Errors: the disk fails, the batches do not continue this log, or the source has skipped records that
+    /// this log has intact. The recopy must then be discarded.
     pub fn append(&mut self, records: &[u8]) -> Result<(), StorageError> {
         let before = self.next_offset;
         for batch in batches(records).map_while(Result::ok) {
@@ -83,6 +100,7 @@ impl Recopy {
             if !self.is_next(header) || batch.verify_crc().is_err() {
                 break;
             }
+            self.check_skip(header)?;
             self.write(header, batch.bytes())?;
         }
 
@@ -96,6 +114,52 @@ impl Recopy {
     /// Removes the new segments. Blocks on disk I/O. Errors: the disk fails; the next open removes them.
     pub fn discard(self) -> Result<(), StorageError> {
         remove_cleaned_files(&*self.disk, &self.dir)
+    }
+
+    /// Fails if `header` is the placeholder of skipped records, of which this log may have the last copy.
+    fn check_skip(&self, header: &BatchHeader) -> Result<(), StorageError> {
+        // A batch that the cleaner has emptied keeps its timestamp.
+        if header.record_count > 0 || header.max_timestamp != Timestamp::NONE {
+            return Ok(());
+        }
+
+        let skipped = header.base_offset..header.next_offset();
+        for part in self.protected.iter().filter(|part| overlaps(&part.offsets, &skipped)) {
+            if self.has_intact_record(part, &skipped)? {
+                let reason = format!(
+                    "the source has skipped the offsets {}..{}, of which this log has intact records; \
+                     `ottla topic skip-corrupt` gives up only the corrupt ones",
+                    skipped.start, skipped.end
+                );
+                return Err(StorageError::invalid_data(&self.dir, reason));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if `part` has a record among `offsets`, or may have one after an invalid header.
+    fn has_intact_record(&self, part: &ReadablePart, offsets: &Range<Offset>) -> Result<bool, StorageError> {
+        let path = FileName::live(part.segment, FileKind::Log).in_dir(&self.dir);
+        let file = self.disk.open(&path, OpenMode::ReadOnly)?;
+        let mut buffer = vec![0; CHUNK_SIZE];
+        let mut reader = HeaderReader::new(&file, part.bytes.end, Access::Wait, &mut buffer);
+
+        let mut position = part.bytes.start;
+        while position < part.bytes.end {
+            let Ok(AnyHeader::Current(header)) = reader.at(position).map_err(ReadFault::into_storage)? else {
+                return Ok(true);
+            };
+
+            if header.record_count > 0 && offsets.contains(&header.base_offset) {
+                let mut bytes = vec![0; header.size_bytes];
+                read_exact_at(&*file, &mut bytes, position.into())?;
+                if batches(&bytes).map_while(Result::ok).any(|batch| batch.verify_crc().is_ok()) {
+                    return Ok(true);
+                }
+            }
+            position += header.size_bytes as u32;
+        }
+        Ok(false)
     }
 
     fn is_next(&self, header: &BatchHeader) -> bool {
@@ -171,6 +235,7 @@ impl Log {
             token: Arc::clone(&self.corrupt.recopy_token),
             generation: self.generation(),
             own_epochs: self.epochs.clone(),
+            protected: if self.may_be_compacted() { Vec::new() } else { self.readable_parts() },
             segment_size_max: self.config.segment_bytes.into(),
             end: self.active().base_offset,
             next_offset: start,
@@ -179,6 +244,26 @@ impl Log {
             file: None,
             size: 0,
         })
+    }
+
+    /// Returns the closed segments, split at their corrupt ranges.
+    fn readable_parts(&self) -> Vec<ReadablePart> {
+        let mut parts = Vec::new();
+        for index in 0..self.segments.len() - 1 {
+            let segment = self.segments[index].base_offset;
+            let mut offset = segment;
+            let mut position = 0;
+            for range in self.corrupt.of(segment) {
+                let offsets = offset..range.offsets.start;
+                parts.push(ReadablePart { segment, offsets, bytes: position..range.start() });
+                offset = range.offsets.end;
+                position = range.end();
+            }
+
+            let offsets = offset..self.segment_end(index);
+            parts.push(ReadablePart { segment, offsets, bytes: position..self.segments[index].size });
+        }
+        parts
     }
 
     /// Returns `true` if `recopy` still fits the log, and would replace a corrupt range.
@@ -222,4 +307,8 @@ impl Log {
         }
         recopy.disk.sync_dir(&recopy.dir)
     }
+}
+
+fn overlaps(one: &Range<Offset>, other: &Range<Offset>) -> bool {
+    one.start.max(other.start) < one.end.min(other.end)
 }

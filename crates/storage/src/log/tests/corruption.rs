@@ -121,6 +121,27 @@ fn skipped_range_becomes_a_gap_and_survives_a_power_loss() {
 }
 
 #[test]
+fn recopy_refuses_a_source_that_has_skipped_intact_records() {
+    let corrupt_in = |indexes: &[usize]| {
+        let mut log = written();
+        for index in indexes {
+            log.disk.corrupt(&log.path(FIRST), |bytes| bytes[index * batch_size() + 70] ^= 1);
+        }
+        log.reopen().unwrap();
+        log
+    };
+    let mut source = corrupt_in(&[1, 3]);
+    patch(&mut source, None);
+    let records = source.read_up_to(0, i64::MAX, u32::MAX);
+
+    for (indexes, is_accepted) in [(&[1][..], false), (&[3], false), (&[1, 3], true)] {
+        let mut log = corrupt_in(indexes);
+        let mut recopy = log.log().begin_recopy(Timestamp(0)).unwrap();
+        assert_eq!(recopy.append(&records).is_ok(), is_accepted, "corrupt batches: {indexes:?}");
+    }
+}
+
+#[test]
 fn patch_takes_only_batches_with_the_same_offsets_and_leader_epoch() {
     let mut log = written();
     log.disk.corrupt(&log.path(FIRST), |bytes| bytes[batch_size() + 70] ^= 1);
