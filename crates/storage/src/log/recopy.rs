@@ -116,6 +116,20 @@ impl Recopy {
         remove_cleaned_files(&*self.disk, &self.dir)
     }
 
+    /// Renames the replaced segments of a log that shows no compaction, so that the next open keeps them.
+    ///
+    /// The source's gaps are most likely due to compaction, but this log has no evidence of that. If one is a
+    /// loss, these files may have the last copy of its records.
+    fn keep_originals(&self) -> Result<(), StorageError> {
+        for parts in self.protected.chunk_by(|one, other| one.segment == other.segment) {
+            let path = FileName::live(parts[0].segment, FileKind::Log).in_dir(&self.dir);
+            if self.disk.exists(&path)? {
+                self.disk.rename(&path, &path.with_extension("log.replaced"))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Fails if `header` is the placeholder of skipped records, of which this log may have the last copy.
     fn check_skip(&self, header: &BatchHeader) -> Result<(), StorageError> {
         // A batch that the cleaner has emptied keeps its timestamp.
@@ -305,7 +319,9 @@ impl Log {
             let swap = FileName { state: FileState::Swap, ..cleaned(*base_offset, FileKind::Log) };
             recopy.disk.rename(&recopy.path(*base_offset), &swap.in_dir(&recopy.dir))?;
         }
-        recopy.disk.sync_dir(&recopy.dir)
+        recopy.disk.sync_dir(&recopy.dir)?;
+
+        recopy.keep_originals()
     }
 }
 

@@ -142,6 +142,25 @@ fn recopy_refuses_a_source_that_has_skipped_intact_records() {
 }
 
 #[test]
+fn recopy_keeps_the_segments_of_a_log_that_shows_no_compaction() {
+    let mut source = written();
+    let mut log = written();
+    log.disk.corrupt(&log.path(FIRST), |bytes| bytes[batch_size() + 70] ^= 1);
+    log.reopen().unwrap();
+    let original = log.disk.contents(&log.path(FIRST));
+
+    let mut recopy = log.log().begin_recopy(Timestamp(0)).unwrap();
+    while let Some(offset) = recopy.missing_from() {
+        recopy.append(&source.read_up_to(offset.0, i64::MAX, u32::MAX)).unwrap();
+    }
+    log.log.take().unwrap().close_and_swap(&recopy).unwrap();
+
+    assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
+    assert_eq!(log.records_from(0), source.records_from(0));
+    assert_eq!(log.disk.contents(&log.path(&format!("{FIRST}.replaced"))), original);
+}
+
+#[test]
 fn patch_takes_only_batches_with_the_same_offsets_and_leader_epoch() {
     let mut log = written();
     log.disk.corrupt(&log.path(FIRST), |bytes| bytes[batch_size() + 70] ^= 1);
