@@ -276,7 +276,9 @@ class Case:
             output = self.tool("reassign", "--reassignment-json-file", plan, "--execute")
 
             def arrived():
-                return {p: list(found[1]) for p, found in self.partitions(MOVED).items()} == target
+                # The tool may ask any broker, and each applies the metadata on its own.
+                views = [self.partitions(MOVED, node) for node in self.brokers]
+                return all({p: list(found[1]) for p, found in view.items()} == target for view in views)
 
             self.check(
                 f"kafka-reassign-partitions moves to {list(target.values())}",
