@@ -63,9 +63,10 @@ impl ShardContext {
             Action::ReportLogEnd
             | Action::ConfirmAssignment
             | Action::DeliverInKeyOrder
+            | Action::ClaimBucket
             | Action::ChangeBucket => self.has_lease(now),
             Action::ReportLeaderships => self.has_lease(now) && self.session != Session::ENDLESS,
-            Action::ClaimBucket | Action::ReportStatus => !self.is_session_expired(now),
+            Action::ReportStatus => !self.is_session_expired(now),
         }
     }
 
