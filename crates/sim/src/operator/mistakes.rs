@@ -329,7 +329,11 @@ impl World {
         let names = [&names[..], &names[..names.len() - kept], &names[kept..]]
             [if part == ".log" { sim.index(3) } else { 0 }];
         sim.log(|| format!("the operator removes {names:?} in {} on node {}", dir.display(), node + 1));
-        let removed = names.iter().try_for_each(|name| machine.disk.remove_file(&dir.join(name)).map(drop));
+        let removed = names.iter().try_for_each(|name| {
+            // A repair of the metadata log leaves a directory.
+            let path = dir.join(name);
+            machine.disk.remove_file(&path).or_else(|_| machine.disk.remove_dir_all(&path)).map(drop)
+        });
         removed.and_then(|()| machine.disk.sync_all(dir)).expect("the disk has no faults");
 
         // The broker reports a removed segment as a corrupt range.
