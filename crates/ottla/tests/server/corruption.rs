@@ -94,6 +94,8 @@ impl Load {
     async fn run(self: Arc<Self>) {
         while !self.is_stopped.load(Ordering::Relaxed) {
             self.write_next(now()).await;
+
+            // This only limits the rate of the load, so that the other tests get CPU time.
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
