@@ -28,7 +28,6 @@ use crate::error::StorageError;
 use crate::io::{Disk, DiskFile, OpenMode, read_exact_at};
 use crate::layout::{FileKind, FileName, FileState};
 use crate::leader_epochs::LeaderEpochs;
-use crate::repair::placeholder;
 use crate::segment::is_in_range;
 
 /// Consecutive batches of one segment, without a known corrupt range.
@@ -52,8 +51,7 @@ pub struct Recopy {
     generation: u32,
     /// The log's leader epochs at that time.
     own_epochs: LeaderEpochs,
-    /// The parts of the log whose records the source must not have skipped. Empty for a compacted log, in
-    /// which a skip looks like a compaction.
+    /// The parts of the log whose records the source must not have skipped.
     protected: Vec<ReadablePart>,
     /// Size in bytes from which the next batch begins a new segment.
     segment_size_max: u64,
@@ -94,7 +92,7 @@ impl Recopy {
         for batch in batches(records).map_while(Result::ok) {
             let header = batch.header();
             if header.base_offset >= self.end {
-                self.fill_end()?;
+                self.fill_end(header.max_timestamp)?;
                 break;
             }
             if !self.is_next(header) || batch.verify_crc().is_err() {
@@ -116,24 +114,10 @@ impl Recopy {
         remove_cleaned_files(&*self.disk, &self.dir)
     }
 
-    /// Renames the replaced segments of a log that shows no compaction, so that the next open keeps them.
-    ///
-    /// The source's gaps are most likely due to compaction, but this log has no evidence of that. If one is a
-    /// loss, these files may have the last copy of its records.
-    fn keep_originals(&self) -> Result<(), StorageError> {
-        for parts in self.protected.chunk_by(|one, other| one.segment == other.segment) {
-            let path = FileName::live(parts[0].segment, FileKind::Log).in_dir(&self.dir);
-            if self.disk.exists(&path)? {
-                self.disk.rename(&path, &path.with_extension("log.replaced"))?;
-            }
-        }
-        Ok(())
-    }
-
     /// Fails if `header` is the placeholder of skipped records, of which this log may have the last copy.
     fn check_skip(&self, header: &BatchHeader) -> Result<(), StorageError> {
-        // A batch that the cleaner has emptied keeps its timestamp.
-        if header.record_count > 0 || header.max_timestamp != Timestamp::NONE {
+        // A batch that the cleaner has emptied keeps its timestamp and its producer.
+        if header.record_count > 0 || header.max_timestamp != Timestamp::NONE || header.has_producer_id() {
             return Ok(());
         }
 
@@ -191,15 +175,16 @@ impl Recopy {
     }
 
     /// Adds an empty batch if the source has removed the last one. A swap replaces only the segments up to
-    /// its last batch.
-    fn fill_end(&mut self) -> Result<(), StorageError> {
+    /// its last batch. Without a `timestamp`, another replica's recopy would take the batch for a skip.
+    fn fill_end(&mut self, timestamp: Timestamp) -> Result<(), StorageError> {
         if self.missing_from().is_none() {
             return Ok(());
         }
 
         let last = self.end.plus(-1);
-        let bytes = placeholder(last..self.end, self.epoch_min(last));
-        self.write(&BatchHeader::parse(&bytes).expect("the batch was just built"), &bytes)
+        let header =
+            BatchHeader { leader_epoch: self.epoch_min(last), ..BatchHeader::placeholder(last, timestamp) };
+        self.write(&header, &header.to_bytes())
     }
 
     fn write(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<(), StorageError> {
@@ -249,7 +234,7 @@ impl Log {
             token: Arc::clone(&self.corrupt.recopy_token),
             generation: self.generation(),
             own_epochs: self.epochs.clone(),
-            protected: if self.may_be_compacted() { Vec::new() } else { self.readable_parts() },
+            protected: self.readable_parts(),
             segment_size_max: self.config.segment_bytes.into(),
             end: self.active().base_offset,
             next_offset: start,
@@ -305,7 +290,8 @@ impl Log {
         self.mark_swap(recopy.end)?;
         self.mark_dirty_until(recopy.end)?;
 
-        // The old snapshots may have open transactions whose markers the source has removed.
+        // The old snapshots may have open transactions whose markers the source has removed. This marker
+        // also makes recovery keep the replaced segments.
         self.mark_unreplayed(recopy.segments[0])?;
         self.remove_snapshots_below(recopy.end)?;
 
@@ -319,9 +305,7 @@ impl Log {
             let swap = FileName { state: FileState::Swap, ..cleaned(*base_offset, FileKind::Log) };
             recopy.disk.rename(&recopy.path(*base_offset), &swap.in_dir(&recopy.dir))?;
         }
-        recopy.disk.sync_dir(&recopy.dir)?;
-
-        recopy.keep_originals()
+        recopy.disk.sync_dir(&recopy.dir)
     }
 }
 

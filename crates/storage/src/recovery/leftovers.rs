@@ -11,7 +11,7 @@ use ottla_protocol::types::Offset;
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault};
 use crate::error::StorageError;
 use crate::io::{Disk, Entry, EntryKind, OpenMode};
-use crate::layout::{FileKind, FileName, FileState};
+use crate::layout::{CorruptionMarker, FileKind, FileName, FileState};
 
 /// The live files of a replica's directory, by kind.
 #[derive(Debug, Default)]
@@ -52,6 +52,15 @@ pub(crate) fn clean_up_dir(
     })?;
     remove(&mut names, &|name| matches!(name.state, FileState::Deleted | FileState::Cleaned))?;
     if let Some((from, to)) = swapped_range(disk, dir, &names)? {
+        // The cleaner leaves a corrupt log alone, so a swap with this marker is that of a recopy.
+        if disk.exists(&CorruptionMarker { segment: from, is_unreplayed: true }.in_dir(dir))? {
+            let segments =
+                names.iter().filter(|name| name.state == FileState::Live && name.kind == FileKind::Log);
+            for name in segments.filter(|name| (from..to).contains(&name.offset)) {
+                keep_replaced(disk, &name.in_dir(dir))?;
+            }
+        }
+
         // Remove the segments that the swap replaces.
         remove(&mut names, &|name| {
             name.state == FileState::Live
@@ -80,6 +89,23 @@ pub(crate) fn clean_up_dir(
     }
     remove_stray_snapshots(disk, dir, &mut files)?;
     Ok(files)
+}
+
+/// Renames a segment that a recopy replaces, without overwriting the file of an earlier recopy.
+///
+/// The source's gaps are most likely due to compaction. But a loss looks the same, as does a skip once the
+/// cleaner has removed its placeholder. The segment may then have the last copy of those records.
+fn keep_replaced(disk: &dyn Disk, segment: &Path) -> Result<(), StorageError> {
+    let mut kept = segment.with_extension("log.replaced");
+    let mut number = 1;
+    while disk.exists(&kept)? {
+        number += 1;
+        kept = segment.with_extension(format!("log.{number}.replaced"));
+    }
+
+    disk.rename(segment, &kept)?;
+    tracing::warn!(path = %kept.display(), "kept a segment that a recopy replaced; remove it after checking the partition");
+    Ok(())
 }
 
 /// Returns the offset range of the `.swap` segments, or `None` if there are none.

@@ -131,6 +131,41 @@ fn recopy_from_a_less_compacted_replica_is_compacted_again_despite_the_checkpoin
 }
 
 #[test]
+fn recopy_of_a_compacted_log_refuses_a_source_that_has_skipped_intact_records() {
+    let mut source = replica(0);
+    corrupt(&mut source, 0, IN_TIMESTAMP);
+    let range = source.log().corrupt_ranges()[0].clone();
+    let skip = source.log().new_patch(range);
+    source.log.take().unwrap().close_and_patch(vec![skip]).unwrap();
+    source.reopen().unwrap();
+
+    let mut log = replica(0);
+    corrupt(&mut log, 3, IN_TIMESTAMP);
+    let mut recopy = log.log().begin_recopy(Timestamp(0)).unwrap();
+    let error = recopy.append(&source.read_up_to(0, i64::MAX, u32::MAX)).unwrap_err();
+    assert!(error.to_string().contains("has skipped the offsets 0..1"), "{error}");
+}
+
+#[test]
+fn recopy_keeps_the_replaced_segments_of_an_earlier_one() {
+    const FIRST: &str = "00000000000000000000.log";
+    let mut log = replica(0);
+    let mut originals = Vec::new();
+    for position in [IN_CRC, IN_TIMESTAMP] {
+        corrupt(&mut log, 0, position);
+        originals.push(log.disk.contents(&log.path(FIRST)));
+        let recopy = recopy(&mut log, &mut replica(0));
+        log.log.take().unwrap().close_and_swap(&recopy).unwrap();
+        log.reopen().unwrap();
+        log.restart_cleanly();
+    }
+
+    let kept =
+        ["replaced", "2.replaced"].map(|suffix| log.disk.contents(&log.path(&format!("{FIRST}.{suffix}"))));
+    assert_eq!(originals, kept);
+}
+
+#[test]
 fn crash_during_a_recopy_leaves_the_corrupt_log_or_the_new_one() {
     for (own_rounds, source_rounds, segment) in [(0, ALL_ROUNDS, 3), (ALL_ROUNDS, 0, 0)] {
         let mut log = replica(own_rounds);
@@ -151,6 +186,7 @@ fn crash_during_a_recopy_leaves_the_corrupt_log_or_the_new_one() {
                 if found.reopen().unwrap().corrupt_range_count == 0 {
                     assert_eq!(found.batches(), source.batches(), "operation {}", fork.operation);
                     assert_eq!(found.log().open_transaction_count(), 0);
+                    assert!(found.names().contains(&format!("{segment:020}.log.replaced")));
                 } else {
                     assert_eq!(found.log().size(), old_size, "operation {}", fork.operation);
                 }
