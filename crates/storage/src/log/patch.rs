@@ -46,6 +46,8 @@ pub struct Patch {
     next_offset: Offset,
     /// `true` if an offset before `next_offset` was given up.
     has_gap: bool,
+    /// The latest offset at which a source had a gap that nothing in this log explains.
+    rejected_gap: Option<Offset>,
     action: Action,
 }
 
@@ -139,6 +141,7 @@ impl Log {
             batches: Vec::new(),
             next_offset,
             has_gap: false,
+            rejected_gap: None,
             action: Action::Replace,
         }
     }
@@ -160,6 +163,7 @@ impl Log {
             let may_follow_gap =
                 !needs_all_records && (may_have_gaps || self.may_have_fetched_gap(header.base_offset));
             if header.base_offset > patch.next_offset.max(self.log_start_offset) && !may_follow_gap {
+                patch.rejected_gap = Some(patch.next_offset);
                 return false;
             }
             if header.base_offset >= end {
@@ -233,6 +237,14 @@ impl Log {
     #[must_use]
     pub fn shows_compaction_of(&self, range: &KeptRange) -> bool {
         self.may_be_compacted() || self.may_have_fetched_gap(range.offsets.start.next())
+    }
+
+    /// Returns `true` if a [`Recopy`](super::Recopy) may repair the range of `patch`, which no source
+    /// continues. A source has a gap there, and may have been compacted although this log never was.
+    #[must_use]
+    pub fn may_recopy_past_gap(&self, patch: &Patch) -> bool {
+        // For a suspected hole, the source's gap only shows that this log has lost nothing.
+        patch.rejected_gap == Some(patch.next_offset) && patch.range.suspicion.is_none() && !self.is_tiered()
     }
 
     /// Returns `true` if the source of `patch` may have compacted the range differently, so that the patch

@@ -74,7 +74,7 @@ pub(super) struct Repair {
     sources: Sources,
     /// The results of this round.
     patches: Vec<Patch>,
-    /// `true` if this round has rejected a patch that may undo a deletion.
+    /// `true` if this round has rejected a patch or a gap that may undo a deletion.
     needs_recopy: bool,
     /// The recopy in progress. No round runs meanwhile.
     recopying: Option<Recopying>,
@@ -408,6 +408,8 @@ impl Repair {
                 self.patches.push(patch.into_dismissal());
                 continue;
             }
+
+            self.needs_recopy |= log.may_recopy_past_gap(&patch);
             if !self.may_skip(cx, partition, patch.range()) {
                 self.suspend(patch);
                 continue;

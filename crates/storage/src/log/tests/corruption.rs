@@ -174,6 +174,9 @@ fn patch_takes_only_batches_with_the_same_offsets_and_leader_epoch() {
         let mut patch = log.log().new_patch(range.clone());
         let records = other.read_up_to(offset, i64::MAX, u32::MAX);
         assert!(!log.log().extend_patch(&mut patch, &records), "epoch {epoch}, {sizes:?} from {offset}");
+
+        let is_gap = offset > range.offsets.start.0;
+        assert_eq!(log.log().may_recopy_past_gap(&patch), is_gap, "epoch {epoch}, {sizes:?} from {offset}");
     }
 }
 

@@ -405,6 +405,7 @@ fn gap_in_source_dismisses_all_suspected_gaps_for_good() {
 
     let mut patch = last_patch(&mut log);
     assert!(!log.log().extend_patch(&mut patch, &written().read_up_to(10, 16, 1)));
+    assert!(!log.log().may_recopy_past_gap(&patch));
     apply(&mut log, patch.into_dismissal());
 
     assert_eq!(log.restart_uncleanly().unwrap().corrupt_range_count, 0);
