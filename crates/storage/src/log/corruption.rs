@@ -77,6 +77,8 @@ impl KeptRange {
 /// The corrupt ranges of one log.
 #[derive(Debug, Default)]
 pub(super) struct KeptRanges {
+    /// Base offset of the last segment that may be compacted, and follows a hole of unknown size.
+    pub(super) last_sparse_segment: Option<Offset>,
     /// In log order.
     pub(super) ranges: Vec<KeptRange>,
     /// The markers in the directory.

@@ -76,6 +76,11 @@ impl Log {
         u64::from(seal.size).checked_sub(position)
     }
 
+    /// Returns `true` if `range` is a hole whose former size is unknown. It may span any number of segments.
+    pub(super) fn has_unknown_size(&self, range: &KeptRange) -> bool {
+        range.is_hole && self.sealed_size_from(range.segment, 0).is_none()
+    }
+
     /// Returns the hole at the end of the segment at `index`, if it has one.
     pub(super) fn hole_of(&self, index: usize) -> Option<&KeptRange> {
         self.corrupt.of(self.segments[index].base_offset).find(|range| range.is_hole)
@@ -91,6 +96,7 @@ impl Log {
     ) -> Result<(), StorageError> {
         *self.seals = Seals::load(&*self.disk, &self.dir, entries)?;
         let existing = segments_among(entries);
+        self.recreate_removed_seals(entries)?;
         self.unseal_merged_segments(&existing)?;
 
         let Some(last_seal) = self.seals.last() else { return Ok(()) };
@@ -120,6 +126,35 @@ impl Log {
             self.disk.open(&name.in_dir(&self.dir), OpenMode::Create)?;
             self.sync.mark_dir_changed();
             entries.push(Entry { name: name.to_string(), kind: EntryKind::File });
+        }
+        Ok(())
+    }
+
+    /// Seals the closed segments that were removed together with their seals. The evidence is the previous
+    /// seal, which ends at the base offset of a segment, whatever gaps the batches have.
+    fn recreate_removed_seals(&mut self, entries: &[Entry]) -> Result<(), StorageError> {
+        let seals = self.seals.to_vec();
+
+        // During a swap, a segment has neither its seal nor its live file.
+        let names = entries.iter().filter_map(|entry| FileName::parse(&entry.name));
+        let files = names.filter(|name| {
+            name.kind == FileKind::Log && matches!(name.state, FileState::Live | FileState::Swap)
+        });
+        let mut known: BTreeSet<Offset> = files.map(|name| name.offset).collect_set();
+        known.extend(seals.iter().map(|seal| seal.base_offset));
+
+        for previous in seals {
+            if let Some(&next) = known.range(previous.base_offset.next()..).next()
+                && next > previous.end_offset
+            {
+                // The rest of a suspected hole stays suspected, if a crash has interrupted its split.
+                self.break_seal(Seal {
+                    base_offset: previous.end_offset,
+                    end_offset: next,
+                    size: UNKNOWN_SIZE,
+                    state: previous.state,
+                })?;
+            }
         }
         Ok(())
     }
@@ -175,6 +210,8 @@ impl Log {
                 self.keep_hole(index, seal)?;
             }
         }
+
+        self.corrupt.last_sparse_segment = self.find_sparse_segment_after_hole()?;
 
         match self.corrupt.ranges.first() {
             Some(range) if context.on_corruption == OnCorruption::Fail => {

@@ -21,7 +21,7 @@ pub(super) const CRC: Range<usize> = ATTRIBUTES_OFFSET - size_of::<u32>()..ATTRI
 
 /// Size in bytes of the batches in memory from which a patch must be staged.
 const MEMORY_SIZE_MAX: u64 = 2 << 20;
-/// Size in bytes of the batches from which a suspected hole is split. It may span any number of segments.
+/// Size in bytes of the batches from which a hole of unknown size is split.
 const SPLIT_SIZE: u64 = 5 << 28;
 
 /// The change that a patch makes to its range.
@@ -31,7 +31,7 @@ enum Action {
     Replace,
     /// A suspected hole becomes a gap again.
     Dismiss,
-    /// A suspected hole becomes two, which meet at the end of the batches.
+    /// A hole of unknown size becomes two, which meet at the end of the batches.
     Split,
 }
 
@@ -48,6 +48,8 @@ pub struct Patch {
     has_gap: bool,
     /// The latest offset at which a source had a gap that nothing in this log explains.
     rejected_gap: Option<Offset>,
+    /// `true` if the range is a hole of unknown size.
+    may_span_segments: bool,
     action: Action,
 }
 
@@ -98,7 +100,7 @@ impl Patch {
         self.replaces_range() && (self.has_gap || self.missing_from().is_some())
     }
 
-    /// Returns `false` if the patch only dismisses or splits a suspected hole.
+    /// Returns `false` if the patch only dismisses or splits a hole.
     #[must_use]
     pub fn replaces_range(&self) -> bool {
         self.action == Action::Replace
@@ -107,24 +109,25 @@ impl Patch {
     /// Returns the patch that makes a suspected hole a gap again. Panics for any other range.
     #[must_use]
     pub fn into_dismissal(self) -> Self {
+        assert!(self.range.suspicion.is_some(), "the hole is only suspected");
         self.without_batches(Action::Dismiss)
     }
 
-    /// Returns `true` if the batches of a suspected hole may not fit one segment.
+    /// Returns `true` if the batches of a hole of unknown size may not fit one segment.
     #[must_use]
     pub fn needs_split(&self) -> bool {
-        self.range.suspicion.is_some() && self.size() >= SPLIT_SIZE
+        self.may_span_segments && self.size() >= SPLIT_SIZE
     }
 
-    /// Returns the patch that splits a suspected hole at [`Self::missing_from`]. Panics for any other range.
+    /// Returns the patch that splits a hole at [`Self::missing_from`]. Panics if its size is known.
     #[must_use]
     pub fn into_split(self) -> Self {
         assert!(self.missing_from() > Some(self.range.offsets.start), "both parts have offsets");
+        assert!(self.may_span_segments, "the size of the hole is unknown");
         self.without_batches(Action::Split)
     }
 
     fn without_batches(self, action: Action) -> Self {
-        assert!(self.range.suspicion.is_some(), "the hole is only suspected");
         Self { staged: None, batches: Vec::new(), action, ..self }
     }
 }
@@ -136,6 +139,7 @@ impl Log {
         let is_deleted = range.offsets.end <= self.log_start_offset;
         let next_offset = if is_deleted { range.offsets.end } else { range.offsets.start };
         Patch {
+            may_span_segments: self.has_unknown_size(&range),
             range,
             staged: None,
             batches: Vec::new(),
@@ -257,6 +261,11 @@ impl Log {
         let is_lost_batch = |batch: &Vec<u8>| batch.len() == size && batch[CRC] == range.stored_crc[..];
         if is_deleted || patch.batches.iter().any(is_lost_batch) {
             return false;
+        }
+
+        // No size shows whether the patch adds a value, whose tombstone a later segment may have lost.
+        if patch.may_span_segments && self.corrupt.last_sparse_segment > Some(range.segment) {
+            return true;
         }
 
         let headers = patch.batches.iter().filter_map(|batch| BatchHeader::parse(batch).ok());

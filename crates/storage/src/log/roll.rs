@@ -47,6 +47,9 @@ impl Log {
         let mode =
             if self.active().base_offset == base_offset { OpenMode::Existing } else { OpenMode::Truncate };
         segment.set_file(&*self.disk, self.disk.open(&path, mode)?);
+        if self.active().size == 0 && self.active().base_offset < base_offset {
+            self.extend_last_seal(base_offset).inspect_err(|_| drop(self.disk.remove_file(&path)))?;
+        }
         self.sync.mark_dir_changed();
         self.write_snapshot(base_offset);
         self.recent.clear();

@@ -55,6 +55,11 @@ impl Seals {
         self.by_segment.get(&segment).copied()
     }
 
+    /// Returns `true` if no program that ignores seals has opened the log since it was sealed.
+    pub(super) const fn has_guard(&self) -> bool {
+        self.has_guard
+    }
+
     pub(super) fn is_synced(&self, segment: Offset) -> bool {
         self.of(segment).is_some_and(|seal| seal.state == SealState::Synced)
     }
@@ -140,6 +145,17 @@ impl Log {
         self.replace_marker(previous_path.as_deref(), &seal.in_dir(&self.dir))?;
         self.seals.by_segment.insert(seal.base_offset, seal);
         Ok(())
+    }
+
+    /// Prepares the replacement of the empty active segment by one at `base_offset`. A seal that still ended
+    /// at the empty one would show its removal as a loss.
+    pub(super) fn extend_last_seal(&mut self, base_offset: Offset) -> Result<(), StorageError> {
+        match self.seals.last() {
+            Some(last) if last.end_offset == self.active().base_offset => {
+                self.store_seal(Seal { end_offset: base_offset, ..last })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Stores `seal` as a broken one. A suspected hole stays suspected.

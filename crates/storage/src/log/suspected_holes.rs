@@ -57,24 +57,30 @@ impl Log {
         entries: &[Entry],
         context: &OpenContext,
     ) -> Result<bool, StorageError> {
-        let is_replicated = matches!(context.on_corruption, OnCorruption::Keep { .. });
-        let has_seals = !self.dir.ends_with(CLUSTER_METADATA_DIR) && !has_bug(Bug::Hole);
-        if !is_replicated || !has_seals || self.may_have_gaps(context) {
+        if self.dir.ends_with(CLUSTER_METADATA_DIR) || has_bug(Bug::Hole) {
             return Ok(false);
         }
 
         let mut holes = Vec::new();
-        holes.extend(self.find_late_start(entries, context).map(|offsets| (offsets, Suspicion::LateStart)));
-        holes.extend(
-            self.find_unexplained_gaps(context)?.into_iter().map(|offsets| (offsets, Suspicion::Gap)),
-        );
+        if matches!(context.on_corruption, OnCorruption::Keep { .. }) {
+            // Ottla's cleaner keeps the base offset of the first segment.
+            if self.seals.has_guard() || !self.may_have_gaps(context) {
+                let late_start = self.find_late_start(entries, context);
+                holes.extend(late_start.map(|offsets| (offsets, SealState::Suspected(Suspicion::LateStart))));
+            }
 
-        for (offsets, suspicion) in &holes {
+            let gaps = self.find_unexplained_gaps(context)?;
+            holes.extend(gaps.into_iter().map(|offsets| (offsets, SealState::Suspected(Suspicion::Gap))));
+        } else if context.on_corruption == OnCorruption::KeepAll {
+            holes.extend(self.find_lost_start(entries, context).map(|offsets| (offsets, SealState::Broken)));
+        }
+
+        for (offsets, state) in &holes {
             self.store_seal(Seal {
                 base_offset: offsets.start,
                 end_offset: offsets.end,
                 size: UNKNOWN_SIZE,
-                state: SealState::Suspected(*suspicion),
+                state: *state,
             })?;
 
             if self.segments.index_of(offsets.start).is_none() {
@@ -86,6 +92,22 @@ impl Log {
             }
         }
         Ok(!holes.is_empty())
+    }
+
+    /// Returns a late start that needs no other replica to confirm it, because a clean shutdown of Ottla has
+    /// stored the exact log start offset.
+    fn find_lost_start(&self, entries: &[Entry], context: &OpenContext) -> Option<Range<Offset>> {
+        if !context.had_clean_shutdown || self.is_tiered() || self.config.was_tiered {
+            return None;
+        }
+
+        let offsets = self.find_late_start(entries, context)?;
+        if !self.seals.has_guard() {
+            // This open creates the guard, and the next one must accept the same start.
+            let _ = log_start::create_marker(&*self.disk, &self.dir, offsets.end);
+            return None;
+        }
+        Some(offsets)
     }
 
     /// Returns the offsets before the first segment, if the other files show an earlier log start offset.
@@ -124,7 +146,10 @@ impl Log {
 
     /// Returns the gaps after the segments, the newest first, unless the log may have been compacted.
     fn find_unexplained_gaps(&self, context: &OpenContext) -> Result<Vec<Range<Offset>>, StorageError> {
-        if self.fetched_gaps_end.is_some() || !self.may_have_unsealed_gap(context)? {
+        if self.may_have_gaps(context)
+            || self.fetched_gaps_end.is_some()
+            || !self.may_have_unsealed_gap(context)?
+        {
             return Ok(Vec::new());
         }
 
@@ -180,6 +205,34 @@ impl Log {
             }
         }
         Ok(false)
+    }
+
+    /// Returns the base offset of the last segment that lacks a record, and follows a certain hole of unknown
+    /// size. Kafka's cleaner may have left no other sign. Reads nothing if there is no such hole.
+    pub(super) fn find_sparse_segment_after_hole(&self) -> Result<Option<Offset>, StorageError> {
+        // The result calls for a recopy, which a tiered log does not have.
+        if self.is_tiered() {
+            return Ok(None);
+        }
+
+        let hole = self
+            .corrupt
+            .ranges
+            .iter()
+            .find(|range| range.suspicion.is_none() && self.has_unknown_size(range));
+        let Some(hole) = hole else { return Ok(None) };
+
+        for index in (self.segment_of(hole.segment) + 1..self.segments.len()).rev() {
+            let is_sparse = match self.read_headers(index, 0)? {
+                Headers::Complete(end) => index + 1 < self.segments.len() && end < self.segment_end(index),
+                Headers::InvalidAt(_) => false,
+                Headers::Sparse => true,
+            };
+            if is_sparse {
+                return Ok(Some(self.segments[index].base_offset));
+            }
+        }
+        Ok(None)
     }
 
     fn has_sealed_hole(&self, index: usize) -> bool {
@@ -265,7 +318,7 @@ impl Log {
         self.unseal(hole.segment)
     }
 
-    /// Splits the seal of a suspected `hole` at `offset`. The next open creates the second segment.
+    /// Splits the seal of `hole` at `offset`. The next open creates the second segment.
     pub(super) fn split_hole(&mut self, hole: &KeptRange, offset: Offset) -> Result<(), StorageError> {
         let Some(seal) = self.seals.of(hole.segment) else { return Ok(()) };
         self.store_seal(Seal { end_offset: offset, ..seal })?;

@@ -373,6 +373,55 @@ fn loss_without_seal_fails_until_it_is_repaired() {
 }
 
 #[test]
+fn segment_removed_with_its_seal_is_hole_in_sole_replica_and_compacted_log() {
+    let sole = OnCorruption::KeepAll;
+    let replicated = OnCorruption::Keep { redundant: None };
+    for (on_corruption, is_compacted) in [(sole, false), (sole, true), (replicated, true)] {
+        for lost in [0..4, 4..8, 8..12, 4..12, 0..12] {
+            let losses: Vec<_> = lost.clone().step_by(4).map(|base| (base, Loss::AllFiles)).collect();
+            let mut log = without_evidence(&losses);
+            log.open.on_corruption = on_corruption;
+            Arc::make_mut(&mut log.config).cleanup_policy.compact = is_compacted;
+
+            let case = format!("{lost:?}, {on_corruption:?}, compacted: {is_compacted}");
+            for _ in 0..2 {
+                log.reopen().unwrap();
+                assert_eq!(holes(&mut log), [(lost.start, lost.end)], "{case}");
+            }
+
+            let mut intact = written();
+            patch(&mut log, Some(&mut intact));
+            assert_eq!(log.records_from(0), intact.records_from(0), "{case}");
+        }
+    }
+}
+
+#[test]
+fn segment_in_interrupted_swap_is_no_hole() {
+    let mut log = without_evidence(&[(4, Loss::CutTo(batch_size()))]);
+    Arc::make_mut(&mut log.config).cleanup_policy.compact = true;
+    log.disk.rename(&segment(4), &segment(4).with_added_extension("swap")).unwrap();
+    assert_eq!(log.reopen().unwrap().corrupt_range_count, 0);
+}
+
+#[test]
+fn hole_of_unknown_size_needs_recopy_if_later_batches_show_compaction() {
+    for (kept_count, needs_recopy) in [(2, false), (1, true)] {
+        let mut log = without_evidence(&[(4, Loss::AllFiles), (8, Loss::CutTo(2 * batch_size()))]);
+        log.disk.corrupt(&segment(8), |bytes| drop(bytes.drain(..(2 - kept_count) * batch_size())));
+        log.open.was_compacted = true;
+        log.reopen().unwrap();
+
+        let range = log.log().corrupt_ranges()[0].clone();
+        let mut patch = log.log().new_patch(range);
+        while let Some(offset) = patch.missing_from() {
+            assert!(log.log().extend_patch(&mut patch, &written().read_up_to(offset.0, 16, 1)));
+        }
+        assert_eq!(log.log().may_undo_deletion(&patch), needs_recopy);
+    }
+}
+
+#[test]
 fn gap_is_not_suspected_if_batches_show_compaction() {
     let mut log = without_evidence(&[(4, Loss::AllFiles)]);
     log.void_seals();
