@@ -54,9 +54,6 @@ const UNREADABLE: [ErrorCode; 2] = [ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::C
 const PATCHES_MAX: usize = 2;
 /// Minimum time before a suspected hole is dismissed. A follower must first learn the log start offset.
 const SUSPICION_TIME_MIN: Duration = Duration::from_secs(2);
-/// Time after which a suspected gap is served although a source has not responded. Consumers still retry.
-const SUSPICION_TIME_MAX: Duration = Duration::from_secs(25);
-const _: () = assert!(SUSPICION_TIME_MAX.as_secs() + INTERVALS[1].as_secs() < REPAIR_TIME.as_secs());
 
 /// The repair of one log.
 #[derive(Debug, Default)]
@@ -338,7 +335,8 @@ impl Repair {
             && !awaits_recopy
     }
 
-    /// Returns `true` if `patch`, which no source continues, is for a suspected hole that stays unconfirmed.
+    /// Returns `true` if `patch`, which no source continues, is for a suspected hole that no copy can fill.
+    /// There is no timeout, because a replica that has not responded may have the only copy.
     fn may_dismiss(&self, cx: &ShardContext, id: PartitionId, patch: &Patch, now: Monotonic) -> bool {
         let Some(suspicion) = patch.range().suspicion else { return false };
         let waited = now.since(self.progressed_at);
@@ -348,8 +346,8 @@ impl Repair {
             && !self.sources.has_failure(Failure::Outage);
 
         match suspicion {
-            Suspicion::Gap => is_nowhere || (has_no_batch && waited >= SUSPICION_TIME_MAX),
-            // The log start offset would rise, and make an absent replica delete the only copy.
+            Suspicion::Gap => is_nowhere,
+            // The log start offset would rise, and make the source of the batches delete them.
             Suspicion::LateStart => is_nowhere && has_no_batch,
         }
     }

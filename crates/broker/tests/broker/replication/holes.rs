@@ -109,17 +109,29 @@ fn segment_without_seal_is_fetched_again() {
 }
 
 #[test]
-fn suspected_hole_becomes_gap_if_no_replica_provides_it() {
-    for (replicas, wait) in [(&[1, 2][..], 5), (&[1, 2, 3][..], 30)] {
-        let mut cluster = written(replicas, &["b"]);
-        cluster.stop(3);
-        cluster.disk(1).corrupt(Path::new(MIDDLE), Vec::clear);
-        restart_without(&mut cluster, 2, MIDDLE);
+fn suspected_hole_becomes_gap_if_all_replicas_lack_it() {
+    let mut cluster = written(&[1, 2], &["b"]);
+    cluster.disk(1).corrupt(Path::new(MIDDLE), Vec::clear);
+    restart_without(&mut cluster, 2, MIDDLE);
 
-        // The file of a hole has one byte.
-        cluster.advance(seconds(1));
-        assert_eq!(cluster.disk(2).contents(Path::new(MIDDLE)), Some(vec![0]));
-        cluster.advance(seconds(wait));
-        assert_eq!(cluster.disk(2).contents(Path::new(MIDDLE)), Some(Vec::new()));
-    }
+    // The file of a hole has one byte.
+    cluster.advance(seconds(1));
+    assert_eq!(cluster.disk(2).contents(Path::new(MIDDLE)), Some(vec![0]));
+    cluster.advance(seconds(5));
+    assert_eq!(cluster.disk(2).contents(Path::new(MIDDLE)), Some(Vec::new()));
+}
+
+#[test]
+fn suspected_hole_waits_for_replica_that_is_down() {
+    let mut cluster = written(&[1, 2, 3], &["b"]);
+    cluster.stop(3);
+    cluster.disk(1).corrupt(Path::new(MIDDLE), Vec::clear);
+    restart_without(&mut cluster, 2, MIDDLE);
+
+    cluster.advance(seconds(60));
+    assert_eq!(cluster.disk(2).contents(Path::new(MIDDLE)), Some(vec![0]));
+
+    cluster.start_trusted(3);
+    cluster.advance(seconds(15));
+    assert_equal_logs(&cluster, &[1, 2, 3]);
 }
