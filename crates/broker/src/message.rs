@@ -118,6 +118,8 @@ pub struct BootedLogDir {
     pub clean_shutdown: bool,
     /// `false` if no log can have lost a write to a power loss, although the process may have been killed.
     pub may_have_lost_writes: bool,
+    /// `true` if the directory shows signs of being a copy, such as a restored backup.
+    pub is_copy: bool,
     /// `true` if the directory is unusable, so its replicas are offline.
     pub is_offline: bool,
     /// The replicas of existing partitions in this directory, ordered by directory name.
@@ -140,6 +142,7 @@ impl BootedLogDir {
             directory_id: DirectoryId::LOST,
             clean_shutdown: false,
             may_have_lost_writes: true,
+            is_copy: false,
             is_offline: true,
             replicas: Vec::new(),
             copies: Vec::new(),

@@ -337,6 +337,7 @@ fn open(disk: Arc<dyn Disk>, dir: &Path, parameters: &LogParameters, now: i64) -
     let context = OpenContext {
         topic_id: None,
         recovery_point: Offset::ZERO,
+        former_end: None,
         log_start_offset: Offset::ZERO,
         was_compacted: false,
         had_clean_shutdown: true,

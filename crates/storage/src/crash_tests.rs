@@ -219,6 +219,7 @@ fn open(disk: &SimulatedDisk, config: &Arc<LogConfig>, guarantee: &Guarantee, na
     let open = OpenContext {
         topic_id: Some(TOPIC_ID),
         recovery_point: Offset(guarantee.recovery_point),
+        former_end: None,
         log_start_offset: Offset(guarantee.log_start),
         was_compacted: false,
         had_clean_shutdown: false,

@@ -32,6 +32,7 @@ mod last_batch;
 mod log_start;
 mod lookup;
 mod loss_marker;
+mod lost_end;
 mod mirror;
 mod nonblocking;
 mod open;

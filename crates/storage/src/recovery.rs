@@ -102,6 +102,8 @@ pub struct RecoveryReport {
     pub unverified_log_start: Option<Offset>,
     /// The log ends below its checkpointed recovery point, and no truncation explains that.
     pub lacks_synced_records: bool,
+    /// End of the offsets that a sole replica has lost after its last batch, until they are kept as a hole.
+    pub lost_end: Option<Offset>,
     /// The segment after the last sealed one was removed.
     pub lacks_newest_segments: bool,
     /// The log has a loss marker; see [`crate::log::Log::open_checked`].

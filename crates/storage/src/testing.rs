@@ -96,6 +96,7 @@ impl Fixture {
         let open = OpenContext {
             topic_id: Some(TOPIC_ID),
             recovery_point: Offset::ZERO,
+            former_end: None,
             log_start_offset: Offset::ZERO,
             was_compacted: false,
             had_clean_shutdown: false,

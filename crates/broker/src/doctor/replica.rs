@@ -101,6 +101,7 @@ impl ReplicaCheck<'_> {
         OpenContext {
             topic_id: None,
             recovery_point: of(&self.checkpoints.recovery_points),
+            former_end: None,
             log_start_offset: of(&self.checkpoints.log_start_offsets),
             was_compacted: self.may_be_compacted(),
             had_clean_shutdown: self.was_clean,

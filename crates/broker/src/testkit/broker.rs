@@ -376,6 +376,7 @@ impl BrokerHost {
             directory_id,
             clean_shutdown,
             may_have_lost_writes: !clean_shutdown,
+            is_copy: false,
             is_offline,
             replicas,
             copies,

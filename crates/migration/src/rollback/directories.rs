@@ -68,6 +68,7 @@ pub(super) fn check_journals(node: &LocalNode) -> anyhow::Result<()> {
             let context = OpenContext {
                 topic_id: None,
                 recovery_point: recovery_points.get(&name.topic_partition).copied().unwrap_or(Offset::ZERO),
+                former_end: None,
                 log_start_offset: Offset::ZERO,
                 was_compacted: false,
                 had_clean_shutdown: false,

@@ -186,13 +186,6 @@ impl Log {
     ///
     /// Errors: the disk fails, or there is a hole and `context` allows no corruption.
     pub(super) fn load_holes(&mut self, context: &OpenContext) -> Result<(), OpenError> {
-        if self.has_lost_active_segment(context) {
-            let base_offset = self.active().base_offset;
-            let end_offset = context.recovery_point;
-            self.store_seal(Seal { base_offset, end_offset, size: UNKNOWN_SIZE, state: SealState::Broken })?;
-            self.begin_at(end_offset, context.now.wall)?;
-        }
-
         for seal in self.seals.to_vec() {
             let index = self.segments.index_of(seal.base_offset);
             let Some(index) = index.filter(|index| index + 1 < self.segments.len()) else {
@@ -225,27 +218,6 @@ impl Log {
             }
             _ => Ok(()),
         }
-    }
-
-    /// Returns `true` if the active segment of a sole replica is empty, although it had synced records.
-    fn has_lost_active_segment(&self, context: &OpenContext) -> bool {
-        if context.on_corruption != OnCorruption::KeepAll || self.active().size > 0 {
-            return false;
-        }
-
-        // The checkpoint may be that of a deleted topic with the same name, unlike the leader epochs.
-        let base_offset = self.active().base_offset;
-        let had_records = context.recovery_point > base_offset.max(context.log_start_offset)
-            && is_in_range(base_offset, context.recovery_point)
-            && !self.epochs.entries().is_empty();
-
-        let mut journaled = context.journaled.iter().flat_map(|batches| batches.entries());
-        let is_journaled = journaled.any(|(entry, _)| entry.from == base_offset);
-
-        // A tiered log without local segments continues after its remote ones.
-        let restarts_after_remote = self.is_tiered() && base_offset <= context.log_start_offset;
-
-        had_records && !is_journaled && !restarts_after_remote
     }
 
     /// Keeps the unexplained gap after the segment at `index`, which recovery has just scanned, as a hole

@@ -61,7 +61,11 @@ impl Log {
 }
 
 /// Returns `true` if the first segment is the file that [`Log::create`] made, and is unchanged.
-fn was_never_written(disk: &dyn Disk, dir: &Path, context: &OpenContext) -> Result<bool, StorageError> {
+pub(super) fn was_never_written(
+    disk: &dyn Disk,
+    dir: &Path,
+    context: &OpenContext,
+) -> Result<bool, StorageError> {
     let segment = Segment::new(context.log_start_offset, context.now.wall, 0).path(dir, FileKind::Log);
     if disk.stat(&segment)?.is_none_or(|stat| stat.modified != NEVER_WRITTEN) {
         return Ok(false);

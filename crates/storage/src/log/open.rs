@@ -14,6 +14,7 @@ use super::corruption::KeptRanges;
 use super::fence::FencedDisk;
 use super::flush::SyncState;
 use super::loss_marker::NEVER_WRITTEN;
+use super::lost_end::LOST_ENDS_MAX;
 use super::recent_batches::RecentBatches;
 use super::segments::Segments;
 use super::truncation_marker::TruncationMarkers;
@@ -42,6 +43,9 @@ pub struct OpenContext {
     pub topic_id: Option<TopicId>,
     /// Offset from the recovery point checkpoint, or `Offset::ZERO` if it has no entry.
     pub recovery_point: Offset,
+    /// Checkpointed offset below which no crash can have lost a record. A sole replica that ends before it
+    /// keeps the missing offsets as a hole. `None` if the checkpoints and the journal prove no such loss.
+    pub former_end: Option<Offset>,
     /// Offset from the log start offset checkpoint, or `Offset::ZERO` if it has no entry.
     pub log_start_offset: Offset,
     /// The log has been compacted, regardless of its current policy, so there may be offset gaps between its
@@ -137,7 +141,15 @@ impl Log {
         config: Arc<LogConfig>,
         context: &OpenContext,
     ) -> Result<(Self, RecoveryReport), OpenError> {
-        Self::open_reading(disk, dir, config, context, Extent::of(context), false)
+        let extent = Extent::of(context);
+        let open = || Self::open_reading(Arc::clone(&disk), dir, Arc::clone(&config), context, extent, false);
+
+        for _ in 0..LOST_ENDS_MAX {
+            let (log, report) = open()?;
+            let Some(lost_end) = report.lost_end else { return Ok((log, report)) };
+            log.seal_lost_end(lost_end, context.now.wall)?;
+        }
+        Self::open_reading(disk, dir, config, context, extent, false)
     }
 
     /// Like [`Self::open`], but scans the given `extent`. See [`Self::replay`] for `marks_loss`.
@@ -191,6 +203,7 @@ impl Log {
             journaled: context.journaled.clone().filter(|_| journaled.is_some()),
             ..context.clone()
         };
+        let context = &OpenContext { former_end: log.validated_former_end(context)?, ..context.clone() };
         has_lost_indexes |= log.suspect_holes(&entries, context)?;
         log.load_holes(context)?;
         log.find_end(context, extent, &mut report)?;
@@ -230,11 +243,7 @@ impl Log {
             report.bytes_replayed += log.replay(journaled, marks_loss, context.now)?;
             log.sync.set_recovery_point(durable_to.min(log.log_end_offset), recovery_point);
         }
-        if log.log_end_offset < durable_to {
-            report.lacks_synced_records = true;
-            // Until the checkpoint is rewritten, it must not cover the records that replace the missing ones.
-            log.truncation_markers.add(&*log.disk, dir, log.log_end_offset, durable_to)?;
-        }
+        log.check_end(durable_to, context, &mut report)?;
         if !context.had_clean_shutdown {
             // The killed process may have left an unsynced truncation. If a power loss restored that tail, no
             // later recovery scan would cover it.
@@ -255,6 +264,23 @@ impl Log {
         log.seal_closed_segments();
         log.release_files();
         Ok((log, report))
+    }
+
+    /// Reports the records that the recovered log lacks at its end. It was synced up to `durable_to`.
+    fn check_end(
+        &mut self,
+        durable_to: Offset,
+        context: &OpenContext,
+        report: &mut RecoveryReport,
+    ) -> Result<(), StorageError> {
+        report.lost_end = self.find_lost_end(context, report);
+        report.lacks_synced_records = self.log_end_offset < durable_to;
+
+        // Until the checkpoint is rewritten, it must not cover the records that replace the missing ones.
+        if report.lacks_synced_records && report.lost_end.is_none() {
+            self.truncation_markers.add(&*self.disk, &self.dir, self.log_end_offset, durable_to)?;
+        }
+        Ok(())
     }
 
     /// Reads the markers that explain gaps and corrupt ranges from the `entries` of the log's directory.

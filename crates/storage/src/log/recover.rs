@@ -8,6 +8,7 @@ use ottla_protocol::record::{BatchError, BatchHeader};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
+use super::lost_end::would_lose_end;
 use super::open::{Extent, OpenContext};
 use super::{CorruptRange, Log};
 use crate::batch_scanner::{
@@ -530,7 +531,9 @@ impl Log {
             size: self.segments[index].size,
             from: bad.position,
             expected: bad.expected,
-            may_be_torn: bad.expected >= context.recovery_point && !is_synced,
+            may_be_torn: bad.expected >= context.recovery_point
+                && !is_synced
+                && !would_lose_end(bad.expected, context),
         }
     }
 

@@ -434,6 +434,7 @@ pub(in crate::node) fn take_inventory(
         directory_id: directory.directory_id,
         clean_shutdown: clean_shutdown.is_some(),
         may_have_lost_writes: has_logs && clean_shutdown.is_none() && !was_only_killed,
+        is_copy: directory.origin.is_copy(),
         is_offline: false,
         replicas,
         copies,

@@ -67,6 +67,7 @@ pub fn read_stored(
     let context = OpenContext {
         topic_id: Some(TopicId::METADATA),
         recovery_point: covered,
+        former_end: None,
         log_start_offset: Offset::ZERO,
         was_compacted: false,
         had_clean_shutdown: false,

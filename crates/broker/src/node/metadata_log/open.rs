@@ -424,6 +424,7 @@ fn open_log(
         topic_id: Some(TopicId::METADATA),
         // A snapshot covers only synced records, and the log after it is read in full anyway.
         recovery_point: newest.map_or(Offset::ZERO, |name| name.offset),
+        former_end: None,
         log_start_offset: Offset::ZERO,
         was_compacted: false,
         had_clean_shutdown: false,

@@ -36,6 +36,8 @@ pub struct LogDirState {
     pub clean_shutdown: bool,
     /// See [`BootedLogDir::may_have_lost_writes`].
     pub may_have_lost_writes: bool,
+    /// See [`BootedLogDir::is_copy`].
+    pub is_copy: bool,
     /// The journal that all shards share; `None` if the directory was offline at startup.
     pub journal: Option<Arc<Journal>>,
     /// Number of replicas in the directory.
@@ -105,6 +107,7 @@ impl LogDirs {
                 is_nearly_full: false,
                 clean_shutdown: dir.clean_shutdown,
                 may_have_lost_writes: dir.may_have_lost_writes,
+                is_copy: dir.is_copy,
                 journal: dir.journal.clone(),
                 replica_count: 0,
             });
@@ -149,6 +152,23 @@ impl LogDirs {
     /// Takes the replica that was found for a partition at startup. Later calls return `None`.
     pub fn take_found(&mut self, topic: &str, partition: i32) -> Option<FoundReplica> {
         self.found.remove(&(topic.to_owned(), partition))
+    }
+
+    /// Returns the checkpointed offset below which no crash can have lost a record of a replica.
+    pub fn former_end(&self, found: &FoundReplica) -> Option<Offset> {
+        let dir = self.get(found.log_dir);
+        if dir.clean_shutdown {
+            return Some(found.recovery_point);
+        }
+
+        // A backup of a running broker may have checkpoints that are newer than its segments.
+        if dir.is_copy {
+            return None;
+        }
+
+        // A kill loses no write, and the high watermark is checkpointed more often.
+        let written_to = if dir.may_have_lost_writes { Offset::ZERO } else { found.high_watermark };
+        Some(found.recovery_point.max(written_to))
     }
 
     /// Returns the checkpointed recovery point of a replica if it was discarded at startup, and otherwise 0.
@@ -312,6 +332,7 @@ mod tests {
             directory_id: id(index),
             clean_shutdown: true,
             may_have_lost_writes: false,
+            is_copy: false,
             is_offline: offline.contains(&index),
             replicas: Vec::new(),
             copies: Vec::new(),
@@ -370,6 +391,30 @@ mod tests {
         ] {
             assert_eq!(dirs.has_lost(assigned), expected, "{assigned:?}");
         }
+    }
+
+    #[test]
+    fn former_end_depends_on_how_the_broker_stopped() {
+        let found = FoundReplica {
+            log_dir: 0,
+            recovery_point: Offset(4),
+            log_start_offset: Offset::ZERO,
+            high_watermark: Offset(9),
+            cleaned_up_to: None,
+        };
+        let mut dirs = dirs(&[0], &[]);
+
+        dirs.dirs[0].clean_shutdown = false;
+        assert_eq!(dirs.former_end(&found), Some(Offset(9)), "a kill");
+
+        dirs.dirs[0].may_have_lost_writes = true;
+        assert_eq!(dirs.former_end(&found), Some(Offset(4)), "a power loss");
+
+        dirs.dirs[0].is_copy = true;
+        assert_eq!(dirs.former_end(&found), None, "a backup of a running broker");
+
+        dirs.dirs[0].clean_shutdown = true;
+        assert_eq!(dirs.former_end(&found), Some(Offset(4)), "a backup of a stopped broker");
     }
 
     #[test]

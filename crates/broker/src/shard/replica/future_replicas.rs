@@ -206,6 +206,7 @@ impl ReplicaManager {
         OpenContext {
             topic_id: dirs::known_topic_id(id.topic_id),
             recovery_point: found.map_or(Offset::ZERO, |found| found.recovery_point),
+            former_end: None,
             log_start_offset: found.map_or(Offset::ZERO, |found| found.log_start_offset),
             // The copy's segments are contiguous, whatever offset gaps the original has.
             was_compacted: found.is_some_and(|found| found.cleaned_up_to.is_some()),

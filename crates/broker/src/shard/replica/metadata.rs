@@ -217,6 +217,7 @@ impl ReplicaManager {
         let open = OpenContext {
             topic_id: dirs::known_topic_id(topic.id),
             recovery_point: found.as_ref().map_or(Offset::ZERO, |found| found.recovery_point),
+            former_end: found.as_ref().and_then(|found| self.logs.dirs().former_end(found)),
             log_start_offset: found.as_ref().map_or(first_offset, |found| found.log_start_offset),
             was_compacted: found.as_ref().is_some_and(|found| found.cleaned_up_to.is_some()),
             had_clean_shutdown: self.logs.dirs().get(log_dir).clean_shutdown,

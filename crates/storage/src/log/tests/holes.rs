@@ -126,6 +126,7 @@ fn sole_replica_keeps_offsets_of_lost_active_segment() {
             let mut log = written();
             log.restart_cleanly();
             log.open.recovery_point = Offset(16);
+            log.open.former_end = Some(Offset(16));
 
             lose(&log, 12, loss);
             if moment == Moment::Stopped {
@@ -134,6 +135,60 @@ fn sole_replica_keeps_offsets_of_lost_active_segment() {
             check_repair(&mut log, 12..16, &format!("{loss:?}, {moment:?}"));
         }
     }
+}
+
+#[test]
+fn sole_replica_keeps_offsets_up_to_its_former_end() {
+    let size = batch_size();
+    // Each case has the bytes that remain, the leading ones that are zeroed, and the lost offsets.
+    let cases = [
+        (0, 0, 12..16),
+        (size, 0, 14..16),
+        (size + 9, 0, 14..16),
+        (2 * size, 2 * size, 12..16),
+        (2 * size, size, 12..14),
+    ];
+
+    for is_clean in [true, false] {
+        for (kept_size, zeroed_size, lost) in cases.clone() {
+            let mut log = written();
+            if is_clean {
+                log.restart_cleanly();
+                log.open.recovery_point = Offset(16);
+            }
+            log.open.had_clean_shutdown = is_clean;
+            log.open.may_have_lost_writes = false;
+            log.open.former_end = Some(Offset(16));
+
+            lose(&log, 12, Loss::CutTo(kept_size));
+            log.disk.corrupt(&segment(12), |bytes| bytes[..zeroed_size].fill(0));
+            log.reopen().unwrap();
+
+            let case = format!("{kept_size} bytes, {zeroed_size} zeroed, clean: {is_clean}");
+            assert_eq!(unreadable(&mut log), Vec::from_iter(lost), "{case}");
+            assert_eq!(log.append(&batch(16, &["later"])), 16, "{case}");
+        }
+    }
+}
+
+#[test]
+fn sole_replica_keeps_offsets_of_active_segment_that_was_removed_with_last_seal() {
+    let mut log = without_evidence(&[(8, Loss::CutTo(usize::MAX)), (12, Loss::AllFiles)]);
+    log.open.on_corruption = OnCorruption::KeepAll;
+    log.open.former_end = Some(Offset(16));
+
+    log.reopen().unwrap();
+    check_repair(&mut log, 12..16, "no seal");
+}
+
+#[test]
+fn former_end_from_before_a_truncation_shows_no_hole() {
+    let mut log = written();
+    log.log().truncate_to(Offset(14), Timestamp(0)).unwrap().run(&log.disk).unwrap();
+    log.open.former_end = Some(Offset(16));
+
+    assert_eq!(log.restart_uncleanly().unwrap().corrupt_range_count, 0);
+    assert_eq!(log.log().log_end_offset(), Offset(14));
 }
 
 #[test]

@@ -51,6 +51,7 @@ fn start_shard(id: ShardId, authorizer: Option<&str>) -> Shard {
         directory_id: DirectoryId(Uuid::from_u128(1000)),
         clean_shutdown: true,
         may_have_lost_writes: false,
+        is_copy: false,
         is_offline: false,
         replicas: Vec::new(),
         copies: Vec::new(),

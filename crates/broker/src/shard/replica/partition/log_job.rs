@@ -110,6 +110,7 @@ impl Partition {
         let open = OpenContext {
             topic_id: log.topic_id(),
             recovery_point: log.recovery_point_checkpoint(),
+            former_end: None,
             log_start_offset: log.log_start_checkpoint(),
             was_compacted: log.cleaned_up_to().is_some(),
             had_clean_shutdown: false,

@@ -1,0 +1,94 @@
+//! The lost end of a sole replica's log, which becomes a [hole](super::holes) (docs/decisions/0070).
+//!
+//! The active segment has no seal. The evidence is the *former end*: an offset that the checkpoints or the
+//! journal show the log to have reached. If recovery ends below it, the active segment gets a broken seal,
+//! and the log is opened again. So new records never get the lost offsets.
+
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::Offset;
+
+use super::holes::UNKNOWN_SIZE;
+use super::loss_marker::was_never_written;
+use super::{Log, OpenContext};
+use crate::error::StorageError;
+use crate::layout::{Seal, SealState};
+use crate::recovery::{OnCorruption, RecoveryReport};
+use crate::segment::is_in_range;
+
+/// Maximum number of holes that one open adds: one before the journal's last batches, and one after them.
+pub(super) const LOST_ENDS_MAX: usize = 2;
+
+impl Log {
+    /// Returns the former end of a log that has not been scanned yet, or `None` if the log may end anywhere.
+    pub(super) fn validated_former_end(&self, context: &OpenContext) -> Result<Option<Offset>, StorageError> {
+        let Some(checkpointed) = context.former_end else { return Ok(None) };
+
+        // One of several replicas fetches a lost end again.
+        if context.on_corruption != OnCorruption::KeepAll {
+            return Ok(None);
+        }
+
+        // A commit to the journal directly follows durable batches. Both may be older than a truncation.
+        let reached = checkpointed.max(journaled_from(context).unwrap_or(Offset::ZERO));
+        let former_end = self.truncation_markers.first().map_or(reached, |offset| offset.min(reached));
+        if former_end <= context.log_start_offset {
+            return Ok(None);
+        }
+
+        let is_empty = self.active().size == 0 && self.active().base_offset <= context.log_start_offset;
+        if !is_empty {
+            return Ok(Some(former_end));
+        }
+
+        // A tiered log without local segments continues after its remote ones.
+        if self.is_tiered() {
+            return Ok(None);
+        }
+
+        // The checkpoint may be that of a deleted topic with the same name, unlike the log's own files.
+        let may_be_new = self.epochs.entries().is_empty()
+            && (context.may_have_lost_writes || was_never_written(&*self.disk, &self.dir, context)?);
+        Ok((!may_be_new).then_some(former_end))
+    }
+
+    /// Returns the end of the offsets that a recovered log has lost after its last batch, if there are any.
+    pub(super) fn find_lost_end(&self, context: &OpenContext, report: &RecoveryReport) -> Option<Offset> {
+        let former_end = context.former_end?;
+        if former_end <= self.log_end_offset || (self.is_tiered() && report.started_over) {
+            return None;
+        }
+
+        // The journal's last batches can be replayed after the hole.
+        let replayed_from = journaled_from(context).filter(|from| *from > self.log_end_offset);
+        let end = replayed_from.map_or(former_end, |from| from.min(former_end));
+
+        // A former follower may have been truncated to an offset in a gap, which no batch reaches.
+        let may_be_gap = self.may_have_fetched_gap(end);
+        let fits_segment = is_in_range(self.active().base_offset, end.plus(-1));
+        (fits_segment && !may_be_gap).then_some(end)
+    }
+
+    /// Makes the next open find a hole from the log end offset up to `end_offset`. Blocks on disk I/O.
+    pub(super) fn seal_lost_end(mut self, end_offset: Offset, now: Timestamp) -> Result<(), StorageError> {
+        let base_offset = self.active().base_offset;
+
+        // Recovery has rebuilt the segment's indexes only in memory, and may skip a closed segment.
+        self.mark_unreplayed(base_offset)?;
+
+        self.store_seal(Seal { base_offset, end_offset, size: UNKNOWN_SIZE, state: SealState::Broken })?;
+        self.begin_at(end_offset, now)?;
+        self.disk.sync_dir(&self.dir)
+    }
+}
+
+/// Returns `true` if a truncation at `offset` would leave a lost end that the journal does not restore.
+pub(super) fn would_lose_end(offset: Offset, context: &OpenContext) -> bool {
+    let mut entries = context.journaled.iter().flat_map(|batches| batches.entries());
+    context.former_end.is_some_and(|former_end| offset < former_end)
+        && !entries.any(|(entry, _)| (entry.from..entry.end).contains(&offset))
+}
+
+/// Returns the offset at which the journal's last run of adjacent batches begins.
+fn journaled_from(context: &OpenContext) -> Option<Offset> {
+    context.journaled.as_ref()?.last_run().map(|(from, _)| from)
+}
