@@ -96,9 +96,7 @@ def move(checks, bucket, topic, producer, leader, follower, skips_tiered_records
     assert last_offset < local_start < active
 
     assert checks.expect(f"{name}: joins the ISR", reassign(topic, [leader, follower]))
-    # Only Kafka skips records of the local retention (docs/decisions/0056).
-    start = active if skips_tiered_records and follower.kind == "kafka" else local_start
-    found = base_offsets(follower, topic)
+    start, found = active if skips_tiered_records else local_start, base_offsets(follower, topic)
     checks.expect(f"{name}: its log starts at offset {start}", found[0] == start, found)
     error = topic.fetch(0, replica=follower.node_id)["ErrorCode"]
     checks.expect(f"{name}: gets error 109 for offset 0", error == OFFSET_MOVED_TO_TIERED_STORAGE, error)

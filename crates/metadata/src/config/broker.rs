@@ -490,7 +490,7 @@ section! {
         read_bytes_per_second_max: i64 = key("remote.log.manager.fetch.max.bytes.per.second", Long, Text("9223372036854775807"), AtLeast(1.0), ClusterWide, "remote fetch quota", Implemented);
         read_wait_max: Duration = key("remote.fetch.max.wait.ms", Int, Text("500"), AtLeast(1.0), ClusterWide, "maximum wait for a remote read", Implemented);
         search_timeout: Duration = key("remote.list.offsets.request.timeout.ms", Long, Text("30000"), AtLeast(1.0), ClusterWide, "timeout of a remote ListOffsets", Implemented);
-        skips_tiered_records: bool = key("follower.fetch.last.tiered.offset.enable", Boolean, Text("false"), Any, ClusterWide, "new follower skips tiered records older than local.retention.ms", Implemented);
+        skips_tiered_records: bool = key("follower.fetch.last.tiered.offset.enable", Boolean, Text("false"), Any, ClusterWide, "new follower starts at the last tiered offset", Implemented);
     }
 }
 

@@ -22,6 +22,9 @@ use crate::api_error::ApiError;
 use crate::image::ConfigMap;
 use crate::topic_name;
 
+/// The broker config with which a new replica copies only what is not in remote storage (KIP-1023).
+const SKIPS_TIERED_RECORDS: &str = "follower.fetch.last.tiered.offset.enable";
+
 /// The config values of one resource, by key.
 pub type Configs = BTreeMap<String, String>;
 
@@ -162,6 +165,16 @@ fn remote_storage(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), 
              you want to disable remote storage and delete all remote data, please set \
              `remote.storage.enable=false,remote.log.delete.on.disable=true`.",
         ));
+    }
+
+    // Only the records on the disks remain. Kafka has no such check.
+    let skips = broker_def(SKIPS_TIERED_RECORDS).and_then(|def| values.layers.value(def));
+    if was_enabled && skips == Some(ConfigValue::Boolean(true)) {
+        return Err(ApiError::invalid_config(format!(
+            "Remote storage cannot be disabled while {SKIPS_TIERED_RECORDS} is true, because a new replica has even \
+             recent records only in the bucket. Set that config to false for the cluster. Then wait until the local \
+             retention has passed, or use `ottla topic alter`, which checks the replicas."
+        )));
     }
     Ok(())
 }

@@ -100,3 +100,15 @@ fn enabling_tiering_again_fences_the_leaders_that_delete_its_segments() {
     });
     assert_eq!(epochs, [0, 0, 1]);
 }
+
+#[test]
+fn tiering_cannot_be_disabled_while_new_replicas_skip_tiered_records() {
+    for (skips, expected) in [(true, ErrorCode::INVALID_CONFIG), (false, ErrorCode::NONE)] {
+        let mut scenario = cluster(&format!("{URL}\nfollower.fetch.last.tiered.offset.enable={skips}"));
+        let configs =
+            [("remote.storage.enable", Some("true")), ("remote.log.delete.on.disable", Some("true"))];
+        scenario.create_ok(with_configs(topic("orders", 1, 1), &configs));
+
+        assert_eq!(set_config(&mut scenario, "orders", "remote.storage.enable", "false"), expected);
+    }
+}

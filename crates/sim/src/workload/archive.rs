@@ -1,6 +1,7 @@
 //! The admin clients of the topic `archive`, whose records expire, and the mover of replicas between log
 //! directories.
 
+use ottla_metadata::image::ConfigResourceType;
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
@@ -11,7 +12,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 
-use super::{ARCHIVE, ARCHIVE_PARTITIONS, admin, audited_topics, operator, producer, transactions};
+use super::{ARCHIVE, ARCHIVE_PARTITIONS, admin, audited_topics, producer, transactions};
 use crate::client::Client;
 use crate::event::Event;
 use crate::history::{ClientContext, Guarantee};
@@ -81,6 +82,8 @@ async fn switch_tiering(context: ClientContext, config: TieringConfig) {
             set_configs(&mut client, &local_retention(-2, -2)).await;
         }
         sim.sleep(sim.range(3 * SECOND, 20 * SECOND)).await;
+        // The controller requires this. Replicas may have skipped records by now.
+        stop_skipping(&mut client).await;
         context.history().set_tiering_disabled(true);
         let mut disabled_time = [0, 20 * MS, SECOND, 10 * SECOND][sim.index(4)];
         // Among the other faults, a leader rarely gets as far as announcing a deletion.
@@ -110,15 +113,25 @@ async fn switch_tiering(context: ClientContext, config: TieringConfig) {
     client.disconnect_all();
 }
 
+/// Makes new replicas copy all local records of their leaders from now on.
+async fn stop_skipping(client: &mut Client) {
+    let configs = [("follower.fetch.last.tiered.offset.enable", "false".to_owned())];
+    alter(client, ConfigResourceType::Broker, "", &configs).await;
+}
+
 async fn set_configs(client: &mut Client, configs: &[(&str, String)]) {
+    alter(client, ConfigResourceType::Topic, ARCHIVE, configs).await;
+}
+
+async fn alter(client: &mut Client, kind: ConfigResourceType, name: &str, configs: &[(&str, String)]) {
     let config = |(name, value): &(&str, String)| AlterableConfig {
         name: (*name).to_owned(),
         value: Some(value.clone()),
         ..Default::default()
     };
     let resource = AlterConfigsResource {
-        resource_type: operator::TOPIC,
-        resource_name: ARCHIVE.to_owned(),
+        resource_type: kind.id(),
+        resource_name: name.to_owned(),
         configs: configs.iter().map(config).collect(),
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };

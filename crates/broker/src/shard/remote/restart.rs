@@ -1,7 +1,6 @@
 //! The restart of a log after a remote segment, with that segment's leader epochs and producer snapshot.
 //!
-//! A follower restarts if the leader's disk no longer has the next records, or to skip those that are
-//! past the local retention (KIP-1023):
+//! A follower restarts if the leader's disk no longer has the next records, or to skip them (KIP-1023):
 //!
 //! ```text
 //!  ListOffsets (local start, log start) ─► barrier ─► choose ─► OffsetForLeaderEpoch ─► download ─► restart
@@ -13,7 +12,6 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_protocol::clock::CheckedTime;
 use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
@@ -123,9 +121,10 @@ impl RemoteLogManager {
         }
         match (&restart.step, cx.remote_storage.clone()) {
             (Step::AwaitingBarrier(barrier), _) if self.has_passed(*barrier, id) => {
+                let skips = cx.config.remote_storage.skips_tiered_records;
                 let partition = replicas.partition_mut(id);
                 let candidates =
-                    partition.map(|partition| candidates(cx, partition, &restart, now)).unwrap_or_default();
+                    partition.map(|it| candidates(it, restart.leader_starts.0, skips)).unwrap_or_default();
                 if !verify(cx, &mut restart, candidates) {
                     return give_up(cx, replicas, &restart, now);
                 }
@@ -256,47 +255,20 @@ fn give_up(cx: &mut ShardContext, replicas: &mut ReplicaManager, restart: &Resta
 
 /// Returns the segments after which the follower can fetch from the leader's disk, with the best one last.
 fn candidates(
-    cx: &ShardContext,
     partition: &mut Partition,
-    restart: &Restart,
-    now: Now,
+    local_start: Offset,
+    skips_tiered_records: bool,
 ) -> Vec<Arc<RemoteSegment>> {
-    let (local_start, _) = restart.leader_starts;
-    let mut skippable_end = local_start;
-    if cx.config.remote_storage.skips_tiered_records
-        && let Some(start) = local_retention_start(partition, local_start, cx.identity.clock.check(now))
-    {
-        skippable_end = start;
-    }
-
     let end_min =
         local_start.max(partition.log_if_open().map_or(Offset(i64::MAX), |log| log.log_end_offset().next()));
     let finished = partition.remote().into_iter().flat_map(|remote| remote.finished());
     let mut candidates: Vec<_> = finished.filter(|segment| segment.end_offset >= end_min).cloned().collect();
-    if restart.follower.is_some_and(|follower| follower.is_optional) {
-        candidates.retain(|segment| segment.end_offset <= skippable_end);
+    if skips_tiered_records {
+        candidates.sort_by_key(|segment| segment.end_offset);
+    } else {
+        candidates.sort_by_key(|segment| Reverse(segment.end_offset));
     }
-
-    // The best one omits the fewest records of the local retention, and then the most other records.
-    candidates.sort_by_key(|segment| (Reverse(segment.end_offset.max(skippable_end)), segment.end_offset));
     candidates
-}
-
-/// Returns the offset at which the remote records from `local_start` on are no longer known to be older than
-/// `local.retention.ms`, or `None` if no record expires by that limit.
-///
-/// A follower must not skip the later records, although Kafka's does. Tiering can be disabled at any time,
-/// and only the records on the disks remain then (docs/decisions/0056).
-fn local_retention_start(partition: &mut Partition, local_start: Offset, now: CheckedTime) -> Option<Offset> {
-    let tiering = partition.log_if_open()?.config().tiering.filter(|tiering| !tiering.is_copy_disabled)?;
-    let oldest_ms = now.trusted()?.0.saturating_sub(tiering.local_retention_ms?);
-
-    let finished = partition.remote()?.finished();
-    let remote_end = finished.iter().map(|segment| segment.end_offset).max()?;
-    let retained = finished
-        .iter()
-        .filter(|segment| segment.end_offset > local_start && segment.max_timestamp.0 >= oldest_ms);
-    Some(retained.map(|segment| segment.start_offset).min().unwrap_or(remote_end))
 }
 
 /// Requests the leader's end of the last epoch of the best candidate. Returns `false` if there is none.

@@ -228,7 +228,7 @@ fn copy_lag_delays_the_copy_but_not_the_roll() {
 
 #[test]
 fn new_replica_copies_only_the_tail_and_knows_earlier_producers() {
-    for skips in ["true", "false"] {
+    for (skips, local_start) in [("true", 7), ("false", 5)] {
         let cluster = &mut tiered_cluster(3, &[1], &[("follower.fetch.last.tiered.offset.enable", skips)]);
         let batches = [0, 1, 2, 3, 4].map(|sequence| idempotent(cluster.now, 7, 0, sequence, &["a"]));
         let send_all = |cluster: &mut Cluster, to| {
@@ -247,7 +247,7 @@ fn new_replica_copies_only_the_tail_and_knows_earlier_producers() {
         assert_eq!(starts(cluster, 1), (0, 5));
         change(cluster, 1, &[1, 2], &[1]);
         cluster.advance(seconds(1));
-        assert_eq!((starts(cluster, 2), state(cluster)), ((0, 5), "1 / 1,2".to_owned()));
+        assert_eq!((starts(cluster, 2), state(cluster)), ((0, local_start), "1 / 1,2".to_owned()));
         change(cluster, 2, &[2], &[2]);
         cluster.advance(seconds(1));
         // All five batches that a producer may have in flight are duplicates.
@@ -257,30 +257,8 @@ fn new_replica_copies_only_the_tail_and_knows_earlier_producers() {
 }
 
 #[test]
-fn new_replica_skips_only_records_that_are_past_the_local_retention() {
-    for (skips, local_start) in [("true", 2), ("false", 0)] {
-        // Without a further retention check, the leader keeps the expired segments.
-        let configs = [
-            ("follower.fetch.last.tiered.offset.enable", skips),
-            ("log.retention.check.interval.ms", "600000"),
-        ];
-        let cluster = &mut tiered_cluster(1, &[1], &configs);
-        set_config(cluster, "local.retention.ms", "15000");
-        write_segments(cluster, 1, &["a", "b"]);
-        cluster.advance(seconds(10));
-        write_segments(cluster, 1, &["c"]);
-        assert_eq!(objects(cluster, ".log"), [0, 1, 2]);
-
-        change(cluster, 1, &[1, 2], &[1]);
-        cluster.advance(seconds(2));
-        assert_eq!(state(cluster), "1 / 1,2");
-        assert_eq!([starts(cluster, 1), starts(cluster, 2)], [(0, 0), (0, local_start)]);
-    }
-}
-
-#[test]
 fn moved_leader_has_the_local_retention_when_tiering_is_disabled() {
-    let cluster = &mut tiered_cluster(1, &[1], &[("follower.fetch.last.tiered.offset.enable", "true")]);
+    let cluster = &mut tiered_cluster(1, &[1], &[]);
     set_config(cluster, "local.retention.ms", "-2");
     write_segments(cluster, 1, &["a", "b"]);
     change(cluster, 1, &[1, 2], &[1]);
@@ -295,20 +273,13 @@ fn moved_leader_has_the_local_retention_when_tiering_is_disabled() {
 }
 
 /// Returns a cluster in which broker 2 has "ab" on its disk, and its leader, broker 1, only in the bucket.
-fn cluster_whose_leader_lacks_records() -> Cluster {
-    let mut cluster = tiered_cluster(1, &[1, 2], &[]);
+fn cluster_whose_leader_has_skipped_records() -> Cluster {
+    let mut cluster = tiered_cluster(1, &[2], &[("follower.fetch.last.tiered.offset.enable", "true")]);
     set_config(&mut cluster, "local.retention.ms", "-2");
-    write_segments(&mut cluster, 1, &["a", "b"]);
-
-    // Broker 2 misses a period with a shorter local retention.
-    crash(&mut cluster, 2, None);
-    set_config(&mut cluster, "local.retention.ms", "2000");
-    cluster.advance(seconds(3));
-    set_config(&mut cluster, "local.retention.ms", "-2");
-    cluster.start(2);
-    cluster.advance(seconds(5));
-
-    assert_eq!(state(&mut cluster), "1 / 1,2");
+    write_segments(&mut cluster, 2, &["a", "b"]);
+    change(&mut cluster, 2, &[1, 2], &[2]);
+    cluster.advance(seconds(2));
+    change(&mut cluster, 1, &[1, 2], &[1, 2]);
     assert_eq!([starts(&cluster, 1), starts(&cluster, 2)], [(0, 2), (0, 0)]);
     cluster
 }
@@ -322,7 +293,7 @@ fn disable_tiering(cluster: &mut Cluster) {
 #[test]
 fn follower_keeps_the_records_that_its_leader_gave_up_with_tiering() {
     for is_disabled_while_down in [false, true] {
-        let cluster = &mut cluster_whose_leader_lacks_records();
+        let cluster = &mut cluster_whose_leader_has_skipped_records();
         if !is_disabled_while_down {
             disable_tiering(cluster);
         }
@@ -344,7 +315,7 @@ fn follower_keeps_the_records_that_its_leader_gave_up_with_tiering() {
 
 #[test]
 fn records_that_the_leader_lacks_are_deleted_by_an_order_and_by_retention() {
-    let cluster = &mut cluster_whose_leader_lacks_records();
+    let cluster = &mut cluster_whose_leader_has_skipped_records();
     disable_tiering(cluster);
 
     delete_records(cluster, 1);

@@ -1,8 +1,8 @@
 //! The check that disabling tiered storage deletes no record that is within the local retention.
 //!
-//! A replica can be in sync without such records, for example if it was restored from the bucket, or has
-//! skipped them under Kafka (KIP-1023). Its log then begins at its first local record, and the earlier ones
-//! are unreadable while it leads.
+//! A replica can be in sync without such records: it has skipped them (KIP-1023), or was restored from the
+//! bucket. Its log then begins at its first local record, and the earlier ones are unreadable while it
+//! leads.
 
 use std::collections::BTreeMap;
 
