@@ -28,6 +28,12 @@ impl Log {
             return Ok(None);
         }
 
+        // Above the recovery point, an incomplete end is always a torn tail. A tear does not empty a segment.
+        let checkpointed = match self.active().size {
+            0 => checkpointed,
+            _ => checkpointed.min(context.recovery_point),
+        };
+
         // A commit to the journal directly follows durable batches. Both may be older than a truncation.
         let reached = checkpointed.max(journaled_from(context).unwrap_or(Offset::ZERO));
         let former_end = self.truncation_markers.first().map_or(reached, |offset| offset.min(reached));

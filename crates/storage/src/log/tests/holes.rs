@@ -154,8 +154,8 @@ fn sole_replica_keeps_offsets_up_to_its_former_end() {
             let mut log = written();
             if is_clean {
                 log.restart_cleanly();
-                log.open.recovery_point = Offset(16);
             }
+            log.open.recovery_point = Offset(16);
             log.open.had_clean_shutdown = is_clean;
             log.open.may_have_lost_writes = false;
             log.open.former_end = Some(Offset(16));
@@ -175,10 +175,26 @@ fn sole_replica_keeps_offsets_up_to_its_former_end() {
 fn sole_replica_keeps_offsets_of_active_segment_that_was_removed_with_last_seal() {
     let mut log = without_evidence(&[(8, Loss::CutTo(usize::MAX)), (12, Loss::AllFiles)]);
     log.open.on_corruption = OnCorruption::KeepAll;
+    log.open.recovery_point = Offset(16);
     log.open.former_end = Some(Offset(16));
 
     log.reopen().unwrap();
     check_repair(&mut log, 12..16, "no seal");
+}
+
+#[test]
+fn lost_end_above_the_recovery_point_is_a_torn_tail_unless_the_segment_is_empty() {
+    for (kept_size, end) in [(batch_size() + 9, 14), (0, 16)] {
+        let mut log = written();
+        log.open.had_clean_shutdown = false;
+        log.open.may_have_lost_writes = false;
+        log.open.recovery_point = Offset(12);
+        log.open.former_end = Some(Offset(16));
+
+        lose(&log, 12, Loss::CutTo(kept_size));
+        log.reopen().unwrap();
+        assert_eq!(log.log().log_end_offset(), Offset(end));
+    }
 }
 
 #[test]
