@@ -111,10 +111,8 @@ impl Log {
             let bytes = read_file(&*self.disk, &path, snapshot::SNAPSHOT_SIZE_MAX)?.unwrap_or_default();
             match snapshot::decode(&bytes) {
                 Ok(entries) => {
-                    let entries = snapshot::producers(&entries);
-                    self.producers.load(entries);
+                    self.replace_producers(&entries, offset)?;
                     from = from.max(offset);
-                    self.restore_producer_batches(offset)?;
                     break;
                 }
                 Err(error) => {
@@ -127,6 +125,37 @@ impl Log {
         self.scan_headers(from, end, |log, position, header, file| {
             log.replay_header(position, header, file).map(|_| ())
         })
+    }
+
+    /// Replaces the producer state with the `entries` of the snapshot at `offset`.
+    pub(super) fn replace_producers(
+        &mut self,
+        entries: &[snapshot::SnapshotEntry],
+        offset: Offset,
+    ) -> Result<(), StorageError> {
+        self.producers.clear();
+        self.producers.load(snapshot::producers(entries));
+        self.restore_producer_batches(offset)
+    }
+
+    /// Returns the offset and the entries of the oldest snapshot, if the segment at `index` of a tiered log
+    /// was lost with all snapshots up to it. Only a later one then knows the producers of the remote records.
+    pub(super) fn read_fallback_snapshot(
+        &self,
+        index: usize,
+    ) -> Result<Option<(Offset, Vec<snapshot::SnapshotEntry>)>, StorageError> {
+        let start = self.segments[index].base_offset;
+        let was_lost = self.hole_of(index).is_some() || self.corrupt.first_unreplayed() == Some(start);
+        if !was_lost || !self.is_tiered() || start == Offset::ZERO {
+            return Ok(None);
+        }
+        let Some(oldest) = self.snapshots.first().copied().filter(|oldest| *oldest > start) else {
+            return Ok(None);
+        };
+
+        let path = FileName::live(oldest, FileKind::ProducerSnapshot).in_dir(&self.dir);
+        let bytes = read_file(&*self.disk, &path, snapshot::SNAPSHOT_SIZE_MAX)?.unwrap_or_default();
+        Ok(snapshot::decode(&bytes).ok().map(|entries| (oldest, entries)))
     }
 
     /// Rebuilds the leader epochs from all batches.

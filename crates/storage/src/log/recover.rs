@@ -310,6 +310,8 @@ impl Log {
     ) -> Result<(), OpenError> {
         let start = self.segments[first].base_offset;
         self.corrupt.newest_snapshot = self.snapshots.last().copied();
+        let fallback = self.read_fallback_snapshot(first)?;
+
         // Later snapshots may be torn, or describe records that were truncated.
         self.untrusted_snapshots.add(self.snapshots.split_off(&start.next()));
         if self.segments.range(first..).any(|segment| segment.transactions.has_file()) {
@@ -326,6 +328,11 @@ impl Log {
         for index in first..self.segments.len() {
             report.segments_scanned += usize::from(self.segments[index].size > 0);
             let base_offset = self.segments[index].base_offset;
+            if let Some((offset, entries)) = &fallback
+                && *offset == base_offset
+            {
+                self.replace_producers(entries, base_offset)?;
+            }
             if index > first {
                 self.write_snapshot(base_offset);
             }
