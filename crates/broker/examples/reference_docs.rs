@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use ottla_broker::is_served;
 use ottla_metadata::config::markdown;
+use ottla_metadata::inventory;
 use ottla_protocol::api::{ApiKey, Listener};
 use ottla_protocol::error::ErrorCode;
 
@@ -21,11 +22,12 @@ fn main() -> Result<(), String> {
 }
 
 /// Returns the path and the generated text of each page.
-pub fn pages() -> [(&'static str, String); 3] {
+pub fn pages() -> [(&'static str, String); 4] {
     [
         ("docs/reference/configs.md", markdown::render()),
         ("COMPAT.md", compat()),
         ("docs/reference/errors.md", errors()),
+        ("docs/reference/state.md", inventory::markdown::render()),
     ]
 }
 

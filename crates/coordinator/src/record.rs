@@ -7,18 +7,29 @@
 //! Source: Kafka `CoordinatorRecordSerde`.
 
 use bytes::Bytes;
-use ottla_protocol::message::{Message, StoredRecord};
+use ottla_metadata::inventory::CoordinatorKey;
+use ottla_protocol::message::Message;
 use ottla_protocol::wire::{DecodeError, Reader, Writer};
 
 use crate::host::Record;
 
 /// Builds a record with a value of version 0, or a tombstone for `None`.
-pub(crate) fn record<K: StoredRecord>(key: &K, value: Option<&impl Message>) -> Record {
-    Record { key: encode(K::RECORD_TYPE, key, 0), value: value.map(|value| encode(0, value, 0)) }
+pub(crate) fn record(key: &impl CoordinatorKey, value: Option<&impl Message>) -> Record {
+    Record { key: encode_key(key), value: value.map(|value| encode_value(value, 0)) }
+}
+
+/// Encodes a key after its record type. The bound admits only keys that have a row in the inventory.
+pub(crate) fn encode_key<K: CoordinatorKey>(key: &K) -> Bytes {
+    encode(K::RECORD_TYPE, key, 0)
+}
+
+/// Encodes a value after its version.
+pub(crate) fn encode_value(value: &impl Message, version: i16) -> Bytes {
+    encode(version, value, version)
 }
 
 /// Encodes `message` after `prefix`, which is the record type of a key or the version of a value.
-pub(crate) fn encode(prefix: i16, message: &impl Message, version: i16) -> Bytes {
+fn encode(prefix: i16, message: &impl Message, version: i16) -> Bytes {
     let mut writer = Writer::new();
     writer.i16(prefix);
     message.encode(&mut writer, version);

@@ -12,6 +12,7 @@ pub mod delta;
 pub mod disk_space;
 pub mod features;
 pub mod image;
+pub mod inventory;
 pub mod record;
 pub mod restore;
 pub mod snapshot;

@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use md5::{Digest, Md5};
+use ottla_metadata::inventory::StateKind;
 use ottla_security::json;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -117,6 +118,12 @@ pub(crate) enum Key {
     /// The highest id of a context. It is a NOOP record, whose value other registries ignore.
     HighestId(Arc<str>),
 }
+
+// A new key does not compile until it names its row of the inventory.
+const _: fn(&Key) -> StateKind = |key| match key {
+    Key::Schema(..) | Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_) => StateKind::Schemas,
+    Key::Setting(Setting::Config | Setting::Mode, _) => StateKind::SchemaSettings,
+};
 
 impl Key {
     /// Returns `None` for a type that has no effect here.

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use ottla_balancer::{Balancer, Obstacle, Requests, Status};
 use ottla_client::Client;
 use ottla_metadata::config::{ConfigValue, broker_def};
+use ottla_metadata::inventory::StateKind;
 use ottla_monitor::{Monitor, Sources};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
@@ -16,8 +17,12 @@ use ottla_reports::report::{BalancerReport, MoveReport};
 
 use super::Definition;
 
-pub(super) const SERVICE: Definition =
-    Definition { name: "balancer", has_role, run: |context| Box::pin(run(context.monitor)) };
+pub(super) const SERVICE: Definition = Definition {
+    name: "balancer",
+    state: &[StateKind::Placement, StateKind::ClusterConfigs],
+    has_role,
+    run: |context| Box::pin(run(context.monitor)),
+};
 
 /// Timeout of each request, with its retries.
 const API_TIMEOUT: Duration = Duration::from_secs(10);

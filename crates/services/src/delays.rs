@@ -20,6 +20,7 @@ use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser, MissingRight};
 use ottla_metadata::config::queues::{DELAY_CLIENT_ID, DELAY_SOURCE};
 use ottla_metadata::image::{MetadataImage, TopicImage};
+use ottla_metadata::inventory::StateKind;
 use ottla_monitor::{Monitor, Sources};
 use ottla_protocol::types::{LeaderEpoch, PartitionId, TopicPartition};
 use ottla_reports::format::shell_word;
@@ -33,6 +34,7 @@ use super::Definition;
 
 pub(super) const SERVICE: Definition = Definition {
     name: "delays",
+    state: &[StateKind::DelayCheckpoints],
     has_role: |sources| {
         sources.inter_broker_address.is_some() && !sources.image().configs.delay_targets().is_empty()
     },

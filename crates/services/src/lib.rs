@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, join_all};
+use ottla_metadata::inventory::StateKind;
 use ottla_monitor::{Monitor, Sources};
 use tokio::sync::oneshot;
 
@@ -45,6 +46,8 @@ pub struct Context {
 struct Definition {
     /// The name of its thread.
     name: &'static str,
+    /// The rows of the inventory for the state that it keeps across restarts.
+    state: &'static [StateKind],
     /// Returns `true` if the service should run on this node. It must not block.
     has_role: fn(&Sources) -> bool,
     /// Runs the service until the future is dropped. It reports its failures to the monitor, and retries.
@@ -98,6 +101,8 @@ fn start(
     service: &Definition,
     context: Context,
 ) -> std::io::Result<(oneshot::Sender<()>, std::thread::JoinHandle<()>)> {
+    tracing::debug!(service = service.name, state = ?service.state, "starting a service");
+
     let run = service.run;
     let (stop, stopped) = oneshot::channel();
     let thread = std::thread::Builder::new().name(service.name.to_owned()).spawn(move || {

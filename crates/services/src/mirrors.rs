@@ -25,6 +25,7 @@ use anyhow::{anyhow, ensure};
 use ottla_client::{AutoCreate, Client};
 use ottla_metadata::config::mirrors::{MIRROR_CLIENT_ID, MirrorSettings, validate_name};
 use ottla_metadata::image::MetadataImage;
+use ottla_metadata::inventory::StateKind;
 use ottla_mirror::Assignment;
 use ottla_monitor::{Monitor, Route, Sources};
 use ottla_protocol::messages::Request;
@@ -37,6 +38,7 @@ use self::definition::Definition;
 
 pub(super) const SERVICE: super::Definition = super::Definition {
     name: "mirrors",
+    state: &[StateKind::Mirrors],
     has_role: |sources| {
         sources.inter_broker_address.is_some()
             && !(sources.config.mirrors.definitions_dir.is_empty()

@@ -10,6 +10,7 @@
 mod reader;
 mod writer;
 
+use ottla_metadata::inventory::StateKind;
 use ottla_registry::turns::{self, Turns};
 use ottla_registry::validation;
 use ottla_registry::workers::{WorkerPool, Workers};
@@ -42,6 +43,7 @@ use crate::http::{Api, ApiRequest, Listener, RequestMemory, Requester};
 
 pub(super) const SERVICE: Definition = Definition {
     name: "registry",
+    state: &[StateKind::Schemas, StateKind::SchemaSettings],
     has_role: |sources| sources.inter_broker_address.is_some(),
     run: |context| Box::pin(run(context)),
 };

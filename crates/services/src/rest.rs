@@ -28,6 +28,7 @@ use crate::http::{Api, ApiRequest, RequestMemory, Requester};
 
 pub(super) const SERVICE: Definition = Definition {
     name: "rest",
+    state: &[],
     has_role: |sources| {
         sources.inter_broker_address.is_some() && sources.config.registry.rest_listener.is_some()
     },

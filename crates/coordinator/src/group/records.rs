@@ -18,7 +18,7 @@ use crate::messages::{
     GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, LegacyOffsetCommitValue, OffsetCommitKey,
     OffsetCommitValue,
 };
-use crate::record::{Unreadable, decode_value, encode};
+use crate::record::{Unreadable, decode_value, encode_key, encode_value};
 
 /// Version of [`GroupMetadataValue`] that is written.
 const GROUP_METADATA_VERSION: i16 = 3;
@@ -97,18 +97,15 @@ pub(super) fn offset_commit(key: &OffsetKey, value: Option<&CommittedOffset>, is
             expire_timestamp: value.expire_timestamp.unwrap_or(Timestamp::NONE).0,
             topic_id: value.topic_id.0,
         };
-        encode(version, &value, version)
+        encode_value(&value, version)
     });
-    Record { key: encode(OffsetCommitKey::RECORD_TYPE, &key, 0), value }
+    Record { key: encode_key(&key), value }
 }
 
 /// Encodes a generation of a classic group, or the group's tombstone for `None`.
 pub(super) fn group_metadata(group: &str, value: Option<&GroupMetadataValue>) -> Record {
     let key = GroupMetadataKey { group: group.to_owned() };
-    Record {
-        key: encode(GroupMetadataKey::RECORD_TYPE, &key, 0),
-        value: value.map(|value| encode(GROUP_METADATA_VERSION, value, GROUP_METADATA_VERSION)),
-    }
+    Record { key: encode_key(&key), value: value.map(|value| encode_value(value, GROUP_METADATA_VERSION)) }
 }
 
 /// Decodes a record of the log. Returns `None` for an unknown record type.

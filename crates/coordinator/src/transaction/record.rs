@@ -13,7 +13,7 @@ use super::metadata::{EPOCH_BUMP_FROM, Metadata};
 use super::state::TransactionState;
 use crate::host::Record;
 use crate::messages::{PartitionsSchema, TransactionLogKey, TransactionLogValue};
-use crate::record::encode;
+use crate::record::{encode_key, encode_value};
 
 /// The error for a record that cannot be replayed. The partition must not be served without it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,10 +53,7 @@ pub(super) fn transaction(
     let key = TransactionLogKey { transactional_id: transactional_id.to_owned() };
     // Transaction version 1 introduced flexible records.
     let version = if transaction_version >= 1 { 1 } else { 0 };
-    Record {
-        key: encode(TransactionLogKey::RECORD_TYPE, &key, 0),
-        value: metadata.map(|metadata| encode(version, &value(metadata), version)),
-    }
+    Record { key: encode_key(&key), value: metadata.map(|metadata| encode_value(&value(metadata), version)) }
 }
 
 fn value(metadata: &Metadata) -> TransactionLogValue {
