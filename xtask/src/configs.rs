@@ -94,7 +94,7 @@ impl Sources {
         let synonyms = synonyms(&read(&format!("{CONFIG}/table.rs"))?);
 
         let mut constants = read(&format!("{CONFIG}.rs"))?;
-        for module in ["flows", "queues"] {
+        for module in ["flows", "followed", "queues"] {
             constants += &read(&format!("{CONFIG}/{module}.rs"))?;
         }
 

@@ -106,6 +106,11 @@ pub fn decide<'a>(
     }
 
     let rule = match_acls(config, acls, requester, operation, resource_type, name);
+    if let Some(Requirement::ReaderOf(topic)) = requirement {
+        let on_topic = match_acls(config, acls, requester, AclOperation::Read, ResourceType::Topic, topic);
+        let is_reader = rule.is_allowed() && on_topic.is_allowed();
+        return if is_reader { rule } else { on_cluster(AclOperation::ClusterAction) };
+    }
     if requirement.is_none() || !rule.is_allowed() {
         return rule;
     }

@@ -12,6 +12,7 @@ mod broker;
 mod definition;
 pub mod describe;
 pub mod flows;
+pub mod followed;
 mod layers;
 mod listeners;
 pub mod markdown;

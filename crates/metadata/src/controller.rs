@@ -18,6 +18,7 @@ mod directories;
 mod elections;
 mod features;
 mod flows;
+mod followed;
 mod heartbeats;
 mod invariants;
 mod leadership;

@@ -122,7 +122,7 @@ async fn run(monitor: Arc<Monitor>) {
 
 /// Updates `led` to the partitions that this broker leads in `image`.
 fn assign(led: &mut BTreeMap<PartitionId, Led>, image: &MetadataImage, config: &BrokerConfig) {
-    let topics = image.configs.delay_targets().iter().filter_map(|(name, target)| {
+    let topics = image.configs.active_delay_targets().filter_map(|(name, target)| {
         let topic = image.topics.by_name(name)?;
         let own: Vec<_> = topic.partitions.iter().filter(|(_, it)| it.leader == config.node.id).collect();
         (!own.is_empty()).then_some((topic, target, own))

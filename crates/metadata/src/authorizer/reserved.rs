@@ -8,7 +8,7 @@ use super::AclOperation::{
 };
 use super::ResourceType::{self, Group, Topic, TransactionalId};
 use crate::config::mirrors::MIRROR_ID_PREFIX;
-use crate::config::queues::REDRIVE_GROUP_SUFFIX;
+use crate::config::queues::{DELAY_ID_PREFIX, REDRIVE_GROUP_SUFFIX};
 use crate::config::{AuthorizerConfig, is_service_id};
 use crate::topic_name::{
     CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE,
@@ -31,6 +31,8 @@ pub(super) enum Requirement<'a> {
     /// An ACL with the name or a prefix, unless the user is trusted or may configure this share group. The
     /// resource belongs to that group's tenant, and not to all users.
     OwnerOf(&'a str),
+    /// `READ` on this topic besides the resource's ACLs, or else `CLUSTER_ACTION`.
+    ReaderOf(&'a str),
 }
 
 /// Returns `true` for a reserved topic, and for a name that collides with one. For example, a topic
@@ -59,6 +61,10 @@ pub(super) fn requirement<'a>(
         (Group, AlterConfigs) if name.starts_with(MIRROR_ID_PREFIX) => Some(Requirement::OnCluster(Alter)),
         (Group, DescribeConfigs) if name.starts_with(MIRROR_ID_PREFIX) => {
             Some(Requirement::OnCluster(Describe))
+        }
+        // A mirror copies the progress of a delay topic with its records.
+        (Group, Describe) if name.starts_with(DELAY_ID_PREFIX) => {
+            name.strip_prefix(DELAY_ID_PREFIX).map(Requirement::ReaderOf)
         }
         // These ids hold the progress of delay topics and mirrors, and their names reveal those of topics.
         (Group | TransactionalId, _) if is_service_id(name) => Some(Requirement::OnCluster(ClusterAction)),

@@ -9,6 +9,7 @@ use std::fmt;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::TopicId;
 
+use super::followed::FOLLOWED;
 use super::queues::{DELAY_SOURCE, DELAY_TARGET, topic_names};
 use super::section::FromValue;
 use super::validate::{Configs, is_true};
@@ -26,7 +27,7 @@ pub const ATTEMPT: &str = "ottla.mirror.attempt";
 /// The topic config with which that attempt may skip records.
 pub const SKIP_GAP: &str = "ottla.mirror.skip.gap";
 /// All topic configs of a mirror topic.
-pub const TOPIC_KEYS: [&str; 5] = [ATTEMPT, NAME, SKIP_GAP, SOURCE, STATE];
+pub const TOPIC_KEYS: [&str; 6] = [ATTEMPT, FOLLOWED, NAME, SKIP_GAP, SOURCE, STATE];
 /// The key with which a node ends a promotion: the controller then deletes the [`TOPIC_KEYS`]. Its value is
 /// the topic's id, so that a late request cannot affect a new topic of the same name.
 pub const STOPPED: &str = "ottla.mirror.stopped";
@@ -259,13 +260,5 @@ pub(crate) fn check_topic(configs: &Configs) -> Result<(), String> {
         .get(SOURCE)
         .and_then(|it| SourceId::parse(it))
         .ok_or(format!("{SOURCE} must be CLUSTER_ID/TOPIC_ID."))?;
-    let is_dead_letter_topic =
-        configs.get("errors.deadletterqueue.group.enable").is_some_and(|it| is_true(it));
-    if is_dead_letter_topic || [DELAY_SOURCE, DELAY_TARGET].iter().any(is_set) {
-        return Err(
-            "A mirror topic is read-only, so it cannot be a delay topic, its target, or a dead-letter topic."
-                .to_owned(),
-        );
-    }
     Ok(())
 }

@@ -15,6 +15,8 @@ pub const DELAY_DEFAULT_MS: &str = "ottla.delay.default.ms";
 pub const DELAY_MAX_MS: &str = "ottla.delay.max.ms";
 /// The topic config with the minimum time for which a delay topic keeps a released record.
 pub const DELAY_RETENTION_MS: &str = "ottla.delay.retention.ms";
+/// The topic config with which a delay topic releases nothing.
+pub const DELAY_PAUSED: &str = "ottla.delay.paused";
 /// The topic config that enables conditional append.
 pub const CONDITIONAL_APPEND: &str = "ottla.conditional.append.enable";
 /// The group config for per-key order.
@@ -86,7 +88,7 @@ pub(crate) fn check_topic(name: &str, configs: &Configs, existing: &ConfigMap) -
                  retention.ms in the same request."
             ));
         }
-        return match [DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_RETENTION_MS]
+        return match [DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_PAUSED, DELAY_RETENTION_MS]
             .into_iter()
             .find(|key| value(key).is_some())
         {

@@ -113,6 +113,7 @@ topic_config! {
     conditional_append_enable: bool = key("ottla.conditional.append.enable", Boolean, Text("false"), Any, OnResource, "reject records whose header ottla-expected-offset or ottla-key-unchanged-since does not hold", Implemented);
     delay_default_ms: i64 = key("ottla.delay.default.ms", Long, Text("0"), AtLeast(0.0), OnResource, "delay of the records of a delay topic that have no header ottla-deliver-at or ottla-delay-ms", Implemented);
     delay_max_ms: i64 = key("ottla.delay.max.ms", Long, Text("604800000"), AtLeast(1000.0), OnResource, "maximum time from the append of a record to a delay topic until it is due", Implemented);
+    delay_paused: bool = key("ottla.delay.paused", Boolean, Text("false"), Any, OnResource, "a delay topic accepts records, but releases none; set it at the source of a mirror before a move", Implemented);
     delay_retention_ms: i64 = key("ottla.delay.retention.ms", Long, Text("300000"), AtLeast(0.0), OnResource, "minimum time for which a delay topic keeps a released record, so that a producer's retry is recognized; at least the producers' delivery.timeout.ms", Implemented);
     delay_source: Vec<String> = key("ottla.delay.source", List, Text(""), ListOf(AllowEmpty, &[]), OnResource, "delay topics whose records this topic accepts", Implemented);
     /// It is empty unless this is a delay topic.
@@ -120,6 +121,7 @@ topic_config! {
     flow_user: String = internal("ottla.flow.user", String, Text(""), Any, OnResource, "the user whose rights and quota the releases of a delay topic use; set by the controller", Implemented);
     key_schema_validation: ValidationLevel = key("ottla.key.schema.validation", String, Text("none"), OneOf(&["none", "id", "payload"]), OnResource, "id = reject keys that name no registered schema of their subject; payload = also those that do not match it", Implemented);
     mirror_attempt: i64 = key("ottla.mirror.attempt", Long, Text("0"), AtLeast(0.0), OnResource, "changed by `ottla mirror resume`, so that failed partitions try again", Implemented);
+    mirror_followed: String = internal("ottla.mirror.followed", String, Text(""), Any, OnResource, "the configs that a mirror has written, and so may change; set by the nodes", Implemented);
     /// It is empty unless this is a mirror topic.
     mirror_name: String = key("ottla.mirror.name", String, Text(""), Any, OnResource, "the mirror of which this topic is a read-only copy; set by the nodes", Implemented);
     mirror_skip_gap: bool = key("ottla.mirror.skip.gap", Boolean, Text("false"), Any, OnResource, "set by `ottla mirror resume --skip-gap`: failed partitions continue without the records that their source no longer has", Implemented);

@@ -26,6 +26,7 @@ use ottla_protocol::types::BrokerId;
 use super::{Controller, Outcome, RequestContext};
 use crate::api_error::{ApiError, code_and_message};
 use crate::config::flows::{self, FLOW_USER};
+use crate::config::followed::FOLLOWED;
 use crate::config::{ConfigLayers, describe, mirrors, queues, validate};
 use crate::features::MetadataVersion;
 use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
@@ -248,7 +249,8 @@ impl Controller {
             !is_set("remote.storage.enable") && is_set("remote.log.delete.on.disable")
         };
         let is_ended = resource.kind == ConfigResourceType::Topic && discards(&was_set) && !discards(&is_set);
-        let mut records = to_records(resource, values);
+        let mut records = self.release_followed_groups(resource, &values);
+        records.extend(to_records(resource, values));
         if let Some(topic) = self.latest.topics.by_name(&resource.name).filter(|_| is_ended) {
             records.extend(topic.partitions.iter().map(|(index, partition)| {
                 let partition_id = *index;
@@ -275,6 +277,7 @@ impl Controller {
         layers: &ConfigLayers,
     ) -> Result<NewValues, ApiError> {
         self.check(resource, existing, &values, context, layers)?;
+        self.check_followed_change(resource, existing, &values, context.access)?;
         self.authorize_flows(resource, existing, &mut values, context.access)?;
         Ok(values)
     }
@@ -561,7 +564,7 @@ fn resource_of(resource_type: i8, name: &str) -> Result<ConfigResource, ApiError
 
 /// Returns the values that change. Broker configs are included even if they are unchanged, because rewriting
 /// them makes brokers reload files. So is the target of a flow, because naming it again replaces the flow's
-/// user, and so is a user that the same request names instead.
+/// user, and so is a user that the same request names instead, and the list of the followed values.
 fn new_values(
     resource: &ConfigResource,
     changes: &[ConfigChange],
@@ -581,7 +584,9 @@ fn new_values(
         let key = change.name.as_str();
         let decides_user =
             new.is_some() && (key == FLOW_USER || flows::key_with_user(resource.kind) == Some(key));
-        if new != current || decides_user || resource.kind == ConfigResourceType::Broker {
+        let marks_mirror_write = new.is_some() && key == FOLLOWED;
+        if new != current || decides_user || marks_mirror_write || resource.kind == ConfigResourceType::Broker
+        {
             values.insert(change.name.clone(), new);
         }
     }

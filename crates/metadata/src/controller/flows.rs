@@ -116,6 +116,11 @@ impl FlowChange<'_> {
             return Ok(None);
         }
 
+        // A mirror passes on the user that the flow has at the source. The node itself never becomes one.
+        if access.is_mirror_service() {
+            return requested.unwrap_or(old).map_or(Ok(None), user_named_by_super_user);
+        }
+
         match requested {
             Some(Some(user)) if access.is_super_user() => user_named_by_super_user(user),
             Some(Some(user)) if Some(user) != old => user_named_by_tenant(user, access),

@@ -9,6 +9,7 @@ use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 
 use crate::config::NumberSet;
+use crate::config::followed::{FOLLOWED, mirror_in};
 use crate::config::mirrors::{self, MIRROR_ID_PREFIX};
 use crate::config::queues::DELAY_TARGET;
 
@@ -173,6 +174,27 @@ impl ConfigsImage {
     #[must_use]
     pub const fn delay_targets(&self) -> &OrdMap<Arc<str>, Arc<str>> {
         &self.delay_targets
+    }
+
+    /// Like [`Self::delay_targets`], without the mirror topics, whose source releases their records.
+    pub fn active_delay_targets(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<str>)> {
+        self.delay_targets.iter().filter(|(name, _)| !self.mirror_topics.contains_key(*name))
+    }
+
+    /// Returns `true` if `topic` is a mirror topic of `mirror`.
+    #[must_use]
+    pub fn is_copy_of(&self, mirror: &str, topic: &str) -> bool {
+        self.mirror_topics.get(topic).is_some_and(|name| **name == *mirror)
+    }
+
+    /// Returns the groups that have configs which `mirror` has written. O(resources with configs).
+    #[must_use]
+    pub fn groups_following(&self, mirror: &str) -> Vec<&ConfigResource> {
+        let following = self.resources.iter().filter(|(resource, configs)| {
+            resource.kind == ConfigResourceType::Group
+                && configs.get(FOLLOWED).is_some_and(|list| mirror_in(list) == mirror)
+        });
+        following.map(|(resource, _)| resource).collect()
     }
 
     /// Returns the `ottla.mirror.name` of each mirror topic.

@@ -1,6 +1,7 @@
 //! The state of a cluster that limits its return to Apache Kafka.
 
 use ottla_metadata::config::flows::{FLOW_USER, NO_FLOW_USER};
+use ottla_metadata::config::followed::FOLLOWED;
 use ottla_metadata::config::schemas;
 use ottla_reports::report::{AnyQuery, CorruptRangeReport, CorruptRangesQuery, MirrorReport, MirrorsQuery};
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,7 +70,7 @@ impl WayBack {
                 let groups = ListConfigResourcesRequest { resource_types: vec![GROUP_RESOURCE] };
                 let groups =
                     surveyor.send(broker, &groups).await.context("cannot list the groups with configs")?;
-                let group_keys = [&queues::GROUP_KEYS[..], &[FLOW_USER]].concat();
+                let group_keys = [&queues::GROUP_KEYS[..], &[FLOW_USER, FOLLOWED]].concat();
                 let group = |name| resource(GROUP_RESOURCE, name, &group_keys);
                 resources.extend(groups.config_resources.iter().map(|it| group(&it.resource_name)));
                 resources.extend(survey.topics().into_iter().map(topic));

@@ -620,7 +620,7 @@ impl Partition {
     /// Returns `true` if the high watermark covers everything that earlier leaders committed. A new leader
     /// must wait for its followers' fetches first.
     pub fn is_high_watermark_current(&self) -> bool {
-        if self.commits_only_flushed() && !self.is_delay_topic() {
+        if self.commits_only_flushed() && !self.is_delay_topic() && !self.is_mirror() {
             // The checkpointed recovery point may be below the one from before a crash.
             return self.high_watermark >= self.readable_end(ReaderKind::Follower);
         }

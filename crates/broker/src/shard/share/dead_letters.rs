@@ -265,6 +265,9 @@ fn find_destination(
     }
     let Some(topic) = cx.image.topics.by_name(&name) else { return Err(create_topic(cx, user, name)) };
     let config = EffectiveTopicConfig::of_topic(&name, &cx.image, &cx.config).topic;
+    if !config.mirror_name.is_empty() {
+        return Err(format!("it is a read-only copy until `ottla mirror promote {}`", config.mirror_name));
+    }
     if !config.errors_deadletterqueue_group_enable {
         return Err(format!("set {TOPIC_ENABLE}=true on the topic"));
     }

@@ -147,9 +147,12 @@ impl Partition {
 
     /// Returns `true` for the only replica of a partition of `__remote_log_metadata` or of a delay topic.
     /// Their readers delete local segments or release records, so they must see no record that a power loss
-    /// could remove.
+    /// could remove. The same holds for the copy of a delay topic's target, whose end lets a checkpoint
+    /// follow.
     pub fn commits_only_flushed(&self) -> bool {
-        self.replicas.is_none() && (&*self.topic == REMOTE_LOG_METADATA || self.is_delay_topic())
+        let is_copied_target = self.is_mirror() && !self.topic_config.topic.delay_source.is_empty();
+        self.replicas.is_none()
+            && (&*self.topic == REMOTE_LOG_METADATA || self.is_delay_topic() || is_copied_target)
     }
 
     /// Returns the remote part of the log, or `None` unless the log is tiered and open.
