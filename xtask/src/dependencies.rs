@@ -17,7 +17,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("coordinator", "protocol metadata"),
     ("balancer", "protocol metadata"),
     ("broker", "CORE"),
-    ("mirror", "protocol metadata"),
+    ("mirror", "protocol metadata coordinator"),
     ("security", ""),
     ("migration", "protocol storage replication metadata broker security config"),
     ("client", "protocol security"),
@@ -52,7 +52,10 @@ const CORE: &str = "protocol storage replication metadata coordinator";
 const SEPARATE: &[(&str, &str)] = &[
     ("client reports registry mirror balancer console operations", "broker"),
     ("broker sim", "client"),
-    ("services", "console"),
+    (
+        "services",
+        "protocol metadata coordinator balancer broker mirror security client reports monitor registry",
+    ),
     ("config", "migration object_store zookeeper-client"),
 ];
 

@@ -305,7 +305,23 @@ impl Client {
     ///
     /// Errors: [`Error::UnknownBroker`] if the broker is fenced before it responds.
     pub async fn send_to<R: Request>(&self, id: BrokerId, request: &R) -> Result<R::Response, Error> {
-        self.unless_fenced(id, pin!(async { Ok(self.connection(id).await?.send(request).await?) })).await
+        self.send_up_to_version(id, request, i16::MAX).await
+    }
+
+    /// Like [`Self::send_to`], in `version_max` or an earlier version.
+    pub async fn send_up_to_version<R: Request>(
+        &self,
+        id: BrokerId,
+        request: &R,
+        version_max: i16,
+    ) -> Result<R::Response, Error> {
+        let exchange = async {
+            let connection = self.connection(id).await?;
+            let version = connection.versions().pick_within::<R>(0, version_max)?;
+            let timeout = connection.options().request_timeout;
+            Ok(connection.enqueue(request, version, timeout).await?.response().await?)
+        };
+        self.unless_fenced(id, pin!(exchange)).await
     }
 
     /// Returns the connection to broker `id`, opening it if necessary.

@@ -16,6 +16,7 @@ mod fetcher;
 mod partition;
 pub mod promotion;
 pub mod state;
+pub mod sync;
 #[cfg(test)]
 mod tests;
 

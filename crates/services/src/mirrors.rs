@@ -4,15 +4,13 @@
 //! synchronizes topics, offsets, ACLs and schemas, and ends promotions. All mirrors share this thread, but
 //! neither a connection nor a task, and long computations run as jobs.
 
-mod acls;
 mod check;
 mod definition;
 mod fetch;
-mod offsets;
+mod host;
 mod promotion;
 mod schemas;
 mod sync;
-mod topics;
 mod verify;
 
 use std::cell::RefCell;
@@ -27,6 +25,7 @@ use ottla_metadata::config::mirrors::{MIRROR_CLIENT_ID, MirrorSettings, validate
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::inventory::StateKind;
 use ottla_mirror::Assignment;
+use ottla_mirror::sync::{Extent, Synchronizer, describe, synchronizer};
 use ottla_monitor::{Monitor, Route, Sources};
 use ottla_protocol::messages::Request;
 use ottla_reports::report::{MirrorProgress, SourceQuery, SourceReply, SourceTask};
@@ -74,7 +73,7 @@ struct Mirror {
     /// The client of the source for everything but fetches, with the definition that it was made from.
     source: RefCell<Option<(Arc<Definition>, Client)>>,
     /// Its lock also keeps two synchronizations apart.
-    synced: Mutex<sync::Synced>,
+    synchronizer: Mutex<Synchronizer>,
     progress: RefCell<MirrorProgress>,
 }
 
@@ -174,16 +173,10 @@ async fn serve(
         SourceTask::Check(selection) => SourceReply::Checked(check::check(&mirror, &selection).await?),
         SourceTask::Ends(topics) => SourceReply::Ends(check::ends(&mirror, &topics).await?),
         SourceTask::Synchronize => {
-            SourceReply::Synchronized(sync::synchronize(&mirror, sync::Extent::Everything).await)
+            SourceReply::Synchronized(sync::synchronize(&mirror, Extent::Everything).await)
         }
         SourceTask::Verify(range) => SourceReply::Verified(verify::verify(&mirror, &range).await?),
     })
-}
-
-/// Returns an error as one line of bounded length. It may quote the source.
-fn describe(error: &anyhow::Error) -> String {
-    let text = format!("{error:#}");
-    text[..text.floor_char_boundary(500)].replace(char::is_control, " ")
 }
 
 impl Node {
@@ -193,8 +186,7 @@ impl Node {
 
     /// Returns `true` if this broker synchronizes the mirrors. For a moment, two may think so.
     fn is_synchronizer(&self) -> bool {
-        let first = self.sources().image().cluster.unfenced_brokers().map(|broker| broker.id).min();
-        first == Some(self.sources().config.node.id)
+        synchronizer(&self.sources().image()) == Some(self.sources().config.node.id)
     }
 
     /// Returns the client of the local cluster.
@@ -230,7 +222,7 @@ impl Mirror {
             settings: watch::Sender::new(MirrorSettings::of(&node.sources().image().configs, name)),
             node,
             source: RefCell::default(),
-            synced: Mutex::default(),
+            synchronizer: Mutex::default(),
             progress: RefCell::default(),
         });
         mirror.reload().await;

@@ -10,6 +10,7 @@ use ottla_metadata::config::is_service_id;
 use ottla_metadata::config::mirrors::{SOURCE, SourceId, either};
 use ottla_metadata::image::ConfigResource;
 use ottla_metadata::topic_name::SCHEMAS;
+use ottla_mirror::sync::{Cluster, Side, select, topics};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -17,8 +18,8 @@ use ottla_registry::RequestPath;
 use ottla_reports::format::{counted, list_partitions};
 use ottla_reports::report::{CheckedTopic, MirrorSelection, PartitionEnd, SourceCheck};
 
-use super::sync::select;
-use super::{Mirror, describe, topics};
+use super::host::ClientHost;
+use super::{Mirror, describe};
 
 /// The bit of the operation READ in a topic's authorized operations.
 const READ: i32 = 1 << 3;
@@ -43,7 +44,11 @@ pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyho
     let cluster = source.cluster();
     let sources = mirror.node.sources();
     let excluded = either(&selection.excluded_topics, &selection.promoted_topics);
-    let matching = topics::matching(&source, [&selection.topics, &excluded]).await?;
+    let host = ClientHost::new(mirror);
+    let remote = Cluster::new(&host, Side::Source);
+    let selected = topics::matching(&host, &remote.metadata().await?, [&selection.topics, &excluded]).await?;
+    let selected: Vec<_> = selected.iter().map(|topic| &*topic.name).collect();
+    let matching: Vec<_> = selected.iter().filter_map(|name| cluster.topics.get(*name).cloned()).collect();
     let count: usize = matching.iter().map(|topic| topic.partitions.len()).sum();
     let limit = definition.partition_count_max;
     ensure!(
@@ -57,7 +62,7 @@ pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyho
     };
     let SourceCheck { problems, notes, .. } = &mut report;
     let image = sources.image();
-    let mut configs = topics::describe(&source, &matching, None).await?;
+    let mut configs = topics::describe(remote, &selected, None).await?;
     let is_taken = |topic: &&Arc<Topic>| {
         image.topics.by_name(&topic.name).is_some()
             && image.configs.mirror_topics().get(&topic.name).is_none_or(|name| **name != *mirror.name)
@@ -129,7 +134,8 @@ async fn check_access(
 ) -> anyhow::Result<()> {
     let mut groups = source.admin().list_groups().await?;
     groups.retain(|group| !is_service_id(&group.id));
-    *group_count = select(groups, |group| &group.id, [&selection.groups, ""]).await?.len();
+    *group_count =
+        select(&ClientHost::new(mirror), groups, |group| &group.id, [&selection.groups, ""]).await?.len();
     if *group_count == 0 && !selection.groups.is_empty() {
         notes.push("no group matches; the source shows only those that its user may describe".to_owned());
     }

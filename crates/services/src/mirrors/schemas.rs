@@ -12,7 +12,7 @@ use ottla_registry::{Entry, Registry, RequestPath, config_path};
 use ottla_reports::Cluster;
 use serde_json::{Value, json};
 
-use super::sync::Round;
+use super::Mirror;
 
 /// Number of versions in one response.
 const PAGE_SIZE: usize = 500;
@@ -23,12 +23,12 @@ const SIZE_MAX: usize = 256 << 20;
 type Versions = BTreeMap<(i32, String, i32), Entry>;
 
 /// Imports the versions that are missing. Returns the number of all.
-pub(super) async fn import(round: &Round<'_>, source: &Registry) -> anyhow::Result<usize> {
+pub(super) async fn import(mirror: &Mirror, source: &Registry) -> anyhow::Result<usize> {
     ensure!(
-        round.state_of(SCHEMAS).is_none(),
+        !mirror.node.sources().image().configs.mirror_topics().contains_key(SCHEMAS),
         "{SCHEMAS} is mirrored too: remove mirror.schema.registry.url"
     );
-    let local = Registry::of_cluster(&Cluster::new(round.local.with_own_connections()));
+    let local = Registry::of_cluster(&Cluster::new(mirror.node.client().await?.with_own_connections()));
     // Records can still have the id of a version that was deleted softly.
     let all = list(source, &["deleted"]).await?;
     let live = list(source, &[]).await?;
@@ -36,7 +36,7 @@ pub(super) async fn import(round: &Round<'_>, source: &Registry) -> anyhow::Resu
     let known_live = list(&local, &["brief"]).await?;
     if local.get::<Value>(&RequestPath::new(&["mode"])).await?["mode"] != "IMPORT" {
         // A promotion may have ended the mode since this round began.
-        let settings = MirrorSettings::of(&round.mirror.node.sources().image().configs, &round.mirror.name);
+        let settings = MirrorSettings::of(&mirror.node.sources().image().configs, &mirror.name);
         ensure!(!settings.topics.is_empty(), "the mirror is promoted");
         let path = RequestPath::new(&["mode"]).with("force", true);
         local.call::<Value>("PUT", &path, &json!({ "mode": "IMPORT" })).await?;

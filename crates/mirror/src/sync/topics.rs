@@ -4,18 +4,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
-use ottla_client::{Client, ConfigChange, ConfigResource, ConfigSource, NewTopic, Topic};
 use ottla_metadata::config::mirrors::{
     FOLLOWED_KEYS, MirrorState, NAME, SOURCE, SourceId, TOPIC_KEYS, either,
 };
 use ottla_metadata::config::queues::{DELAY_SOURCE, DELAY_TARGET};
-use ottla_metadata::config::topic_def;
+use ottla_metadata::config::{ConfigSource, topic_def};
 use ottla_metadata::image::{self, ConfigResourceType};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use ottla_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
+use ottla_protocol::messages::create_topics_request::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
+use ottla_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
-use super::sync::{Round, select};
+use super::cluster::{Cluster, Metadata, TIMEOUT_MS, To, Topic};
+use super::host::{Host, check, code_of};
+use super::round::{Round, select};
 
 /// Maximum number of topics in one request, and of the partitions in one that creates topics.
 const TOPICS_MAX: usize = 100;
@@ -26,75 +31,64 @@ const UNKNOWN_CONFIGS: [(&str, &str); 3] =
 
 /// The configs of a topic at the source.
 #[derive(Default)]
-pub(super) struct SourceConfigs {
+pub struct SourceConfigs {
     /// The valid values of the [`FOLLOWED_KEYS`], also the defaults.
     pub followed: BTreeMap<String, String>,
     /// The other keys that are set on the topic.
     pub others: Vec<String>,
+    /// `true` if it has a delay target.
     pub is_delay_topic: bool,
     /// The cluster whose topic it is a copy of.
     origin: Option<String>,
 }
 
 /// Returns the source's topics that match a pattern and not its exceptions. Internal topics never do.
-pub(super) async fn matching(source: &Client, patterns: [&str; 2]) -> anyhow::Result<Vec<Arc<Topic>>> {
-    let cluster = source.cluster();
-    let topics = cluster.topics.values().filter(|it| !it.is_internal && !it.name.starts_with("__"));
-    select(topics.filter(|it| !it.partitions.is_empty()).cloned().collect(), |topic| &topic.name, patterns)
-        .await
+pub async fn matching(
+    host: &dyn Host,
+    source: &Metadata,
+    patterns: [&str; 2],
+) -> anyhow::Result<Vec<Arc<Topic>>> {
+    let topics = source.topics.values().filter(|topic| !topic.is_internal && !topic.name.starts_with("__"));
+    let topics: Vec<Arc<Topic>> = topics.filter(|topic| !topic.partitions.is_empty()).cloned().collect();
+    select(host, topics, |topic| &topic.name, patterns).await
 }
 
 /// Returns the configs of `topics` by name. With `keys`, the source returns only those.
-pub(super) async fn describe(
-    source: &Client,
-    topics: &[Arc<Topic>],
+pub async fn describe(
+    source: Cluster<'_>,
+    topics: &[&str],
     keys: Option<&[&str]>,
 ) -> anyhow::Result<BTreeMap<String, Result<SourceConfigs, ErrorCode>>> {
     let mut all = BTreeMap::new();
     for topics in topics.chunks(TOPICS_MAX) {
-        let resources = topics.iter().map(|topic| DescribeConfigsResource {
-            resource_type: ConfigResourceType::Topic.id(),
-            resource_name: topic.name.to_string(),
-            configuration_keys: keys.map(|keys| keys.iter().map(|key| (*key).to_owned()).collect()),
-        });
-        let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
-        let is_requested = |name: &str| topics.iter().any(|topic| *topic.name == *name);
-        for result in source.send_to_any(&request).await?.results.into_iter().take(TOPICS_MAX) {
-            let mut configs = SourceConfigs::default();
-            for entry in result.configs.into_iter().take(TOPICS_MAX) {
-                let value = entry.value.as_deref().unwrap_or_default();
-                configs.is_delay_topic |= entry.name == DELAY_TARGET && !value.is_empty();
-                if entry.name == SOURCE {
-                    configs.origin = SourceId::parse(value).map(|id| id.cluster_id);
-                }
-                if TOPIC_KEYS.contains(&&*entry.name) || [DELAY_SOURCE, DELAY_TARGET].contains(&&*entry.name)
-                {
-                    continue;
-                }
-                let def = topic_def(&entry.name).filter(|_| FOLLOWED_KEYS.contains(&&*entry.name));
-                match entry
-                    .value
-                    .filter(|value| value.len() < 64 && def.is_some_and(|def| def.parse(value).is_ok()))
-                {
-                    Some(value) => drop(configs.followed.insert(entry.name, value)),
-                    None if ConfigSource::from(entry.config_source) == ConfigSource::Topic
-                        && entry.name.len() < 100 =>
-                    {
-                        configs.others.push(entry.name);
-                    }
-                    None => {}
-                }
-            }
-            if is_requested(&result.resource_name) {
-                let code = ErrorCode(result.error_code);
-                all.insert(
-                    result.resource_name,
-                    if code == ErrorCode::NONE { Ok(configs) } else { Err(code) },
-                );
-            }
-        }
+        let described = source.describe_configs(ConfigResourceType::Topic, topics, keys).await?;
+        all.extend(described.into_iter().map(|(name, entries)| (name, entries.map(source_configs))));
     }
     Ok(all)
+}
+
+fn source_configs(entries: Vec<DescribeConfigsResourceResult>) -> SourceConfigs {
+    let mut configs = SourceConfigs::default();
+    for entry in entries.into_iter().take(TOPICS_MAX) {
+        let value = entry.value.as_deref().unwrap_or_default();
+        configs.is_delay_topic |= entry.name == DELAY_TARGET && !value.is_empty();
+        if entry.name == SOURCE {
+            configs.origin = SourceId::parse(value).map(|id| id.cluster_id);
+        }
+        if TOPIC_KEYS.contains(&&*entry.name) || [DELAY_SOURCE, DELAY_TARGET].contains(&&*entry.name) {
+            continue;
+        }
+        let def = topic_def(&entry.name).filter(|_| FOLLOWED_KEYS.contains(&&*entry.name));
+        match entry.value.filter(|value| value.len() < 64 && def.is_some_and(|def| def.parse(value).is_ok()))
+        {
+            Some(value) => drop(configs.followed.insert(entry.name, value)),
+            None if entry.config_source == ConfigSource::Topic as i8 && entry.name.len() < 100 => {
+                configs.others.push(entry.name);
+            }
+            None => {}
+        }
+    }
+    configs
 }
 
 /// Returns `true` if it has added topics or partitions, or has failed to.
@@ -105,25 +99,26 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
     let is_paused = !own.is_empty() && own.iter().all(|(_, state)| *state == MirrorState::Paused);
     let count: usize =
         own.iter().filter_map(|(name, _)| Some(image.topics.by_name(name)?.partitions.len())).sum();
-    let mut room = round.definition.partition_count_max.saturating_sub(count);
+    let mut room = round.options.partition_count_max.saturating_sub(count);
     let mut topics = round.topics.clone();
     topics.retain(|topic| round.state_of(&topic.name) == Some(MirrorState::Mirroring));
-    let mirror = &round.mirror.name;
+    let mirror = &round.options.name;
     let excluded = either(&round.settings.excluded_topics, &round.settings.promoted_topics);
-    let mut others = matching(&round.source, [&round.settings.topics, &excluded]).await?;
+    let mut others = matching(round.host, &round.metadata, [&round.settings.topics, &excluded]).await?;
     others.retain(|topic| round.state_of(&topic.name).is_none());
-    let limit = round.definition.partition_count_max;
+    let limit = round.options.partition_count_max;
     anyhow::ensure!(
         others.len() <= limit,
         "more than {limit} topics match: raise mirror.partitions.max in the mirror's file"
     );
     let keys = [&FOLLOWED_KEYS[..], &[SOURCE, DELAY_TARGET]].concat();
-    let mut configs = describe(&round.source, &[&topics[..], &others].concat(), Some(&keys)).await?;
+    let names: Vec<_> = topics.iter().chain(&others).map(|topic| &*topic.name).collect();
+    let mut configs = describe(round.source, &names, Some(&keys)).await?;
     for topic in others {
         let origin = configs.get(&*topic.name).and_then(|it| it.as_ref().ok()?.origin.as_ref());
         match image.topics.by_name(&topic.name) {
             // A mirror in the other direction has made it.
-            _ if origin == Some(&round.mirror.node.sources().cluster_id) => {}
+            _ if origin == Some(&round.options.cluster_id) => {}
             None => topics.extend((!is_paused).then_some(topic)),
             Some(_) => round.add_problem(&anyhow!(
                 "the topic {} is not mirrored, because this cluster has one of that name: add it to the pattern of \
@@ -177,7 +172,7 @@ fn wanted_configs(
             "{0} is a delay topic, and its copy releases nothing: before a promotion, let the source release its \
              pending records, and run `ottla mirror delete {1} --topic {0}`",
             topic.name,
-            round.mirror.name
+            round.options.name
         ));
     }
     let mut wanted = match configs {
@@ -200,19 +195,23 @@ fn wanted_configs(
     Ok(wanted)
 }
 
-fn new_topic(round: &Round<'_>, topic: &Topic, configs: BTreeMap<String, String>) -> NewTopic {
-    let source = SourceId {
-        cluster_id: round.source.cluster().cluster_id.clone().unwrap_or_default(),
-        topic_id: topic.id,
-    };
-    let new = NewTopic::new(&*topic.name).partitions(topic.partition_count());
-    let new = new.replication_factor(round.settings.replication_factor.unwrap_or(-1));
-    let new = new.config(NAME, &round.mirror.name).config(SOURCE, source.to_string());
-    configs.into_iter().fold(new, |new, (key, value)| new.config(key, value))
+fn new_topic(round: &Round<'_>, topic: &Topic, mut configs: BTreeMap<String, String>) -> CreatableTopic {
+    let source = SourceId { cluster_id: round.metadata.cluster_id.clone(), topic_id: topic.id };
+    configs.insert(NAME.to_owned(), round.options.name.clone());
+    configs.insert(SOURCE.to_owned(), source.to_string());
+
+    let configs = configs.into_iter().map(|(name, value)| CreatableTopicConfig { name, value: Some(value) });
+    CreatableTopic {
+        name: topic.name.to_string(),
+        num_partitions: topic.partition_count(),
+        replication_factor: round.settings.replication_factor.unwrap_or(-1),
+        assignments: Vec::new(),
+        configs: configs.collect(),
+    }
 }
 
 /// Creates topics, each of which is given with its number of partitions.
-async fn create(round: &mut Round<'_>, topics: Vec<(NewTopic, usize)>) -> anyhow::Result<()> {
+async fn create(round: &mut Round<'_>, topics: Vec<(CreatableTopic, usize)>) -> anyhow::Result<()> {
     let mut rest = topics.into_iter().peekable();
     while rest.peek().is_some() {
         let mut group = Vec::new();
@@ -223,11 +222,14 @@ async fn create(round: &mut Round<'_>, topics: Vec<(NewTopic, usize)>) -> anyhow
             group.push(topic);
             size += count;
         }
-        for (topic, result) in round.local.admin().create_topics(&group).await? {
-            match result {
-                Ok(_) => tracing::info!(mirror = round.mirror.name, topic, "mirror topic created"),
-                Err(error) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
-                Err(error) => round.add_problem(&error.into()),
+
+        let request = CreateTopicsRequest { topics: group, timeout_ms: TIMEOUT_MS, validate_only: false };
+        for result in round.local.call(To::Any, request, Ok).await?.topics {
+            let topic = result.name;
+            match check(result.error_code, result.error_message) {
+                Ok(()) => tracing::info!(mirror = round.options.name, topic, "mirror topic created"),
+                Err(error) if code_of(&error) == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
+                Err(error) => round.add_problem(&error.context(format!("cannot create the topic {topic}"))),
             }
         }
     }
@@ -240,16 +242,27 @@ async fn update(
     wanted: BTreeMap<String, String>,
     has_new_partitions: bool,
 ) -> anyhow::Result<()> {
-    let admin = round.local.admin();
     let known = round.image.configs.get_or_empty(&image::ConfigResource::topic(&topic.name));
     if has_new_partitions {
-        admin.create_partitions(&topic.name, topic.partition_count()).await?;
+        create_partitions(round.local, topic).await?;
     }
     let changed =
         wanted.into_iter().filter(|(key, value)| known.get(&**key).is_none_or(|known| **known != **value));
-    let changes: Vec<_> = changed.map(|(key, value)| ConfigChange::set(key, value)).collect();
-    if !changes.is_empty() {
-        admin.alter_configs(&ConfigResource::Topic(topic.name.to_string()), &changes).await?;
-    }
-    Ok(())
+    let changes = changed.map(|(key, value)| (key, Some(value))).collect();
+    round.local.alter_configs(ConfigResourceType::Topic, &topic.name, changes).await
+}
+
+/// Gives the copy of `topic` as many partitions as `topic` has.
+async fn create_partitions(local: Cluster<'_>, topic: &Topic) -> anyhow::Result<()> {
+    let entry = CreatePartitionsTopic {
+        name: topic.name.to_string(),
+        count: topic.partition_count(),
+        assignments: None,
+    };
+    let request =
+        CreatePartitionsRequest { topics: vec![entry], timeout_ms: TIMEOUT_MS, validate_only: false };
+    let creating = local.call(To::Any, request, |response| {
+        response.results.into_iter().try_for_each(|result| check(result.error_code, result.error_message))
+    });
+    creating.await
 }

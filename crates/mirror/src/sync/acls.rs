@@ -8,44 +8,50 @@ use std::collections::BTreeSet;
 use anyhow::ensure;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ottla_client::{Acl, AclFilter, AclPermission, ConfigChange, ConfigResource, PatternType, ResourceType};
 use ottla_metadata::authorizer::is_reserved_topic;
 use ottla_metadata::config::mirrors::{CREATED_ACLS, group_id};
+use ottla_metadata::image::ConfigResourceType;
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::messages::create_acls_request::AclCreation as Acl;
 use sha2::{Digest, Sha256};
 
-use super::sync::Round;
+use super::host::compute;
+use super::round::Round;
 
 /// Maximum number of ACLs of a mirror. Their fingerprints must fit one config value.
 const ACLS_MAX: usize = 3_500;
 /// Maximum number of the source's ACLs times the number of names that they are matched against.
 const MATCHES_MAX: usize = 200_000_000;
 
+/// The wire codes of resource types, pattern types and permissions. A source may send others.
+const TOPIC: i8 = 2;
+const GROUP: i8 = 3;
+const LITERAL: i8 = 3;
+const PREFIXED: i8 = 4;
+const DENY: i8 = 2;
+const ALLOW: i8 = 3;
+
 pub(super) async fn synchronize(round: &mut Round<'_>, groups: &[String]) -> anyhow::Result<()> {
-    let admin = round.local.admin();
-    let all = AclFilter::default();
-    let theirs = round.source.admin().describe_acls(&all).await?;
-    let local = admin.describe_acls(&all).await?;
+    let theirs = round.source.acls().await?;
+    let local = round.local.acls().await?;
     let created = round.settings.created_acls.clone();
     let own: Vec<_> = local.iter().filter(|acl| created.contains(&fingerprint(acl))).collect();
     // A group keeps its ACLs when it has no offsets for a while, or its topics are promoted.
-    let own_groups =
-        own.iter().filter(|it| it.resource_type == ResourceType::GROUP).map(|it| &it.resource_name);
-    let groups =
-        groups.iter().chain(own_groups).filter(|id| *id != "*").map(|id| (ResourceType::GROUP, id.clone()));
-    let topics = round.topics.iter().map(|topic| (ResourceType::TOPIC, topic.name.to_string()));
+    let own_groups = own.iter().filter(|it| it.resource_type == GROUP).map(|it| &it.resource_name);
+    let groups = groups.iter().chain(own_groups).filter(|id| *id != "*").map(|id| (GROUP, id.clone()));
+    let topics = round.topics.iter().map(|topic| (TOPIC, topic.name.to_string()));
     let resources: Vec<_> = topics.chain(groups).collect();
-    let principals = round.definition.principals.clone();
+    let principals = round.options.principals.clone();
     ensure!(theirs.len().saturating_mul(resources.len()) <= MATCHES_MAX, "the source has too many");
-    let registry_group = round.mirror.node.sources().config.registry.group_id.clone();
-    let narrowing = tokio::task::spawn_blocking(move || {
+    let registry_group = round.options.registry_group.clone();
+    let narrowing = compute(round.host, move || {
         let copies = resources.iter().flat_map(|resource| {
             theirs
                 .iter()
                 .filter(|acl| applies(acl, resource) && !would_gain(acl, resource, &registry_group))
                 .map(|acl| Acl {
                     resource_name: resource.1.clone(),
-                    pattern_type: PatternType::LITERAL,
+                    resource_pattern_type: LITERAL,
                     principal: principals.get(&acl.principal).unwrap_or(&acl.principal).clone(),
                     ..acl.clone()
                 })
@@ -62,53 +68,47 @@ pub(super) async fn synchronize(round: &mut Round<'_>, groups: &[String]) -> any
     let (revoked, kept): (Vec<&Acl>, Vec<&Acl>) = own.into_iter().partition(is_revoked);
     let new: Vec<_> = wanted.iter().filter(|acl| !local_prints.contains(&fingerprint(acl))).collect();
     // The ACLs of a promoted topic are the operator's.
-    let is_followed =
-        |acl: &&Acl| acl.resource_type != ResourceType::TOPIC || round.state_of(&acl.resource_name).is_some();
+    let is_followed = |acl: &&Acl| acl.resource_type != TOPIC || round.state_of(&acl.resource_name).is_some();
     let recorded =
         fingerprints(kept.into_iter().filter(is_followed).chain(new.iter().chain(&revoked).copied()));
     if recorded != created {
-        let change = ConfigChange::set(CREATED_ACLS, recorded.into_iter().collect::<Vec<_>>().join(","));
-        admin.alter_configs(&ConfigResource::Group(group_id(&round.mirror.name)), &[change]).await?;
+        let change = (CREATED_ACLS.to_owned(), Some(recorded.into_iter().collect::<Vec<_>>().join(",")));
+        round
+            .local
+            .alter_configs(ConfigResourceType::Group, &group_id(&round.options.name), vec![change])
+            .await?;
     }
     // No step in between allows more than the source did before or does now.
     let with = |acls: &[&Acl], permission| -> Vec<Acl> {
-        acls.iter().filter(|acl| acl.permission == permission).map(|acl| (*acl).clone()).collect()
+        acls.iter().filter(|acl| acl.permission_type == permission).map(|acl| (*acl).clone()).collect()
     };
-    for permission in [AclPermission::DENY, AclPermission::ALLOW] {
-        if let acls @ [_, ..] = &*with(&new, permission) {
-            admin.create_acls(acls).await?;
-        }
-    }
-    for permission in [AclPermission::ALLOW, AclPermission::DENY] {
-        if let filters @ [_, ..] =
-            &*with(&revoked, permission).into_iter().map(AclFilter::from).collect::<Vec<_>>()
-        {
-            admin.delete_acls(filters).await?;
-        }
-    }
+    round.local.create_acls(with(&new, DENY)).await?;
+    round.local.delete_acls(with(&revoked, ALLOW)).await?;
+    round.local.create_acls(with(&new, ALLOW)).await?;
+    round.local.delete_acls(with(&revoked, DENY)).await?;
     round.report.acl_count = Some(wanted_prints.len());
     Ok(())
 }
 
-fn applies(acl: &Acl, (kind, name): &(ResourceType, String)) -> bool {
+fn applies(acl: &Acl, (kind, name): &(i8, String)) -> bool {
     acl.resource_type == *kind
-        && match acl.pattern_type {
-            PatternType::PREFIXED => name.starts_with(&acl.resource_name),
+        && match acl.resource_pattern_type {
+            PREFIXED => name.starts_with(&acl.resource_name),
             _ => acl.resource_name == *name || acl.resource_name == "*",
         }
 }
 
 /// Returns `true` if `acl` allows a reserved resource through a wildcard or a prefix. Its copy would have the
 /// exact name, and so could let a tenant change that resource.
-fn would_gain(acl: &Acl, (kind, name): &(ResourceType, String), registry_group: &str) -> bool {
-    let is_reserved =
-        if *kind == ResourceType::TOPIC { is_reserved_topic(name) } else { name == registry_group };
-    is_reserved && acl.permission == AclPermission::ALLOW && acl.resource_name != *name
+fn would_gain(acl: &Acl, (kind, name): &(i8, String), registry_group: &str) -> bool {
+    let is_reserved = if *kind == TOPIC { is_reserved_topic(name) } else { name == registry_group };
+    is_reserved && acl.permission_type == ALLOW && acl.resource_name != *name
 }
 
 fn fingerprint(acl: &Acl) -> String {
-    let Acl { resource_type, resource_name, pattern_type, principal, host, operation, permission } = acl;
-    let codes = [resource_type.0, pattern_type.0, operation.0, permission.0].map(i8::cast_unsigned);
+    let Acl { resource_name, principal, host, .. } = acl;
+    let codes = [acl.resource_type, acl.resource_pattern_type, acl.operation, acl.permission_type]
+        .map(i8::cast_unsigned);
     let digest =
         Sha256::new().chain_update(codes).chain_update([&**resource_name, principal, host].join("\0"));
     URL_SAFE_NO_PAD.encode(&digest.finalize()[..6])

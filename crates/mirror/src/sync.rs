@@ -1,0 +1,120 @@
+//! The synchronization of everything but records: topics and their configs, group offsets, ACLs and schemas
+//! (docs/decisions/0074).
+//!
+//! A round compares both clusters, and changes what differs. Its functions are `async` only to state the
+//! order of their requests: every effect is a method of the [`Host`], so the server and the simulator run the
+//! same decisions. The controller and the coordinators refuse a late change of a promoted topic.
+
+mod acls;
+mod cluster;
+mod host;
+mod offsets;
+mod promotion;
+mod round;
+pub mod topics;
+
+use std::time::Duration;
+
+use anyhow::anyhow;
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::time::Monotonic;
+use ottla_protocol::types::BrokerId;
+
+pub use self::cluster::{Cluster, Committed, Group, Metadata, Position, To, Topic};
+pub use self::host::{Api, Call, Host, Pending, Refusal, Reply, Side, Transport, check, code_of};
+pub use self::promotion::end_promotions;
+use self::round::Round;
+pub use self::round::{Extent, Options, Report, describe, select};
+
+/// Maximum time between a round that has failed and the next one.
+pub const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// Number of refresh intervals between two imports of schemas.
+const SCHEMA_INTERVALS: u32 = 6;
+
+/// Returns the broker that synchronizes the mirrors. Images lag, so two brokers may do so for a moment.
+#[must_use]
+pub fn synchronizer(image: &MetadataImage) -> Option<BrokerId> {
+    image.cluster.unfenced_brokers().map(|broker| broker.id).min()
+}
+
+/// The synchronizer of one mirror, with the memory of its earlier rounds.
+#[derive(Default)]
+pub struct Synchronizer {
+    offsets: offsets::Written,
+    /// The time of the last import of schemas, and its result.
+    schemas: Option<(Monotonic, Result<usize, String>)>,
+    /// The end of the last round in which the offsets were synchronized.
+    synced_at: Option<i64>,
+}
+
+impl Synchronizer {
+    /// Runs one round. The host may drop the future at any point.
+    pub fn synchronize<'a>(
+        &'a mut self,
+        host: &'a dyn Host,
+        options: &'a Options,
+        extent: Extent,
+    ) -> Pending<'a, Report> {
+        // With the box, the round is compiled in this crate, and not again in that of each host.
+        Box::pin(async move {
+            match Round::begin(host, options, extent).await {
+                Ok(round) => self.finish(round).await,
+                Err(error) => self.failed(&error),
+            }
+        })
+    }
+
+    /// Returns the report of a round that could not begin.
+    #[must_use]
+    pub fn failed(&self, error: &anyhow::Error) -> Report {
+        Report {
+            synced_at: self.synced_at,
+            problems: vec![describe(error)],
+            obstacle_count: 1,
+            ..Report::default()
+        }
+    }
+
+    async fn finish(&mut self, mut round: Round<'_>) -> Report {
+        let has_changed = topics::synchronize(&mut round).await.unwrap_or_else(|error| {
+            round.add_problem(&error.context("cannot synchronize the topics"));
+            true
+        });
+
+        round.read_ends().await;
+
+        match offsets::synchronize(&mut round, &mut self.offsets).await {
+            Ok(groups) => {
+                self.synced_at = Some(round.host.now().wall.0);
+                round.report.is_complete = !has_changed;
+                if round.settings.has_acls
+                    && let Err(error) = acls::synchronize(&mut round, &groups).await
+                {
+                    round.add_problem(&error.context("cannot synchronize the ACLs"));
+                }
+            }
+            Err(error) => round.add_problem(&error.context("cannot synchronize the offsets")),
+        }
+
+        if round.options.imports_schemas {
+            self.import_schemas(&mut round).await;
+        }
+
+        Report { synced_at: self.synced_at, ..round.report }
+    }
+
+    /// Imports the schemas if that is due, and reports the last import.
+    async fn import_schemas(&mut self, round: &mut Round<'_>) {
+        let now = round.host.now().mono;
+        let age_max = round.options.refresh_interval * SCHEMA_INTERVALS;
+        let import = match self.schemas.take() {
+            Some((at, result)) if round.extent == Extent::Changes && now.since(at) < age_max => (at, result),
+            _ => (now, round.host.import_schemas().await.map_err(|error| describe(&error))),
+        };
+
+        match &self.schemas.insert(import).1 {
+            Ok(count) => round.report.schema_count = Some(*count),
+            Err(reason) => round.add_problem(&anyhow!("cannot import the schemas: {reason}")),
+        }
+    }
+}
