@@ -17,6 +17,7 @@ use ottla_client::{
     Admin, ConfigEntry, ConfigResource, ConfigSource, EachResult, Error, NewTopic, OffsetSpec, Topic,
     TopicPartition,
 };
+use ottla_metadata::inventory::Operation;
 use ottla_metadata::topic_name::SCHEMAS;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
@@ -219,9 +220,15 @@ impl Topics {
             }
             results = self.admin.delete_topics(&names).await?;
         }
+
+        if !self.is_json && results.iter().any(|(_, result)| result.is_ok()) {
+            eprintln!("note: {}", Operation::TopicDeletion.note());
+        }
+
         let done = mode.select("deleted", "would delete");
+        let left_behind = Operation::TopicDeletion.left_behind();
         self.report(mode, results, ignored, |name, ()| {
-            (format!("{done} topic {name}"), json!({ "topic": name }))
+            (format!("{done} topic {name}"), json!({ "topic": name, "stays_behind": left_behind }))
         })
         .await
     }

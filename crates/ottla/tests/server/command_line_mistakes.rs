@@ -1,5 +1,6 @@
 //! Command lines that resemble a deletion, and those written for other tools.
 
+use ottla_metadata::inventory::Operation;
 use rustix::process::Signal;
 
 use crate::command::Shell;
@@ -17,7 +18,8 @@ async fn misplaced_words_delete_nothing() {
     shell.fails("group delete billing nosuch", "no group was deleted");
     assert_eq!(shell.run("consume orders --group billing --count 1", "").unwrap(), "b\n");
     shell.prints("group --delete --group billing", "", "deleted group billing").await;
-    assert_eq!(shell.run("topic delete orders nosuch --if-exists", "").unwrap(), "deleted topic orders\n");
+    let output = shell.run("topic delete orders nosuch --if-exists", "").unwrap();
+    assert_eq!(output, format!("deleted topic orders\nnote: {}\n", Operation::TopicDeletion.note()));
 }
 
 #[tokio::test]

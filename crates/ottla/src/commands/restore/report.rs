@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use ottla_metadata::inventory::Operation;
 use ottla_metadata::restore::RESTORE_ENABLE;
 use ottla_operations::restore::{Lineage, Plan, TopicPlan};
 use ottla_reports::format::counted;
@@ -59,6 +60,7 @@ fn print_text(plan: &Plan, mode: Mode) -> io::Result<()> {
     if !empty.is_empty() {
         writeln!(out, "not tiered, and so without records: {empty}")?;
     }
+    writeln!(out, "{}", Operation::Restore.note())?;
     let source = backup_time(plan).map(|at| format!(", from the backup of {}", format_rfc3339(at)));
     writeln!(
         out,
@@ -100,6 +102,7 @@ fn plan_json(plan: &Plan) -> Value {
         "acls": plan.backup.acls.len(),
         "groups": plan.groups.keys().collect::<Vec<_>>(),
         "warnings": plan.warnings,
+        "stays_behind": Operation::Restore.left_behind(),
     })
 }
 

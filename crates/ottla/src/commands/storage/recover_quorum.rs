@@ -11,6 +11,7 @@ use ottla_broker::node::quorum_recovery::QuorumRecovery;
 use ottla_client::Timestamp;
 use ottla_config::{Configuration, Options};
 use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::inventory::Operation;
 use ottla_protocol::time::Now;
 use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
@@ -36,6 +37,7 @@ pub(super) fn run(options: RecoverQuorumOptions) -> anyhow::Result<ExitCode> {
     let recovery = QuorumRecovery::plan(&disk, path, static_config, endpoint, now)?;
     let mut out = terminal::stdout();
     describe(&mut out, &recovery)?;
+    eprintln!("note: {}", Operation::Backup.note());
     if confirmation.mode.is_dry_run {
         if let Err(error) = check_configuration(&config) {
             eprintln!("warning: {error}");
