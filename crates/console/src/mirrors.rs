@@ -4,6 +4,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use maud::{Markup, html};
 use ottla_reports::mirrors::{self, Mirror, Mirrors, Status, Topic};
+use ottla_reports::report::StateVerdict;
 
 use crate::view::format::{self, count, duration, optional};
 use crate::view::{self, Icon, ListParams, Page, Section, Table, Tone};
@@ -61,7 +62,27 @@ fn section(mirror: &Mirror, params: &ListParams) -> Result<Markup, HttpError> {
             (view::tile("Group offsets", optional(age, duration), "Since the last synchronization"))
         }))
         @if !topics.is_empty() { (view::card("", topic_table(params, &mirror.name, &topics))) }
+        @if let Some(sync) = &mirror.sync { (verdicts(&sync.verdicts)) }
     })
+}
+
+/// Returns the kinds of state, grouped by their verdict in the last synchronization.
+fn verdicts(rows: &[StateVerdict]) -> Markup {
+    let mut facts = Vec::new();
+    for (verdict, label) in [
+        ("differs", "Differs"),
+        ("unknown", "Unknown"),
+        ("agrees", "Agrees"),
+        ("stays behind", "Stays behind"),
+    ] {
+        let names: Vec<_> = rows.iter().filter(|row| row.verdict == verdict).map(|row| &*row.state).collect();
+        if !names.is_empty() {
+            facts.push((label, html! { (names.join(", ")) }));
+        }
+    }
+
+    let note = html! { span.muted { "Only a promotion compares records and log start offsets." } };
+    view::card_with("Last synchronization", note, view::facts(&facts))
 }
 
 fn columns<'a>() -> Table<'a, &'a Topic> {

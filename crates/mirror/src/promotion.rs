@@ -1,5 +1,7 @@
 //! The decisions of a promotion: when it loses nothing, and when it is complete.
 
+mod readiness;
+
 use std::collections::BTreeMap;
 
 use ottla_metadata::config::mirrors::{MirrorState, STOPPED};
@@ -7,46 +9,10 @@ use ottla_metadata::image::{ConfigResource, ConfigResourceType, MetadataImage, T
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use ottla_protocol::types::{Offset, PartitionId};
+use ottla_protocol::types::PartitionId;
 
+pub use self::readiness::{CopyState, LaterStart, PartitionEvidence, SourceRange, judge};
 use crate::state::PartitionState;
-
-/// The end of a partition at the source.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SourceEnd {
-    /// The high watermark.
-    pub end: Offset,
-    /// The last stable offset.
-    pub stable_end: Offset,
-}
-
-/// A reason why a promotion could lose records now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Obstacle {
-    /// The source's end has moved.
-    ActiveProducer,
-    /// The source has an open transaction.
-    OpenTransaction,
-    /// The copy lacks this many offsets.
-    Lag(u64),
-    /// The copy has more than the source, which has lost records or has a new leader.
-    Ahead,
-}
-
-/// Returns the obstacle of a partition whose copy is committed up to `committed_end`. `earlier` and `source`
-/// are two readings of the source, some seconds apart.
-#[must_use]
-pub fn obstacle(earlier: SourceEnd, source: SourceEnd, committed_end: Offset) -> Option<Obstacle> {
-    if earlier.end != source.end {
-        Some(Obstacle::ActiveProducer)
-    } else if source.stable_end < source.end {
-        Some(Obstacle::OpenTransaction)
-    } else if committed_end < source.end {
-        Some(Obstacle::Lag(source.end.0.abs_diff(committed_end.0)))
-    } else {
-        (committed_end > source.end).then_some(Obstacle::Ahead)
-    }
-}
 
 /// Returns the topics of the mirror `name` whose promotion has begun.
 #[must_use]
@@ -73,8 +39,7 @@ pub fn partitions(topics: &[&TopicImage]) -> Vec<PartitionId> {
 }
 
 /// Returns the request that makes those of the `stopping` topics writable whose partitions have all stopped,
-/// or
-/// `None` if there are none.
+/// or `None` if there are none.
 #[must_use]
 pub fn end_request(
     stopping: &[&TopicImage],

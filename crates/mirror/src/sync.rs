@@ -15,8 +15,8 @@ pub mod topics;
 
 use std::time::Duration;
 
-use anyhow::anyhow;
 use ottla_metadata::image::MetadataImage;
+use ottla_metadata::inventory::{Remark, StateKind, Verdict, Verdicts};
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::BrokerId;
 
@@ -45,6 +45,8 @@ pub struct Synchronizer {
     schemas: Option<(Monotonic, Result<usize, String>)>,
     /// The end of the last round in which the offsets were synchronized.
     synced_at: Option<i64>,
+    /// The remarks of the last complete round.
+    remarks: Vec<Remark>,
 }
 
 impl Synchronizer {
@@ -67,19 +69,31 @@ impl Synchronizer {
     /// Returns the report of a round that could not begin.
     #[must_use]
     pub fn failed(&self, error: &anyhow::Error) -> Report {
-        Report {
-            synced_at: self.synced_at,
-            problems: vec![describe(error)],
-            obstacle_count: 1,
-            ..Report::default()
+        let mut verdicts = Verdicts::default();
+        verdicts.unknown(StateKind::Topics, error);
+
+        // A forced promotion cannot ask the source, and must still name what was known not to follow.
+        for remark in self.remarks.iter().filter(|remark| remark.verdict != Verdict::Unknown) {
+            verdicts.add(remark.kind, remark.verdict, &remark.text);
         }
+        Report { synced_at: self.synced_at, verdicts, ..Report::default() }
     }
 
     async fn finish(&mut self, mut round: Round<'_>) -> Report {
-        let has_changed = topics::synchronize(&mut round).await.unwrap_or_else(|error| {
-            round.add_problem(&error.context("cannot synchronize the topics"));
-            true
-        });
+        let result = topics::synchronize(&mut round).await;
+        let has_changed = !matches!(result, Ok(false));
+        match result {
+            // New topics and partitions are compared in the next round.
+            Ok(true) => {}
+            Ok(false) => {
+                round.report.verdicts.compared(StateKind::Topics);
+                round.report.verdicts.compared(StateKind::TopicConfigs);
+            }
+            Err(error) => round
+                .report
+                .verdicts
+                .unknown(StateKind::Topics, error.context("cannot synchronize the topics")),
+        }
 
         round.read_ends().await;
 
@@ -87,19 +101,36 @@ impl Synchronizer {
             Ok(groups) => {
                 self.synced_at = Some(round.host.now().wall.0);
                 round.report.is_complete = !has_changed;
+                round.report.verdicts.compared(StateKind::GroupOffsets);
+                round.report.verdicts.compared(StateKind::ShareState);
+
                 if round.settings.has_acls
                     && let Err(error) = acls::synchronize(&mut round, &groups).await
                 {
-                    round.add_problem(&error.context("cannot synchronize the ACLs"));
+                    round
+                        .report
+                        .verdicts
+                        .unknown(StateKind::Acls, error.context("cannot synchronize the ACLs"));
                 }
+                round.report.verdicts.compared(StateKind::Acls);
             }
-            Err(error) => round.add_problem(&error.context("cannot synchronize the offsets")),
+            Err(error) => round
+                .report
+                .verdicts
+                .unknown(StateKind::GroupOffsets, error.context("cannot synchronize the offsets")),
         }
 
         if round.options.imports_schemas {
             self.import_schemas(&mut round).await;
         }
 
+        // Without an import, the schemas are the records of a topic, which a promotion compares like others.
+        round.report.verdicts.compared(StateKind::Schemas);
+        round.report.verdicts.compared(StateKind::SchemaSettings);
+
+        if round.report.is_complete {
+            self.remarks = round.report.verdicts.remarks().to_vec();
+        }
         Report { synced_at: self.synced_at, ..round.report }
     }
 
@@ -114,7 +145,11 @@ impl Synchronizer {
 
         match &self.schemas.insert(import).1 {
             Ok(count) => round.report.schema_count = Some(*count),
-            Err(reason) => round.add_problem(&anyhow!("cannot import the schemas: {reason}")),
+            Err(reason) => {
+                for kind in [StateKind::Schemas, StateKind::SchemaSettings] {
+                    round.report.verdicts.unknown(kind, format!("cannot import the schemas: {reason}"));
+                }
+            }
         }
     }
 }

@@ -98,6 +98,7 @@ impl MirrorState {
                     sync.problems.fill(
                         "a problem that needs the operation Alter on the cluster to be shown".to_owned(),
                     );
+                    sync.verdicts.iter_mut().for_each(|row| row.remarks.clear());
                     sync.local_groups.retain(|id| viewer.sees_group(id));
                     sync.active_groups.retain(|id| viewer.sees_group(id));
                 }

@@ -3,33 +3,32 @@
 //! Only the brokers have the source's address and credentials, so everything about the source is a query to
 //! one of them.
 
-use std::collections::BTreeMap;
+mod proof;
+
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use ottla_client::{ApiError, ConfigChange, ConfigResource, Offset};
+use ottla_client::{ApiError, ConfigChange, ConfigResource};
 use ottla_coordinator::pattern::{JOB_STEPS_MAX, Pattern};
 use ottla_metadata::config::mirrors::{self, MirrorState, group_id};
 use ottla_metadata::image::ConfigResourceType;
-use ottla_mirror::promotion::{self, Obstacle, SourceEnd};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use ottla_protocol::types::BrokerId;
 use ottla_reports::Cluster;
-use ottla_reports::format::{counted, list_partitions};
+use ottla_reports::format::list_partitions;
 use ottla_reports::mirrors::{Mirror, Mirrors, Status, Topic};
 use ottla_reports::report::{MirrorSync, SourceQuery, SourceReply, SourceTask};
 use tokio::time::{Instant, sleep};
+
+pub use self::proof::{Comparison, LaterStart, Ranges};
 
 /// Maximum number of topics in one request.
 const TOPICS_MAX: usize = 1_000;
 /// Time between two checks of the topics that are being promoted.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The ends of the source's partitions, by topic and index.
-pub type Ends = BTreeMap<(String, i32), SourceEnd>;
 
 /// One mirror of a cluster.
 pub struct Control<'a> {
@@ -139,20 +138,6 @@ impl Control<'_> {
         Ok(())
     }
 
-    /// Reads the ends of `topics` at the source, through the broker `node`.
-    pub async fn source_ends(&self, node: BrokerId, topics: &[&Topic]) -> anyhow::Result<Ends> {
-        let mut all = Ends::new();
-        for topics in topics.chunks(TOPICS_MAX) {
-            let names = topics.iter().map(|topic| topic.name.clone()).collect();
-            let SourceReply::Ends(ends) = self.ask(node, SourceTask::Ends(names)).await? else {
-                bail!(UNEXPECTED)
-            };
-            let end = |end, stable_end| SourceEnd { end: Offset(end), stable_end: Offset(stable_end) };
-            all.extend(ends.into_iter().map(|it| ((it.topic, it.partition), end(it.end, it.stable_end))));
-        }
-        Ok(all)
-    }
-
     /// Synchronizes topics, offsets, ACLs and schemas now, on the broker `node`.
     pub async fn synchronize(&self, node: BrokerId) -> anyhow::Result<MirrorSync> {
         match self.ask(node, SourceTask::Synchronize).await? {
@@ -235,47 +220,3 @@ impl Control<'_> {
 }
 
 const UNEXPECTED: &str = "the broker has answered another query";
-
-/// Returns one sentence for each reason why a promotion of `topics` could lose records. `earlier` and `ends`
-/// are two readings of the source, before and after the status of the topics.
-#[must_use]
-pub fn obstacles(topics: &[&Topic], earlier: &Ends, ends: &Ends) -> Vec<String> {
-    let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
-    let mut lag = 0u64;
-    for topic in topics.iter().filter(|topic| topic.status != Status::Stopping) {
-        let count = ends.range((topic.name.clone(), 0)..=(topic.name.clone(), i32::MAX)).count();
-        for index in (0..).take(count.max(topic.partition_count)) {
-            let key = (topic.name.clone(), index);
-            let copy = topic.partitions.binary_search_by_key(&index, |it| it.partition);
-            let copy = copy.ok().map(|found| &topic.partitions[found]);
-            let readings = earlier.get(&key).zip(ends.get(&key)).zip(copy.and_then(|it| it.committed_end));
-            let reason = match readings
-                .map(|((earlier, end), own)| promotion::obstacle(*earlier, *end, Offset(own)))
-            {
-                _ if copy.is_some_and(|it| it.failure.is_some()) => "partitions have failed",
-                _ if topic.status == Status::Paused => "partitions are paused until `ottla mirror resume`",
-                None => "partitions are new, or have no leader",
-                Some(Some(Obstacle::ActiveProducer)) => "producers still write to the source",
-                Some(Some(Obstacle::OpenTransaction)) => "transactions are open at the source",
-                Some(Some(Obstacle::Lag(count))) => {
-                    lag = lag.saturating_add(count);
-                    LAGGING
-                }
-                Some(Some(Obstacle::Ahead)) => "the source has fewer records than the copy",
-                // Equal ends prove nothing unless the leader has found that the logs agree.
-                Some(None) if copy.is_some_and(|it| !it.is_caught_up || it.has_open_transaction) => {
-                    "the copy is not confirmed against the source"
-                }
-                Some(None) => continue,
-            };
-            by_reason.entry(reason).or_default().push(format!("{}-{index}", topic.name));
-        }
-    }
-    let sentences = by_reason.into_iter().map(|(reason, partitions)| match reason {
-        LAGGING => format!("{reason} by {}: {}", counted(lag, "record"), list_partitions(&partitions)),
-        _ => format!("{reason}: {}", list_partitions(&partitions)),
-    });
-    sentences.collect()
-}
-
-const LAGGING: &str = "the copy is behind";

@@ -91,6 +91,8 @@ pub enum Bug {
     ForgetKeyWrites,
     /// The reset batch of a promoted mirror topic keeps the idempotent producers of the source cluster.
     KeepSourceProducers,
+    /// A planned promotion accepts a copy that has deleted records which its source still has.
+    PromotionIgnoresLogStart,
     /// A mirror continues after a failure of its source without checking that the logs still agree.
     TrustSourceLog,
     /// Recovery reports the batch after a compaction gap as corrupt, if an old recovery point is in the gap.

@@ -11,6 +11,7 @@ mod host;
 mod promotion;
 mod schemas;
 mod sync;
+mod unselected;
 mod verify;
 
 use std::cell::RefCell;

@@ -154,11 +154,16 @@ impl Verdicts {
         lines
     }
 
-    /// Returns the text of each remark on something that stays behind.
+    /// Returns the distinct texts of the remarks on state that stays behind.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        let remarks = self.remarks.iter().filter(|remark| remark.verdict == Verdict::StaysBehind);
-        remarks.map(|remark| remark.text.clone()).collect()
+        let mut texts = Vec::new();
+        for remark in &self.remarks {
+            if remark.verdict == Verdict::StaysBehind && !texts.contains(&remark.text) {
+                texts.push(remark.text.clone());
+            }
+        }
+        texts
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
 use ottla_metadata::config::is_service_id;
+use ottla_metadata::inventory::StateKind;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
@@ -91,7 +92,10 @@ pub(super) async fn synchronize(round: &mut Round<'_>, written: &mut Written) ->
                 }
             }
             Ok(Outcome::InUse) => list(&mut round.report.local_groups),
-            Err(error) => round.add_problem(&error.context(format!("cannot synchronize the group {id}"))),
+            Err(error) => round.report.verdicts.unknown(
+                StateKind::GroupOffsets,
+                error.context(format!("cannot synchronize the group {id}")),
+            ),
         }
         written.0.extend(kept.map(|kept| (id.clone(), kept)));
         related.extend((!is_shared).then(|| id.clone()));

@@ -8,6 +8,7 @@ use anyhow::{Context, anyhow, ensure};
 use ottla_coordinator::pattern::{JOB_STEPS_MAX, Pattern};
 use ottla_metadata::config::mirrors::{MirrorSettings, MirrorState, SOURCE, SourceId};
 use ottla_metadata::image::{ConfigResource, MetadataImage};
+use ottla_metadata::inventory::{StateKind, Verdicts};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{Offset, TopicPartition};
 
@@ -17,9 +18,6 @@ use super::host::{Host, Side, compute};
 use super::promotion::load_states;
 use crate::promotion;
 use crate::state::FailureKind;
-
-/// Maximum number of problems that a round reports.
-const PROBLEMS_MAX: usize = 20;
 
 /// The inputs of a round that come from the mirror's file and the node's configuration.
 #[derive(Clone, Debug)]
@@ -66,10 +64,8 @@ pub struct Report {
     pub acl_count: Option<usize>,
     /// Number of the versions in the registry that the mirror's file names.
     pub schema_count: Option<usize>,
-    /// The things that do not follow, each with its reason.
-    pub problems: Vec<String>,
-    /// Number of the first `problems`, with which a promotion could lose something.
-    pub obstacle_count: usize,
+    /// The verdict on each kind of state, apart from records and log start offsets.
+    pub verdicts: Verdicts,
 }
 
 impl Report {
@@ -78,7 +74,7 @@ impl Report {
     pub fn next_interval(&self, refresh_interval: Duration) -> Duration {
         if self.is_complete {
             refresh_interval
-        } else if self.problems.is_empty() {
+        } else if self.verdicts.remarks().is_empty() {
             // The offsets of new topics should follow soon.
             refresh_interval.min(RETRY_INTERVAL / 8)
         } else {
@@ -155,21 +151,10 @@ impl<'a> Round<'a> {
             }
         }
         if let Some(error) = failure {
-            self.add_problem(&error.context("some offsets do not follow"));
+            self.report
+                .verdicts
+                .unknown(StateKind::GroupOffsets, error.context("some offsets do not follow"));
         }
-    }
-
-    /// Adds a problem that holds up a planned promotion.
-    pub fn add_problem(&mut self, problem: &anyhow::Error) {
-        self.report.problems.insert(self.report.obstacle_count, describe(problem));
-        self.report.problems.truncate(PROBLEMS_MAX);
-        self.report.obstacle_count = PROBLEMS_MAX.min(self.report.obstacle_count + 1);
-    }
-
-    /// Adds a problem that does not.
-    pub fn add_warning(&mut self, problem: &anyhow::Error) {
-        self.report.problems.push(describe(problem));
-        self.report.problems.truncate(PROBLEMS_MAX);
     }
 
     /// Returns the state of `topic`, if it is a copy of this mirror.

@@ -10,6 +10,7 @@ use ottla_metadata::config::mirrors::{
 use ottla_metadata::config::queues::{DELAY_SOURCE, DELAY_TARGET};
 use ottla_metadata::config::{ConfigSource, topic_def};
 use ottla_metadata::image::{self, ConfigResourceType};
+use ottla_metadata::inventory::StateKind;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
@@ -120,7 +121,7 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
             // A mirror in the other direction has made it.
             _ if origin == Some(&round.options.cluster_id) => {}
             None => topics.extend((!is_paused).then_some(topic)),
-            Some(_) => round.add_problem(&anyhow!(
+            Some(_) => round.report.verdicts.differs(StateKind::Topics, anyhow!(
                 "the topic {} is not mirrored, because this cluster has one of that name: add it to the pattern of \
                  `ottla mirror start {mirror} --exclude`, or delete it if its records are not needed",
                 topic.name
@@ -136,9 +137,10 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
     let before = topics.len();
     topics.retain(|topic| room.checked_sub(added(topic)).map(|left| room = left).is_some());
     if topics.len() < before {
-        round.add_problem(&anyhow!(
-            "the mirror would exceed {limit} partitions: raise mirror.partitions.max in its file"
-        ));
+        round.report.verdicts.differs(
+            StateKind::Topics,
+            anyhow!("the mirror would exceed {limit} partitions: raise mirror.partitions.max in its file"),
+        );
     }
     let mut new = Vec::new();
     for topic in &topics {
@@ -154,7 +156,10 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
             (Err(error), _) => Err(error),
         };
         if let Err(error) = result {
-            round.add_problem(&error.context(format!("cannot synchronize the topic {name}")));
+            round.report.verdicts.unknown(
+                StateKind::TopicConfigs,
+                error.context(format!("cannot synchronize the topic {name}")),
+            );
         }
     }
     create(round, new).await?;
@@ -168,7 +173,7 @@ fn wanted_configs(
     is_new: bool,
 ) -> anyhow::Result<BTreeMap<String, String>> {
     if configs.as_ref().is_ok_and(|configs| configs.is_delay_topic) {
-        round.add_problem(&anyhow!(
+        round.report.verdicts.differs(StateKind::Topics, anyhow!(
             "{0} is a delay topic, and its copy releases nothing: before a promotion, let the source release its \
              pending records, and run `ottla mirror delete {1} --topic {0}`",
             topic.name,
@@ -179,9 +184,10 @@ fn wanted_configs(
         Ok(configs) if configs.followed.contains_key("cleanup.policy") => configs.followed,
         Ok(_) | Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
             let name = &topic.name;
-            round.add_warning(&anyhow!(
-                "the configs of {name} do not follow: the source's user needs DescribeConfigs"
-            ));
+            round.report.verdicts.unknown(
+                StateKind::TopicConfigs,
+                anyhow!("the configs of {name} do not follow: the source's user needs DescribeConfigs"),
+            );
             let unknown = UNKNOWN_CONFIGS.into_iter().filter(|_| is_new);
             unknown.map(|(key, value)| (key.to_owned(), value.to_owned())).collect_map()
         }
@@ -229,7 +235,10 @@ async fn create(round: &mut Round<'_>, topics: Vec<(CreatableTopic, usize)>) -> 
             match check(result.error_code, result.error_message) {
                 Ok(()) => tracing::info!(mirror = round.options.name, topic, "mirror topic created"),
                 Err(error) if code_of(&error) == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
-                Err(error) => round.add_problem(&error.context(format!("cannot create the topic {topic}"))),
+                Err(error) => round
+                    .report
+                    .verdicts
+                    .differs(StateKind::Topics, error.context(format!("cannot create the topic {topic}"))),
             }
         }
     }

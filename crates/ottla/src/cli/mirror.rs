@@ -102,8 +102,9 @@ Examples:
     Verify(MirrorTopics),
     /// Stop copying for good, and make the topics writable.
     ///
-    /// Stop the source's producers and consumers first. The command verifies that no producer writes and that
-    /// nothing is missing, and synchronizes the group offsets once more. It changes nothing at the source.
+    /// Stop the source's producers and consumers first. The command verifies that no producer writes,
+    /// synchronizes once more, and compares each kind of state with the source. It refuses if one differs or
+    /// is unknown, and names what stays behind. It changes nothing at the source.
     #[command(after_help = "\
 Examples:
   ottla mirror promote prod --dry-run
@@ -183,6 +184,9 @@ pub struct PromoteOptions {
     /// Do not contact the source, because it is lost. Records that were not copied are lost too
     #[arg(long)]
     pub force: bool,
+    /// Give up the old records that a copy's retention has deleted, and that the source still has
+    #[arg(long, conflicts_with = "force")]
+    pub accept_expired: bool,
     /// Time for which the source must get no record
     #[arg(long, value_name = "DURATION", default_value = "2s", conflicts_with = "force")]
     pub quiet_time: Span,

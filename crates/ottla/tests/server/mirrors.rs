@@ -165,6 +165,31 @@ async fn offsets_follow_into_a_new_copy_and_back_after_a_restart() {
 }
 
 #[tokio::test]
+async fn promotion_refuses_an_expired_copy_and_names_what_was_not_selected() {
+    let eager = node().set("log.retention.check.interval.ms", "100").set("log.initial.task.delay.ms", "0");
+    let (source, copy) = start(eager).await;
+    copy.run("mirror start prod --config retention.ms=1 --group other");
+    source.run("consume orders --group billing --from beginning --count 1");
+    let partition = TopicPartition::new("orders", 0);
+    eventually("the copy has expired", async || {
+        let start =
+            copy.admin.list_offset(&partition, OffsetSpec::Earliest, IsolationLevel::ReadUncommitted).await;
+        start.ok()?.offset.filter(|offset| offset.0 == 3)
+    })
+    .await;
+
+    copy.shell.fails(&format!("{PROMOTE} --wait 1s"), "consumers skip them: orders-0 (offsets 0 to 2)");
+
+    let output = copy.run(&format!("{PROMOTE} --accept-expired"));
+    for expected in
+        ["orders-0 (offsets 0 to 2)", "billing", "retention.ms=1", "users, quotas", "promoted 1 topic"]
+    {
+        assert!(output.contains(expected), "{expected}: {output}");
+    }
+    assert!(!output.contains("complete"), "{output}");
+}
+
+#[tokio::test]
 async fn copy_starts_where_its_source_starts() {
     let (source, copy) = start(node()).await;
     source.run("topic delete-records orders --all --yes");

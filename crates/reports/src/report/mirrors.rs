@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_metadata::inventory::{Fate, Operation, StateKind, Verdict, Verdicts};
 use serde::{Deserialize, Serialize};
 
 /// A query for the mirrors of one broker.
@@ -129,6 +130,76 @@ pub struct MirrorSync {
     pub problems: Vec<String>,
     /// Number of the first `problems`, with which a promotion could lose something.
     pub obstacle_count: usize,
+    /// The verdict on each kind of state. Only a promotion compares records and log start offsets.
+    #[serde(default)]
+    pub verdicts: Vec<StateVerdict>,
+}
+
+/// The verdict on one row of the inventory.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StateVerdict {
+    /// The row's name.
+    pub state: String,
+    /// `agrees`, `stays behind`, `unknown` or `differs`.
+    pub verdict: String,
+    /// The reasons why the row does not agree.
+    pub remarks: Vec<StateRemark>,
+}
+
+/// One reason for a [`StateVerdict`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StateRemark {
+    /// The verdict that this reason alone would give.
+    pub verdict: String,
+    /// A lowercase clause, which may name topics and groups.
+    pub text: String,
+}
+
+impl StateVerdict {
+    /// Returns the rows of `verdicts`. A kind that is rebuilt has a row only if it has a remark.
+    #[must_use]
+    pub fn encode(verdicts: &Verdicts) -> Vec<Self> {
+        let mut rows = Vec::new();
+        for &kind in StateKind::ALL {
+            let remarks = verdicts.remarks_on(kind).map(|remark| StateRemark {
+                verdict: remark.verdict.name().to_owned(),
+                text: remark.text.clone(),
+            });
+            let remarks: Vec<_> = remarks.collect();
+            if remarks.is_empty() && matches!(kind.fate(Operation::Promotion), Fate::Rebuilt(_)) {
+                continue;
+            }
+
+            let verdict = verdicts.verdict(kind).name().to_owned();
+            rows.push(Self { state: kind.name().to_owned(), verdict, remarks });
+        }
+        rows
+    }
+
+    /// Returns the verdicts of `rows`. A row that an older broker does not report is unknown, and a row that
+    /// only a newer broker knows makes the topics unknown unless it agrees.
+    #[must_use]
+    pub fn decode(rows: &[Self]) -> Verdicts {
+        let mut verdicts = Verdicts::default();
+        for row in rows {
+            let verdict = Verdict::from_name(&row.verdict);
+            let Some(kind) = StateKind::from_name(&row.state) else {
+                if verdict != Verdict::Agrees {
+                    let text = format!("the verdict on {} needs a newer version of this command", row.state);
+                    verdicts.unknown(StateKind::Topics, text);
+                }
+                continue;
+            };
+
+            if !verdict.is_obstacle() {
+                verdicts.compared(kind);
+            }
+            for remark in &row.remarks {
+                verdicts.add(kind, Verdict::from_name(&remark.verdict), &remark.text);
+            }
+        }
+        verdicts
+    }
 }
 
 /// A query for which a broker contacts the source of a mirror. It needs ALTER on the cluster.
@@ -200,13 +271,15 @@ pub struct CheckedTopic {
     pub cleanup_policy: Option<String>,
 }
 
-/// The end of a partition at the source.
+/// Both ends of a partition at the source.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct PartitionEnd {
     /// The topic.
     pub topic: String,
     /// The partition's index.
     pub partition: i32,
+    /// The log start offset. An older broker does not report it.
+    pub start: Option<i64>,
     /// The high watermark.
     pub end: i64,
     /// The last stable offset.
@@ -243,4 +316,20 @@ pub struct Verified {
     pub compacted_count: u64,
     /// The first difference.
     pub difference: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn verdicts_survive_a_report_and_missing_rows_are_unknown() {
+        let mut verdicts = Verdicts::default();
+        verdicts.compared(StateKind::Topics);
+        verdicts.stays_behind(StateKind::GroupOffsets, "one group");
+        verdicts.differs(StateKind::Acls, "one ACL");
+
+        assert_eq!(StateVerdict::decode(&StateVerdict::encode(&verdicts)), verdicts);
+        assert_eq!(StateVerdict::decode(&[]).verdict(StateKind::Topics), Verdict::Unknown);
+    }
 }

@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use futures_util::stream::{self, TryStreamExt};
-use ottla_client::{AclFilter, Client, IsolationLevel, OffsetSpec, Topic, TopicPartition};
+use ottla_client::{AclFilter, Client, IsolationLevel, ListedOffset, OffsetSpec, Topic, TopicPartition};
 use ottla_metadata::config::is_service_id;
-use ottla_metadata::config::mirrors::{SOURCE, SourceId, either};
+use ottla_metadata::config::mirrors::{MirrorSettings, SOURCE, SourceId, either};
 use ottla_metadata::image::ConfigResource;
-use ottla_metadata::topic_name::SCHEMAS;
+use ottla_metadata::inventory::{Operation, Verdicts};
 use ottla_mirror::sync::{Cluster, Side, select, topics};
-use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use ottla_registry::RequestPath;
@@ -19,7 +18,7 @@ use ottla_reports::format::{counted, list_partitions};
 use ottla_reports::report::{CheckedTopic, MirrorSelection, PartitionEnd, SourceCheck};
 
 use super::host::ClientHost;
-use super::{Mirror, describe};
+use super::{Mirror, describe, unselected};
 
 /// The bit of the operation READ in a topic's authorized operations.
 const READ: i32 = 1 << 3;
@@ -81,12 +80,6 @@ pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyho
         names(&mut matching.iter().filter(|it| !configs.get(&*it.name).is_some_and(Result::is_ok))),
         "the source's user needs the operation DescribeConfigs on these topics, or their copies keep all records",
     );
-    add(
-        names(&mut matching.iter().filter(|it| {
-            configs.get(&*it.name).is_some_and(|it| it.as_ref().is_ok_and(|it| it.is_delay_topic))
-        })),
-        "these are delay topics, whose copies would not release their pending records",
-    );
     let copies = image.configs.mirror_topics().iter().filter(|(_, name)| ***name == *mirror.name);
     let lost =
         copies.map(|(topic, _)| topic.to_string()).filter(|topic| !cluster.topics.contains_key(&**topic));
@@ -97,21 +90,12 @@ pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyho
             "no topic matches; the source shows {count}, which are those that its user may read"
         ));
     }
-    let other_keys = configs.values().flatten().flat_map(|it| it.others.clone()).collect_set();
-    if !other_keys.is_empty() {
-        let keys = other_keys.into_iter().take(20).collect::<Vec<_>>().join(", ");
-        notes.push(format!("these topic configs do not follow; `--config` sets them: {keys}"));
-    }
-    if cluster.topics.contains_key(SCHEMAS)
-        && definition.registry.is_none()
-        && !matching.iter().any(|it| *it.name == *SCHEMAS)
-    {
-        notes.push(format!("schemas do not follow, because {SCHEMAS} does not match"));
-    }
     if !definition.unused_keys.is_empty() {
         notes.push(format!("these keys of the file have no effect: {}", definition.unused_keys.join(", ")));
     }
     check_access(mirror, &source, selection, &mut report).await?;
+    report.notes.extend(left_behind(mirror, selection).await?);
+
     let record_counts = record_counts(&source, &matching).await;
     let sizes = sizes(&source).await;
     report.topics.extend(matching.iter().map(|topic| CheckedTopic {
@@ -123,6 +107,20 @@ pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyho
             configs.remove(&*topic.name).and_then(|it| it.ok()?.followed.remove("cleanup.policy")),
     }));
     Ok(report)
+}
+
+/// Returns one line for each part of the source that would stay behind with `selection`.
+async fn left_behind(mirror: &Mirror, selection: &MirrorSelection) -> anyhow::Result<Vec<String>> {
+    let MirrorSelection { topics, excluded_topics, promoted_topics, groups, has_acls } = selection.clone();
+    let current = mirror.settings.borrow().clone();
+    let settings = MirrorSettings { topics, excluded_topics, promoted_topics, groups, has_acls, ..current };
+
+    let mut verdicts = Verdicts::default();
+    unselected::add_remarks(mirror, &settings, &mut verdicts).await?;
+
+    let mut lines = verdicts.warnings();
+    lines.push(Operation::Mirror.note());
+    Ok(lines)
 }
 
 /// Checks the groups, the ACLs and the registry.
@@ -139,31 +137,23 @@ async fn check_access(
     if *group_count == 0 && !selection.groups.is_empty() {
         notes.push("no group matches; the source shows only those that its user may describe".to_owned());
     }
-    match (source.admin().describe_acls(&AclFilter::default()).await, selection.has_acls) {
-        (Ok(acls), false) if !acls.is_empty() => {
-            notes.push(format!(
-                "the source has {}, which follow only with --acls",
-                counted(acls.len(), "ACL")
-            ));
-        }
-        (Ok(_), true) if !mirror.node.sources().config.authorizer.is_enabled => {
-            problems.push("ACLs cannot follow, because this cluster has no authorizer".to_owned());
-        }
-        (Ok(_), true) => notes.push("ACLs on the cluster and on transactional ids do not follow".to_owned()),
-        (Err(error), true) => {
+
+    if selection.has_acls {
+        if let Err(error) = source.admin().describe_acls(&AclFilter::default()).await {
             let error = describe(&error.into());
             problems.push(format!(
                 "the source's user needs the operation Describe on the cluster for ACLs: {error}"
             ));
+        } else if !mirror.node.sources().config.authorizer.is_enabled {
+            problems.push("ACLs cannot follow, because this cluster has no authorizer".to_owned());
         }
-        (_, false) => {}
     }
+
     if let Some(registry) = &mirror.definition()?.registry
         && let Err(error) = registry.get::<serde_json::Value>(&RequestPath::new(&["config"])).await
     {
         problems.push(describe(&error.into()));
     }
-    notes.push("users, quotas and transactional ids never follow".to_owned());
     Ok(())
 }
 
@@ -221,28 +211,34 @@ async fn sizes(source: &Client) -> Option<BTreeMap<Arc<str>, u64>> {
     Some(sizes)
 }
 
-/// Returns the ends of all partitions of the source's topics `names`.
+/// Returns both ends of all partitions of the source's topics `names`.
 ///
 /// Errors: one is unknown, or a copy was made from another topic than the source has now.
 pub(super) async fn ends(mirror: &Mirror, names: &[String]) -> anyhow::Result<Vec<PartitionEnd>> {
     let source = mirror.source_with_topics().await?;
     let topics: Vec<_> =
         names.iter().map(|name| source_topic(mirror, &source, name)).collect::<Result<_, _>>()?;
-    let partitions = partitions(&topics, OffsetSpec::Latest);
-    ensure!(
-        partitions.len() <= mirror.definition()?.partition_count_max,
-        "the topics have too many partitions"
-    );
-    let stable_ends = source.admin().list_offsets(&partitions, IsolationLevel::ReadCommitted).await;
-    let ends = source.admin().list_offsets(&partitions, IsolationLevel::ReadUncommitted).await;
-    let ends = ends.into_iter().zip(stable_ends).map(
-        |((TopicPartition { topic, partition }, end), (_, stable_end))| {
-            let (end, stable_end) =
-                end?.offset.zip(stable_end?.offset).context("the source returned no offset")?;
-            Ok(PartitionEnd { topic: topic.to_string(), partition, end: end.0, stable_end: stable_end.0 })
-        },
-    );
-    ends.collect()
+    let earliest = partitions(&topics, OffsetSpec::Earliest);
+    let latest = partitions(&topics, OffsetSpec::Latest);
+    ensure!(latest.len() <= mirror.definition()?.partition_count_max, "the topics have too many partitions");
+
+    let admin = source.admin();
+    let starts = admin.list_offsets(&earliest, IsolationLevel::ReadUncommitted).await;
+    let stable_ends = admin.list_offsets(&latest, IsolationLevel::ReadCommitted).await;
+    let ends = admin.list_offsets(&latest, IsolationLevel::ReadUncommitted).await;
+
+    let offset = |listed: ListedOffset| listed.offset.context("the source returned no offset");
+    let mut all = Vec::new();
+    for (((id, start), (_, stable_end)), (_, end)) in starts.into_iter().zip(stable_ends).zip(ends) {
+        all.push(PartitionEnd {
+            topic: id.topic.to_string(),
+            partition: id.partition,
+            start: Some(offset(start?)?.0),
+            end: offset(end?)?.0,
+            stable_end: offset(stable_end?)?.0,
+        });
+    }
+    Ok(all)
 }
 
 /// Returns the source's topic `name`. Errors: it has none, or not the one that the copy was made from.

@@ -2,12 +2,13 @@
 
 use std::rc::Rc;
 
+use ottla_metadata::inventory::StateKind;
 use ottla_mirror::sync::{Extent, Options, RETRY_INTERVAL, Report};
-use ottla_reports::report::MirrorSync;
+use ottla_reports::report::{MirrorSync, StateVerdict};
 use tokio::time::timeout;
 
-use super::Mirror;
 use super::host::ClientHost;
+use super::{Mirror, unselected};
 
 pub(super) async fn run(mirror: Rc<Mirror>) {
     let mut settings = mirror.settings.subscribe();
@@ -24,9 +25,17 @@ pub(super) async fn run(mirror: Rc<Mirror>) {
     }
 }
 
-/// Runs one round for an operator.
+/// Runs one round for an operator, and adds what the mirror's settings leave behind.
 pub(super) async fn synchronize(mirror: &Mirror, extent: Extent) -> MirrorSync {
-    convert(run_round(mirror, extent).await)
+    let mut report = run_round(mirror, extent).await;
+
+    let settings = mirror.settings.borrow().clone();
+    if report.is_complete
+        && let Err(error) = unselected::add_remarks(mirror, &settings, &mut report.verdicts).await
+    {
+        report.verdicts.unknown(StateKind::Topics, error.context("cannot list what stays behind"));
+    }
+    convert(report)
 }
 
 /// Runs one round, and reports it.
@@ -38,12 +47,13 @@ async fn run_round(mirror: &Mirror, extent: Extent) -> Report {
     };
 
     if mirror.node.is_synchronizer() {
+        let sync = convert(report.clone());
         mirror.report(|progress| {
             let was_healthy = progress.sync.as_ref().is_none_or(|known| known.problems.is_empty());
-            if was_healthy && let Some(problem) = report.problems.first() {
+            if was_healthy && let Some(problem) = sync.problems.first() {
                 tracing::warn!(mirror = mirror.name, problem, "failed to synchronize a mirror; retrying");
             }
-            progress.sync = Some(convert(report.clone()));
+            progress.sync = Some(sync);
         });
     }
     report
@@ -64,6 +74,12 @@ fn options(mirror: &Mirror) -> anyhow::Result<Options> {
 }
 
 fn convert(report: Report) -> MirrorSync {
+    let obstacles = report.verdicts.remarks().iter().filter(|remark| remark.verdict.is_obstacle());
+    let mut problems: Vec<_> = obstacles.map(|remark| remark.text.clone()).collect();
+    problems.dedup();
+    let obstacle_count = problems.len();
+    problems.extend(report.verdicts.warnings());
+
     MirrorSync {
         synced_at: report.synced_at,
         is_complete: report.is_complete,
@@ -72,7 +88,8 @@ fn convert(report: Report) -> MirrorSync {
         active_groups: report.active_groups,
         acl_count: report.acl_count,
         schema_count: report.schema_count,
-        problems: report.problems,
-        obstacle_count: report.obstacle_count,
+        problems,
+        obstacle_count,
+        verdicts: StateVerdict::encode(&report.verdicts),
     }
 }

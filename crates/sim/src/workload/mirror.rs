@@ -11,8 +11,9 @@ use std::rc::Rc;
 
 use ottla_metadata::config::mirrors::{self, MIRROR_CLIENT_ID, MirrorState, SourceId};
 use ottla_metadata::image::{ConfigResource, MetadataImage};
+use ottla_metadata::inventory::{StateKind, Verdicts};
 use ottla_mirror::PartitionStatus;
-use ottla_mirror::promotion::{self, SourceEnd};
+use ottla_mirror::promotion::{self, CopyState, LaterStart, PartitionEvidence, SourceRange};
 use ottla_mirror::state::{self, FailureKind};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::incremental_alter_configs_request::{
@@ -247,14 +248,15 @@ impl Operator {
     /// Waits until no partition has an obstacle, unless it has diverged.
     async fn await_readiness(&mut self) {
         let mirror = Rc::clone(&self.mirror);
-        let mut earlier = None::<Vec<SourceEnd>>;
+        let mut earlier = None::<Vec<SourceRange>>;
         loop {
             let partitions = mirror.partitions();
             let read = async move |client: &mut Client| {
                 let mut ends = Vec::new();
                 for partition in partitions {
                     let data = checks::fetch_first(client, &partition).await.1;
-                    ends.push(SourceEnd {
+                    ends.push(SourceRange {
+                        start: Offset(data.log_start_offset),
                         end: Offset(data.high_watermark),
                         stable_end: Offset(data.last_stable_offset),
                     });
@@ -265,10 +267,22 @@ impl Operator {
             let is_ready = |index: usize, partition: &TopicPartition| {
                 let status = mirror.statuses.borrow().get(partition).cloned();
                 let (status, earlier) = status.zip(earlier.as_ref())?;
-                let obstacle = promotion::obstacle(earlier[index], ends[index], status.committed_end?);
-                mirror.target.sim.log(|| format!("{partition:?} has the obstacle {obstacle:?}: {status:?}"));
+                let copy = CopyState::Copying {
+                    start: ends[index].start,
+                    committed_end: status.committed_end?,
+                    is_confirmed: status.is_caught_up,
+                };
+                let evidence = PartitionEvidence {
+                    name: partition.to_string(),
+                    earlier: Some(earlier[index]),
+                    source: Some(ends[index]),
+                    copy,
+                };
+                let verdict = promotion::judge(&[evidence], Verdicts::default(), LaterStart::Refused)
+                    .verdict(StateKind::Records);
+                mirror.target.sim.log(|| format!("{partition:?} has the verdict {verdict:?}: {status:?}"));
                 let has_diverged = mirror.failure(partition) == Some(FailureKind::Diverged);
-                (has_diverged || (obstacle.is_none() && status.is_caught_up)).then_some(())
+                (has_diverged || !verdict.is_obstacle()).then_some(())
             };
             if mirror.partitions().iter().enumerate().all(|(index, it)| is_ready(index, it).is_some()) {
                 return;

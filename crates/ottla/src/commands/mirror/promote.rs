@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use ottla_operations::mirror::{Control, Ends, obstacles, select};
+use ottla_metadata::inventory::{Operation, Verdicts};
+use ottla_metadata::topic_name::SCHEMAS;
+use ottla_operations::mirror::{Comparison, Control, LaterStart, select};
 use ottla_reports::Cluster;
 use ottla_reports::format::{self, counted, list_partitions};
 use ottla_reports::mirrors::{Mirror, Status, Topic};
-use ottla_reports::report::MirrorSync;
+use ottla_reports::report::StateVerdict;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -21,13 +23,6 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum number of topics whose loss is listed.
 const LISTED_MAX: usize = 50;
 
-/// The state in which a planned promotion loses nothing.
-struct Ready {
-    mirror: Mirror,
-    ends: Ends,
-    sync: MirrorSync,
-}
-
 pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bool) -> anyhow::Result<bool> {
     let name = &*options.topics.name;
     let pattern = options.topics.topic.as_deref();
@@ -39,48 +34,58 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
             "the mirror {name} has no topics\n  `ottla mirror status` shows why, and `ottla mirror delete {name}` ends it."
         );
     }
-    // An earlier command was interrupted, and only the wait is left.
-    let is_planned =
-        !options.force && !select(&mirror, pattern)?.iter().all(|it| it.status == Status::Stopping);
-    let mut ends = None;
-    let mut warnings = Vec::new();
-    if is_planned {
-        let ready = await_readiness(&control, mirror, options).await?;
-        mirror = ready.mirror;
-        ends = Some(ready.ends);
-        warnings = sync_warnings(&ready.sync);
-    } else if options.force {
-        warnings = possible_losses(&mirror, &select(&mirror, pattern)?);
+
+    // If all topics are stopping, an earlier command was interrupted, and only the wait is left.
+    let has_begun = select(&mirror, pattern)?.iter().all(|topic| topic.status == Status::Stopping);
+    let mut proof = None;
+    if !options.force && !has_begun {
+        proof = Some(await_readiness(&control, &mut mirror, options).await?);
     }
+
+    let warnings = collect_warnings(&mirror, options, proof.as_ref())?;
     let count = counted(select(&mirror, pattern)?.len(), "topic");
     if !is_json {
-        if is_planned {
-            print(&format!(
-                "the source's producers have stopped, and {count} and their group offsets are complete\n"
-            ))?;
+        if proof.is_some() {
+            let result = if warnings.is_empty() { "is complete" } else { "agrees, apart from the following" };
+            print(&format!("the source's producers have stopped, and the copy of {count} {result}\n"))?;
         }
         print_lines("warning: ", &warnings)?;
+        print_lines("note: ", &[Operation::Promotion.note()])?;
     }
+
     confirmation
         .confirm(&format!("Make {count} of the mirror {name} writable? That cannot be taken back."))?;
-    if is_planned && confirmation.is_needed() {
+    if proof.is_some() && confirmation.is_needed() {
         // The answer may have taken long.
-        let ready = await_readiness(&control, mirror, options).await?;
-        mirror = ready.mirror;
-        ends = Some(ready.ends);
+        proof = Some(await_readiness(&control, &mut mirror, options).await?);
     }
-    let topics = select(&mirror, pattern)?;
+
+    let final_warnings =
+        if proof.is_some() { collect_warnings(&mirror, options, proof.as_ref())? } else { warnings.clone() };
     let mut errors = Vec::new();
     if !confirmation.mode.is_dry_run {
         promote(&control, &mirror, pattern, &mut errors).await?;
-        if let Some(ends) = ends {
-            errors.extend(late_writes(&control, &mirror, &topics, &ends).await);
+        if let Some(proof) = &proof
+            && let Err(error) = control.check_late_writes(&mirror, pattern, &proof.ranges).await
+        {
+            errors.push(format!("{error:#}"));
         }
     }
+
     if is_json {
-        let names: Vec<_> = topics.iter().map(|topic| &topic.name).collect();
-        print_json(&json!({ "promoted": names, "warnings": warnings, "errors": errors }))?;
+        let names: Vec<_> = select(&mirror, pattern)?.into_iter().map(|topic| &topic.name).collect();
+        let verdicts = match proof {
+            Some(proof) if errors.is_empty() => proof.verdicts,
+            _ => Verdicts::default(),
+        };
+        let rows = StateVerdict::encode(&verdicts);
+        print_json(
+            &json!({ "promoted": names, "verdicts": rows, "warnings": final_warnings, "errors": errors }),
+        )?;
     } else {
+        let unseen: Vec<_> = final_warnings.into_iter().filter(|text| !warnings.contains(text)).collect();
+        print_lines("warning: ", &unseen)?;
+
         let (done, result) =
             confirmation.mode.select(("promoted", "; clients can now write here"), ("would promote", ""));
         print(&format!("{done} {count} of the mirror {name}{result}\n"))?;
@@ -90,34 +95,30 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
     Ok(errors.is_empty())
 }
 
+/// Returns the first comparison without an obstacle, and sets `mirror` to the state that was compared.
+///
 /// Errors: there is an obstacle for longer than `--wait`.
 async fn await_readiness(
     control: &Control<'_>,
-    mut mirror: Mirror,
+    mirror: &mut Mirror,
     options: &PromoteOptions,
-) -> anyhow::Result<Ready> {
+) -> anyhow::Result<Comparison> {
     let name = control.name;
     let pattern = options.topics.topic.as_deref();
-    let started = Instant::now();
+    let later_start = if options.accept_expired { LaterStart::Accepted } else { LaterStart::Refused };
     let lost =
         || format!("cannot verify the source; if it is lost, run `ottla mirror promote {name} --force`");
-    let node = control.broker(Some(&mirror)).await?;
-    let mut earlier = control.source_ends(node, &select(&mirror, pattern)?).await.with_context(lost)?;
+
+    let started = Instant::now();
+    let mut earlier = control.source_ranges(mirror, pattern).await.with_context(lost)?;
     loop {
         sleep(options.quiet_time.duration()).await;
-        // The offsets are limited to the copies' ends, so those must be complete before they are
-        // synchronized.
-        mirror = super::load(control.cluster, name).await?;
-        let sync = control.synchronize(node).await.with_context(lost)?;
-        let topics = select(&mirror, pattern)?;
-        let ends = control.source_ends(node, &topics).await.with_context(lost)?;
-        let mut obstacles = obstacles(&topics, &earlier, &ends);
-        obstacles.extend(sync.problems.iter().take(sync.obstacle_count).cloned());
-        if !sync.is_complete && obstacles.is_empty() {
-            obstacles.push("the source has new topics or partitions".to_owned());
-        }
+        *mirror = super::load(control.cluster, name).await?;
+        let comparison = control.compare(mirror, pattern, &earlier, later_start).await.with_context(lost)?;
+
+        let obstacles = comparison.verdicts.obstacles();
         if obstacles.is_empty() {
-            return Ok(Ready { mirror, ends, sync });
+            return Ok(comparison);
         }
         if started.elapsed() + options.quiet_time.duration() > options.wait.duration() {
             bail!(
@@ -126,26 +127,32 @@ async fn await_readiness(
                 obstacles.join("\n  ")
             );
         }
+
         print_notice(&obstacles[0]);
-        earlier = ends;
+        earlier = comparison.ranges;
     }
 }
 
-fn sync_warnings(sync: &MirrorSync) -> Vec<String> {
-    let warning =
-        |ids: &[String], text: &str| (!ids.is_empty()).then(|| format!("{text}: {}", ids.join(", ")));
-    let active = warning(
-        &sync.active_groups,
-        "groups still consume from the source, and may read some records again here",
-    );
-    active
-        .into_iter()
-        .chain(warning(
-            &sync.local_groups,
-            "groups consume here or are further here, and keep their own offsets",
-        ))
-        .chain(sync.problems.iter().cloned())
-        .collect()
+/// Describes all that the promotion leaves behind or has not compared, beyond what every promotion does.
+fn collect_warnings(
+    mirror: &Mirror,
+    options: &PromoteOptions,
+    proof: Option<&Comparison>,
+) -> anyhow::Result<Vec<String>> {
+    let topics = select(mirror, options.topics.topic.as_deref())?;
+    if options.force {
+        return Ok(possible_losses(mirror, &topics));
+    }
+
+    let mut warnings = proof.map(|proof| proof.verdicts.warnings()).unwrap_or_default();
+    let stopping = topics.iter().filter(|topic| topic.status == Status::Stopping);
+    let stopping: Vec<_> = stopping.map(|topic| topic.name.clone()).collect();
+    if !stopping.is_empty() {
+        let names = list_partitions(&stopping);
+        warnings
+            .push(format!("topics were not compared, because their promotion had begun earlier: {names}"));
+    }
+    Ok(warnings)
 }
 
 /// Describes what a forced promotion of `topics` may lose.
@@ -179,6 +186,25 @@ fn possible_losses(mirror: &Mirror, topics: &[&Topic]) -> Vec<String> {
     losses
         .push(format!("group offsets were last synchronized {age} ago, so consumers may read records again"));
     losses.push("a transaction may be committed in one partition and not in another".to_owned());
+
+    for topic in topics.iter().filter(|topic| topic.status == Status::Failed).take(LISTED_MAX) {
+        let failure = topic.partitions.iter().find_map(|partition| partition.failure.as_ref());
+        losses.extend(failure.map(|failure| format!("{} has failed: {}", topic.name, failure.reason)));
+    }
+    if mirror.imports_schemas || topics.iter().any(|topic| topic.name == SCHEMAS) {
+        losses.push("the newest schemas may be missing; new ones get ids far above the source's".to_owned());
+    }
+    if mirror.selection.groups != ".*" {
+        losses.push(format!("groups that do not match `{}` stay behind", mirror.selection.groups));
+    }
+    if !mirror.selection.has_acls {
+        losses.push("any ACLs stay behind, because the mirror was started without --acls".to_owned());
+    }
+
+    let problems = mirror.sync.iter().flat_map(|sync| &sync.problems);
+    losses.extend(problems.map(|problem| format!("in the last synchronization: {problem}")));
+    losses
+        .push("nothing was compared with the source, so any of its recent changes may be missing".to_owned());
     losses
 }
 
@@ -205,20 +231,4 @@ async fn promote(
     }
     errors.extend(super::end_import(control.cluster, mirror).await.err().map(|error| format!("{error:#}")));
     Ok(())
-}
-
-/// Reports the records that the source got between the last check and the promotion, or since.
-async fn late_writes(
-    control: &Control<'_>,
-    mirror: &Mirror,
-    topics: &[&Topic],
-    before: &Ends,
-) -> Option<String> {
-    let ends = control.source_ends(control.broker(Some(mirror)).await.ok()?, topics).await.ok()?;
-    let moved = ends.iter().filter(|(key, now)| before.get(key).is_none_or(|before| before.end < now.end));
-    let moved: Vec<_> = moved.map(|((topic, index), _)| format!("{topic}-{index}")).collect();
-    let partitions = list_partitions(&moved);
-    (!moved.is_empty()).then(|| {
-        format!("a producer has written to the source since the check, which the copy may lack: {partitions}")
-    })
 }

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::{print_lines, status};
 use crate::cli::{SelectionOptions, StartOptions};
 use crate::commands::output::{align_right, bytes, print, print_json, print_table, table};
+use crate::commands::terminal::printable;
 
 /// Maximum time to wait for the first topics.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
@@ -127,7 +128,10 @@ pub(super) async fn start(
         if options.mode.is_dry_run && !is_json {
             print_check(&report)?;
         }
-        report.problems.iter().filter(|_| !options.mode.is_dry_run).for_each(|it| eprintln!("warning: {it}"));
+        if !options.mode.is_dry_run {
+            report.notes.iter().for_each(|note| eprintln!("note: {}", printable(note)));
+            report.problems.iter().for_each(|problem| eprintln!("warning: {}", printable(problem)));
+        }
         expected = report.topics;
     }
     if options.mode.is_dry_run {

@@ -1,0 +1,167 @@
+//! The readings of both clusters from which a planned promotion is judged (docs/decisions/0076).
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, bail, ensure};
+use ottla_client::{IsolationLevel, Offset, OffsetSpec, TopicPartition};
+use ottla_metadata::inventory::{StateKind, Verdicts};
+use ottla_metadata::topic_name::SCHEMAS;
+pub use ottla_mirror::promotion::LaterStart;
+use ottla_mirror::promotion::{self, CopyState, PartitionEvidence, SourceRange};
+use ottla_protocol::collect::CollectTree;
+use ottla_reports::format::list_partitions;
+use ottla_reports::mirrors::{Mirror, Status, Topic};
+use ottla_reports::report::{MirrorSync, SourceReply, SourceTask, StateVerdict};
+
+use super::{Control, TOPICS_MAX, UNEXPECTED, select};
+
+/// One reading of the source's partitions.
+pub type Ranges = BTreeMap<TopicPartition, SourceRange>;
+
+/// One comparison of a mirror with its source.
+pub struct Comparison {
+    /// The source's partitions at the end of the comparison.
+    pub ranges: Ranges,
+    /// The verdict on each row of the inventory.
+    pub verdicts: Verdicts,
+}
+
+impl Control<'_> {
+    /// Reads the source's partitions of the copies that match `pattern`, apart from those being promoted.
+    ///
+    /// Errors: the source does not respond, or lacks a topic that was mirrored.
+    pub async fn source_ranges(&self, mirror: &Mirror, pattern: Option<&str>) -> anyhow::Result<Ranges> {
+        let node = self.broker(Some(mirror)).await?;
+        let mut topics = select(mirror, pattern)?;
+        topics.retain(|topic| topic.status != Status::Stopping);
+
+        let mut ranges = Ranges::new();
+        for topics in topics.chunks(TOPICS_MAX) {
+            let names = topics.iter().map(|topic| topic.name.clone()).collect();
+            let SourceReply::Ends(partitions) = self.ask(node, SourceTask::Ends(names)).await? else {
+                bail!(UNEXPECTED)
+            };
+
+            for read in partitions {
+                let start = read
+                    .start
+                    .with_context(|| format!("broker {node} needs an upgrade to compare the starts"))?;
+                let range = SourceRange {
+                    start: Offset(start),
+                    end: Offset(read.end),
+                    stable_end: Offset(read.stable_end),
+                };
+                ranges.insert(TopicPartition::new(read.topic, read.partition), range);
+            }
+        }
+        Ok(ranges)
+    }
+
+    /// Synchronizes everything, and compares the copies that match `pattern` with their source. `earlier`
+    /// must have been read some seconds before `mirror`.
+    ///
+    /// Errors: those of [`Self::source_ranges`].
+    pub async fn compare(
+        &self,
+        mirror: &Mirror,
+        pattern: Option<&str>,
+        earlier: &Ranges,
+        later_start: LaterStart,
+    ) -> anyhow::Result<Comparison> {
+        let sync = self.synchronize(self.broker(Some(mirror)).await?).await?;
+        let ranges = self.source_ranges(mirror, pattern).await?;
+
+        // Retention may run at any time, so the copies' starts are the last reading.
+        let starts = self.copy_starts(&ranges).await;
+
+        let mut verdicts = verdicts_of(&sync);
+        let topics = select(mirror, pattern)?;
+        let is_schemas = |topic: &Topic| topic.name == SCHEMAS;
+        if mirror.topics.iter().any(is_schemas) && !topics.iter().copied().any(is_schemas) {
+            let text = format!("{SCHEMAS} remains a read-only copy, and was not compared");
+            verdicts.stays_behind(StateKind::Schemas, &text);
+            verdicts.stays_behind(StateKind::SchemaSettings, &text);
+        }
+
+        let mut partitions = Vec::new();
+        for topic in topics.into_iter().filter(|topic| topic.status != Status::Stopping) {
+            // Either side may have more partitions than the other.
+            let id = |index| TopicPartition::new(&*topic.name, index);
+            let count = ranges.range(id(0)..=id(i32::MAX)).count().max(topic.partition_count);
+            partitions.extend((0..).take(count).map(id).map(|id| PartitionEvidence {
+                name: id.to_string(),
+                earlier: earlier.get(&id).copied(),
+                source: ranges.get(&id).copied(),
+                copy: copy_state(topic, id.partition, starts.get(&id).copied()),
+            }));
+        }
+
+        let mut verdicts = promotion::judge(&partitions, verdicts, later_start);
+        if !sync.is_complete && verdicts.obstacles().is_empty() {
+            verdicts.differs(StateKind::Topics, "the source has new topics or partitions");
+        }
+        Ok(Comparison { ranges, verdicts })
+    }
+
+    /// Checks after a promotion that the source still ends where the comparison of `mirror` found it.
+    ///
+    /// Errors: it does not, or that is unknown.
+    pub async fn check_late_writes(
+        &self,
+        mirror: &Mirror,
+        pattern: Option<&str>,
+        compared: &Ranges,
+    ) -> anyhow::Result<()> {
+        let reading = self.source_ranges(mirror, pattern).await;
+        let ranges =
+            reading.context("it is unknown whether a producer has written to the source since the check")?;
+
+        let moved =
+            ranges.iter().filter(|(id, now)| compared.get(id).is_none_or(|before| before.end != now.end));
+        let moved: Vec<_> = moved.map(|(id, _)| id.to_string()).collect();
+        ensure!(
+            moved.is_empty(),
+            "a producer has written to the source since the check, which the copy may lack: {}",
+            list_partitions(&moved)
+        );
+        Ok(())
+    }
+
+    /// Returns the log start offsets of those copies of the source's partitions whose leaders respond.
+    async fn copy_starts(&self, source: &Ranges) -> BTreeMap<TopicPartition, Offset> {
+        let partitions: Vec<_> = source.keys().map(|id| (id.clone(), OffsetSpec::Earliest)).collect();
+        let listed = self.cluster.admin().list_offsets(&partitions, IsolationLevel::ReadUncommitted).await;
+        listed.into_iter().filter_map(|(id, result)| Some((id, result.ok()?.offset?))).collect_map()
+    }
+}
+
+/// Returns the verdicts of `sync`, with its lists of groups. Those are no problem of a running mirror, but
+/// their offsets are not the source's final ones.
+fn verdicts_of(sync: &MirrorSync) -> Verdicts {
+    let mut verdicts = StateVerdict::decode(&sync.verdicts);
+    for (ids, reason) in [
+        (&sync.active_groups, "groups still consume from the source, and may read some records again here"),
+        (&sync.local_groups, "groups consume here or are further here, and keep their own offsets"),
+    ] {
+        if !ids.is_empty() {
+            verdicts.stays_behind(StateKind::GroupOffsets, format!("{reason}: {}", ids.join(", ")));
+        }
+    }
+    verdicts
+}
+
+fn copy_state(topic: &Topic, index: i32, start: Option<Offset>) -> CopyState {
+    let position = topic.partitions.binary_search_by_key(&index, |report| report.partition);
+    let report = position.ok().map(|position| &topic.partitions[position]);
+    if report.is_some_and(|report| report.failure.is_some()) {
+        return CopyState::Failed;
+    }
+    if topic.status == Status::Paused {
+        return CopyState::Paused;
+    }
+
+    let (Some(report), Some(start)) = (report, start) else { return CopyState::Unknown };
+    let Some(committed_end) = report.committed_end.map(Offset) else { return CopyState::Unknown };
+    let is_confirmed = report.is_caught_up && !report.has_open_transaction;
+    CopyState::Copying { start, committed_end, is_confirmed }
+}
