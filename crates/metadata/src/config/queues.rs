@@ -122,8 +122,10 @@ pub(crate) fn check_topic(name: &str, configs: &Configs, existing: &ConfigMap) -
     Ok(())
 }
 
-/// Checks the complete proposed configs of a group. Errors: the conflict, with its remedy.
-pub(crate) fn check_group(configs: &Configs, layers: &ConfigLayers) -> Result<(), String> {
+/// Checks the complete proposed configs of a group, and the `changed` ones against the broker's limit.
+///
+/// Errors: the conflict, with its remedy.
+pub(crate) fn check_group(configs: &Configs, changed: &Configs, layers: &ConfigLayers) -> Result<(), String> {
     const LIMIT: &str = "group.share.max.release.backoff.ms";
     let value = |key: &str| configs.get(key).map(|it| it.trim()).filter(|it| !it.is_empty());
     if value(SHARE_EXPIRED) == Some("dead-letter") && value(DEAD_LETTER_TOPIC).is_none() {
@@ -135,10 +137,12 @@ pub(crate) fn check_group(configs: &Configs, layers: &ConfigLayers) -> Result<()
     let first_key = "share.release.backoff.ms";
     let max_key = "share.release.backoff.max.ms";
     let millis = |key| value(key)?.parse::<i32>().ok();
-    if let Some(key) = [first_key, max_key].into_iter().find(|key| millis(key) > Some(limit)) {
+    if let Some(key) =
+        [first_key, max_key].into_iter().find(|key| changed.contains_key(*key) && millis(key) > Some(limit))
+    {
         return Err(format!("{key} must be less than or equal to {LIMIT}, which is {limit}"));
     }
-    if millis(first_key).zip(millis(max_key)).is_some_and(|(first, max)| first > max) {
+    if millis(first_key).zip(millis(max_key)).is_some_and(|(first, max)| first.min(limit) > max) {
         return Err(format!("{first_key} must be less than or equal to {max_key}"));
     }
     Ok(())

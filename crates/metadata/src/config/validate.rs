@@ -1,5 +1,9 @@
 //! Validation of the complete set of configs of a resource. Errors use Kafka's codes and messages.
 //!
+//! The broker's bounds and defaults can change after a value was stored. So a rule that depends on them
+//! applies only to a request that changes one of its keys. Otherwise one old value would block every other
+//! change (KAFKA-20835).
+//!
 //! Source: Kafka `LogConfig.validate`, `GroupConfig.validate`, `ClientMetricsConfigs.validate`,
 //! `DynamicBrokerConfig.validateConfigs`, `ControllerConfigurationValidator`.
 
@@ -27,6 +31,18 @@ const SKIPS_TIERED_RECORDS: &str = "follower.fetch.last.tiered.offset.enable";
 
 /// The config values of one resource, by key.
 pub type Configs = BTreeMap<String, String>;
+
+/// Returns `true` if the proposed `configs` set, change or delete one of `keys`.
+pub(crate) fn changes_any(configs: &Configs, existing: &ConfigMap, keys: &[&str]) -> bool {
+    keys.iter().any(|&key| configs.get(key).map(String::as_str) != existing.get(key).map(|value| &**value))
+}
+
+/// Returns those of the proposed `configs` that are new, or have a new value.
+pub(crate) fn changed(configs: &Configs, existing: &ConfigMap) -> Configs {
+    let mut changed = configs.clone();
+    changed.retain(|key, _| changes_any(configs, existing, &[key]));
+    changed
+}
 
 /// Checks the name of a topic resource.
 ///
@@ -68,7 +84,9 @@ pub fn topic_configs(configs: &Configs, existing: &ConfigMap, layers: &ConfigLay
     let values = TopicValues { configs, layers };
     let lag_min = values.long("min.compaction.lag.ms");
     let lag_max = values.long("max.compaction.lag.ms");
-    if lag_min > lag_max {
+    if lag_min > lag_max
+        && changes_any(configs, existing, &["min.compaction.lag.ms", "max.compaction.lag.ms"])
+    {
         return Err(ApiError::invalid_config(format!(
             "conflict topic config setting min.compaction.lag.ms ({lag_min}) > max.compaction.lag.ms ({lag_max})"
         )));
@@ -155,7 +173,7 @@ impl TopicValues<'_> {
 /// Checks the configs of tiered storage. Source: Kafka `LogConfig.validateTopicLogConfigValues`.
 fn remote_storage(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), ApiError> {
     if values.boolean("remote.storage.enable") {
-        return tiered_topic(values).map_err(ApiError::invalid_config);
+        return tiered_topic(values, existing).map_err(ApiError::invalid_config);
     }
     let was_enabled = existing.get("remote.storage.enable").is_some_and(|text| is_true(text));
     if was_enabled && !values.boolean("remote.log.delete.on.disable") {
@@ -179,15 +197,19 @@ fn remote_storage(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), 
     Ok(())
 }
 
-fn tiered_topic(values: &TopicValues<'_>) -> Result<(), String> {
-    if !RemoteStorageConfig::is_enabled_in(values.layers) {
+fn tiered_topic(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), String> {
+    let is_new = changes_any(values.configs, existing, &["remote.storage.enable"]);
+    let applies = |keys: &[&str]| is_new || changes_any(values.configs, existing, keys);
+
+    if is_new && !RemoteStorageConfig::is_enabled_in(values.layers) {
         return Err(
             "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote \
                     log storage. Set ottla.remote.storage.url on every node."
                 .to_owned(),
         );
     }
-    if matches!(values.value("cleanup.policy"), Some(ConfigValue::List(it)) if it.iter().any(|it| it != "delete"))
+    if applies(&["cleanup.policy"])
+        && matches!(values.value("cleanup.policy"), Some(ConfigValue::List(it)) if it.iter().any(|it| it != "delete"))
     {
         return Err(
             "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being \
@@ -199,6 +221,10 @@ fn tiered_topic(values: &TopicValues<'_>) -> Result<(), String> {
         [("retention.bytes", "remote.copy.lag.bytes"), ("retention.ms", "remote.copy.lag.ms")]
     {
         let local_key = format!("local.{total_key}");
+        if !applies(&[total_key, &local_key, lag_key, "remote.log.copy.disable"]) {
+            continue;
+        }
+
         let local = values.long(&local_key);
         let total = values.long(total_key);
         let lag = values.long(lag_key);
@@ -362,6 +388,7 @@ pub fn effective_broker_config(
     per_broker: bool,
 ) -> Result<(), ApiError> {
     let reject = |reason: String| Err(ApiError::invalid_request(reason));
+    let changes_cordon = changes_any(configs, current.broker(), &["cordoned.log.dirs"]);
     let configs = configs.iter().map(|(key, value)| (Arc::from(&**key), Arc::from(&**value))).collect();
     let layers = &current.with_dynamic(configs, per_broker);
     let config = match BrokerConfig::resolve(layers) {
@@ -380,6 +407,10 @@ pub fn effective_broker_config(
         return Ok(());
     }
     listeners::check_change(current, &config.node)?;
+    if !changes_cordon {
+        return Ok(());
+    }
+
     let cordoned = &config.node.cordoned_log_dirs;
     let log_dirs = &config.node.log_dirs;
     if cordoned.iter().any(|dir| dir == "*") {
@@ -405,13 +436,13 @@ pub fn effective_broker_config(
 ///
 /// Errors: `INVALID_CONFIG` for a setting that Ottla cannot honor, `INVALID_REQUEST` for an invalid one.
 pub fn broker_update(current: &ConfigLayers, configs: &Configs, per_broker: bool) -> Result<(), ApiError> {
-    dynamic_broker_configs(configs, per_broker)?;
     let existing = if per_broker { current.broker() } else { current.cluster_default() };
-    for (key, value) in configs {
-        if existing.get(key.as_str()).is_none_or(|old| **old != **value) {
-            support::check_dynamic(key, value).map_err(ApiError::invalid_config)?;
-        }
+    let changed = changed(configs, existing);
+    dynamic_broker_configs(&changed, per_broker)?;
+    for (key, value) in &changed {
+        support::check_dynamic(key, value).map_err(ApiError::invalid_config)?;
     }
+
     effective_broker_config(current, configs, per_broker)?;
     let configs = configs.iter().map(|(key, value)| (Arc::from(&**key), Arc::from(&**value))).collect();
     broker::check_thread_counts(current, &current.with_dynamic(configs, per_broker))
@@ -504,6 +535,48 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn stored_value_beyond_the_bounds_blocks_no_change_of_another_key() {
+        type Check<'a> = &'a dyn Fn(&Configs, &ConfigMap) -> Result<(), ApiError>;
+
+        let text = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=C\nlog.dirs=/a\n\
+                    listeners=PLAINTEXT://:1,C://:2\nlog.cleaner.max.compaction.lag.ms=5\n\
+                    log.retention.ms=5\nottla.remote.storage.url=file:///bucket";
+        let static_config = super::super::StaticConfig::from_properties(text).unwrap();
+        let layers = ConfigLayers::of_static(Arc::new(static_config));
+        let check = |validate: Check<'_>, stored: &[(&str, &str)], other: (&str, &str)| {
+            let proposed = configs(&[stored, &[other]].concat());
+            let existing =
+                stored.iter().map(|&(key, value)| (Arc::<str>::from(key), Arc::<str>::from(value)));
+            assert!(validate(&proposed, &ConfigMap::new()).is_err(), "{stored:?}");
+            assert_eq!(code_and_text(validate(&proposed, &existing.collect())), (0, String::new()));
+        };
+
+        let group: Check<'_> = &|proposed, existing| group_configs("g", proposed, existing, &layers);
+        for stored in [
+            ("consumer.session.timeout.ms", "61000"),
+            ("consumer.session.timeout.ms", "5500"),
+            ("share.release.backoff.ms", "61000"),
+            ("streams.task.offset.interval.ms", "14999"),
+            ("streams.assignor.name", "a.Assignor"),
+        ] {
+            check(group, &[stored], ("consumer.heartbeat.interval.ms", "6000"));
+        }
+
+        let topic: Check<'_> = &|proposed, existing| topic_configs(proposed, existing, &layers);
+        check(topic, &[("min.compaction.lag.ms", "9")], ("segment.ms", "1000"));
+        check(
+            topic,
+            &[("remote.storage.enable", "true"), ("local.retention.ms", "9")],
+            ("segment.ms", "1000"),
+        );
+
+        let broker: Check<'_> =
+            &|proposed, existing| broker_update(&layers.with_dynamic(existing.clone(), true), proposed, true);
+        check(broker, &[("cordoned.log.dirs", "/removed")], ("log.retention.ms", "1000"));
+        check(broker, &[("log.cleaner.threads", "x")], ("log.retention.ms", "1000"));
     }
 
     #[test]

@@ -327,7 +327,7 @@ impl Controller {
             }
             ConfigResourceType::Broker => {
                 validate::broker_resource_name(name)?;
-                validate::dynamic_broker_configs(&all, !name.is_empty())?;
+                validate::dynamic_broker_configs(&validate::changed(&all, existing), !name.is_empty())?;
                 // The static config of another broker is unknown here. That broker keeps its old configs if
                 // the new ones conflict with it.
                 if name.is_empty() || *name == *self.config.node_id.to_string() {
@@ -337,7 +337,7 @@ impl Controller {
             }
             ConfigResourceType::ClientMetrics => validate::client_metrics_configs(name, &all),
             ConfigResourceType::Group => {
-                validate::group_configs(name, &all, layers)?;
+                validate::group_configs(name, &all, existing, layers)?;
                 mirrors::check_group(name, &all).map_err(ApiError::invalid_config)
             }
             ConfigResourceType::BrokerLogger => {

@@ -1,14 +1,21 @@
 //! Validation of group configs against the broker's bounds.
 
-use super::{Configs, parse};
+use super::{Configs, changed, changes_any, parse};
 use crate::api_error::ApiError;
 use crate::config::table::GROUP_SYNONYMS;
 use crate::config::{ConfigLayers, ConfigValue, DEAD_LETTER_TOPIC, broker_def, group_def};
+use crate::image::ConfigMap;
 
-/// Validates the complete proposed configs of a group against the broker's bounds.
+/// Validates the complete proposed configs of a group. The broker's bounds apply to the values that differ
+/// from the `existing` ones; the others are clamped where they are used.
 ///
 /// Errors: `INVALID_REQUEST` for an empty name, otherwise `INVALID_CONFIG`.
-pub fn group_configs(name: &str, configs: &Configs, layers: &ConfigLayers) -> Result<(), ApiError> {
+pub fn group_configs(
+    name: &str,
+    configs: &Configs,
+    existing: &ConfigMap,
+    layers: &ConfigLayers,
+) -> Result<(), ApiError> {
     if name.is_empty() {
         return Err(ApiError::invalid_request("Default group resources are not allowed."));
     }
@@ -24,9 +31,15 @@ pub fn group_configs(name: &str, configs: &Configs, layers: &ConfigLayers) -> Re
             "{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"
         )));
     }
+
+    let changed = changed(configs, existing);
     for (key, min_key, max_key) in GROUP_BOUNDS {
+        if !changed.contains_key(key) {
+            continue;
+        }
+
         let value = group_int(key, configs, layers);
-        let bound = |key: &str| broker_def(key).and_then(|def| layers.value(def)).as_ref().and_then(as_int);
+        let bound = |key: &str| broker_int(key, layers);
         if let Some(min_key) = min_key
             && bound(min_key).is_some_and(|min| value < min)
         {
@@ -41,21 +54,23 @@ pub fn group_configs(name: &str, configs: &Configs, layers: &ConfigLayers) -> Re
     for protocol in ["consumer", "share", "streams"] {
         let session_key = format!("{protocol}.session.timeout.ms");
         let heartbeat_key = format!("{protocol}.heartbeat.interval.ms");
-        if group_int(&session_key, configs, layers) <= group_int(&heartbeat_key, configs, layers) {
+        if changes_any(configs, existing, &[&session_key, &heartbeat_key])
+            && clamped_int(&session_key, configs, layers) <= clamped_int(&heartbeat_key, configs, layers)
+        {
             return Err(ApiError::invalid_config(format!(
                 "{session_key} must be greater than {heartbeat_key}"
             )));
         }
     }
-    crate::config::queues::check_group(configs, layers).map_err(ApiError::invalid_config)?;
-    check_streams_configs(configs, layers)
+    crate::config::queues::check_group(configs, &changed, layers).map_err(ApiError::invalid_config)?;
+    check_streams_configs(&changed, layers)
 }
 
 /// Validates the configs of a streams group that have no upper bound in the broker's config.
 fn check_streams_configs(configs: &Configs, layers: &ConfigLayers) -> Result<(), ApiError> {
     let key = "streams.task.offset.interval.ms";
     let min_key = "group.streams.min.task.offset.interval.ms";
-    let min = broker_def(min_key).and_then(|def| layers.value(def)).as_ref().and_then(as_int);
+    let min = broker_int(min_key, layers);
     if configs.contains_key(key) && min.is_some_and(|min| group_int(key, configs, layers) < min) {
         return Err(ApiError::invalid_config(format!("{key} must be greater than or equal to {min_key}")));
     }
@@ -144,6 +159,22 @@ pub(super) fn group_int(key: &str, configs: &Configs, layers: &ConfigLayers) -> 
     own.or_else(synonym).as_ref().and_then(as_int).unwrap_or(0)
 }
 
+/// Returns the value of `key` that takes effect, within the broker's bounds.
+fn clamped_int(key: &str, configs: &Configs, layers: &ConfigLayers) -> i32 {
+    let value = group_int(key, configs, layers);
+    let Some((_, min_key, max_key)) = GROUP_BOUNDS.into_iter().find(|bounds| bounds.0 == key) else {
+        return value;
+    };
+
+    let min = min_key.and_then(|min_key| broker_int(min_key, layers)).unwrap_or(i32::MIN);
+    let max = broker_int(max_key, layers).unwrap_or(i32::MAX);
+    value.max(min).min(max)
+}
+
+fn broker_int(key: &str, layers: &ConfigLayers) -> Option<i32> {
+    as_int(&layers.value(broker_def(key)?)?)
+}
+
 fn as_int(value: &ConfigValue) -> Option<i32> {
     match value {
         ConfigValue::Int(value) => Some(*value),
@@ -158,7 +189,7 @@ mod tests {
     #[test]
     fn group_configs_must_be_within_broker_bounds() {
         let check = |pairs: &[(&str, &str)]| {
-            code_and_text(group_configs("g", &configs_of(pairs), &ConfigLayers::default()))
+            code_and_text(group_configs("g", &configs_of(pairs), &ConfigMap::new(), &ConfigLayers::default()))
         };
         assert_eq!(check(&[("consumer.session.timeout.ms", "50000")]).0, 0);
         assert_eq!(
@@ -175,7 +206,10 @@ mod tests {
         assert_eq!(check(&[(DEAD_LETTER_TOPIC, "dlq.jobs")]).0, 0);
         assert_eq!(check(&[(DEAD_LETTER_TOPIC, " __consumer_offsets")]).0, 40);
         assert_eq!(check(&[("x", "1")]).1, "Unknown group config name: x");
-        assert_eq!(code_and_text(group_configs("", &configs_of(&[]), &ConfigLayers::default())).0, 42);
+        assert_eq!(
+            code_and_text(group_configs("", &configs_of(&[]), &ConfigMap::new(), &ConfigLayers::default())).0,
+            42
+        );
     }
 
     fn configs_of(pairs: &[(&str, &str)]) -> Configs {
