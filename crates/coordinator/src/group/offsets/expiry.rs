@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_metadata::config::is_service_id;
+use ottla_metadata::config::queues::REDRIVE_GROUP_SUFFIX;
 use ottla_protocol::time::Timestamp;
 
 use super::super::classic::ExpiryClock;
@@ -113,9 +114,14 @@ impl GroupCoordinator {
         clock: Option<ExpiryClock>,
     ) -> Option<(Vec<OffsetKey>, bool)> {
         let Some(topics) = self.offsets.groups.get(group_id) else { return Some((Vec::new(), false)) };
-        // Without its offsets, a delay topic would release records again, and a mirror could not check its
-        // source. They are deleted with the topic.
-        let clock = clock.filter(|_| !is_service_id(group_id))?;
+
+        // Without its offsets, a delay topic would release records again, a redrive would repeat finished
+        // jobs, and a mirror could not check its source. They are deleted with the topic.
+        if is_service_id(group_id) || group_id.ends_with(REDRIVE_GROUP_SUFFIX) {
+            return None;
+        }
+
+        let clock = clock?;
         let mut expired = Vec::new();
         let mut keeps_any = false;
         for (topic, slots) in topics {

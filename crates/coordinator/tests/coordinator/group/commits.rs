@@ -277,6 +277,17 @@ fn simple_group_offsets_expire_by_commit_time() {
 }
 
 #[test]
+fn progress_of_a_redrive_does_not_expire() {
+    check(
+        r"
+        config retention=7d check=10m
+        commit t-0=1 group=g.redrive    => writes g.redrive t-0=1; commit t-0=1: ok
+        after 8d                        =>
+    ",
+    );
+}
+
+#[test]
 fn wall_clock_jump_expires_no_offsets() {
     check(
         r"
