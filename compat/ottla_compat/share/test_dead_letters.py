@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 
 import pytest
 
@@ -62,7 +63,16 @@ def deliver(env, kind, last, first=0):
 def dead_letters(env, count, seconds=60):
     records = env.request(op="read", topic=f"dlq.{env.prefix}", count=count, ms=seconds * 1000)["records"]
     assert len(records) == count
-    return sorted(records)
+    return sorted(without_added_headers(record) for record in records)
+
+
+def without_added_headers(letter):
+    """Checks and removes the headers that Ottla adds after those of Kafka 4.4.0 (decision 0078)."""
+    kafkas, is_ottla, added = letter.partition(" | ottla-origin-topic-id=")
+    if is_ottla:
+        own = r" \| trace=1" if "=record " in kafkas else ""
+        assert re.fullmatch(r"[\w-]{22} \| ottla-origin-checksum=[0-9a-f]{8}" + own, added), letter
+    return kafkas
 
 
 def finish(env, group, count):

@@ -13,6 +13,7 @@ pub mod builder;
 pub mod checksum;
 pub mod compression;
 pub mod control;
+pub mod dead_letter;
 pub mod header;
 pub mod legacy;
 pub mod queue_headers;

@@ -1,13 +1,16 @@
 //! Encoding of dead letters: one record per source offset, with headers that identify the source.
 //!
-//! As in Kafka, a dead letter has the time of its creation, and a copy includes the key and the value, but
-//! not the original headers. Source: KIP-1191; Kafka `ShareGroupDLQStateManager`.
+//! As in Kafka, a dead letter has the time of its creation. A copy includes the key, the value and the
+//! record's own headers. Source: KIP-1191; KAFKA-21197; Kafka `ShareGroupDLQStateManager`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ottla_coordinator::share_partition::DeadLetterRange;
-use ottla_protocol::record::reader::{ReadError, RecordReader, StoredRecord, complete_batches};
+use ottla_protocol::record::dead_letter::{self, ORIGIN_CHECKSUM, ORIGIN_TOPIC_ID};
+use ottla_protocol::record::reader::{
+    HEADER_COUNT_MAX, ReadError, RecordReader, StoredRecord, complete_batches,
+};
 use ottla_protocol::record::{BatchBuilder, BatchOptions, RecordHeader};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
@@ -20,13 +23,18 @@ use crate::message::JobQueue;
 const BATCH_SIZE_MAX: usize = 512 << 10;
 /// Number of decompressed bytes after which a job reads no further batch.
 const WORK_SIZE_MAX: usize = 8 << 20;
+/// Number of bytes by which a delay topic, as the dead-letter topic, overestimates the size of a header.
+const HEADER_MARGIN: usize = 8;
 
 /// The values that the dead letters of one batch share.
 #[derive(Debug)]
 pub(crate) struct DeadLetterSource {
     pub group: Arc<str>,
     pub topic: String,
+    pub topic_id: String,
     pub partition: i32,
+    /// `true` if the dead letters get copies of their records.
+    pub has_copies: bool,
     pub timestamp: Timestamp,
     /// The largest batch that the dead-letter topic accepts, in bytes.
     pub size_max: usize,
@@ -67,7 +75,7 @@ impl DeadLetterBuilder {
     /// Appends dead letters without key and value for the offsets below `end`.
     pub fn append_empty(&mut self, end: Offset) {
         while self.next_offset().is_some_and(|offset| offset < end) {
-            self.append(None, None);
+            self.append(None);
         }
     }
 
@@ -79,36 +87,55 @@ impl DeadLetterBuilder {
         }
     }
 
-    /// Appends a copy of the record at `offset` if that is pending. Pending offsets before it have no record.
-    fn visit(&mut self, offset: Offset, key: Option<&[u8]>, value: Option<&[u8]>) {
-        self.append_empty(offset);
-        if self.next_offset() == Some(offset) {
-            self.append(key, value);
+    /// Appends the dead letter of `record` if that is pending. Pending offsets before it have no record.
+    fn visit(&mut self, record: &StoredRecord<'_>) {
+        self.append_empty(record.offset);
+        if self.next_offset() == Some(record.offset) {
+            self.append(Some(record));
         }
     }
 
-    /// Appends the dead letter of the next offset, or completes the batch if it does not fit.
-    fn append(&mut self, mut key: Option<&[u8]>, mut value: Option<&[u8]>) {
+    /// Appends the dead letter of the next offset, or completes the batch if it does not fit. `record` is the
+    /// record at that offset, if it was read.
+    fn append(&mut self, record: Option<&StoredRecord<'_>>) {
         let Some(range) = self.pending.front_mut() else { return };
         let offset = range.first;
         let DeadLetterSource { timestamp, size_max, .. } = &self.source;
         let numbers =
             [self.source.partition.into(), offset.0, range.delivery_count.into()].map(|n| n.to_string());
-        let headers = [
+        let checksum = record.map(dead_letter::checksum);
+        let origin = [
             ("__dlq.errors.topic", self.source.topic.as_str()),
             ("__dlq.errors.partition", &numbers[0]),
             ("__dlq.errors.offset", &numbers[1]),
             ("__dlq.errors.group", &self.source.group),
             ("__dlq.errors.delivery.count", &numbers[2]),
             ("__dlq.errors.message", range.cause.message()),
-        ]
-        .map(|(key, value)| RecordHeader { key: key.as_bytes(), value: Some(value.as_bytes()) });
-        let size = self.builder.uncompressed_size_with(*timestamp, key, value, &headers);
+            (ORIGIN_TOPIC_ID, &self.source.topic_id),
+        ];
+        let origin =
+            origin.into_iter().chain(checksum.as_deref().map(|checksum| (ORIGIN_CHECKSUM, checksum)));
+        let mut headers: Vec<_> = origin
+            .map(|(key, value)| RecordHeader { key: key.as_bytes(), value: Some(value.as_bytes()) })
+            .collect();
+        let origin_count = headers.len();
+
+        let copied = if self.source.has_copies { record } else { None };
+        let mut key = copied.and_then(|record| record.key);
+        let mut value = copied.and_then(|record| record.value);
+        let own_headers = copied.into_iter().flat_map(|record| record.headers);
+        headers.extend(own_headers.filter(|header| is_copied(header.key)).take(HEADER_COUNT_MAX));
+
+        let margin = HEADER_MARGIN * (headers.len() - origin_count);
+        let size = self.builder.uncompressed_size_with(*timestamp, key, value, &headers) + margin;
         // Half of the limit leaves space for the overhead of the topic's codec.
         if !self.covered.is_empty() && size > BATCH_SIZE_MAX.min(size_max / 2) {
             return self.pending.clear();
         }
-        if size > *size_max && (key.is_some() || value.is_some()) {
+
+        // A copy is complete or missing, because a redrive would take a part for the whole record.
+        if copied.is_some() && (size > *size_max || headers.len() > HEADER_COUNT_MAX) {
+            headers.truncate(origin_count);
             key = None;
             value = None;
             self.uncopied_count += 1;
@@ -116,6 +143,7 @@ impl DeadLetterBuilder {
         if self.builder.append(*timestamp, key, value, &headers).is_err() {
             return self.pending.clear();
         }
+
         match self.covered.last_mut() {
             Some(last) if last.last.next() == offset => last.last = offset,
             _ => self.covered.push(DeadLetterRange { last: offset, ..*range }),
@@ -137,13 +165,13 @@ impl DeadLetterBuilder {
                 continue;
             }
 
-            let mut visit = |record: StoredRecord<'_>| self.visit(record.offset, record.key, record.value);
+            let mut visit = |record: StoredRecord<'_>| self.visit(&record);
             match reader.visit(batch, &mut visit) {
                 Ok(size) => work_size += size,
                 Err(ReadError::Busy) if self.covered.is_empty() => return Err(ReadError::Busy),
                 Err(ReadError::Busy) => break,
                 Err(_) => {
-                    self.uncopied_count += 1;
+                    self.uncopied_count += usize::from(self.source.has_copies);
                     work_size += reader.size_max();
                 }
             }
@@ -157,7 +185,12 @@ impl DeadLetterBuilder {
     }
 }
 
-/// A job that builds dead letters with copies of their records.
+/// Returns `true` if a dead letter takes the header `name` from its record.
+fn is_copied(name: &[u8]) -> bool {
+    !dead_letter::names_origin(name) && !dead_letter::ends_with_record(name)
+}
+
+/// A job that builds dead letters with the checksums of their records, and with any copies.
 #[derive(Debug)]
 pub struct CopyRecords {
     pub(crate) builder: DeadLetterBuilder,

@@ -2,7 +2,7 @@
 //! groups' dead-letter topics.
 //!
 //! ```text
-//!   ARCHIVING ─► queued ─► read the records (job, with copies only) ─► Produce, acks=all ─► ARCHIVED
+//!   ARCHIVING ─► queued ─► read and checksum the records, in a job ──► Produce, acks=all ─► ARCHIVED
 //!                  ▲                                                        │ any error
 //!                  └────────────────────── backoff ◄────────────────────────┘
 //! ```
@@ -58,6 +58,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Number of consecutive failures from which they are logged. Earlier ones are normal during a leader change
 /// or the creation of the topic.
 const FAILURES_LOGGED_FROM: u32 = 5;
+/// Number of failed reads after which dead letters without copies are also written without checksums.
+const READ_ATTEMPTS_MAX: u32 = 5;
 /// Minimum time between two warnings of one kind about one group, from one shard.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -77,6 +79,8 @@ pub(super) struct DeadLetterWriter {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Failures {
     count: u32,
+    /// Number of reads of the source records that have begun since one has succeeded.
+    read_count: u32,
     /// Set if the topic has rejected a batch for its size, which its codec can increase.
     was_too_large: bool,
 }
@@ -142,10 +146,10 @@ pub(super) fn start_writes(
     now: Now,
 ) {
     while share.dead_letters.is_ready()
-        && let Some((key, failures)) = share.dead_letters.queue.pop_front()
+        && let Some((key, mut failures)) = share.dead_letters.queue.pop_front()
     {
         if !cx.is_stopping
-            && let Err(reason) = start_write(share, cx, replicas, &key, failures, now)
+            && let Err(reason) = start_write(share, cx, replicas, &key, &mut failures, now)
         {
             retry(share, cx, key, failures, &reason, now);
         }
@@ -158,7 +162,7 @@ fn start_write(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
     key: &SharePartitionId,
-    failures: Failures,
+    failures: &mut Failures,
     now: Now,
 ) -> Result<(), String> {
     let Some(active) = share.share_partitions.active(key) else { return Ok(()) };
@@ -197,7 +201,9 @@ fn start_write(
     let source = DeadLetterSource {
         group: Arc::clone(&key.group),
         topic: partition.topic().to_string(),
+        topic_id: key.id.topic_id.to_string(),
         partition: key.id.partition,
+        has_copies: wants_copy,
         timestamp: cx.identity.clock.for_timestamps(now).wall,
         size_max: if failures.was_too_large { destination.size_max / 2 } else { destination.size_max },
     };
@@ -205,7 +211,10 @@ fn start_write(
     let mut read = None;
     let decompressed_max = partition.topic_config().rules.decompressed_bytes_max;
     let tenant = Tenant::Topic(Arc::clone(partition.topic()));
-    if wants_copy && may_copy {
+
+    // A copy is worth waiting for, but a checksum must not stop the group while its records are unreadable.
+    if may_copy && (wants_copy || failures.read_count < READ_ATTEMPTS_MAX) {
+        failures.read_count = failures.read_count.saturating_add(1);
         let log = partition.get_or_open_log(cx, now).map_err(|error| error.message().to_owned())?;
         // The records are committed, but the high watermark of a new leader may still be below them.
         let upper_bound = log.log_end_offset();
@@ -236,7 +245,7 @@ fn start_write(
     writer.next_number += 1;
     writer.in_flight.insert(
         number,
-        DeadLetterWrite { key: key.clone(), failures, user, destination, ranges: Vec::new() },
+        DeadLetterWrite { key: key.clone(), failures: *failures, user, destination, ranges: Vec::new() },
     );
     match read {
         Some(read) => {
@@ -319,6 +328,8 @@ pub(super) fn on_batch(
         Ok(None) => return writer.enqueue(write.key, write.failures),
         Err(error) => return retry(share, cx, write.key, write.failures, &error, now),
     };
+    write.failures.read_count = 0;
+
     if let Err(reason) = write.user.charge(cx, batch.bytes.len(), now.mono) {
         return retry(share, cx, write.key, write.failures, &reason, now);
     }
@@ -328,7 +339,8 @@ pub(super) fn on_batch(
         tracing::warn!(
             group = &*write.key.group,
             dead_letter_topic = topic,
-            "dead letters have only headers: their records exceed the topic's max.message.bytes, or cannot be decoded"
+            "dead letters have only headers: their records exceed the topic's max.message.bytes, have too many \
+             headers, or cannot be decoded"
         );
     }
     let data = PartitionProduceData { index: partition.partition, records: Some(batch.bytes.into()) };

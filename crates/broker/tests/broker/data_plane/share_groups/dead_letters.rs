@@ -6,8 +6,9 @@ use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
+use ottla_protocol::record::reader::HEADER_COUNT_MAX;
 use ottla_protocol::record::records::OwnedRecord;
-use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression, batches};
+use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression, RecordHeader, batches};
 use ottla_protocol::types::{TopicId, Uuid};
 
 use super::*;
@@ -92,8 +93,9 @@ fn rejected_and_exhausted_records_get_kafka_headers() {
     deliver(&mut host, &[(0, 0, ACCEPT), (1, 1, REJECT), (2, 2, RELEASE)]);
     assert_eq!(deliver(&mut host, &[(2, 2, RELEASE)]), [(2, 2, 2)]);
     let describe = |letter: &OwnedRecord| {
-        let headers =
-            letter.headers.iter().map(|(key, value)| format!("{}={}", text(Some(key)), text(value.as_ref())));
+        let headers = letter.headers[..6]
+            .iter()
+            .map(|(key, value)| format!("{}={}", text(Some(key)), text(value.as_ref())));
         let headers = headers.collect::<Vec<_>>().join(" ").replace("__dlq.errors.", "");
         format!("{} {} {headers}", text(letter.key.as_ref()), text(letter.value.as_ref()))
     };
@@ -106,6 +108,34 @@ fn rejected_and_exhausted_records_get_kafka_headers() {
         ]
     );
     assert_eq!(start_of(&mut host).1, 0, "no lag remains");
+}
+
+#[test]
+fn copy_has_the_own_headers_of_its_record_except_forged_and_excessive_ones() {
+    let header = |name: &'static str| RecordHeader { key: name.as_bytes(), value: Some(b"") };
+    let own = ["trace", "__dlq.errors.topic", "ottla-origin-checksum", "ottla-expected-offset", "trace"]
+        .map(header);
+    let excessive = vec![header(""); HEADER_COUNT_MAX];
+    let origin = "ottla-origin-topic-id ottla-origin-checksum";
+
+    for (copies, headers, expected) in [
+        ("true", &own[..], format!("job: {origin} trace trace")),
+        ("false", &own[..], format!("null: {origin}")),
+        ("true", &excessive[..], format!("null: {origin}")),
+    ] {
+        let mut host = start_without_topic();
+        create_queue(&mut host);
+        host.publish(&[group_config(GROUP, COPY, copies)]);
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(host.now.wall, None, Some(b"job"), headers).unwrap();
+        host.call_deferred(&produce(-1, builder.build().into()));
+        deliver(&mut host, &[(0, 0, REJECT)]);
+
+        let letter = dead_letters(&mut host).remove(0);
+        let names: Vec<_> = letter.headers[6..].iter().map(|(name, _)| text(Some(name))).collect();
+        assert_eq!(format!("{}: {}", text(letter.value.as_ref()), names.join(" ")), expected);
+        assert_eq!(text(letter.headers[6].1.as_ref()), ORDERS.id.to_string());
+    }
 }
 
 #[test]
@@ -209,7 +239,7 @@ fn copy_that_codec_makes_too_large_is_dropped() {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         char::from(33 + (state >> 33) as u8 % 90)
     };
-    let texts = [3_744, 3_748, 3_752].map(|size| (0..size).map(|_| character()).collect::<String>());
+    let texts = [3_668, 3_672, 3_676].map(|size| (0..size).map(|_| character()).collect::<String>());
     host.call_deferred(&produce(-1, batch(host.now, &[&texts[0], &texts[1], &texts[2], "a"])));
     deliver(&mut host, &[(0, 3, REJECT)]);
     wait_for_retries(&mut host);
