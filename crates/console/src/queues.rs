@@ -8,11 +8,14 @@ use axum::extract::Query;
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use ottla_client::{Client, ConfigChange, ConfigResource};
-use ottla_reports::queues::{self, DeadLetter, DeadLetterError, DeadLetters, Queue, Queues, Redriven};
+use ottla_reports::queues::{
+    self, DeadLetter, DeadLetterError, DeadLetters, Queue, Queues, RedriveOptions, Redriven,
+};
 use ottla_reports::{Cluster, Unavailable};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use crate::error::within;
 use crate::groups::{COORDINATOR_TIMEOUT, check_exists};
@@ -69,6 +72,8 @@ struct Letter {
     died_at: i64,
     /// `true` if the record is deleted, and the dead letter has no copy.
     is_deleted: bool,
+    /// `true` if it is unknown whether the record at that offset is the original.
+    is_unverified: bool,
     /// `true` if the record or the dead letter is too large for the console.
     is_too_large: bool,
     /// The start of the key and of the value, as text.
@@ -172,7 +177,8 @@ fn letter(it: &DeadLetter) -> Letter {
         delivery_count: it.delivery_count,
         reason: preview(it.short_reason().as_bytes()),
         died_at: it.letter.timestamp.0,
-        is_deleted: it.contents().is_none() && !it.is_too_large,
+        is_deleted: it.contents().is_none() && !it.is_too_large && !it.is_unverified,
+        is_unverified: it.is_unverified,
         is_too_large: it.is_too_large,
         key: it.contents().and_then(|record| record.key.as_deref()).map(preview),
         value: it.contents().and_then(|record| record.value.as_deref()).map(preview),
@@ -205,9 +211,13 @@ async fn redrive(
     check_share_group(&session.cluster, &id).await?;
     // Its long reads and writes must not delay the other pages of this user.
     let client = session.cluster.client().with_own_connections();
+
+    // It stops well before the timeout, which would cancel it without a commit of its progress.
+    let deadline = Some(Instant::now() + REDRIVE_TIMEOUT / 2);
+    let options = RedriveOptions { count_max: REDRIVE_COUNT_MAX, may_skip: false, deadline };
     let redrive = async {
         let _turn = REDRIVES.acquire().await;
-        open_dead_letters(&client, &id).await?.redrive(REDRIVE_COUNT_MAX, false, &mut |_| {}).await
+        open_dead_letters(&client, &id).await?.redrive(options, &mut |_| {}).await
     };
     within(REDRIVE_TIMEOUT, redrive).await.map(Json)
 }

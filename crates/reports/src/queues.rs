@@ -14,7 +14,10 @@ use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use serde::Serialize;
 
-pub use self::dead_letters::{DeadLetter, DeadLetterError, DeadLetters, Redriven, check_dead_letter_topic};
+pub use self::dead_letters::{
+    DeadLetter, DeadLetterError, DeadLetters, RedriveOptions, Redriven, check_dead_letter_topic,
+    dead_letter_prefix,
+};
 use crate::report::{DelayReport, GroupQuery, InFlightReport, PartitionLag, QueuesQuery};
 use crate::{Cluster, QueryError, Unavailable};
 

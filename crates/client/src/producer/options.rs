@@ -48,6 +48,9 @@ pub struct ProducerOptions {
     /// Size at which a batch is sent without lingering, in bytes before compression (`batch.size`). The
     /// default is 64 KiB instead of Kafka's 16 KiB, which reduces the broker's CPU time per byte to a third.
     pub batch_size: usize,
+    /// `true` if a batch that is too large for its topic is split and sent again. Otherwise the records of a
+    /// batch always succeed or fail together.
+    pub splits_batches: bool,
     /// Maximum time that a batch waits for more records (`linger.ms`, 5 ms).
     pub linger: Duration,
     /// Maximum bytes of undelivered records (`buffer.memory`, 32 MiB). At this limit, [`Producer::send`]
@@ -76,6 +79,7 @@ impl Default for ProducerOptions {
             compression: Compression::None,
             compression_level: None,
             batch_size: 64 << 10,
+            splits_batches: true,
             linger: Duration::from_millis(5),
             buffer_memory: 32 << 20,
             max_block: Duration::from_secs(60),
@@ -101,6 +105,7 @@ impl ProducerOptions {
         let in_flight_max = self.in_flight_max.max(1);
         Limits {
             batch_size: self.batch_size.min(self.request_size_max).max(1),
+            splits_batches: self.splits_batches,
             linger: self.linger,
             in_flight_max: if self.is_idempotent() {
                 in_flight_max.min(Self::BATCHES_RETAINED)

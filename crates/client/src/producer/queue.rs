@@ -37,6 +37,8 @@ const EPOCH_MAX: i16 = i16::MAX - 1;
 pub(super) struct Limits {
     /// Size at which a batch is full, in bytes before compression.
     pub(super) batch_size: usize,
+    /// `true` if a batch that is too large is split and sent again.
+    pub(super) splits_batches: bool,
     /// Maximum time that an open batch waits for more records.
     pub(super) linger: Duration,
     /// Maximum number of in-flight batches per partition. The broker retains five for duplicate detection.
@@ -347,7 +349,9 @@ impl<T, E: Clone> PartitionQueue<T, E> {
             // Do not split a batch that may have been written: the broker would not recognize the halves as
             // duplicates.
             SendOutcome::TooLarge
-                if !self.slots[index].maybe_written && self.split(index, &attempt, split_id) =>
+                if self.limits.splits_batches
+                    && !self.slots[index].maybe_written
+                    && self.split(index, &attempt, split_id) =>
             {
                 retry_at = now;
             }

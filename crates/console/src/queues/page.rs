@@ -176,6 +176,7 @@ fn delay_table(params: &ListParams, topics: &[DelayTopic], findings: &Findings) 
 fn letter_table(params: &ListParams, letters: &[Letter]) -> Markup {
     let text = |it: &Letter, field: &Option<String>| match field {
         Some(text) => html! { span.mono { (view::name(text)) } },
+        None if it.is_unverified => html! { span.muted { "unverified" } },
         None if it.is_too_large => html! { span.muted { "too large" } },
         None => html! { span.muted { @if it.is_deleted { "deleted" } @else { "null" } } },
     };

@@ -84,6 +84,9 @@ Examples:
         /// dead-letter topic could have forged it
         #[arg(long)]
         trust_copies: bool,
+        /// Send the record at a dead letter's offset even if nothing shows that it is the one that died
+        #[arg(long)]
+        trust_offsets: bool,
         /// The confirmation.
         #[command(flatten)]
         confirmation: Confirmation,

@@ -33,10 +33,13 @@ pub async fn run(args: QueueArgs) -> anyhow::Result<ExitCode> {
         QueueCommand::List { groups } => list(&client, groups, is_json).await,
         QueueCommand::Delay(options) => delay(&client, options, is_json).await,
         QueueCommand::DeadLetters { group, count } => dead_letters(&client, &group, count, is_json).await,
-        QueueCommand::Redrive { group, count, skip, trust_copies, confirmation } => {
+        QueueCommand::Redrive { group, count, skip, trust_copies, trust_offsets, confirmation } => {
             let mut reader = open(&client, &group).await?;
             if trust_copies {
                 reader.trust_copies();
+            }
+            if trust_offsets {
+                reader.trust_offsets();
             }
             redrive(reader, &group, count, skip, confirmation, is_json).await
         }
@@ -254,6 +257,7 @@ async fn dead_letters(client: &Client, group: &str, count: usize, is_json: bool)
         let field = |field: fn(&ConsumerRecord) -> Option<&[u8]>| match it.contents() {
             Some(record) => field(record).map_or_else(|| "-".to_owned(), preview),
             None if it.is_too_large => "(too large)".to_owned(),
+            None if it.is_unverified => "(unverified)".to_owned(),
             None => "(deleted)".to_owned(),
         };
         table.add_row([
@@ -293,12 +297,13 @@ fn letter_json(it: &DeadLetter) -> Value {
         "reason": it.short_reason(),
         "died_at": it.letter.timestamp.0,
         "is_too_large": it.is_too_large,
+        "is_unverified": it.is_unverified,
         "record": it.contents().map(json_record::to_json),
     })
 }
 
 async fn redrive(
-    mut reader: DeadLetters,
+    reader: DeadLetters,
     group: &str,
     count: Option<u64>,
     may_skip: bool,
@@ -318,7 +323,8 @@ async fn redrive(
                 eprintln!("{} of {total} records sent back", done.sent);
             }
         };
-        done = reader.redrive(total, may_skip, &mut progress).await?;
+        let options = queues::RedriveOptions { count_max: total, may_skip, deadline: None };
+        done = reader.redrive(options, &mut progress).await?;
     }
     if is_json {
         print_json(&json!({ "group": group, "sent": done.sent, "skipped": done.skipped }))?;
@@ -332,8 +338,8 @@ async fn redrive(
     }
     if done.skipped > 0 {
         eprintln!(
-            "warning: skipped {} whose record is deleted and has no trusted copy, or whose topic the group no \
-             longer reads, or is hidden from you",
+            "warning: skipped {} whose record is deleted and has no trusted copy, or whose topic rejects it, is \
+             no longer read by the group, or is hidden from you",
             counted(done.skipped, "dead letter")
         );
     }

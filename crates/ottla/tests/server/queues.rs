@@ -213,6 +213,44 @@ async fn queue_counts_its_records_and_sends_dead_letters_back() {
 }
 
 #[tokio::test]
+async fn redrive_stops_at_a_rejected_record_and_never_sends_another_one() {
+    let cluster = start().await;
+    cluster.create("jobs", "--partitions 1 -c max.message.bytes=1000").await;
+    cluster.create("dlq.jobs", "-c errors.deadletterqueue.group.enable=true").await;
+    cluster.run("group alter workers -s errors.deadletterqueue.topic.name=dlq.jobs -s share.auto.offset.reset=earliest");
+    let wait_for_dead = async |count: u64| {
+        cluster
+            .wait_for("queue dead-letters workers", |letters| {
+                letters.as_array().unwrap().len() as u64 == count
+            })
+            .await;
+    };
+
+    // The second job fits only with compression, and a compacted topic rejects the third.
+    let job = |size| with_value_size("jobs", size);
+    let jobs = vec![job(1).key("a"), job(5_000).key("b"), job(1), job(1).key("c"), job(1).key("d")];
+    produce_compressed(&cluster, jobs).await.unwrap();
+    cluster.run("consume jobs --share-group workers --count 5 --reject");
+    wait_for_dead(5).await;
+    cluster.run("topic alter jobs --set cleanup.policy=compact --yes");
+
+    cluster.shell.fails("queue redrive workers", "after 2 records: the record at offset 2 of jobs-0");
+    cluster.shell.fails("queue redrive workers", "after 0 records: the record at offset 2 of jobs-0");
+    cluster.prints("queue redrive workers --skip", "sent 2 records back");
+    assert_eq!(
+        cluster.run("consume jobs --format {key}").matches(['a', 'b', 'c', 'd']).collect::<String>(),
+        "abcdabcd"
+    );
+
+    cluster.run(&format!("{WORK} --reject"));
+    wait_for_dead(1).await;
+    cluster.run("topic delete jobs --yes");
+    cluster.create("jobs", "--partitions 1").await;
+    cluster.shell.run("produce jobs", &"other\n".repeat(6)).unwrap();
+    cluster.shell.fails("queue redrive workers --trust-offsets", "it is deleted");
+}
+
+#[tokio::test]
 async fn condition_is_checked_against_the_log_and_the_batch() {
     let mut cluster = start().await;
     cluster.create("accounts", "--partitions 1 -c ottla.conditional.append.enable=true").await;

@@ -2,32 +2,34 @@
 //!
 //! Nothing is deleted. The consumer group `GROUP.redrive` has the offsets up to which they were sent back.
 
+mod letter;
 mod range_reader;
+mod redrive;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use ottla_client::{
-    AutoCreate, Client, ConfigResource, ConsumeError, ConsumerRecord, Error, Header, Headers, IsolationLevel,
-    Offset, OffsetSpec, Producer, Record, RecordReader, Timestamp, TimestampType, TopicPartition,
+    AutoCreate, Client, ConfigEntry, ConfigResource, ConsumeError, Error, IsolationLevel, Offset, OffsetSpec,
+    RecordReader, TopicPartition,
 };
 use ottla_metadata::config::DEAD_LETTER_TOPIC;
 use ottla_metadata::config::flows::FLOW_USER;
 use ottla_metadata::config::queues::REDRIVE_GROUP_SUFFIX;
-use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::record::queue_headers::DeadLetterCause::{Exhausted, Expired, Rejected};
-use ottla_protocol::record::queue_headers::{EXPIRES_AT, is_omitted_from_copy};
-use ottla_protocol::types::LeaderEpoch;
+use ottla_protocol::types::TopicId;
 
+pub use self::letter::DeadLetter;
+use self::letter::Identity;
 use self::range_reader::{Found, RangeReader, size_of_copy};
+pub use self::redrive::{RedriveOptions, Redriven};
 
+/// The broker config with the prefix that the name of a dead-letter topic must have.
+const TOPIC_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 /// The topic config that allows a topic's use as a dead-letter topic.
 const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
 /// Default maximum size in bytes of a decompressed batch, of a record, and of a page of dead letters.
 const SIZE_MAX: usize = 128 << 20;
-/// Number of dead letters that are sent back between two commits.
-const PAGE_LENGTH: usize = 500;
 /// Maximum distance between two offsets that are read without a seek.
 const SKIP_MAX: i64 = 2_000;
 
@@ -45,109 +47,6 @@ pub enum DeadLetterError {
     Client(#[from] Error),
 }
 
-/// One dead letter. Source: KIP-1191.
-#[derive(Clone, Debug)]
-pub struct DeadLetter {
-    /// The record in the dead-letter topic.
-    pub letter: ConsumerRecord,
-    /// The partition of the original record.
-    pub source: TopicPartition,
-    /// Its offset there.
-    pub offset: Offset,
-    /// Number of its deliveries.
-    pub delivery_count: i64,
-    /// The reason why it is dead.
-    pub reason: String,
-    /// The original record, unless it was deleted, or the user may not read it.
-    pub original: Option<ConsumerRecord>,
-    /// `true` if the dead letter or the original record is beyond the bounds of the reader.
-    pub is_too_large: bool,
-    /// `true` if the user has no right at all on the source. Any member can add its own topics to a group.
-    is_foreign: bool,
-}
-
-impl DeadLetter {
-    /// Returns the original record, or else the dead letter if that has a copy of its key and value.
-    #[must_use]
-    pub fn contents(&self) -> Option<&ConsumerRecord> {
-        if self.is_too_large {
-            return None;
-        }
-        self.original.as_ref().or(Some(&self.letter).filter(|it| it.key.is_some() || it.value.is_some()))
-    }
-
-    /// Returns `rejected`, `exhausted` or `expired`, or else the dead letter's own message.
-    #[must_use]
-    pub fn short_reason(&self) -> &str {
-        let causes = [(Rejected, "rejected"), (Exhausted, "exhausted"), (Expired, "expired")];
-        causes
-            .into_iter()
-            .find(|(cause, _)| cause.message() == self.reason)
-            .map_or(&self.reason, |(_, name)| name)
-    }
-
-    /// Returns a placeholder for offsets of the dead-letter topic that cannot be read. Their group and their
-    /// source are unknown, so it names its own position.
-    fn too_large(partition: &TopicPartition, offset: Offset) -> Self {
-        let letter = ConsumerRecord {
-            topic: partition.topic.clone(),
-            partition: partition.partition,
-            offset,
-            leader_epoch: LeaderEpoch::UNKNOWN,
-            timestamp: Timestamp::NONE,
-            timestamp_type: TimestampType::CreateTime,
-            key: None,
-            value: None,
-            headers: Headers::default(),
-        };
-        Self {
-            letter,
-            source: partition.clone(),
-            offset,
-            delivery_count: 0,
-            reason: "unknown".to_owned(),
-            original: None,
-            is_too_large: true,
-            is_foreign: false,
-        }
-    }
-
-    fn parse(letter: &ConsumerRecord, group: &str) -> Option<Self> {
-        let header =
-            |name: &str| str::from_utf8(letter.headers.last_value(&format!("__dlq.errors.{name}"))?).ok();
-        (header("group")? == group).then_some(())?;
-        Some(Self {
-            source: TopicPartition::new(header("topic")?, header("partition")?.parse().ok()?),
-            offset: Offset(header("offset")?.parse().ok()?),
-            delivery_count: header("delivery.count").and_then(|it| it.parse().ok()).unwrap_or(0),
-            reason: header("message").unwrap_or_default().to_owned(),
-            original: None,
-            is_too_large: false,
-            is_foreign: false,
-            letter: letter.detached(),
-        })
-    }
-
-    /// Returns `false` if `record` only has the same offset, in a topic that was created again.
-    fn is_of(&self, record: &ConsumerRecord) -> bool {
-        match self.contents() {
-            Some(copy) => (&copy.key, &copy.value) == (&record.key, &record.value),
-            // Producers' clocks may be ahead by an hour.
-            None => record.timestamp.0 <= self.letter.timestamp.0.saturating_add(3_600_000),
-        }
-    }
-}
-
-/// The result of [`DeadLetters::redrive`].
-#[derive(Clone, Copy, Debug, Default, serde::Serialize)]
-pub struct Redriven {
-    /// Number of records that were sent back.
-    pub sent: u64,
-    /// Number of dead letters that could not be sent back, and were skipped on request, or because the user
-    /// has no right on their topic.
-    pub skipped: u64,
-}
-
 /// A reader of the dead letters that were not sent back yet, up to those that existed when it was opened.
 pub struct DeadLetters {
     client: Client,
@@ -158,6 +57,8 @@ pub struct DeadLetters {
     reader: RecordReader,
     /// `true` if a redrive may send a copy that no record of the source confirms.
     trusts_copies: bool,
+    /// `true` if a record of [`Identity::Unknown`] counts as the original.
+    trusts_offsets: bool,
 }
 
 impl DeadLetters {
@@ -188,6 +89,12 @@ impl DeadLetters {
         self.trusts_copies = true;
     }
 
+    /// Takes the record at a dead letter's offset for its original, unless the dead letter shows that it is
+    /// not.
+    pub fn trust_offsets(&mut self) {
+        self.trusts_offsets = true;
+    }
+
     pub(super) async fn of_topic(client: &Client, group: &str, topic: &str) -> Result<Self, Error> {
         let mut unread = ranges(client, topic).await?;
         for (partition, committed) in client.admin().list_group_offsets(&progress_group(group)).await? {
@@ -202,6 +109,7 @@ impl DeadLetters {
             unread,
             reader: RecordReader::standalone(SIZE_MAX),
             trusts_copies: false,
+            trusts_offsets: false,
         })
     }
 
@@ -286,21 +194,24 @@ impl DeadLetters {
         let size_max = self.reader.size_max();
         let mut size = 0;
         for (source, mut wanted) in by_source {
-            let stored = match ranges(&self.client, &source.topic).await {
+            let topic_id = match current_topic_id(&self.client, &source.topic).await {
                 Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
+                Err(error) if error.code() == Some(ErrorCode::INVALID_TOPIC_EXCEPTION) => continue,
                 Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
                     for letter in wanted.into_values().flatten() {
                         letter.is_foreign = true;
                     }
                     continue;
                 }
-                result => result?.remove(&source).unwrap_or_default(),
+                result => result?,
             };
+
+            let stored = ranges(&self.client, &source.topic).await?.remove(&source).unwrap_or_default();
             let offsets: Vec<Offset> =
                 wanted.keys().copied().filter(|offset| stored.contains(offset)).collect();
             for run in offsets.chunk_by(|a, b| b.0 - a.0 <= SKIP_MAX) {
                 let mut attach = |found| {
-                    size += attach_original(found, &mut wanted);
+                    size += self.attach_original(found, topic_id, &mut wanted);
                     size <= size_max
                 };
                 match records.read(&source, run[0]..run[run.len() - 1].next(), &mut attach).await {
@@ -319,127 +230,41 @@ impl DeadLetters {
         Ok(true)
     }
 
+    /// Passes a record of a source partition to the dead letters that name its offset. Returns the size of
+    /// their copies in bytes.
+    fn attach_original(
+        &self,
+        found: Found,
+        topic_id: TopicId,
+        wanted: &mut BTreeMap<Offset, Vec<&mut DeadLetter>>,
+    ) -> usize {
+        match found {
+            Found::Record(record) => {
+                let Some(letters) = wanted.remove(&record.offset) else { return 0 };
+                let size = letters.len() * size_of_copy(&record);
+                let original = record.detached();
+                for letter in letters {
+                    match letter.identify(&original, topic_id) {
+                        Identity::Unknown if !self.trusts_offsets => letter.is_unverified = true,
+                        Identity::Same | Identity::Unknown => letter.original = Some(original.clone()),
+                        Identity::Other => {}
+                    }
+                }
+                size
+            }
+            Found::TooLarge(offsets) => {
+                for letter in wanted.range_mut(offsets).flat_map(|(_, letters)| letters) {
+                    letter.is_too_large = true;
+                }
+                0
+            }
+        }
+    }
+
     /// Makes the dead letters of `partition` unread from `offset` on.
     fn rewind(&mut self, partition: i32, offset: Offset) {
         let unread = self.unread.entry(TopicPartition::new(&*self.topic, partition));
         unread.and_modify(|range| range.start = range.start.min(offset));
-    }
-
-    /// Appends the records of up to `count_max` dead letters to their partitions again, without their expiry.
-    /// `progress` is called after each commit. After a failure, a repetition may send some twice.
-    ///
-    /// Errors: a dead letter cannot be sent back, unless `may_skip`. It then stays the first of the
-    /// remaining. One from a topic on which the user has no right is always skipped.
-    pub async fn redrive(
-        &mut self,
-        count_max: u64,
-        may_skip: bool,
-        progress: &mut (dyn FnMut(Redriven) + Send),
-    ) -> Result<Redriven, DeadLetterError> {
-        // A producer to the dead-letter topic must not make this user write to any other topic.
-        let read = self.client.admin().list_share_group_offsets(&self.group).await?;
-        let topics = read.into_keys().map(|partition| partition.topic).collect_set();
-        let producer =
-            Producer::builder(&self.client).request_size_max(100 << 20).buffer_memory(128 << 20).start();
-        let mut done = Redriven::default();
-        // Foreign letters remain for a user with more rights, unless a later one of their partition is sent.
-        let mut first_kept = BTreeMap::new();
-        let mut foreign_count = 0;
-
-        // A user who may not commit the progress finds out before anything is sent.
-        self.commit(&first_kept).await?;
-        while self.count() > 0 && done.sent + done.skipped < count_max {
-            let left = usize::try_from(count_max - done.sent - done.skipped).unwrap_or(usize::MAX);
-            let mut deliveries = Vec::new();
-            let mut unsent = Vec::new();
-            let mut obstacle = None;
-            for letter in self.read(left.min(PAGE_LENGTH)).await? {
-                if letter.is_foreign && !may_skip && obstacle.is_none() {
-                    first_kept.entry(letter.letter.partition).or_insert(letter.letter.offset);
-                    foreign_count += 1;
-                    continue;
-                }
-
-                let may_send = self.trusts(&letter) && topics.contains(&letter.source.topic);
-                let contents = if may_send { letter.contents() } else { None };
-                if obstacle.is_some() || (contents.is_none() && !may_skip) {
-                    obstacle.get_or_insert_with(|| self.obstacle(&letter));
-                    unsent.push((letter.letter.partition, letter.letter.offset));
-                    continue;
-                }
-                let Some(contents) = contents else {
-                    done.skipped += 1;
-                    continue;
-                };
-                first_kept.remove(&letter.letter.partition);
-
-                let partition_count = self.client.topic(&letter.source.topic).await?.partition_count();
-                let headers = letter.original.iter().flat_map(|original| original.headers.iter());
-                let headers = headers.filter(|header| {
-                    header.key != EXPIRES_AT.as_bytes() && !is_omitted_from_copy(header.key)
-                });
-                let record = Record {
-                    key: contents.key.clone(),
-                    value: contents.value.clone(),
-                    headers: headers.map(Header::from).collect(),
-                    partition: Some(letter.source.partition).filter(|it| (0..partition_count).contains(it)),
-                    ..Record::new(letter.source.topic.clone())
-                };
-                deliveries.push(producer.send(record).await.map_err(transfer_error)?);
-            }
-            for delivery in deliveries {
-                delivery.await.map_err(transfer_error)?;
-                done.sent += 1;
-            }
-            for (partition, offset) in unsent {
-                self.rewind(partition, offset);
-            }
-            self.commit(&first_kept).await?;
-            if let Some(obstacle) = obstacle {
-                return Err(DeadLetterError::Invalid(format!(
-                    "stopped after {} records: {obstacle}",
-                    done.sent
-                )));
-            }
-            progress(done);
-        }
-        producer.close().await;
-        done.skipped += foreign_count;
-        Ok(done)
-    }
-
-    fn trusts(&self, letter: &DeadLetter) -> bool {
-        letter.original.is_some() || self.trusts_copies
-    }
-
-    /// Returns the reason why `letter` cannot be sent back, with the remedy.
-    fn obstacle(&self, letter: &DeadLetter) -> String {
-        let reason = match letter.contents() {
-            Some(_) if !self.trusts(letter) => {
-                "it is deleted or not readable, and any producer to the dead-letter topic could have forged its \
-                 copy (the command sends that with --trust-copies)"
-            }
-            Some(_) => "the group has no position in that topic",
-            None if letter.is_too_large => {
-                "it or its batch is too large (the command reads larger ones than the console)"
-            }
-            None => "it is deleted or not readable, and its dead letter has no copy",
-        };
-        format!(
-            "the record at offset {} of {} cannot be sent back, because {reason}. To give up such dead letters, \
-             run `ottla queue redrive {} --skip`",
-            letter.offset, letter.source, self.group
-        )
-    }
-
-    /// Commits the first unread offset of each partition, or the earlier one that `first_kept` has for it.
-    async fn commit(&self, first_kept: &BTreeMap<i32, Offset>) -> Result<(), Error> {
-        let offsets = self.unread.iter().map(|(partition, range)| {
-            (partition.clone(), first_kept.get(&partition.partition).copied().unwrap_or(range.start))
-        });
-        let offsets: Vec<_> = offsets.collect();
-        let results = self.client.admin().alter_group_offsets(&progress_group(&self.group), &offsets).await?;
-        results.into_iter().try_for_each(|(_, result)| result)
     }
 }
 
@@ -457,15 +282,9 @@ pub async fn check_dead_letter_topic(client: &Client, topic: &str) -> Result<(),
              --release-version 4.4`"
         ));
     }
-    let broker = client.cluster().brokers.keys().next().copied().map(ConfigResource::Broker);
-    let broker_configs = match broker {
-        Some(broker) => admin.describe_configs(&broker).await.unwrap_or_default(),
-        None => Vec::new(),
-    };
+    let broker_configs = broker_configs(client).await;
     let broker_config = |name: &str| broker_configs.iter().find(|it| it.name == name)?.value.as_deref();
-    if let Some(prefix) =
-        broker_config("errors.deadletterqueue.topic.name.prefix").filter(|it| !topic.starts_with(it))
-    {
+    if let Some(prefix) = broker_config(TOPIC_PREFIX).filter(|it| !topic.starts_with(it)) {
         return invalid(format!(
             "the name of a dead-letter topic must start with `{prefix}`, as in {prefix}{topic}"
         ));
@@ -489,6 +308,22 @@ pub async fn check_dead_letter_topic(client: &Client, topic: &str) -> Result<(),
             }
             _ => Err(error.into()),
         },
+    }
+}
+
+/// Returns the prefix that the name of a dead-letter topic must have, or the default one if the user may not
+/// describe the brokers.
+pub async fn dead_letter_prefix(client: &Client) -> String {
+    let config = broker_configs(client).await.into_iter().find(|config| config.name == TOPIC_PREFIX);
+    config.and_then(|config| config.value).unwrap_or_else(|| "dlq.".to_owned())
+}
+
+/// Returns the configs of any broker, or none if they cannot be described.
+async fn broker_configs(client: &Client) -> Vec<ConfigEntry> {
+    let broker = client.cluster().brokers.keys().next().copied().map(ConfigResource::Broker);
+    match broker {
+        Some(broker) => client.admin().describe_configs(&broker).await.unwrap_or_default(),
+        None => Vec::new(),
     }
 }
 
@@ -542,24 +377,8 @@ async fn ranges(client: &Client, topic: &str) -> Result<BTreeMap<TopicPartition,
     Ok(ranges)
 }
 
-/// Passes a record of a source partition to the dead letters that name its offset. Returns the size of their
-/// copies in bytes.
-fn attach_original(found: Found, wanted: &mut BTreeMap<Offset, Vec<&mut DeadLetter>>) -> usize {
-    match found {
-        Found::Record(record) => {
-            let Some(letters) = wanted.remove(&record.offset) else { return 0 };
-            let size = letters.len() * size_of_copy(&record);
-            let original = record.detached();
-            for letter in letters {
-                letter.original = letter.is_of(&original).then(|| original.clone());
-            }
-            size
-        }
-        Found::TooLarge(offsets) => {
-            for letter in wanted.range_mut(offsets).flat_map(|(_, letters)| letters) {
-                letter.is_too_large = true;
-            }
-            0
-        }
-    }
+/// Returns the id of a topic. The client's cache may have that of a deleted topic with the same name.
+async fn current_topic_id(client: &Client, topic: &str) -> Result<TopicId, Error> {
+    client.refresh(&[topic], AutoCreate::Forbidden).await?;
+    Ok(client.find_topic(topic, AutoCreate::Forbidden).await?.id)
 }

@@ -11,6 +11,7 @@ use ottla_protocol::types::ProducerId;
 fn limits() -> Limits {
     Limits {
         batch_size: 200,
+        splits_batches: true,
         linger: Duration::from_millis(5),
         in_flight_max: 5,
         delivery_timeout: Duration::from_secs(120),
