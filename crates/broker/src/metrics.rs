@@ -36,6 +36,8 @@ pub struct ShardMetrics {
     pub backed_off_records: u64,
     /// Records of share groups that have expired.
     pub expired_records: u64,
+    /// Records that share groups have given up without a dead letter.
+    pub dropped_records: u64,
     /// Corrupt ranges that were replaced with the batches of another replica.
     pub repaired_ranges: u64,
     /// Bytes of batches that the scrubber has found intact.
@@ -115,6 +117,7 @@ impl ShardMetrics {
         self.schema_rejections += other.schema_rejections;
         self.backed_off_records += other.backed_off_records;
         self.expired_records += other.expired_records;
+        self.dropped_records += other.dropped_records;
         self.repaired_ranges += other.repaired_ranges;
         self.scrubbed_bytes += other.scrubbed_bytes;
         self.scrubber_corrupt_segments += other.scrubber_corrupt_segments;

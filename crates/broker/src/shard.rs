@@ -470,6 +470,13 @@ impl Shard {
         self.share.status_page(after)
     }
 
+    /// Returns the number of records that each share group has dropped in each topic, since the broker has
+    /// started.
+    #[must_use]
+    pub fn dropped_records(&self) -> Vec<(Arc<str>, TopicId, u64)> {
+        self.share.dropped_records()
+    }
+
     /// Returns the shard's metadata image while the broker's lease guarantees that no other broker has taken
     /// over a partition that it leads there.
     #[must_use]

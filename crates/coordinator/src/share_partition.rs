@@ -84,6 +84,8 @@ pub struct RecordEvents {
     pub backed_off: u64,
     /// Records that have expired.
     pub expired: u64,
+    /// Records that were rejected, exhausted or expired, and have no dead letter.
+    pub dropped: u64,
 }
 
 /// Identifier of a [`Write`], valid until its result is reported.
@@ -220,7 +222,10 @@ impl SharePartition {
                 RecordState::Acquired => counts.acquired += records,
                 RecordState::Available if run.backoff_until.is_some() => counts.backing_off += records,
                 RecordState::Archiving(_) => counts.archiving += records,
-                RecordState::Available | RecordState::Acknowledged | RecordState::Archived => {}
+                RecordState::Available
+                | RecordState::Acknowledged
+                | RecordState::Archived
+                | RecordState::Dropped => {}
             }
         }
         counts

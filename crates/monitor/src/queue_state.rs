@@ -10,6 +10,7 @@ use ottla_metadata::config::flows::{self, FLOW_USER, Flow, FlowUser, MissingRigh
 use ottla_metadata::config::{AuthorizerConfig, DEAD_LETTER_COPY, queues};
 use ottla_metadata::image::{ConfigMap, ConfigResource, ConfigResourceType, MetadataImage};
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::types::TopicId;
 use ottla_reports::format::{duration, plural, shell_word};
 use ottla_reports::report::{
     DelayReport, Finding, InFlightReport, QueuesQuery, QueuesReport, Severity, Subject,
@@ -53,25 +54,27 @@ impl QueueState {
     pub async fn sample(&self, sources: &Sources) {
         let image = sources.image();
         let has_share_groups = image.topics.by_name(ottla_metadata::topic_name::SHARE_GROUP_STATE).is_some();
-        let shards =
-            sources.data_shards().filter(|_| has_share_groups).map(|shard| read_shard(sources, shard));
-        let mut sums = BTreeMap::<_, InFlightReport>::new();
-        for SharePartitionStatus { key: (id, group), counts, dead_letter_failure } in
-            join_all(shards).await.concat()
-        {
-            let Some(topic) = image.topics.by_id(id.topic_id).filter(|_| counts != Default::default()) else {
-                continue;
-            };
-            let sum = sums.entry((Arc::clone(&group), topic.id)).or_insert_with(|| InFlightReport {
-                group: group.to_string(),
-                topic: topic.name.to_string(),
-                ..Default::default()
-            });
-            sum.acquired_count += counts.acquired;
-            sum.backing_off_count += counts.backing_off;
-            sum.archiving_count += counts.archiving;
-            sum.dead_letter_error = dead_letter_failure.or(sum.dead_letter_error.take());
+        let shards: Vec<usize> = if has_share_groups { sources.data_shards().collect() } else { Vec::new() };
+        let statuses = join_all(shards.iter().map(|&shard| read_shard(sources, shard))).await.concat();
+        let dropped = join_all(shards.iter().map(|&shard| read_dropped(sources, shard))).await.concat();
+
+        let mut sums = BTreeMap::new();
+        for SharePartitionStatus { key: (id, group), counts, dead_letter_failure } in statuses {
+            if counts != Default::default()
+                && let Some(sum) = sum_of(&mut sums, &image, &group, id.topic_id)
+            {
+                sum.acquired_count += counts.acquired;
+                sum.backing_off_count += counts.backing_off;
+                sum.archiving_count += counts.archiving;
+                sum.dead_letter_error = dead_letter_failure.or(sum.dead_letter_error.take());
+            }
         }
+        for (group, topic_id, count) in dropped {
+            if let Some(sum) = sum_of(&mut sums, &image, &group, topic_id) {
+                sum.dropped_count += count;
+            }
+        }
+
         *self.in_flight.lock().unwrap_or_else(PoisonError::into_inner) = sums.into_values().collect();
     }
 
@@ -117,6 +120,24 @@ impl QueueState {
             .chain(ignored_by_kafka(viewer))
             .collect()
     }
+}
+
+/// Returns the report of a group in a topic, or `None` if the topic is deleted.
+fn sum_of<'a>(
+    sums: &'a mut BTreeMap<(Arc<str>, TopicId), InFlightReport>,
+    image: &MetadataImage,
+    group: &Arc<str>,
+    topic_id: TopicId,
+) -> Option<&'a mut InFlightReport> {
+    let topic = image.topics.by_id(topic_id)?;
+    let empty =
+        || InFlightReport { group: group.to_string(), topic: topic.name.to_string(), ..Default::default() };
+    Some(sums.entry((Arc::clone(group), topic_id)).or_insert_with(empty))
+}
+
+async fn read_dropped(sources: &Sources, shard: usize) -> Vec<(Arc<str>, TopicId, u64)> {
+    let counts = sources.read_shard(shard, |shard, _| shard.dropped_records());
+    tokio::time::timeout(SHARD_TIMEOUT, counts).await.ok().flatten().unwrap_or_default()
 }
 
 async fn read_shard(sources: &Sources, shard: usize) -> Vec<SharePartitionStatus> {

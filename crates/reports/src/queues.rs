@@ -50,8 +50,10 @@ pub struct Queue {
     /// Number of records in the delay topics of its topics.
     pub delayed: Option<u64>,
     /// Number of records in its dead-letter topic that were not sent back, or that wait to be written there.
-    /// `None` without such a topic, because the dropped records are not counted.
+    /// `None` without such a topic.
     pub dead: Option<u64>,
+    /// Number of records that were given up without a dead letter. Each broker counts from its start.
+    pub dropped: Option<u64>,
     /// Age of the oldest record that is not complete.
     pub oldest_seconds: Option<f64>,
     /// Its dead-letter topic.
@@ -172,6 +174,7 @@ impl Queue {
         let lag = total_lag(cluster, offsets, &report.partitions).await;
         self.ready = (|| Some(lag?.saturating_sub(acquired? + backing_off? + archiving?)))();
         self.in_flight = acquired;
+        self.dropped = sum(|report| report.dropped_count);
         self.backing_off = backing_off;
         self.workers = described.members.len();
         let delayed = delay_topics.iter().filter(|it| topics.contains(&it.target));

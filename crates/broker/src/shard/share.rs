@@ -38,6 +38,7 @@ use crate::shard::rpc::share::{Acknowledge, CallPart, Member, SharePartitionId, 
 
 mod config;
 mod dead_letters;
+mod dropped;
 mod inter_broker;
 mod partitions;
 mod persister;
@@ -75,6 +76,7 @@ pub(crate) struct SharePartitionManager {
     share_partitions: SharePartitions,
     calls: Calls,
     dead_letters: DeadLetterWriter,
+    dropped: dropped::DroppedRecords,
     recovery: Recovery,
     summary_jobs: summaries::SummaryJobs,
     delayed: Purgatory<Delayed>,

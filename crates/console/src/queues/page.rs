@@ -89,6 +89,7 @@ pub(super) async fn detail(
             (view::tile("Backing off", optional(queue.backing_off, count), "Waiting for a retry"))
             (view::tile("Delayed", optional(queue.delayed, count), "Not due yet"))
             (view::tile("Dead", optional(queue.dead, count), "Not sent back"))
+            (view::tile("Dropped", optional(queue.dropped, count), "Since the brokers have started"))
             (view::tile("Oldest", optional(queue.oldest_seconds, duration), "Age of the oldest unfinished record"))
         }))
         (letters)
@@ -115,6 +116,7 @@ pub(super) fn queue_columns() -> Table<'static, Queue> {
         .number("Backing off", "backing_off", |it| it.backing_off)
         .number("Delayed", "delayed", |it| it.delayed)
         .number("Dead", "dead", |it| it.dead)
+        .number("Dropped", "dropped", |queue| queue.dropped)
         .number("Oldest", "oldest_seconds", |it| it.oldest_seconds)
 }
 
@@ -146,6 +148,7 @@ fn queue_table(params: &ListParams, queues: &[Queue], findings: &Findings) -> Ma
                 @for number in [queue.ready, queue.in_flight, queue.backing_off, queue.delayed, queue.dead] {
                     td.num { (optional(number, count)) }
                 }
+                td.num { (optional(queue.dropped, count)) }
                 td.num { (optional(queue.oldest_seconds, duration)) }
             }
         }

@@ -221,6 +221,7 @@ impl SharePartition {
                     Some(write) => run.begin(state, write),
                     None => run.set_state(state),
                 }
+                self.events.dropped += run.dropped_count();
                 self.events.backed_off += failed_at.map_or(0, |now| run.back_off(self.limits.backoff, now));
                 changed.push(run.to_state());
                 if state.is_terminal() && !is_lost {
@@ -257,6 +258,7 @@ impl SharePartition {
                     continue;
                 };
                 if outcome == WriteOutcome::Written {
+                    self.events.dropped += run.dropped_count();
                     run.locked_until = Monotonic::NEVER;
                     self.deadline = self.deadline.min(run.deadline());
                     continue;
@@ -267,6 +269,7 @@ impl SharePartition {
                 if is_unlocked && !self.limits.is_key_ordered {
                     // The lock expired while the write was in flight.
                     run.set_state(run.released(&self.limits));
+                    self.events.dropped += run.dropped_count();
                     run.back_off(self.limits.backoff, now);
                 } else {
                     run.state = state;

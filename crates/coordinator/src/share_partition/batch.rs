@@ -23,17 +23,19 @@ pub(super) enum RecordState {
     Archiving(DeadLetterCause),
     /// The record will not be delivered again.
     Archived,
+    /// The record was rejected, exhausted or expired, and gets no dead letter. It is stored as `Archived`.
+    Dropped,
 }
 
 impl RecordState {
     /// Returns the state of a record that cannot be processed.
     pub(super) fn undeliverable(cause: DeadLetterCause, limits: &Limits) -> Self {
-        if limits.has_dead_letter_queue { Self::Archiving(cause) } else { Self::Archived }
+        if limits.has_dead_letter_queue { Self::Archiving(cause) } else { Self::Dropped }
     }
 
     /// Returns `true` if the state is final, so that the start offset may advance past the record.
     pub(super) fn is_terminal(self) -> bool {
-        matches!(self, Self::Acknowledged | Self::Archived)
+        matches!(self, Self::Acknowledged | Self::Archived | Self::Dropped)
     }
 
     /// Returns the value in records and requests. Source: Kafka `RecordState`.
@@ -43,7 +45,7 @@ impl RecordState {
             Self::Acquired => 1,
             Self::Acknowledged => 2,
             Self::Archiving(_) => 3,
-            Self::Archived => 4,
+            Self::Archived | Self::Dropped => 4,
         }
     }
 
@@ -105,6 +107,15 @@ impl Run {
     /// Returns `true` if the state is terminal and no write is in flight.
     pub(super) fn is_complete(&self) -> bool {
         self.state.is_terminal() && self.transition.is_none()
+    }
+
+    /// Returns the number of records if they are dropped and no write can roll that back, or else 0.
+    pub(super) fn dropped_count(&self) -> u64 {
+        if self.state == RecordState::Dropped && self.transition.is_none() {
+            count(self.first, self.last).unsigned_abs()
+        } else {
+            0
+        }
     }
 
     /// Locks the records for `holder`, and counts the delivery.

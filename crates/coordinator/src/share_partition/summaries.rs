@@ -111,7 +111,7 @@ impl SharePartition {
         let now = now.trusted()?;
         let state = match self.limits.expiry {
             Expiry::Deliver => return None,
-            Expiry::Drop => RecordState::Archived,
+            Expiry::Drop => RecordState::Dropped,
             Expiry::DeadLetter => RecordState::Archiving(DeadLetterCause::Expired),
         };
         let is_waiting = |run: &Run| run.state == RecordState::Available && run.transition.is_none();

@@ -35,6 +35,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
         (Metric::SchemaRejections, total.schema_rejections),
         (Metric::RedeliveryDelayedRecords, total.backed_off_records),
         (Metric::ExpiredRecords, total.expired_records),
+        (Metric::DroppedRecords, total.dropped_records),
         (Metric::RepairedRanges, total.repaired_ranges),
         (Metric::ScrubbedBytes, total.scrubbed_bytes),
         (Metric::ScrubberCorruptSegments, total.scrubber_corrupt_segments),

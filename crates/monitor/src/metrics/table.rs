@@ -59,6 +59,9 @@ metrics! {
         ExpiredRecords: Counter "ottla_share_expired_records_total" []
             ""
             "Records that share groups have dropped or dead-lettered because they had expired.";
+        DroppedRecords: Counter "ottla_share_dropped_records_total" []
+            ""
+            "Records of share groups that were rejected, exhausted or expired, and got no dead letter.";
         DelayPendingRecords: Gauge "ottla_delay_pending_records" ["topic"]
             ""
             "Records that wait in the partitions of a delay topic that this broker leads.";

@@ -26,7 +26,7 @@ pub struct QueueArgs {
 /// Subcommands of `ottla queue`.
 #[derive(Debug, Subcommand)]
 pub enum QueueCommand {
-    /// Count the records that are ready, in flight, backing off, delayed and dead.
+    /// Count the records that are ready, in flight, backing off, delayed, dead and dropped.
     ///
     /// A queue is a share group. It exists once a worker has joined it. READY can include transaction
     /// markers, until a worker fetches. `ottla group alter` sets its backoff, order, expiry and dead-letter

@@ -106,6 +106,7 @@ async fn list(client: &Client, named: Vec<String>, is_json: bool) -> anyhow::Res
             "BACKING OFF",
             "DELAYED",
             "DEAD",
+            "DROPPED",
             "OLDEST",
         ]);
         for it in &loaded.queues {
@@ -118,10 +119,10 @@ async fn list(client: &Client, named: Vec<String>, is_json: bool) -> anyhow::Res
                 [it.group.clone(), it.topics.join(","), it.workers.to_string()]
                     .into_iter()
                     .chain(counts)
-                    .chain([dead, oldest]),
+                    .chain([dead, number(it.dropped), oldest]),
             );
         }
-        align_right(&mut table, &[2, 3, 4, 5, 6, 7, 8]);
+        align_right(&mut table, &[2, 3, 4, 5, 6, 7, 8, 9]);
         print_table(&table)?;
     }
     if !loaded.delay_topics.is_empty() {

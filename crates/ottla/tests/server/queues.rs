@@ -251,6 +251,20 @@ async fn redrive_stops_at_a_rejected_record_and_never_sends_another_one() {
 }
 
 #[tokio::test]
+async fn dropped_records_are_counted_after_their_workers_have_left() {
+    let cluster = start().await;
+    cluster.create("jobs", "--partitions 1").await;
+    cluster.run("group alter workers -s ottla.share.expired=drop -s share.delivery.count.limit=2");
+    cluster.shell.run("produce jobs -H ottla-expires-at=1", "stale\n").unwrap();
+    cluster.shell.run("produce jobs", "done\npoison\nflaky\n").unwrap();
+
+    for option in ["--from beginning", "--reject", "--release", "--release"] {
+        cluster.run(&format!("{WORK} {option}"));
+    }
+    cluster.wait_for("queue list", |list| column(&list["queues"], "dropped") == json!([3])).await;
+}
+
+#[tokio::test]
 async fn condition_is_checked_against_the_log_and_the_batch() {
     let mut cluster = start().await;
     cluster.create("accounts", "--partitions 1 -c ottla.conditional.append.enable=true").await;

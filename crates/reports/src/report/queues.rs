@@ -12,7 +12,7 @@ pub struct QueuesQuery {
 /// The queues of one broker.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct QueuesReport {
-    /// The sums over the share partitions with in-flight records, by group and topic.
+    /// The sums over the share partitions with in-flight or dropped records, by group and topic.
     pub in_flight: Vec<InFlightReport>,
     /// The partitions of delay topics.
     pub delays: Vec<DelayReport>,
@@ -33,6 +33,9 @@ pub struct InFlightReport {
     pub archiving_count: u64,
     /// The reason why those cannot be written.
     pub dead_letter_error: Option<String>,
+    /// Number of records that were given up without a dead letter, since this broker has started.
+    #[serde(default)]
+    pub dropped_count: u64,
 }
 
 /// One partition of a delay topic.

@@ -179,6 +179,8 @@ fn start_write(
             first_offset = first.0,
             "records are archived without dead letters: the group has no dead-letter topic any more"
         );
+        let count = pending.iter().map(|range| range.last.0.abs_diff(range.first.0) + 1).sum();
+        partitions::count_dropped(share, cx, key, count);
         partitions::archive_dead_letters(share, cx, key, pending.make_contiguous());
         return Ok(());
     };

@@ -394,12 +394,29 @@ pub(super) fn persist(
 ) {
     if let Some(entry) = share.share_partitions.entry(key) {
         entry.writes.insert(write.token, waiter);
-        if let EntryState::Active(active) = &mut entry.state {
-            let events = active.take_events();
-            cx.metrics.backed_off_records += events.backed_off;
-            cx.metrics.expired_records += events.expired;
-        }
+        count_events(share, cx, key);
         persister::write(share, cx, key, write);
+    }
+}
+
+/// Adds the events of a share partition to the metrics.
+fn count_events(share: &mut SharePartitionManager, cx: &mut ShardContext, key: &SharePartitionId) {
+    let Some(events) = share.share_partitions.active(key).map(SharePartition::take_events) else { return };
+    cx.metrics.backed_off_records += events.backed_off;
+    cx.metrics.expired_records += events.expired;
+    count_dropped(share, cx, key, events.dropped);
+}
+
+/// Counts records that have ended without success, and without a dead letter.
+pub(super) fn count_dropped(
+    share: &mut SharePartitionManager,
+    cx: &mut ShardContext,
+    key: &SharePartitionId,
+    count: u64,
+) {
+    if count > 0 {
+        cx.metrics.dropped_records += count;
+        share.dropped.add(&key.group, key.id.topic_id, count);
     }
 }
 
@@ -437,6 +454,7 @@ pub(super) fn written(
         state => state,
     };
     share.share_partitions.deadline = share.share_partitions.deadline.min(deadline);
+    count_events(share, cx, key);
     if let Some(reply_to) = waiter {
         let error = error.as_ref().map(|(_, failure)| failure.clone());
         cx.rpc.reply(reply_to, SubResponse::ShareAcknowledge { partition: key.id, error });

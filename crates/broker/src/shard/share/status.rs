@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ottla_coordinator::share_partition::RecordCounts;
-use ottla_protocol::types::PartitionId;
+use ottla_protocol::types::{PartitionId, TopicId};
 
 use super::SharePartitionManager;
 use super::partitions::EntryState;
@@ -24,6 +24,10 @@ pub struct SharePartitionStatus {
 }
 
 impl SharePartitionManager {
+    pub(crate) fn dropped_records(&self) -> Vec<(Arc<str>, TopicId, u64)> {
+        self.dropped.to_vec()
+    }
+
     /// Returns the next share partitions after the key `after`. The page after the last one is empty.
     pub(crate) fn status_page(&self, after: Option<&(PartitionId, Arc<str>)>) -> Vec<SharePartitionStatus> {
         let entries = self
