@@ -1,6 +1,7 @@
 //! Queues as the command line and the console show them: a queue is a share group's view of its topics.
 
 mod dead_letters;
+mod moved_keys;
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,7 @@ pub use self::dead_letters::{
     DeadLetter, DeadLetterError, DeadLetters, RedriveOptions, Redriven, check_dead_letter_topic,
     dead_letter_prefix,
 };
+pub use self::moved_keys::moved_key_warnings;
 use crate::report::{DelayReport, GroupQuery, InFlightReport, PartitionLag, QueuesQuery};
 use crate::{Cluster, QueryError, Unavailable};
 

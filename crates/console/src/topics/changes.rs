@@ -2,6 +2,7 @@
 
 use ottla_registry::SCHEMAS;
 use ottla_reports::json::CreatedTopic;
+use ottla_reports::queues::moved_key_warnings;
 use ottla_reports::report::TopicSummary;
 use std::collections::BTreeMap;
 
@@ -57,7 +58,13 @@ pub(super) async fn add_partitions(
 ) -> Result<Json<Value>, HttpError> {
     reject_internal(&session, &name).await?;
     session.cluster.admin().create_partitions(&name, growth.count).await?;
-    Ok(Json(json!({ "topic": name, "partitions": growth.count })))
+
+    let mut response = json!({ "topic": name, "partitions": growth.count });
+    let warnings = moved_key_warnings(&session.cluster.admin(), &name).await;
+    if !warnings.is_empty() {
+        response["warnings"] = warnings.into();
+    }
+    Ok(Json(response))
 }
 
 pub(super) async fn delete(
@@ -130,7 +137,8 @@ pub(super) fn add_partitions_dialog(topic: &TopicSummary) -> Markup {
     dialog.done("The topic now has {count} partitions.").then(&page).render(html! {
         p.muted {
             "Partitions cannot be removed. Producers will send some keys to other partitions than before, so \
-             the records of such a key can be read out of order."
+             the records of such a key can be read out of order. That also breaks the per-key order of a queue, \
+             separates pending delayed records from their keys, and hides earlier records from conditions."
         }
         (field("New number of partitions", &current, html! {
             input name="count" type="number" required min=(topic.partition_count + 1);

@@ -56,6 +56,24 @@ pub fn needs_ottla(kind: ConfigResourceType, key: &str, value: &str) -> bool {
     def.and_then(|def| def.default_text()).is_some_and(|default| !value.trim().eq_ignore_ascii_case(default))
 }
 
+/// The consequence of added partitions for a group with per-key order.
+pub const MOVED_KEYS_BREAK_ORDER: &str = "a new record can overtake the unfinished ones of its key, although the group has \
+     per-key order";
+
+/// Returns the consequence of added partitions for a topic with this config, if its feature relies on a key
+/// staying in one partition.
+#[must_use]
+pub fn consequence_of_moved_keys(key: &str, value: &str) -> Option<&'static str> {
+    let consequence = match key {
+        CONDITIONAL_APPEND => "a condition does not see the earlier records of a key that has moved",
+        DELAY_SOURCE | DELAY_TARGET => {
+            "pending delayed records can reach another partition than new ones of their key"
+        }
+        _ => return None,
+    };
+    needs_ottla(ConfigResourceType::Topic, key, value).then_some(consequence)
+}
+
 /// Returns the names in a value of [`DELAY_SOURCE`] or [`DELAY_TARGET`].
 pub fn topic_names(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|name| !name.is_empty())

@@ -8,6 +8,7 @@ use ottla_client::{ConfigChange, ConfigResource};
 use ottla_metadata::topic_name;
 use ottla_reports::format::config_in_units;
 use ottla_reports::health::MIN_ISR;
+use ottla_reports::queues::moved_key_warnings;
 use serde_json::json;
 
 use super::Topics;
@@ -42,6 +43,9 @@ impl Topics {
         }
         if let Some(total) = *partitions {
             self.admin.validate_partitions(topic, total).await?;
+            for warning in moved_key_warnings(&self.admin, topic).await {
+                writeln!(terminal::stderr(), "warning: {warning}")?;
+            }
         }
         let confirmation = Confirmation { mode, is_confirmed: *is_confirmed };
         confirmation.confirm_configs(&changes)?;
