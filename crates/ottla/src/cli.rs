@@ -62,7 +62,7 @@ pub use self::mirror::{
 pub use self::perf::{LoadOptions, PerfArgs, PerfCommand, PerfConsumeOptions, PerfProduceOptions};
 pub use self::produce::{AcksOption, Codec, InputFormat, ProduceOptions};
 pub use self::profile::{ProfileArgs, ProfileCommand, ProfileOptions};
-pub use self::queue::{DelayOptions, QueueArgs, QueueCommand};
+pub use self::queue::{DelayOptions, QueueArgs, QueueCommand, QueueCreateOptions};
 pub use self::quota::{EntityOptions, QuotaArgs, QuotaCommand, QuotaKind};
 pub use self::remote::{RemoteArgs, RemoteCommand};
 pub use self::restore::RestoreOptions;
@@ -118,7 +118,7 @@ pub enum Command {
     Consume(ConsumeOptions),
     /// List, describe, alter and delete groups of any type, show their lag, and reset their offsets.
     Group(GroupArgs),
-    /// Show the queues of share groups, delay their records, and inspect and send back dead letters.
+    /// Create and show queues, delay their records, and inspect and send back dead letters.
     Queue(QueueArgs),
     /// Copy the topics of another Kafka cluster with their offsets, and switch over to the copies.
     Mirror(MirrorArgs),

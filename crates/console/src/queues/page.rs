@@ -18,7 +18,7 @@ pub(super) async fn list(session: Session, params: ListParams) -> Result<Markup,
             (queue_table(&params, &page.queues, &findings)) (view::pager(&params, total))
         } @else if params.filter.is_empty() {
             (view::empty_state(Icon::Tray, "No queues", html! {
-                "A share group reads a topic as a queue." (view::command("ottla consume jobs --share-group workers"))
+                "A share group reads a topic as a queue." (view::command("ottla queue create jobs"))
             }))
         } @else {
             (view::empty_state(Icon::Search, "No queue matches the filter", ""))

@@ -8,6 +8,7 @@ use super::{ClusterOptions, Confirmation, Mode, OutputOptions, Span};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  ottla queue create jobs
   ottla queue list
   ottla queue dead-letters workers
   ottla queue redrive workers")]
@@ -26,9 +27,21 @@ pub struct QueueArgs {
 /// Subcommands of `ottla queue`.
 #[derive(Debug, Subcommand)]
 pub enum QueueCommand {
+    /// Set up a queue: a topic, a share group that starts at its beginning, and a dead-letter topic.
+    ///
+    /// The group reads only committed records, and retries a failed one with a backoff. Its dead letters have
+    /// copies of their records, and do not expire. Whatever exists is kept, except for the settings that an
+    /// option names. Dead letters need share.version 2, which is raised only after a confirmation or with
+    /// --yes.
+    #[command(after_help = "\
+Examples:
+  ottla queue create jobs
+  ottla queue create jobs --group workers --retries 9 --backoff 5s
+  ottla queue create jobs --ordered --expired dead-letter --delay")]
+    Create(QueueCreateOptions),
     /// Count the records that are ready, in flight, backing off, delayed, dead and dropped.
     ///
-    /// A queue is a share group. It exists once a worker has joined it. READY can include transaction
+    /// A queue is a share group. DROPPED counts from the start of each broker. READY can include transaction
     /// markers, until a worker fetches. `ottla group alter` sets its backoff, order, expiry and dead-letter
     /// topic.
     #[command(after_help = "\
@@ -91,6 +104,43 @@ Examples:
         #[command(flatten)]
         confirmation: Confirmation,
     },
+}
+
+/// Options of `ottla queue create`.
+#[derive(Debug, Args)]
+pub struct QueueCreateOptions {
+    /// The topic that receives the jobs
+    pub name: String,
+    /// The share group of the workers [default: NAME]
+    #[arg(long, value_name = "ID")]
+    pub group: Option<String>,
+    /// Number of partitions [default: the broker's]
+    #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+    pub partitions: Option<i32>,
+    /// Number of replicas per partition [default: the broker's]
+    #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    pub replication_factor: Option<i16>,
+    /// The topic for the jobs that have failed [default: dlq.NAME]
+    #[arg(long, value_name = "TOPIC")]
+    pub dead_letter_topic: Option<String>,
+    /// Also set up the delay topic NAME.later, with this delay for records without a header, or else none
+    #[arg(long, value_name = "DURATION")]
+    pub delay: Option<Option<Span>>,
+    /// Number of further deliveries after the first has failed [default: the broker's, usually 4]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    pub retries: Option<u16>,
+    /// The wait before the first retry, which doubles with each; 0s retries at once [default: 2s]
+    #[arg(long, value_name = "DURATION")]
+    pub backoff: Option<Span>,
+    /// Deliver the records of a key one after the other
+    #[arg(long = "ordered")]
+    pub is_ordered: bool,
+    /// The handling of a record whose header ottla-expires-at has passed [default: deliver]
+    #[arg(long, value_name = "ACTION", value_parser = ["deliver", "drop", "dead-letter"])]
+    pub expired: Option<String>,
+    /// The confirmation.
+    #[command(flatten)]
+    pub confirmation: Confirmation,
 }
 
 /// Options of `ottla queue delay`.

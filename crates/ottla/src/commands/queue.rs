@@ -1,14 +1,13 @@
-//! `ottla queue`: counts the records of share groups, sets up delay topics, and handles dead letters.
+//! `ottla queue`: sets up queues and delay topics, counts their records, and handles dead letters.
+
+mod create;
+mod topics;
 
 use std::io::Write;
 use std::process::ExitCode;
 
-use anyhow::ensure;
-use ottla_client::{Client, ConfigChange, ConfigResource, ConsumerRecord, NewTopic};
-use ottla_metadata::config::queues::{
-    CONDITIONAL_APPEND, DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_SOURCE, DELAY_TARGET,
-};
-use ottla_protocol::error::ErrorCode;
+use ottla_client::{Client, ConsumerRecord};
+use ottla_metadata::config::queues::{CONDITIONAL_APPEND, DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_TARGET};
 use ottla_protocol::record::queue_headers::{
     DELAY_MS, DELIVER_AT, EXPECTED_OFFSET, EXPIRES_AT, KEY_UNCHANGED_SINCE,
 };
@@ -17,6 +16,7 @@ use ottla_reports::format::{self, counted};
 use ottla_reports::queues::{self, DeadLetter, DeadLetters, Queues};
 use serde_json::{Value, json};
 
+use self::topics::TopicPlan;
 use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
 use super::time::format_rfc3339;
 use super::{json_record, lookup, terminal};
@@ -30,6 +30,7 @@ pub async fn run(args: QueueArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
     let is_json = args.output.json;
     let result = match args.command {
+        QueueCommand::Create(options) => create::run(&client, &options, is_json).await,
         QueueCommand::List { groups } => list(&client, groups, is_json).await,
         QueueCommand::Delay(options) => delay(&client, options, is_json).await,
         QueueCommand::DeadLetters { group, count } => dead_letters(&client, &group, count, is_json).await,
@@ -95,7 +96,7 @@ async fn list(client: &Client, named: Vec<String>, is_json: bool) -> anyhow::Res
     }
     let number = |count: Option<u64>| count.map_or_else(|| "?".to_owned(), |count| count.to_string());
     if loaded.queues.is_empty() {
-        eprintln!("note: there is no share group yet; `ottla consume TOPIC --share-group NAME` starts one");
+        eprintln!("note: there is no share group yet; `ottla queue create NAME` sets one up");
     } else {
         let mut table = table(&[
             "GROUP",
@@ -154,66 +155,22 @@ async fn delay(client: &Client, options: DelayOptions, is_json: bool) -> anyhow:
     let DelayOptions { topic, delay_topic, default, max, mode } = options;
     let admin = client.admin();
     let source = delay_topic.unwrap_or_else(|| format!("{topic}.later"));
-    let find = async |name: &str| match admin.describe_topics(&[name]).await?.pop().map(|(_, result)| result)
-    {
-        Some(Err(error)) if error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Err(error),
-        found => Ok(found.and_then(Result::ok)),
-    };
-    let old_target = find(&topic).await?;
-    let old_source = find(&source).await?;
-    if old_source.is_some() {
-        let target =
-            admin.describe_topic_config(&[&source], DELAY_TARGET).await?.remove(&source).unwrap_or_default();
-        ensure!(
-            target == topic,
-            "topic {source} exists, and is not a delay topic of {topic}\n  Choose another name with --delay-topic. Or, to \
-             move all its records to {topic}, first run `ottla topic alter {source} --set {DELAY_TARGET}={topic}`."
-        );
+    let spans = [(DELAY_DEFAULT_MS, default), (DELAY_MAX_MS, max)].into_iter();
+    let configs: Vec<_> = spans.filter_map(|(key, span)| Some((key, span?.0.to_string()))).collect();
+
+    let mut target_plan = TopicPlan::find(&admin, &topic).await?;
+    let mut source_plan = target_plan.add_delay_topic(&admin, &source).await?;
+    for (key, value) in &configs {
+        source_plan.set(key, value);
     }
-    // Apache Kafka would apply its default retention to the waiting records.
-    let mut configs = vec![(DELAY_TARGET, topic.clone()), ("retention.ms", "-1".to_owned())];
-    configs.extend(
-        [(DELAY_DEFAULT_MS, default), (DELAY_MAX_MS, max)]
-            .into_iter()
-            .filter_map(|(key, span)| Some((key, span?.0.to_string()))),
-    );
-    let mut new_source = NewTopic::new(&source);
-    if let Some(target) = &old_target {
-        // With as many partitions, a record keeps its partition number.
-        let factor = target.partitions.first().and_then(|it| i16::try_from(it.replicas.len()).ok());
-        new_source = new_source.partitions(target.partition_count()).replication_factor(factor.unwrap_or(-1));
-        let inherited = admin.describe_configs(&ConfigResource::Topic(topic.clone())).await?.into_iter();
-        for config in inherited.filter(|it| {
-            it.is_override() && ["max.message.bytes", "min.insync.replicas"].contains(&&*it.name)
-        }) {
-            new_source = new_source.config(config.name, config.value.unwrap_or_default());
-        }
+
+    let plans = [target_plan, source_plan];
+    topics::validate(&admin, &plans).await?;
+    if !mode.is_dry_run {
+        topics::apply(&admin, &plans).await?;
     }
-    let new_source = configs.iter().fold(new_source, |new, (key, value)| new.config(*key, value));
-    let source_changes: Vec<_> = configs.iter().map(|(key, value)| ConfigChange::set(*key, value)).collect();
-    let target_changes = vec![ConfigChange::Append { name: DELAY_SOURCE.to_owned(), value: source.clone() }];
-    let steps = [
-        (&topic, old_target.is_some(), NewTopic::new(&topic).config(DELAY_SOURCE, &source), target_changes),
-        (&source, old_source.is_some(), new_source, source_changes),
-    ];
-    // Both steps are validated first, so that a mistake changes neither topic.
-    for is_validation in [true, false].into_iter().filter(|is_validation| *is_validation || !mode.is_dry_run)
-    {
-        for (name, exists, new, changes) in &steps {
-            let resource = ConfigResource::Topic((*name).clone());
-            match (exists, is_validation) {
-                (true, true) => admin.validate_configs(&resource, changes).await?,
-                (true, false) => admin.alter_configs(&resource, changes).await?,
-                (false, true) => admin
-                    .validate_topics(std::slice::from_ref(new))
-                    .await?
-                    .into_iter()
-                    .try_for_each(|(_, it)| it.map(drop))?,
-                (false, false) => admin.create_topic(new).await.map(|_| ())?,
-            }
-        }
-    }
-    let created: Vec<_> = steps.iter().filter(|step| !step.1).map(|step| step.0).collect();
+
+    let created = topics::created(&plans);
     if is_json {
         print_json(&json!({ "topic": topic, "delay_topic": source, "created": created }))?;
     } else {
@@ -226,7 +183,7 @@ async fn delay(client: &Client, options: DelayOptions, is_json: bool) -> anyhow:
             "the records of {source} {} in {topic} when they are due",
             mode.select("appear", "would appear")
         )?;
-        for (key, value) in configs.iter().filter(|(key, _)| [DELAY_DEFAULT_MS, DELAY_MAX_MS].contains(key)) {
+        for (key, value) in &configs {
             writeln!(out, "{} {key}={value}", mode.select("set", "would set"))?;
         }
     }

@@ -265,6 +265,40 @@ async fn dropped_records_are_counted_after_their_workers_have_left() {
 }
 
 #[tokio::test]
+async fn created_queue_loses_no_job_and_warns_of_added_partitions() {
+    let cluster = Cluster::start([node().set("share.coordinator.state.topic.num.partitions", "1")]).await;
+    let create = "queue create jobs --group workers --partitions 1 --ordered --delay --backoff 0s --retries";
+    cluster.shell.fails(&format!("{create} 1"), "Add --yes");
+    cluster.shell.fails(&format!("{create} 99 --yes"), "share.delivery.count.limit");
+    assert!(!cluster.run("topic list").contains("jobs"));
+
+    let created = cluster.json(&format!("{create} 1 --yes"));
+    assert_eq!(created["created"], json!(["jobs", "dlq.jobs", "jobs.later"]));
+    assert_eq!(created["is_upgraded"], true);
+    cluster.shell.run("produce jobs -H trace=7", "flaky\n").unwrap();
+    let counts = |list: &Value| json!(["ready", "dead", "dropped"].map(|name| &list["queues"][0][name]));
+    cluster.wait_for("queue list", |list| counts(list) == json!([1, 0, 0])).await;
+
+    for _ in 0..2 {
+        cluster.prints(&format!("{WORK} --release"), "flaky");
+    }
+    assert_eq!(cluster.json("queue create jobs --group workers")["created"], json!([]));
+    cluster.wait_for("queue list", |list| counts(list) == json!([0, 1, 0])).await;
+
+    // The copy restores the job with its own headers.
+    cluster.shell.prints("consume dlq.jobs", "", "flaky").await;
+    cluster.run("topic delete-records jobs --all --yes");
+    cluster.prints("queue redrive workers", "sent 1 record back");
+    let again = cluster.run(&format!("{WORK} --print headers"));
+    assert!(again.contains("trace") && !again.contains("dlq") && !again.contains("origin"), "{again}");
+
+    cluster.run("topic alter jobs --set ottla.conditional.append.enable=true");
+    for warning in ["in group workers", "pending delayed records", "a condition does not see"] {
+        cluster.prints("topic alter jobs --partitions 2 --dry-run", warning);
+    }
+}
+
+#[tokio::test]
 async fn condition_is_checked_against_the_log_and_the_batch() {
     let mut cluster = start().await;
     cluster.create("accounts", "--partitions 1 -c ottla.conditional.append.enable=true").await;

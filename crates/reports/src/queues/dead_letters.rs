@@ -311,11 +311,11 @@ pub async fn check_dead_letter_topic(client: &Client, topic: &str) -> Result<(),
     }
 }
 
-/// Returns the prefix that the name of a dead-letter topic must have, or the default one if the user may not
+/// Returns the prefix that the name of a dead-letter topic must have, or an empty one if the user may not
 /// describe the brokers.
 pub async fn dead_letter_prefix(client: &Client) -> String {
     let config = broker_configs(client).await.into_iter().find(|config| config.name == TOPIC_PREFIX);
-    config.and_then(|config| config.value).unwrap_or_else(|| "dlq.".to_owned())
+    config.and_then(|config| config.value).unwrap_or_default()
 }
 
 /// Returns the configs of any broker, or none if they cannot be described.
