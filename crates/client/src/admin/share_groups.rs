@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
@@ -56,6 +57,32 @@ impl Admin {
         &'a self,
         group: &'a str,
     ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, ShareGroupOffset>, Error>> {
+        self.describe_share_offsets(group, |_| true)
+    }
+
+    /// Like [`Admin::list_share_group_offsets`], for a caller that acts on the absence of an offset.
+    ///
+    /// Errors: also if the state of a partition is unavailable, unless its topic is deleted or hidden.
+    pub fn list_complete_share_group_offsets<'a>(
+        &'a self,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, ShareGroupOffset>, Error>> {
+        self.describe_share_offsets(group, |code| {
+            matches!(
+                code,
+                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                    | ErrorCode::UNKNOWN_TOPIC_ID
+                    | ErrorCode::TOPIC_AUTHORIZATION_FAILED
+            )
+        })
+    }
+
+    /// Omits the partitions whose error satisfies `is_ignored`, and fails for any other error.
+    fn describe_share_offsets<'a>(
+        &'a self,
+        group: &'a str,
+        is_ignored: fn(ErrorCode) -> bool,
+    ) -> BoxFuture<'a, Result<BTreeMap<TopicPartition, ShareGroupOffset>, Error>> {
         Box::pin(async move {
             let request_group =
                 DescribeShareGroupOffsetsRequestGroup { group_id: group.to_owned(), topics: None };
@@ -70,6 +97,13 @@ impl Admin {
                         .map_err(|error| Error::api(what(), error))?;
                     let mut offsets = BTreeMap::new();
                     for topic in described.topics {
+                        for partition in &topic.partitions {
+                            if !is_ignored(ErrorCode(partition.error_code)) {
+                                ApiError::check(partition.error_code, None)
+                                    .map_err(|error| Error::api(what(), error))?;
+                            }
+                        }
+
                         let valid = topic.partitions.into_iter().filter(|it| it.error_code == 0);
                         for partition in valid.filter(|partition| partition.start_offset >= 0) {
                             let key =

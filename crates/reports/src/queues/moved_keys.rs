@@ -58,7 +58,7 @@ async fn check_groups(admin: &Admin, topic: &str, consequences: &mut Vec<String>
 }
 
 async fn reads_in_order(admin: &Admin, group: &str, topic: &str) -> Result<bool, Error> {
-    let offsets = admin.list_share_group_offsets(group).await?;
+    let offsets = admin.list_complete_share_group_offsets(group).await?;
     if !offsets.keys().any(|partition| &*partition.topic == topic) {
         return Ok(false);
     }

@@ -93,7 +93,7 @@ pub async fn consume(
 async fn prepare_start(client: &Client, group: &str, options: &ConsumeOptions) -> anyhow::Result<()> {
     let admin = client.admin();
     let partitions = super::partitions(client, options).await?;
-    let known = match admin.list_share_group_offsets(group).await {
+    let known = match admin.list_complete_share_group_offsets(group).await {
         Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => Default::default(),
         result => result?,
     };

@@ -245,7 +245,7 @@ async fn start_group(client: &Client, group: &str, topic: &str) -> Result<(), Er
 /// Never moves a group that has a position in `topic`, because that would repeat its finished jobs.
 async fn set_missing_offsets(client: &Client, group: &str, topic: &str) -> Result<(), Error> {
     let admin = client.admin();
-    let known = match admin.list_share_group_offsets(group).await {
+    let known = match admin.list_complete_share_group_offsets(group).await {
         Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => BTreeMap::new(),
         result => result?,
     };

@@ -106,7 +106,7 @@ struct Redrive {
 
 impl Redrive {
     async fn new(letters: DeadLetters, options: RedriveOptions) -> Result<Self, Error> {
-        let read = letters.client.admin().list_share_group_offsets(&letters.group).await?;
+        let read = letters.client.admin().list_complete_share_group_offsets(&letters.group).await?;
 
         // Only a flush ends a batch: neither its size nor its age does.
         let start_producer = |compression| {
