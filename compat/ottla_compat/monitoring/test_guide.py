@@ -16,6 +16,7 @@ TESTED_IN_RUST = {
     "delay_stranded": "queues.rs",
     "corrupt_log": "explanations.rs",
     "hung_transaction": "monitoring/partitions.rs",
+    "mirror_cleanup_held": "mirrors.rs",
     "mirror_failed": "mirrors.rs",
     "missing_log_dir": "backups.rs",
     "safe_mode": "schemas.rs",

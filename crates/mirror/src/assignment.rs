@@ -4,16 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_metadata::config::TopicConfig;
-use ottla_metadata::config::mirrors::{MirrorState, SourceId};
+use ottla_metadata::config::mirrors::{MirrorSettings, MirrorState, SourceId};
 use ottla_metadata::image::{ConfigResource, MetadataImage};
+use ottla_protocol::mirror::CleanupRules;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 
-/// A partition of a mirror topic that this broker leads.
+/// This broker's replica of a partition of a mirror topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     /// The local partition.
     pub id: PartitionId,
-    /// The epoch in which this broker leads it.
+    /// `true` if this broker leads it. A follower only needs its cleanup lease.
+    pub is_leader: bool,
+    /// Its leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The topic's name at the source.
     pub topic: Arc<str>,
@@ -25,8 +28,10 @@ pub struct Assignment {
     pub attempt: i64,
     /// `ottla.mirror.skip.gap`.
     pub skips_gap: bool,
-    /// `delete.retention.ms`, if the topic is compacted.
-    pub delete_retention_ms: Option<i64>,
+    /// The configs by which the copy deletes records.
+    pub cleanup: CleanupRules,
+    /// The topic configs that the mirror sets instead of the source's.
+    pub overrides: Arc<BTreeMap<String, String>>,
 }
 
 impl Assignment {
@@ -38,23 +43,34 @@ impl Assignment {
         defaults: &TopicConfig,
     ) -> BTreeMap<Arc<str>, Vec<Self>> {
         let mut by_mirror = BTreeMap::<_, Vec<_>>::new();
+        let mut overrides_by_mirror = BTreeMap::new();
         for (name, mirror) in image.configs.mirror_topics() {
             let Some(topic) = image.topics.by_name(name) else { continue };
-            let mut led = topic.partitions.iter().filter(|(_, it)| it.leader == broker).peekable();
-            if led.peek().is_none() {
+            let mut hosted = topic
+                .partitions
+                .iter()
+                .filter(|(_, partition)| partition.replicas.contains(&broker))
+                .peekable();
+            if hosted.peek().is_none() {
                 continue;
             }
             let config = defaults.with_overrides(&image.configs.get_or_empty(&ConfigResource::topic(name)));
             let source = Arc::new(SourceId::parse(&config.mirror_source).unwrap_or_default());
-            by_mirror.entry(Arc::clone(mirror)).or_default().extend(led.map(|(index, partition)| Self {
+            let overrides = overrides_by_mirror
+                .entry(mirror)
+                .or_insert_with(|| Arc::new(MirrorSettings::of(&image.configs, mirror).topic_configs));
+
+            by_mirror.entry(Arc::clone(mirror)).or_default().extend(hosted.map(|(index, partition)| Self {
                 id: PartitionId { topic_id: topic.id, partition: *index },
+                is_leader: partition.leader == broker,
                 leader_epoch: partition.leader_epoch,
                 topic: Arc::clone(name),
                 source: Arc::clone(&source),
                 state: config.mirror_state,
                 attempt: config.mirror_attempt,
                 skips_gap: config.mirror_skip_gap,
-                delete_retention_ms: config.cleanup_policy.compact.then_some(config.delete_retention_ms),
+                cleanup: config.cleanup_rules(),
+                overrides: Arc::clone(overrides),
             }));
         }
         by_mirror

@@ -1,6 +1,8 @@
 //! The fetcher of one mirror on one broker. It combines the needs of its partitions into calls.
 
+mod audits;
 pub mod call;
+mod cleanup;
 mod replies;
 pub(crate) mod stream;
 
@@ -19,7 +21,9 @@ use ottla_protocol::messages::offset_for_leader_epoch_request::{
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{PartitionId, TopicId};
 
+use self::audits::Audits;
 use self::call::{Call, Endpoint, StreamId, Ticket};
+use self::cleanup::Cleanup;
 use self::stream::{SIZE_MIN, Stream};
 use crate::assignment::Assignment;
 use crate::batches::{CHUNK_SIZE, Operation};
@@ -39,7 +43,7 @@ const RESPONSE_ALLOWANCE: usize = 2 << 20;
 /// Maximum size of the one response at a time that may be larger than that.
 const OVERSIZED_SIZE_MAX: usize = 128 << 20;
 /// Last version of Fetch that names topics.
-const FETCH_BY_NAME_MAX: i16 = 12;
+pub(crate) const FETCH_BY_NAME_MAX: i16 = 12;
 /// Maximum number of partitions in one request to the coordinator, and in one call of the shards.
 const STORE_PARTITIONS_MAX: usize = 200;
 const SHARD_OPERATIONS_MAX: usize = 16;
@@ -53,6 +57,9 @@ pub struct Settings {
     pub bytes_per_second: Option<u64>,
     /// Set if records are deleted when the source deletes them (`mirror.follow.log.start`).
     pub follows_log_start: bool,
+    /// Time between two readings of the source's configs (`mirror.refresh.interval.ms`). The fetcher keeps it
+    /// between 1 and 10 seconds.
+    pub refresh_interval: Duration,
 }
 
 /// The state machine that mirrors the partitions of one mirror that this broker leads.
@@ -72,6 +79,8 @@ pub struct Fetcher {
     loads: BTreeSet<PartitionId>,
     saves: BTreeSet<PartitionId>,
     lookups: BTreeSet<PartitionId>,
+    audits: Audits,
+    cleanup: Cleanup,
     calls: VecDeque<(Ticket, Call)>,
     in_flight: BTreeMap<Ticket, InFlight>,
     /// The source of tickets and of the instances of partitions.
@@ -100,6 +109,9 @@ enum Kind {
     Metadata,
     Check(Endpoint),
     Fetch(StreamId),
+    Configs(Vec<TopicId>),
+    Leases,
+    Audit,
 }
 
 impl Fetcher {
@@ -116,6 +128,8 @@ impl Fetcher {
             loads: BTreeSet::new(),
             saves: BTreeSet::new(),
             lookups: BTreeSet::new(),
+            audits: Audits::default(),
+            cleanup: Cleanup::default(),
             calls: VecDeque::new(),
             in_flight: BTreeMap::new(),
             counter: 0,
@@ -135,8 +149,10 @@ impl Fetcher {
 
     /// Replaces the partitions.
     pub fn assign(&mut self, assignments: Vec<Assignment>) {
+        self.cleanup.assign(&assignments);
+
         let mut previous = std::mem::take(&mut self.partitions);
-        for assignment in assignments {
+        for assignment in assignments.into_iter().filter(|assignment| assignment.is_leader) {
             let id = assignment.id;
             let kept =
                 previous.remove(&id).filter(|it| it.assignment().leader_epoch == assignment.leader_epoch);
@@ -166,6 +182,8 @@ impl Fetcher {
             self.visit_changed(now);
             self.maybe_call_store(now);
             self.maybe_look_up(now);
+            self.renew_leases(now);
+            self.maybe_audit(now);
             self.start_fetches(now);
         }
         self.calls.pop_front()
@@ -175,7 +193,8 @@ impl Fetcher {
     #[must_use]
     pub fn poll_deadline(&self, now: Monotonic) -> Monotonic {
         let throttle = if self.throttled_until > now { self.throttled_until } else { Monotonic::NEVER };
-        self.timers.first().map_or(throttle, |(at, _)| throttle.min(*at))
+        let timer = self.timers.first().map_or(Monotonic::NEVER, |(at, _)| *at);
+        throttle.min(timer).min(self.cleanup.deadline())
     }
 
     /// Returns the status of each partition, in the order of their ids.
@@ -185,7 +204,7 @@ impl Fetcher {
 
     /// Returns the streams in use. The host may close the connections of all others.
     pub fn streams(&self) -> impl Iterator<Item = &StreamId> {
-        self.streams.keys()
+        self.streams.keys().chain(&self.audits.stream)
     }
 
     /// Returns the number of bytes that the source has returned.
@@ -243,6 +262,9 @@ impl Fetcher {
                     self.streams.entry(stream).or_insert_with(Stream::new).members.insert(id);
                 }
                 None => {}
+            }
+            if partition.needs_audit(now.mono) {
+                self.audits.waiting.insert(id);
             }
             if let Some(at) = partition.take_timer(now.mono) {
                 self.timers.insert((at, id));

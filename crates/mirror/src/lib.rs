@@ -10,6 +10,7 @@
 //! which the server or the simulator performs. Source: KIP-1279, for the behavior and the terms.
 
 mod assignment;
+mod audit;
 mod batches;
 pub mod compare;
 mod fetcher;
@@ -21,6 +22,7 @@ pub mod sync;
 mod tests;
 
 pub use assignment::Assignment;
+pub use audit::{Audit, AuditRequest};
 pub use batches::Operation;
 pub use fetcher::call::{Call, CallError, Endpoint, Reply, ShardError, StreamId, Ticket};
 pub use fetcher::{BROKERS_MAX, Fetcher, Settings};

@@ -6,6 +6,7 @@
 //!
 //! After any error, it starts a new *pass*, which checks the source's log again.
 
+mod compaction;
 mod log;
 mod source;
 
@@ -22,9 +23,10 @@ use ottla_protocol::record::BatchHeader;
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
+use self::compaction::Reading;
 use self::log::Running;
 use self::source::Step;
-pub(crate) use self::source::{Leader, Lookup, SourceNeed};
+pub(crate) use self::source::{Fault, Leader, Lookup, SourceNeed};
 use crate::assignment::Assignment;
 use crate::batches::Chunk;
 use crate::state::{self, Failure, FailureKind, PartitionState};
@@ -117,6 +119,10 @@ pub(crate) struct Partition {
     source_end: Option<(Offset, Timestamp)>,
     marks: VecDeque<(Offset, Timestamp)>,
     complete_at: Option<Timestamp>,
+    /// The last reading of the source's configs since the topic was resumed.
+    reading: Option<Reading>,
+    /// The source's leader epoch in which compaction gaps need no further audit.
+    audited_epoch: Option<LeaderEpoch>,
     /// The number of errors since the last progress, the time of the first, and the last one.
     errors: Option<(u32, Monotonic, String)>,
     retry_at: Monotonic,
@@ -146,6 +152,8 @@ impl Partition {
             source_end: None,
             marks: VecDeque::new(),
             complete_at: None,
+            reading: None,
+            audited_epoch: None,
             errors: None,
             retry_at: Monotonic(0),
             timer_at: Monotonic(0),
@@ -177,6 +185,8 @@ impl Partition {
             self.retry_at = Monotonic(0);
             self.out_of_range = None;
             self.missing_since = None;
+            self.reading = None;
+            self.audited_epoch = None;
         }
         self.assignment = assignment;
     }
@@ -233,6 +243,13 @@ impl Partition {
         self.storing = None;
         self.complete_at = self.complete_at.max(state.complete_at.map(Timestamp));
         self.stored = Some(Stored { state, version, ..Stored::default() });
+
+        // The failure of an unreadable state becomes one of this attempt, so that the operator can resume.
+        if let Some(failure) =
+            self.failure().filter(|failure| failure.attempt == state::EVERY_ATTEMPT).cloned()
+        {
+            self.fail(failure.kind, &failure.detail);
+        }
         self.clear_errors_if_idle();
     }
 
@@ -269,8 +286,15 @@ impl Partition {
     }
 
     /// Returns `true` unless the partition is paused, stopping or failed, or its state is unknown.
-    fn is_active(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         self.assignment.state == MirrorState::Mirroring && self.stored.is_some() && self.failure().is_none()
+    }
+
+    /// Returns `true` if the end of the log is known, and no append is about to move it.
+    fn is_settled(&self) -> bool {
+        self.position.is_some()
+            && self.pending.is_empty()
+            && !matches!(self.running, Some(Running::Append(..)))
     }
 
     fn log_end(&self) -> Offset {
@@ -365,7 +389,7 @@ impl Partition {
         let caught_up_at = self.source_end.filter(|(mark, _)| *mark <= end).map(|(_, at)| at);
         self.complete_at = caught_up_at.or(self.complete_at);
         // The next leader fails a compacted partition if the saved time is too old.
-        let age_max = self.assignment.delete_retention_ms.map_or(i64::MAX, |ms| ms / 4);
+        let age_max = self.tombstone_retention_ms().map_or(i64::MAX, |ms| ms / 4);
         let age = self.complete_at.map_or(0, |at| at.0.saturating_sub(state.complete_at.unwrap_or(0)));
         // An unverifiable log stays so until it has a new batch.
         let is_over = |it: &Failure| it.kind != FailureKind::Unverifiable || it.offset < end.0;

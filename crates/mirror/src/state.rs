@@ -21,6 +21,8 @@ use serde::{Deserialize, Serialize};
 const EPOCHS_MAX: usize = 16;
 /// Maximum size in bytes of the description of a failure, which may quote the source.
 const DETAIL_SIZE_MAX: usize = 400;
+/// The [`Failure::attempt`] of a state that does not parse.
+pub(crate) const EVERY_ATTEMPT: i64 = i64::MAX;
 
 /// The state of one partition. Times are Unix times in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,7 +71,7 @@ pub enum FailureKind {
     Tombstones,
     /// A transaction has ended at the source, and its marker was not copied.
     MissedMarker,
-    /// The state is lost, and the last batch cannot be compared.
+    /// The state does not parse; or it is lost, and the last batch cannot be compared.
     Unverifiable,
     /// The source has sent an invalid batch, or one of a format before 2.
     InvalidBatch,
@@ -125,7 +127,8 @@ pub fn load_request(group_id: &str, partitions: &[PartitionId]) -> OffsetFetchRe
     OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() }
 }
 
-/// Returns the states of a response, each with its version. A partition without one has the default state.
+/// Returns the states of a response, each with its version. A partition without one has the default state,
+/// and one whose state does not parse has failed.
 ///
 /// Errors: the error of the whole group.
 pub fn loaded(
@@ -138,11 +141,20 @@ pub fn loaded(
     let states = group.topics.iter().flat_map(|topic| {
         topic.partitions.iter().filter(|it| it.error_code == 0).map(|it| {
             let id = PartitionId { topic_id: TopicId(topic.topic_id), partition: it.partition_index };
-            let state = serde_json::from_str(it.metadata.as_deref().unwrap_or_default()).unwrap_or_default();
+            let text = it.metadata.as_deref().unwrap_or_default();
+            let state = if it.committed_offset < 0 { PartitionState::default() } else { parse(text) };
             (id, (state, it.committed_offset))
         })
     });
     Ok(states.collect_map())
+}
+
+fn parse(text: &str) -> PartitionState {
+    serde_json::from_str(text).unwrap_or_else(|error| {
+        let detail = bounded(&format!("the mirror's stored state does not parse: {error}"));
+        let failure = Failure { kind: FailureKind::Unverifiable, detail, offset: 0, attempt: EVERY_ATTEMPT };
+        PartitionState { failure: Some(failure), ..PartitionState::default() }
+    })
 }
 
 /// Builds the entry of a [`save_request`].

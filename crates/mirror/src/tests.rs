@@ -1,13 +1,18 @@
 //! The fetcher against sources that no real broker would be. The simulator tests it with real ones.
 
+mod cleanup;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_metadata::config::TopicConfig;
 use ottla_metadata::config::mirrors::{MirrorState, SourceId};
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::{
-    fetch_response as fetch, list_offsets_response as list, metadata_response as metadata,
-    offset_commit_response as commit, offset_fetch_response as load,
+    describe_configs_response as configs, fetch_response as fetch, list_offsets_response as list,
+    metadata_response as metadata, offset_commit_response as commit, offset_fetch_response as load,
     offset_for_leader_epoch_response as epochs,
 };
 use ottla_protocol::mirror::{MirrorAction, MirrorPosition};
@@ -48,6 +53,22 @@ fn end_of(log: &[u8]) -> i64 {
     last_header(log).map_or(0, |header| header.next_offset().0)
 }
 
+/// Responds to a fetch with two batches of `log`, or at its end with `tail`.
+fn read(log: &[u8], tail: &[u8], request: &FetchRequest) -> fetch::FetchResponse {
+    let offset = Offset(request.topics[0].partitions[0].fetch_offset);
+    let high_watermark = end_of(log);
+    let found = batches(log).flatten().filter(|batch| batch.header().last_offset() >= offset);
+    let mut records: Vec<u8> = found.take(2).flat_map(|batch| batch.bytes().to_vec()).collect();
+    if offset.0 >= high_watermark {
+        records.extend(tail);
+    }
+
+    let data = fetch::PartitionData { high_watermark, records: Some(records.into()), ..Default::default() };
+    let topic =
+        fetch::FetchableTopicResponse { topic_id: TOPIC_ID.0, partitions: vec![data], ..Default::default() };
+    fetch::FetchResponse { responses: vec![topic], ..Default::default() }
+}
+
 /// A fetcher of one partition, its source and its log.
 struct Host {
     fetcher: Fetcher,
@@ -61,11 +82,21 @@ struct Host {
     copy: Vec<u8>,
     /// Number of segments that each append begins.
     roll_count: usize,
+    source_configs: BTreeMap<&'static str, &'static str>,
+    /// The source's error for DescribeConfigs.
+    configs_error: ErrorCode,
+    /// The metadata of the partition's offset in the mirror's group.
+    stored_state: Option<String>,
+    cleanup_allowed_until: Monotonic,
 }
 
 impl Host {
     /// Returns a host that has copied the offsets 0 to 3.
     fn caught_up() -> Self {
+        Self::with_copy_of(log(&[0, 2]))
+    }
+
+    fn with_copy_of(source: Vec<u8>) -> Self {
         let source_id = SourceId { cluster_id: "source".to_owned(), topic_id: TOPIC_ID };
         let assignment = Assignment {
             id: PartitionId { topic_id: TOPIC_ID, partition: 0 },
@@ -75,17 +106,31 @@ impl Host {
             state: MirrorState::Mirroring,
             attempt: 0,
             skips_gap: false,
-            delete_retention_ms: None,
+            is_leader: true,
+            cleanup: TopicConfig::default().cleanup_rules(),
+            overrides: Arc::default(),
         };
         let fetcher = Fetcher::new("prod");
         let now = Now { wall: Timestamp(1 << 40), mono: Monotonic(1 << 40) };
-        let source = log(&[0, 2]);
         let tail = Vec::new();
         let copy = Vec::new();
-        let mut host =
-            Self { fetcher, assignment, now, source_id, source_start: 0, source, tail, copy, roll_count: 0 };
+        let mut host = Self {
+            fetcher,
+            assignment,
+            now,
+            source_id,
+            source_start: 0,
+            source,
+            tail,
+            copy,
+            roll_count: 0,
+            source_configs: [("cleanup.policy", "delete"), ("retention.ms", "604800000")].into(),
+            configs_error: ErrorCode::NONE,
+            stored_state: None,
+            cleanup_allowed_until: Monotonic(0),
+        };
         host.reassign(|_| {});
-        assert_eq!(host.run(), (4, None));
+        assert_eq!(host.run(), (end_of(&host.source), None));
         host
     }
 
@@ -110,8 +155,8 @@ impl Host {
                 self.fetcher.on_result(ticket, Ok(reply), self.now);
             }
         }
-        let status = self.fetcher.statuses(self.now).next().unwrap();
-        (end_of(&self.copy), status.failure.map(|failure| failure.kind))
+        let status = self.fetcher.statuses(self.now).next();
+        (end_of(&self.copy), status.and_then(|status| status.failure).map(|failure| failure.kind))
     }
 
     fn reply(&mut self, call: Call) -> Reply {
@@ -120,13 +165,18 @@ impl Host {
         let end = end_of(&self.source);
         match call {
             Call::Load(_) => {
-                let partitions = vec![Default::default()];
+                let partitions = vec![load::OffsetFetchResponsePartitions {
+                    committed_offset: if self.stored_state.is_some() { 0 } else { -1 },
+                    metadata: self.stored_state.clone(),
+                    ..Default::default()
+                }];
                 let topics =
                     vec![load::OffsetFetchResponseTopics { topic_id, partitions, ..Default::default() }];
                 let groups = vec![load::OffsetFetchResponseGroup { topics, ..Default::default() }];
                 Reply::Load(load::OffsetFetchResponse { groups, ..Default::default() })
             }
-            Call::Save(_) => {
+            Call::Save(request) => {
+                self.stored_state.clone_from(&request.topics[0].partitions[0].committed_metadata);
                 let topics = vec![commit::OffsetCommitResponseTopic {
                     name,
                     topic_id,
@@ -167,29 +217,40 @@ impl Host {
                 let topics = vec![list::ListOffsetsTopicResponse { name, partitions: vec![start] }];
                 Reply::LogStarts(list::ListOffsetsResponse { topics, ..Default::default() })
             }
-            Call::Fetch { request, .. } => {
-                let offset = Offset(request.topics[0].partitions[0].fetch_offset);
-                let found = batches(&self.source).flatten().filter(|it| it.header().last_offset() >= offset);
-                let mut records: Vec<u8> = found.take(2).flat_map(|it| it.bytes().to_vec()).collect();
-                records.extend(self.tail.iter().filter(|_| offset.0 >= end));
-                let data = fetch::PartitionData {
-                    high_watermark: end,
-                    records: Some(records.into()),
-                    ..Default::default()
-                };
-                let responses = vec![fetch::FetchableTopicResponse {
-                    topic_id,
-                    partitions: vec![data],
-                    ..Default::default()
-                }];
-                Reply::Fetch(fetch::FetchResponse { responses, ..Default::default() })
+            Call::Fetch { request, .. } => Reply::Fetch(read(&self.source, &self.tail, &request)),
+            Call::Configs(_) => Reply::Configs(self.describe_configs()),
+            Call::Audit(mut audit) => {
+                let step = audit.request();
+                let log = if step.stream.is_some() { &self.source } else { &self.copy };
+                audit
+                    .on_response(&read(log, &[], &step.request), &RecordReader::standalone(1 << 20))
+                    .unwrap();
+                Reply::Audit(audit)
             }
         }
+    }
+
+    fn describe_configs(&self) -> configs::DescribeConfigsResponse {
+        let entries = self.source_configs.iter().map(|(key, value)| configs::DescribeConfigsResourceResult {
+            name: (*key).to_owned(),
+            value: Some((*value).to_owned()),
+            ..Default::default()
+        });
+        let result = configs::DescribeConfigsResult {
+            resource_name: "orders".to_owned(),
+            error_code: self.configs_error.0,
+            configs: entries.collect(),
+            ..Default::default()
+        };
+        configs::DescribeConfigsResponse { results: vec![result], ..Default::default() }
     }
 
     fn apply(&mut self, operation: Operation) -> Result<MirrorPosition, ShardError> {
         match operation.prepare()?.action {
             MirrorAction::Describe => {}
+            MirrorAction::AllowCleanup { duration, .. } => {
+                self.cleanup_allowed_until = self.now.mono + duration
+            }
             MirrorAction::Append { batches: bytes, .. } => {
                 for batch in batches(&bytes).map(Result::unwrap) {
                     batch.verify_crc().map_err(|_| ShardError::Rejected(ErrorCode::CORRUPT_MESSAGE))?;
@@ -258,10 +319,26 @@ fn another_source_fails_the_partition_and_the_copy_stays() {
 fn compacted_source_fails_a_copy_that_may_have_missed_tombstones() {
     for (pause, expected) in [(10, (12, None)), (100, (4, Some(FailureKind::Tombstones)))] {
         let mut host = Host::caught_up();
-        host.reassign(|it| it.delete_retention_ms = Some(60_000));
+        // The copy keeps its own configs.
+        host.source_configs = [("cleanup.policy", "compact"), ("delete.retention.ms", "60000")].into();
         host.advance(Duration::from_secs(pause));
         host.source.extend(log(&[10]));
         assert_eq!(host.run(), expected);
+    }
+}
+
+#[test]
+fn state_that_does_not_parse_fails_the_partition_until_it_is_resumed() {
+    for text in ["", "{", r#"{"epochs":7}"#] {
+        let mut host = Host::caught_up();
+        host.source.extend(log(&[4]));
+        host.stored_state = Some(text.to_owned());
+        host.fetcher = Fetcher::new("prod");
+        host.reassign(|_| {});
+        assert_eq!(host.run(), (4, Some(FailureKind::Unverifiable)), "{text}");
+
+        host.reassign(|assignment| assignment.attempt += 1);
+        assert_eq!(host.run(), (6, None), "{text}");
     }
 }
 

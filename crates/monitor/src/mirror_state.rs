@@ -91,6 +91,7 @@ impl MirrorState {
             if !viewer.sees_all() {
                 progress.partitions =
                     progress.partitions.iter().filter(|it| viewer.sees_topic(&it.topic)).cloned().collect();
+                progress.cleanup_holds.retain(|topic, _| viewer.sees_topic(topic));
                 // They name topics and groups.
                 if viewer.check_cluster(AclOperation::Alter).is_err()
                     && let Some(sync) = &mut progress.sync
@@ -140,6 +141,7 @@ impl MirrorState {
     pub fn write_metrics(&self, monitor: &Monitor, out: &mut Writer) {
         for (name, progress) in lock(&self.progress).clone() {
             out.add(Metric::MirrorFetchedBytes, &[&name], progress.fetched_bytes);
+            out.add(Metric::MirrorCleanupHeldTopics, &[&name], progress.cleanup_holds.len());
             if let Some(at) = progress.sync.and_then(|sync| sync.synced_at) {
                 out.add(
                     Metric::MirrorOffsetsAge,
@@ -167,6 +169,12 @@ impl MirrorState {
         for MirrorReport { name, topics, progress, .. } in self.reports(viewer).unwrap_or_default() {
             let state =
                 |topic: &str| Some(&*topics[topics.binary_search_by(|it| (*it.name).cmp(topic)).ok()?].state);
+
+            // A paused topic does not grow, and has its own finding.
+            let mut holds = progress.cleanup_holds;
+            holds.retain(|topic, _| state(topic) == Some(mirrors::MirrorState::Mirroring.name()));
+            findings.extend(hold_finding(&name, node.0, &holds));
+
             let by_topic = progress.partitions.chunk_by(|a, b| a.topic == b.topic);
             let mut of_topics: Vec<_> = by_topic
                 .filter_map(|partitions| topic_finding(&name, state(&partitions[0].topic)?, partitions))
@@ -224,6 +232,31 @@ fn lag_seconds(partitions: &[MirrorPartition]) -> Option<f64> {
     partitions.iter().filter_map(|it| it.lag_seconds).reduce(f64::max)
 }
 
+fn hold_finding(name: &str, node: i32, holds: &BTreeMap<String, String>) -> Option<Finding> {
+    if holds.is_empty() {
+        return None;
+    }
+
+    let summary = format!(
+        "Broker {node} applies neither retention nor compaction to {} of the mirror {name}, so its disk may fill.",
+        plural(holds.len() as u64, "topic")
+    );
+    let evidence =
+        holds.iter().take(LISTED_MAX).map(|(topic, reason)| format!("{topic}: {reason}.")).collect();
+    let remedy = format!(
+        "Remove that cause; `ottla mirror status {name}` shows a config that was refused. Or give all copies their \
+         own values of these configs, with `ottla mirror start {name} --config KEY=VALUE`."
+    );
+    Some(Finding::new(
+        "mirror_cleanup_held",
+        Severity::Warning,
+        Subject::Broker(node),
+        summary,
+        evidence,
+        remedy,
+    ))
+}
+
 fn topic_finding(name: &str, state: &str, partitions: &[MirrorPartition]) -> Option<Finding> {
     let topic = &partitions[0].topic;
     let finding = |kind, severity, summary: String, evidence: Vec<String>, remedy: String| {
@@ -261,7 +294,7 @@ fn topic_finding(name: &str, state: &str, partitions: &[MirrorPartition]) -> Opt
             "mirror_paused",
             Severity::Notice,
             format!("The mirror topic {topic} is paused."),
-            vec![evidence],
+            vec![evidence, "The retention and compaction that follow the source are on hold.".to_owned()],
             remedy,
         );
     }

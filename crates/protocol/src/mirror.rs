@@ -2,8 +2,10 @@
 //!
 //! Both are in one process, so these messages have no wire format.
 
+use std::time::Duration;
+
 use crate::record::BatchHeader;
-use crate::types::{LeaderEpoch, Offset, PartitionId};
+use crate::types::{CleanupPolicy, LeaderEpoch, Offset, PartitionId};
 
 /// A request of a mirror's fetcher to the leader of a partition.
 #[derive(Debug)]
@@ -35,6 +37,38 @@ pub enum MirrorAction {
     DeleteBefore(Offset),
     /// Aborts the open transactions and appends the reset batch, unless the log already ends with one.
     Stop,
+    /// Replaces the cleanup lease, without which a replica applies neither retention nor compaction. A
+    /// follower accepts it too, in any epoch. It does not open the log, and so returns
+    /// [`MirrorPosition::UNKNOWN`].
+    AllowCleanup {
+        /// The configs that the fetcher has confirmed. A replica that has others gets no lease.
+        rules: CleanupRules,
+        /// The time for which the lease lasts. Zero ends it.
+        duration: Duration,
+    },
+}
+
+/// The topic configs that decide which records retention and compaction delete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CleanupRules {
+    /// `cleanup.policy`.
+    pub policy: CleanupPolicy,
+    /// `retention.ms`, which is negative without a limit.
+    pub retention_ms: i64,
+    /// `retention.bytes`, which is negative without a limit.
+    pub retention_bytes: i64,
+    /// `delete.retention.ms`.
+    pub delete_retention_ms: i64,
+    /// `min.compaction.lag.ms`.
+    pub min_compaction_lag_ms: i64,
+}
+
+impl CleanupRules {
+    /// Returns `delete.retention.ms` if the topic is compacted.
+    #[must_use]
+    pub fn tombstone_retention_ms(&self) -> Option<i64> {
+        self.policy.compact.then_some(self.delete_retention_ms)
+    }
 }
 
 /// The state of a mirrored log after a [`MirrorAction`].
@@ -54,4 +88,17 @@ pub struct MirrorPosition {
     pub roll_count: usize,
     /// Set after [`MirrorAction::Stop`], once the reset batch is committed and synced.
     pub is_stopped: bool,
+}
+
+impl MirrorPosition {
+    /// The result of an action that does not read the log.
+    pub const UNKNOWN: Self = Self {
+        log_start: Offset::UNKNOWN,
+        log_end: Offset::UNKNOWN,
+        committed_end: Offset::UNKNOWN,
+        first_open_offset: None,
+        last_batch: None,
+        roll_count: 0,
+        is_stopped: false,
+    };
 }

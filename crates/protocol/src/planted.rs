@@ -95,6 +95,10 @@ pub enum Bug {
     PromotionIgnoresLogStart,
     /// A mirror continues after a failure of its source without checking that the logs still agree.
     TrustSourceLog,
+    /// A mirror appends across a compaction gap if the copy's own `delete.retention.ms` allows that.
+    TrustOwnConfigs,
+    /// A copy applies retention and compaction without a cleanup lease.
+    DeleteUnderStaleConfigs,
     /// Recovery reports the batch after a compaction gap as corrupt, if an old recovery point is in the gap.
     TakeGapForCorruption,
     /// A log that is opened without some of its segments serves and replicates the records around them.

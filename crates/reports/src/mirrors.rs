@@ -56,6 +56,8 @@ pub struct Topic {
     pub lag: Option<u64>,
     /// Longest time since a partition had all records of the source, if that is known for all.
     pub lag_seconds: Option<f64>,
+    /// The reason why a broker applies neither retention nor compaction to it, as a lowercase clause.
+    pub cleanup_hold: Option<String>,
     /// The partitions whose leaders have reported, in order.
     pub partitions: Vec<MirrorPartition>,
 }
@@ -155,6 +157,7 @@ fn combine(reports: &[(i32, MirrorReport)]) -> Mirror {
             _ => Status::Mirroring,
         };
         let seconds = partitions.iter().try_fold(0.0, |max, it| Some(it.lag_seconds?.max(max)));
+        let hold = reports.iter().find_map(|(_, report)| report.progress.cleanup_holds.get(&topic.name));
         Topic {
             name: topic.name.clone(),
             status,
@@ -162,6 +165,7 @@ fn combine(reports: &[(i32, MirrorReport)]) -> Mirror {
             partition_count: topic.partition_count,
             lag: lag(partitions.iter()).filter(|_| is_whole),
             lag_seconds: seconds.filter(|_| is_whole),
+            cleanup_hold: hold.cloned(),
             partitions,
         }
     });

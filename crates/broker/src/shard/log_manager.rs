@@ -54,6 +54,9 @@ pub(crate) trait ManagedLog {
     fn verified_copy_end(&self) -> Offset;
     /// Returns `true` if another replica may be in the middle of copying the whole log.
     fn is_recopy_source(&self, now: Monotonic) -> bool;
+    /// Returns `true` if retention and compaction must wait, because this is a mirror topic without a cleanup
+    /// lease (docs/decisions/0064).
+    fn is_cleanup_held(&self, now: Monotonic) -> bool;
     /// Returns the log if it is open.
     fn log_if_open(&mut self) -> Option<&mut Log>;
     /// Returns the flag that `retention.bytes` was lowered since the free space was last checked.

@@ -2,6 +2,7 @@
 
 use super::mirrors::MirrorState;
 use super::schemas::{STRATEGIES, SubjectStrategy, ValidationLevel};
+use ottla_protocol::mirror::CleanupRules;
 use ottla_protocol::record::{Compression, TimestampType};
 use ottla_protocol::types::{BrokerId, CleanupPolicy};
 
@@ -158,6 +159,18 @@ impl TopicConfig {
             config.segment_bytes = size;
         }
         config
+    }
+
+    /// Returns the configs that decide which records are deleted.
+    #[must_use]
+    pub const fn cleanup_rules(&self) -> CleanupRules {
+        CleanupRules {
+            policy: self.cleanup_policy,
+            retention_ms: self.retention_ms,
+            retention_bytes: self.retention_bytes,
+            delete_retention_ms: self.delete_retention_ms,
+            min_compaction_lag_ms: self.min_compaction_lag_ms,
+        }
     }
 
     /// Returns a segment size below the minimum of 1 MiB that Kafka 3.9 accepts. A request cannot set such a

@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::describe_configs_request::DescribeConfigsRequest;
+use ottla_protocol::messages::describe_configs_response::DescribeConfigsResponse;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::fetch_response::FetchResponse;
 use ottla_protocol::messages::list_offsets_request::ListOffsetsRequest;
@@ -18,6 +20,7 @@ use ottla_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderEp
 use ottla_protocol::messages::offset_for_leader_epoch_response::OffsetForLeaderEpochResponse;
 use ottla_protocol::mirror::MirrorPosition;
 
+use crate::audit::Audit;
 use crate::batches::Operation;
 
 /// The number of a call. The host must pass exactly one result for it to the fetcher.
@@ -60,6 +63,10 @@ pub enum Call {
     Shard(Vec<Operation>),
     /// Send to any broker of the source.
     Metadata(MetadataRequest),
+    /// The same.
+    Configs(DescribeConfigsRequest),
+    /// Perform one step of the audit, and return the audit.
+    Audit(Box<Audit>),
     /// Send to this broker of the source.
     EpochEnds(Endpoint, OffsetForLeaderEpochRequest),
     /// The same.
@@ -87,6 +94,8 @@ pub enum Reply {
     /// One result for each operation, in their order.
     Shard(Vec<Result<MirrorPosition, ShardError>>),
     Metadata(MetadataResponse),
+    Configs(DescribeConfigsResponse),
+    Audit(Box<Audit>),
     EpochEnds(OffsetForLeaderEpochResponse),
     LogStarts(ListOffsetsResponse),
     Fetch(FetchResponse),

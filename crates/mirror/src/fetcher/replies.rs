@@ -111,6 +111,17 @@ impl Fetcher {
             (Kind::Check(endpoint), Err(error)) => {
                 self.retry(members, &format!("{endpoint}: {}", reason(error)), now)
             }
+            (Kind::Configs(ids), Ok(Reply::Configs(response))) => {
+                self.on_configs(&ids, Ok(&response), elapsed, now)
+            }
+            (Kind::Configs(ids), Err(error)) => self.on_configs(&ids, Err(&reason(error)), elapsed, now),
+            // The next reading renews a lease that has failed.
+            (Kind::Leases, _) => {}
+            (Kind::Audit, Ok(Reply::Audit(audit))) => self.on_audit_step(members[0].1, audit, elapsed, now),
+            (Kind::Audit, Err(error)) => {
+                let reason = reason(error);
+                self.each_pass(members, |partition| partition.on_audit_failed(&reason, now));
+            }
             (kind, Ok(_)) => panic!("a call of the kind {kind:?} got the reply of another kind"),
         }
     }
@@ -130,7 +141,7 @@ impl Fetcher {
     }
 
     /// Visits the members of a call of the source, unless they have started over since.
-    fn each_pass(&mut self, members: Members, mut visit: impl FnMut(&mut Partition)) {
+    pub(super) fn each_pass(&mut self, members: Members, mut visit: impl FnMut(&mut Partition)) {
         for (id, pass) in members {
             if let Some(partition) = self.partitions.get_mut(&id).filter(|it| it.pass() == pass) {
                 visit(partition);
@@ -247,6 +258,11 @@ impl Fetcher {
                 self.changed.insert(*member);
             }
         }
+        self.count_fetched(size, elapsed, now);
+    }
+
+    /// Charges `size` bytes, which have taken `elapsed` to arrive, to the throttle.
+    pub(super) fn count_fetched(&mut self, size: usize, elapsed: Duration, now: Now) {
         self.fetched_size += size as u64;
         if let Some(rate) = self.settings.bytes_per_second {
             // The transfer itself counts toward the time that these bytes may take.

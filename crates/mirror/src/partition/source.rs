@@ -23,6 +23,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use super::Partition;
+use super::compaction::GapRule;
 use super::log::Running;
 use crate::batches::{Chunk, OFFSET_MAX, filler, first_header, is_same_batch, take_chunk};
 use crate::fetcher::call::StreamId;
@@ -65,6 +66,8 @@ pub(super) enum Step {
     CheckingEpoch(Leader, bool),
     FindingStart(Leader, bool),
     Fetching(Fetching),
+    /// A response had a compaction gap. The next pass begins after its audit.
+    Auditing(Leader),
 }
 
 #[derive(Debug)]
@@ -85,15 +88,13 @@ pub(super) struct Fetching {
     earlier_stable_end: Offset,
 }
 
-type Fault = (FailureKind, String);
+/// The kind of a failure, and its evidence.
+pub(crate) type Fault = (FailureKind, String);
 
 impl Partition {
     /// Returns the next request of the pass, and considers it sent.
     pub fn take_source_need(&mut self, now: Monotonic) -> Option<SourceNeed> {
-        let is_settled = self.position.is_some()
-            && self.pending.is_empty()
-            && !matches!(self.running, Some(Running::Append(..)));
-        let may_begin = is_settled && self.is_active() && self.has_room();
+        let may_begin = self.is_settled() && self.is_active() && self.has_room();
         let last_epoch = self.last_epoch();
         match &mut self.step {
             Step::Idle if may_begin && self.retry_at <= now => {
@@ -239,6 +240,10 @@ impl Partition {
             }
             self.marks.clear();
         }
+        if is_new {
+            // An empty copy has no key that the source could have deleted.
+            self.audited_epoch = Some(leader.epoch);
+        }
         if is_new && start > end.max(self.first_offset()) {
             self.change_state(|state| state.first_offset = start.0);
             self.await_save();
@@ -293,7 +298,9 @@ impl Partition {
             }
         };
         // Until the last batch is compared, the source's end says nothing about the copy.
-        if let Some(end) = end.filter(|_| matches!(&self.step, Step::Fetching(it) if it.overlap.is_none())) {
+        let is_compared =
+            matches!(self.step, Step::Fetching(Fetching { overlap: None, .. }) | Step::Auditing(_));
+        if is_compared && let Some(end) = end {
             self.mark(end, now.wall);
             if end <= self.log_end() && self.storing.is_none() && self.store_need(Monotonic::NEVER).is_none()
             {
@@ -313,9 +320,10 @@ impl Partition {
         let is_empty = self.position.is_some_and(|it| it.log_start == it.log_end);
         let mut is_first =
             is_empty && self.pending.is_empty() && !matches!(self.running, Some(Running::Append(..)));
-        let age_ms = self.complete_at.map_or(0, |at| now.wall.0 - at.0);
-        let is_overdue = self.assignment.delete_retention_ms.is_some_and(|ms| age_ms > ms);
-        let may_miss_tombstones = is_overdue && !is_first && self.waived_failure().is_none();
+        let gap_rule = match &self.step {
+            Step::Fetching(fetching) if !is_first => self.gap_rule(fetching.leader.epoch, now),
+            _ => GapRule::Append,
+        };
         let Step::Fetching(fetching @ Fetching { overlap: None, .. }) = &mut self.step else { return Ok(()) };
         if self.pending.is_empty() {
             self.waiting_since = now.mono;
@@ -336,14 +344,21 @@ impl Partition {
                 _ => fetching.offset,
             };
             match take_chunk(&mut bytes, expected) {
-                Ok(Some(chunk)) if chunk.is_compacted && may_miss_tombstones => {
-                    let detail = format!(
-                        "the copy is {} s behind, longer than delete.retention.ms, and the source has compacted the \
-                         records from offset {expected} on",
-                        age_ms / 1000
-                    );
-                    return Err((FailureKind::Tombstones, detail));
-                }
+                Ok(Some(chunk)) if chunk.is_compacted => match gap_rule {
+                    GapRule::Append => push(fetching, chunk),
+                    GapRule::Audit => {
+                        self.step = Step::Auditing(fetching.leader.clone());
+                        return Ok(());
+                    }
+                    GapRule::Fail(age_ms) => {
+                        let detail = format!(
+                            "the copy is {} s behind, longer than delete.retention.ms, and the source has \
+                             compacted the records from offset {expected} on",
+                            age_ms / 1000
+                        );
+                        return Err((FailureKind::Tombstones, detail));
+                    }
+                },
                 Ok(Some(chunk)) => push(fetching, chunk),
                 Err(reason) if fetching.offset == first_offset && self.running.is_none() => {
                     return Err((FailureKind::InvalidBatch, reason));
@@ -354,6 +369,11 @@ impl Partition {
         }
         if fetching.skips_gap && Offset(data.high_watermark) == fetching.offset {
             push(fetching, filler(fetching.offset, now.wall));
+        }
+
+        // A later gap would be new, so the last audit does not cover it.
+        if fetching.offset >= Offset(data.high_watermark) {
+            self.audited_epoch = None;
         }
         Ok(())
     }

@@ -80,6 +80,9 @@ metrics! {
         MirrorFailedPartitions: Gauge "ottla_mirror_failed_partitions" ["mirror", "topic"]
             ""
             "Those partitions that are no longer mirrored, because their source was truncated, recreated or replaced.";
+        MirrorCleanupHeldTopics: Gauge "ottla_mirror_cleanup_held_topics" ["mirror"]
+            ""
+            "Mirror topics to which this broker applies neither retention nor compaction, because their configs are not confirmed.";
         MirrorFetchedBytes: Counter "ottla_mirror_fetched_bytes_total" ["mirror"]
             ""
             "Bytes of records that this broker has fetched from the source of a mirror.";

@@ -100,6 +100,29 @@ async fn copy_follows_its_source_and_is_read_only_until_the_promotion() {
 }
 
 #[tokio::test]
+async fn copy_deletes_nothing_under_a_config_that_it_has_failed_to_update() {
+    let eager = node().set("log.retention.check.interval.ms", "100").set("log.initial.task.delay.ms", "0");
+    let (source, copy) = start(eager).await;
+    copy.run("mirror start prod --config max.compaction.lag.ms=1000");
+    source.create("old", "--partitions 1 -c retention.ms=1000").await;
+    copy.wait_for("mirror status", |json| json.to_string().contains("\"old\"")).await;
+
+    // The new lag conflicts with the override, so the copy keeps its retention of a second.
+    source.run("topic alter old --set retention.ms=-1 --set min.compaction.lag.ms=2000 --yes");
+    let finding = wait_for_finding(&copy, "mirror_cleanup_held").await.to_string();
+    assert!(finding.contains("cannot confirm retention.ms"), "{finding}");
+    source.shell.run("produce old --input json", "{\"value\":\"kept\",\"timestamp\":1000}\n").unwrap();
+    copy.shell.prints("consume old --from beginning", "", "kept").await;
+    copy.shell.fails(&format!("{PROMOTE} --wait 1s"), "min.compaction.lag.ms");
+    assert_eq!(copy.run("consume old --from beginning"), "kept\n");
+
+    copy.run("mirror start prod --config retention.ms=1000");
+    copy.wait_for("diagnose", |json| !json.to_string().contains("mirror_cleanup_held")).await;
+    let has_expired = async || copy.run("consume old --from beginning").is_empty().then_some(());
+    eventually("the copy applies its own retention", has_expired).await;
+}
+
+#[tokio::test]
 async fn mistakes_at_the_source_delete_nothing_in_the_copy() {
     let (source, copy) = start(node()).await;
     copy.run("mirror pause prod");

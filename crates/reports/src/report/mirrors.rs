@@ -59,6 +59,9 @@ pub struct MirrorTopic {
 pub struct MirrorProgress {
     /// The partitions that it leads. Those of a topic are adjacent.
     pub partitions: Arc<[MirrorPartition]>,
+    /// The topics whose replicas on it apply neither retention nor compaction, each with the reason.
+    #[serde(default)]
+    pub cleanup_holds: std::collections::BTreeMap<String, String>,
     /// Bytes that it has fetched since it started.
     pub fetched_bytes: u64,
     /// The reason why it cannot use the mirror's file.

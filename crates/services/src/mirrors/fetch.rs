@@ -8,15 +8,20 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use ottla_client::{Address, CloseReason, Connection, ConnectionOptions, RequestError};
+use ottla_client::{
+    Address, AutoCreate, CloseReason, Connection, ConnectionOptions, RequestError, TopicPartition,
+};
 use ottla_metadata::config::mirrors::group_id;
 use ottla_mirror::{
-    Call, CallError, Endpoint, Fetcher, Operation, PartitionStatus, Reply, Settings, ShardError, StreamId,
+    Audit, AuditRequest, Call, CallError, Endpoint, Fetcher, Operation, PartitionStatus, Reply, Settings,
+    ShardError, StreamId,
 };
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
 use ottla_protocol::messages::fetch_request::FetchRequest;
+use ottla_protocol::messages::fetch_response::FetchResponse;
 use ottla_protocol::mirror::{MirrorPosition, MirrorRequest};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
@@ -24,7 +29,7 @@ use ottla_reports::report::{MirrorFailure, MirrorPartition};
 use tokio::sync::Semaphore;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-use super::{Mirror, describe};
+use super::{Mirror, describe, verify};
 
 /// Time between two reports to the monitor.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -72,6 +77,10 @@ pub(super) async fn run(mirror: Rc<Mirror>) {
         fetcher.configure(Settings {
             bytes_per_second: mirror.settings.borrow().bytes_per_second,
             follows_log_start: definition.borrow().as_ref().is_ok_and(|it| it.follows_log_start),
+            refresh_interval: definition
+                .borrow()
+                .as_ref()
+                .map_or(Duration::ZERO, |file| file.refresh_interval),
         });
         while let Some((ticket, call)) = fetcher.poll_call(now) {
             let host = &host;
@@ -123,7 +132,11 @@ fn report(mirror: &Mirror, fetcher: &Fetcher, failed: &mut BTreeSet<PartitionId>
         }
     });
     let partitions: Arc<[_]> = partitions.collect();
+    let holds = fetcher.cleanup_holds(now.mono).map(|(topic, reason)| (topic.to_owned(), reason.to_owned()));
+    let holds = holds.collect_map();
+
     mirror.report(|progress| {
+        progress.cleanup_holds = holds;
         progress.partitions = partitions;
         progress.fetched_bytes = fetcher.fetched_size();
         progress.definition_error = mirror.definition.borrow().as_ref().err().cloned();
@@ -146,6 +159,8 @@ impl Host<'_> {
                 self.brokers.replace(addresses.collect());
                 Reply::Metadata(response)
             }),
+            Call::Configs(request) => self.call_source(None, &request).await.map(Reply::Configs),
+            Call::Audit(audit) => self.audit(audit).await.map(Reply::Audit),
             Call::EpochEnds(broker, request) => {
                 self.call_source(Some(broker), &request).await.map(Reply::EpochEnds)
             }
@@ -153,7 +168,7 @@ impl Host<'_> {
                 self.call_source(Some(broker), &request).await.map(Reply::LogStarts)
             }
             Call::Fetch { stream, request, version_max, response_size_max } => {
-                self.fetch(stream, &request, version_max, response_size_max).await
+                self.fetch(stream, &request, version_max, response_size_max).await.map(Reply::Fetch)
             }
         };
         result.map_err(|error| match error.downcast_ref() {
@@ -197,7 +212,7 @@ impl Host<'_> {
         request: &FetchRequest,
         version_max: i16,
         response_size_max: usize,
-    ) -> anyhow::Result<Reply> {
+    ) -> anyhow::Result<FetchResponse> {
         let definition = self.mirror.definition()?;
         let known = self.streams.borrow_mut().remove(&stream);
         let connection =
@@ -219,7 +234,28 @@ impl Host<'_> {
         if self.mirror.definition()? == definition {
             self.streams.borrow_mut().insert(stream, connection);
         }
-        Ok(Reply::Fetch(response))
+        Ok(response)
+    }
+
+    /// Performs one step of an audit.
+    async fn audit(&self, mut audit: Box<Audit>) -> anyhow::Result<Box<Audit>> {
+        let node = &self.mirror.node;
+        let topic = Arc::clone(&audit.assignment().topic);
+        let AuditRequest { stream, request, version_max } = audit.request();
+        let response = if let Some(stream) = stream {
+            self.fetch(stream, &request, version_max, Audit::SIZE_MAX).await?
+        } else {
+            let partition = TopicPartition::new(&*topic, audit.assignment().id.partition);
+            let client = node.client().await?;
+            // The client may know an earlier leader.
+            client.refresh(&[&*topic], AutoCreate::Forbidden).await?;
+            verify::connect(&client, &partition).await?.send(&request).await?
+        };
+
+        let reader = node.sources().budgets.record_reader(&Tenant::Topic(topic), Audit::SIZE_MAX);
+        let _turn = self.jobs.acquire().await?;
+        let step = move || audit.on_response(&response, &reader).map(|()| audit);
+        tokio::task::spawn_blocking(step).await?.map_err(anyhow::Error::msg)
     }
 
     /// Waits for the shards without a timeout: a late operation must not overlap the next.

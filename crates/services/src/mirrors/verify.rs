@@ -107,7 +107,7 @@ async fn bounds(client: &Client, partition: &TopicPartition) -> anyhow::Result<(
     tokio::try_join!(list(OffsetSpec::Earliest), list(OffsetSpec::Latest))
 }
 
-async fn connect(client: &Client, partition: &TopicPartition) -> anyhow::Result<Connection> {
+pub(super) async fn connect(client: &Client, partition: &TopicPartition) -> anyhow::Result<Connection> {
     let options =
         ConnectionOptions { response_size_max: RESPONSE_SIZE_MAX, ..client.options().connection.clone() };
     Ok(Connection::connect(&client.leader(&partition.topic, partition.partition).await?.address, options)

@@ -159,7 +159,9 @@ impl LogManager {
             for id in
                 logs.advance(&mut cursor, cx.step_size).into_iter().filter(|id| is_enabled && !is_moving(*id))
             {
-                let Some(ratio) = self.cleanable(logs, id, time).map(|it| it.ratio()) else { continue };
+                let Some(ratio) = self.cleanable(logs, id, time, now.mono).map(|it| it.ratio()) else {
+                    continue;
+                };
                 // Break ties by the lower id, so that the same inputs have the same effects.
                 if dirtiest.is_none_or(|(highest, other)| (ratio, other) > (highest, id)) {
                     dirtiest = Some((ratio, id));
@@ -170,7 +172,7 @@ impl LogManager {
                 break;
             }
             let id = dirtiest.map(|(_, id)| id).filter(|id| is_enabled && !is_moving(*id));
-            let chosen = id.and_then(|id| Some((id, self.cleanable(logs, id, time)?)));
+            let chosen = id.and_then(|id| Some((id, self.cleanable(logs, id, time, now.mono)?)));
             if dirtiest.is_some() && chosen.is_none() {
                 // The log has changed during the scan, and others may be dirty too.
                 self.cleaner.next_scan = self.cleaner.next_scan.min(now.mono + BACKOFF_MIN);
@@ -237,12 +239,17 @@ impl LogManager {
         logs: &mut Logs<impl ManagedLog>,
         id: PartitionId,
         now: CheckedTime,
+        now_mono: Monotonic,
     ) -> Option<CleanableStats> {
         let partition = logs.get_mut(&id).filter(|it| it.topic_config().log.cleanup_policy.compact)?;
         let is_stalled = self.log_dirs.get(partition.log_dir()).is_stalled;
         if is_stalled || self.cleaner.is_cleaning(id) || self.cleaner.uncleanable.contains(&id) {
             return None;
         }
+        if partition.is_cleanup_held(now_mono) {
+            return None;
+        }
+
         let ratio_min = partition.topic_config().log.compaction.min_cleanable_dirty_ratio;
         let high_watermark = partition.high_watermark();
         let log = partition.log_if_open()?;

@@ -135,7 +135,7 @@ impl LogManager {
         let Some(partition) = logs.get_mut(&id).filter(|_| !self.cleaner.is_cleaning(id)) else {
             return false;
         };
-        let deletable_end = deletable_end(partition);
+        let deletable_end = deletable_end(partition, now.mono);
         let is_lowered = *partition.has_lowered_retention();
         let Some(log) = partition.log_if_open() else { return false };
         let before = (log.log_start_offset(), log.segment_count());
@@ -177,7 +177,7 @@ impl LogManager {
             return 0;
         }
         let Some(partition) = logs.get_mut(&id) else { return 0 };
-        let deletable_end = deletable_end(partition);
+        let deletable_end = deletable_end(partition, now.mono);
         let confirmed_end = partition.confirmed_copied_end();
         let copied_end = match cx.config.remote_storage.verifies_before_delete {
             true => confirmed_end.min(partition.verified_copy_end()),
@@ -247,11 +247,17 @@ impl LogManager {
 /// Only the leader raises the log start offset. A follower that deleted by its own clock or config would
 /// stay in the ISR, and as the next leader make all replicas delete the same records. Local retention of a
 /// tiered log keeps that offset, and deletes only what the bucket has.
-fn deletable_end(partition: &mut impl ManagedLog) -> Offset {
+///
+/// The leader of a mirror topic raises it only under a cleanup lease.
+fn deletable_end(partition: &mut impl ManagedLog, now: Monotonic) -> Offset {
     let high_watermark = partition.high_watermark();
-    let is_leader = partition.is_leader();
+    let may_raise_start = partition.is_leader() && !partition.is_cleanup_held(now);
     let Some(log) = partition.log_if_open() else { return Offset::ZERO };
 
     let has_local_retention = log.config().tiering.is_some_and(|tiering| !tiering.is_copy_disabled);
-    if is_leader || has_local_retention { high_watermark } else { high_watermark.min(log.log_start_offset()) }
+    if may_raise_start || has_local_retention {
+        high_watermark
+    } else {
+        high_watermark.min(log.log_start_offset())
+    }
 }

@@ -24,6 +24,7 @@ use super::{Backoff, LeaderTask, RETRY_BACKOFF, RemoteLogManager, SETUP_INTERVAL
 use crate::metrics::TopicCounters;
 use crate::shard::context::ShardContext;
 use crate::shard::job::remote::{Cleanup, Found, Write};
+use crate::shard::log_manager::ManagedLog;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::Partition;
 
@@ -54,7 +55,11 @@ impl RemoteLogManager {
             return now.mono + SETUP_INTERVAL;
         };
         let state = &task.expiration;
-        let retained = retained_start(partition, cx.identity.clock.check(now));
+        let retained = if partition.is_cleanup_held(now.mono) {
+            None
+        } else {
+            retained_start(partition, cx.identity.clock.check(now))
+        };
         // Segments are also unknown if their records were lost, so the store must confirm their deletion.
         let listing = task.sweep.listing.filter(|_| self.segment_to_rescue(partition, task).is_none());
         let unlisted_end = listing.filter(|_| !self.consumer.is_incomplete()).map(|it| it.first_unknown);

@@ -30,6 +30,14 @@ impl ReplicaManager {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
 
+        if let MirrorAction::AllowCleanup { rules, duration } = action {
+            let partition = self.partitions.get_mut(&id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+            if partition.topic_config().topic.cleanup_rules() == rules {
+                partition.allow_cleanup_until(now.mono + duration);
+            }
+            return Ok(MirrorPosition::UNKNOWN);
+        }
+
         let is_led = |it: &&mut super::Partition| it.is_leader() && it.leader_epoch() == leader_epoch;
         let partition = self.partitions.get_mut(&id).filter(is_led).filter(|it| it.is_mirror());
         let partition = partition.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
@@ -78,6 +86,7 @@ impl ReplicaManager {
                 }
                 self.mark_changed(id);
             }
+            MirrorAction::AllowCleanup { .. } => unreachable!("a lease was handled above"),
             // Such a log has no producer that a recovery could find.
             MirrorAction::Stop if end == Offset::ZERO => {}
             MirrorAction::Stop => {

@@ -134,6 +134,8 @@ pub(crate) struct Partition {
     corrupt_since: Option<Monotonic>,
     /// The time until which another replica may be recopying the log.
     recopied_until: Monotonic,
+    /// For a mirror topic, the end of the cleanup lease.
+    cleanup_allowed_until: Monotonic,
     /// `true` if `retention.bytes` was lowered since the free space was last checked.
     has_lowered_retention: bool,
     /// `true` if the replica has led since startup, or a leader has found no divergence in its log.
@@ -191,6 +193,7 @@ impl Partition {
             disk_failure: None,
             corrupt_since: None,
             recopied_until: Monotonic(0),
+            cleanup_allowed_until: Monotonic(0),
             has_lowered_retention: false,
             is_log_validated: false,
             has_lost_log: false,
@@ -217,6 +220,11 @@ impl Partition {
     /// Returns `true` if the topic has an `ottla.mirror.name`.
     pub fn is_mirror(&self) -> bool {
         !self.topic_config.topic.mirror_name.is_empty()
+    }
+
+    /// Sets the end of a mirror topic's cleanup lease.
+    pub fn allow_cleanup_until(&mut self, end: Monotonic) {
+        self.cleanup_allowed_until = end;
     }
 
     /// Returns the name of the topic.
@@ -291,6 +299,13 @@ impl Partition {
         broker: &BrokerConfig,
         now: Monotonic,
     ) {
+        // A lease covers only the configs that the fetcher has confirmed.
+        let old = &self.topic_config.topic;
+        let new = &topic_config.topic;
+        if old.mirror_state != new.mirror_state || old.cleanup_rules() != new.cleanup_rules() {
+            self.cleanup_allowed_until = Monotonic(0);
+        }
+
         let limit = |config: &EffectiveTopicConfig| config.log.retention_bytes.unwrap_or(u64::MAX);
         self.has_lowered_retention |= limit(topic_config) < limit(&self.topic_config);
         self.topic_config = Arc::clone(topic_config);
@@ -841,6 +856,10 @@ impl ManagedLog for Partition {
 
     fn high_watermark(&self) -> Offset {
         self.high_watermark
+    }
+
+    fn is_cleanup_held(&self, now: Monotonic) -> bool {
+        self.is_mirror() && now >= self.cleanup_allowed_until && !has_bug(Bug::DeleteUnderStaleConfigs)
     }
 
     fn is_recopy_source(&self, now: Monotonic) -> bool {

@@ -7,14 +7,17 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
+use std::time::Duration;
 
 use ottla_metadata::config::{TopicConfig, mirrors};
 use ottla_mirror::{
-    Assignment, Call, CallError, Fetcher, Operation, Reply, Settings, ShardError, StreamId, state,
+    Assignment, Audit, AuditRequest, Call, CallError, Fetcher, Operation, Reply, Settings, ShardError,
+    StreamId, state,
 };
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_commit_response::OffsetCommitResponse;
 use ottla_protocol::mirror::{MirrorAction, MirrorPosition};
+use ottla_protocol::record::reader::RecordReader;
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 
 use super::super::queues::wall_ms;
@@ -86,7 +89,11 @@ pub async fn run(mirror: Rc<Mirror>, node: usize) {
         let inbox = Inbox::new(&sim);
         let streams = Streams::default();
         let bytes_per_second = sim.chance(200).then_some(100_000);
-        fetcher.configure(Settings { bytes_per_second, follows_log_start: sim.chance(300) });
+        fetcher.configure(Settings {
+            bytes_per_second,
+            follows_log_start: sim.chance(300),
+            refresh_interval: Duration::from_secs(5),
+        });
         let restart_at = sim.now() + sim.range(SECOND, 100 * SECOND);
         let mut update_at = 0;
         while sim.now() < restart_at && !mirror.is_promoted.get() {
@@ -104,7 +111,10 @@ pub async fn run(mirror: Rc<Mirror>, node: usize) {
                 let inbox = Rc::clone(&inbox);
                 let streams = Rc::clone(&streams);
                 // The task of a call of the source runs in the source's kernel.
-                let is_local = matches!(call, Call::Load(_) | Call::Save(_) | Call::Shard(_));
+                let is_local = match &call {
+                    Call::Audit(audit) => audit.request().stream.is_none(),
+                    call => matches!(call, Call::Load(_) | Call::Save(_) | Call::Shard(_)),
+                };
                 let kernel = if is_local { &mirror.target.sim } else { &mirror.source.sim }.clone();
                 kernel.spawn(REMOTE_TASK, async move {
                     inbox.push((ticket, perform(&mirror, node, &streams, call).await))
@@ -150,6 +160,8 @@ async fn perform(mirror: &Mirror, node: usize, streams: &Streams, call: Call) ->
         }
         Call::Shard(operations) => Ok(Reply::Shard(call_shards(mirror, node, operations).await)),
         Call::Metadata(request) => source.call(source.any_node(), &request).await.map(Reply::Metadata),
+        Call::Configs(request) => source.call(source.any_node(), &request).await.map(Reply::Configs),
+        Call::Audit(audit) => return audit_step(mirror, node, audit).await,
         Call::EpochEnds(broker, request) => {
             source.call(machine(broker.id), &request).await.map(Reply::EpochEnds)
         }
@@ -175,6 +187,18 @@ async fn perform(mirror: &Mirror, node: usize, streams: &Streams, call: Call) ->
     local.disconnect_all();
     source.disconnect_all();
     result.map_err(|error| CallError::Failed(error.to_string()))
+}
+
+async fn audit_step(mirror: &Mirror, node: usize, mut audit: Box<Audit>) -> Result<Reply, CallError> {
+    let AuditRequest { stream, request, .. } = audit.request();
+    let mut client = mirror.client(if stream.is_some() { &mirror.source } else { &mirror.target });
+    let machine = stream.map_or(node, |stream| stream.endpoint.id as usize - 1);
+    let result = client.call(machine, &request).await;
+    client.disconnect_all();
+
+    let response = result.map_err(|error| CallError::Failed(error.to_string()))?;
+    audit.on_response(&response, &RecordReader::standalone(Audit::SIZE_MAX)).map_err(CallError::Failed)?;
+    Ok(Reply::Audit(audit))
 }
 
 async fn call_shards(
