@@ -180,13 +180,26 @@ fn wanted_configs(
             round.options.name
         ));
     }
+
+    let others = configs.iter().flat_map(|configs| &configs.others);
+    for key in others.filter(|key| FOLLOWED_KEYS.contains(&key.as_str())) {
+        if !round.settings.topic_configs.contains_key(key) {
+            let text = format!(
+                "the source's {key} of {} is not valid here: override it with `ottla mirror start {} --config`",
+                topic.name, round.options.name
+            );
+            round.report.verdicts.differs(StateKind::TopicConfigs, text);
+        }
+    }
+
     let mut wanted = match configs {
         Ok(configs) if configs.followed.contains_key("cleanup.policy") => configs.followed,
         Ok(_) | Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
             let name = &topic.name;
             round.report.verdicts.unknown(
                 StateKind::TopicConfigs,
-                anyhow!("the configs of {name} do not follow: the source's user needs DescribeConfigs"),
+                anyhow!("the configs of {name} do not follow, so its copy may grow without limit: the source's user \
+                     needs DescribeConfigs"),
             );
             let unknown = UNKNOWN_CONFIGS.into_iter().filter(|_| is_new);
             unknown.map(|(key, value)| (key.to_owned(), value.to_owned())).collect_map()
@@ -258,7 +271,30 @@ async fn update(
     let changed =
         wanted.into_iter().filter(|(key, value)| known.get(&**key).is_none_or(|known| **known != **value));
     let changes = changed.map(|(key, value)| (key, Some(value))).collect();
-    round.local.alter_configs(ConfigResourceType::Topic, &topic.name, changes).await
+    change_configs(round, &topic.name, changes).await
+}
+
+/// Changes the configs of a copy. The source's are changed all or not at all: a short `retention.ms` is
+/// harmless with `cleanup.policy=compact`, but not if that policy is refused.
+async fn change_configs(
+    round: &Round<'_>,
+    name: &str,
+    mut changes: Vec<(String, Option<String>)>,
+) -> anyhow::Result<()> {
+    let error = match round.local.alter_configs(ConfigResourceType::Topic, name, changes.clone()).await {
+        Err(error) if code_of(&error) == Some(ErrorCode::INVALID_CONFIG) => error,
+        result => return result,
+    };
+
+    // With an override, the operator limits a copy whose cleanup is on hold, so it must not wait for the
+    // others.
+    changes.retain(|(key, _)| round.settings.topic_configs.contains_key(key));
+    round.local.alter_configs(ConfigResourceType::Topic, name, changes).await?;
+
+    let mirror = &round.options.name;
+    Err(error.context(format!(
+        "its configs are refused (override one with `ottla mirror start {mirror} --config`, or delete the copy)"
+    )))
 }
 
 /// Gives the copy of `topic` as many partitions as `topic` has.
