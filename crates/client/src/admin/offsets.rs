@@ -1,5 +1,6 @@
 //! Admin operations that list partition offsets and delete records.
 
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -187,8 +188,12 @@ impl Admin {
         let mut results = PartitionResults::new();
         for topic in response.topics {
             for partition in topic.partitions {
+                // The response has no field for a message.
+                let is_forbidden = ErrorCode(partition.error_code) == ErrorCode::POLICY_VIOLATION;
+                let reason = is_forbidden
+                    .then(|| "The topic is compacted, or is a read-only mirror topic.".to_owned());
                 let result =
-                    ApiError::check(partition.error_code, None).map(|()| Offset(partition.low_watermark));
+                    ApiError::check(partition.error_code, reason).map(|()| Offset(partition.low_watermark));
                 results.insert(TopicPartition::new(topic.name.as_str(), partition.partition_index), result);
             }
         }

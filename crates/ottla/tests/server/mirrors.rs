@@ -60,7 +60,7 @@ async fn copy_follows_its_source_and_is_read_only_until_the_promotion() {
             "topic create own -c ottla.mirror.name=prod -c ottla.mirror.source=a/AAAAAAAAAAAAAAAAAAAAAA",
             "running mirror",
         ),
-        ("topic delete-records orders --all --yes", "POLICY_VIOLATION"),
+        ("topic delete-records orders --all --yes", "ottla mirror promote prod --topic orders"),
         ("mirror start ../prod --topic .*", "letters, digits"),
         ("mirror start other --topic .*", "other.properties"),
         ("mirror start prod --config retention.ms=soon", "no valid value"),

@@ -7,6 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
 use ottla_client::{IsolationLevel, Offset, OffsetSpec, Timestamp, TopicPartition};
+use ottla_metadata::config::mirrors;
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::counted;
 use serde_json::{Value, json};
@@ -92,6 +93,16 @@ impl Topics {
                 "topic `{name}` is internal, and no remote record can be read without its records\n  To free \
                  space, lower the retention of the tiered topics."
             );
+
+            let mut names = self.admin.describe_topic_config(&[name], mirrors::NAME).await?;
+            let mirror = names.remove(name).unwrap_or_default();
+            ensure!(
+                mirror.is_empty(),
+                "topic `{name}` is a read-only mirror topic\n  With mirror.follow.log.start=true in the mirror's \
+                 file, it follows deletions at its source. `ottla mirror promote {mirror} --topic {name}` makes \
+                 it an ordinary topic."
+            );
+
             let policy = self.admin.describe_topic_config(&[name], "cleanup.policy").await?.remove(name);
             ensure!(
                 policy.as_deref() != Some("compact"),
