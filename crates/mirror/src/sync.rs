@@ -7,10 +7,14 @@
 
 mod acls;
 mod cluster;
+mod delays;
+mod group_configs;
 mod host;
+mod links;
 mod offsets;
 mod promotion;
 mod round;
+mod topic_features;
 pub mod topics;
 
 use std::time::Duration;
@@ -40,6 +44,7 @@ pub fn synchronizer(image: &MetadataImage) -> Option<BrokerId> {
 /// The synchronizer of one mirror, with the memory of its earlier rounds.
 #[derive(Default)]
 pub struct Synchronizer {
+    delays: delays::Awaited,
     offsets: offsets::Written,
     /// The time of the last import of schemas, and its result.
     schemas: Option<(Monotonic, Result<usize, String>)>,
@@ -77,6 +82,24 @@ impl Synchronizer {
             verdicts.add(remark.kind, remark.verdict, &remark.text);
         }
         Report { synced_at: self.synced_at, verdicts, ..Report::default() }
+    }
+
+    /// Synchronizes the configs and the progress of queues. It runs after the offsets of the groups.
+    async fn synchronize_queues(&mut self, round: &mut Round<'_>) {
+        match topic_features::synchronize(round).await {
+            Ok(links) => delays::synchronize(round, &links, &mut self.delays).await,
+            Err(error) => round.report.verdicts.unknown(StateKind::TopicConfigs, error),
+        }
+
+        if let Err(error) = group_configs::synchronize(round).await {
+            let error = error.context("cannot synchronize the configs of the groups");
+            round.report.verdicts.unknown(StateKind::GroupConfigs, error);
+        }
+
+        // The progress of a redrive is the offsets of a group.
+        if !round.report.verdicts.verdict(StateKind::GroupOffsets).is_obstacle() {
+            round.report.verdicts.compared(StateKind::RedriveProgress);
+        }
     }
 
     async fn finish(&mut self, mut round: Round<'_>) -> Report {
@@ -119,6 +142,8 @@ impl Synchronizer {
                 .verdicts
                 .unknown(StateKind::GroupOffsets, error.context("cannot synchronize the offsets")),
         }
+
+        self.synchronize_queues(&mut round).await;
 
         if round.options.imports_schemas {
             self.import_schemas(&mut round).await;

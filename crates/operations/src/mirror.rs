@@ -3,6 +3,7 @@
 //! Only the brokers have the source's address and credentials, so everything about the source is a query to
 //! one of them.
 
+mod delays;
 mod proof;
 
 use std::time::Duration;

@@ -91,6 +91,8 @@ pub enum Bug {
     ForgetKeyWrites,
     /// The reset batch of a promoted mirror topic keeps the idempotent producers of the source cluster.
     KeepSourceProducers,
+    /// The checkpoint of a delay topic follows before the copy of its target has the released records.
+    CheckpointAheadOfCopy,
     /// A planned promotion accepts a copy that has deleted records which its source still has.
     PromotionIgnoresLogStart,
     /// A mirror continues after a failure of its source without checking that the logs still agree.

@@ -99,6 +99,17 @@ impl Checkpoint {
         text
     }
 
+    /// Returns the end of the offsets about which the checkpoint decides.
+    #[must_use]
+    pub const fn scanned_end(&self) -> Offset {
+        self.scanned_end
+    }
+
+    /// Counts all records before `log_start` as released.
+    pub fn skip_to(&mut self, log_start: Offset) {
+        self.restrict(log_start, Offset(i64::MAX));
+    }
+
     /// Returns `true` if a scanned record of this rank counts as released.
     pub(super) fn has_passed(&self, rank: Rank) -> bool {
         rank <= self.released || self.earlier_ranks.iter().any(|(end, it)| rank.offset < *end && rank <= *it)

@@ -475,3 +475,43 @@ fn legacy_alter_configs_neither_drops_nor_borrows_the_user_of_a_flow() {
         assert_eq!(stored_user(&scenario), user, "{sender}: {values:?}");
     }
 }
+
+struct MirrorService;
+
+impl TopicAccess for MirrorService {
+    fn is_mirror_service(&self) -> bool {
+        true
+    }
+}
+
+#[test]
+fn mirror_links_only_its_copies_and_releases_its_groups_at_the_promotion() {
+    const MIRROR: &str = "__ottla.mirror.prod";
+    let mut scenario = Scenario::new(&[]);
+    scenario.store_config(&ConfigResource::group(MIRROR), "ottla.mirror.topics", Some(".*"));
+    scenario.store_config(&ConfigResource::topic("dlq.copy"), "ottla.mirror.name", Some("prod"));
+    scenario.store_config(&ConfigResource::topic("dlq.other"), "ottla.mirror.name", Some("other"));
+    scenario.store_config(&ConfigResource::group("own"), DEAD_LETTER_TOPIC, Some("dlq.own"));
+    let link = |scenario: &mut Scenario, group: &str, topic: &str| {
+        let changes = [(DEAD_LETTER_TOPIC, SET, Some(topic)), ("ottla.mirror.followed", SET, Some("prod"))];
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![resource(GROUP, group, &changes)],
+            validate_only: false,
+        };
+        let response = scenario.run_as(&MirrorService, &mut Unlimited, |controller, context| {
+            controller.incremental_alter_configs(&request, context)
+        });
+        response.responses[0].error_code
+    };
+
+    for (group, topic, code) in
+        [("g", "dlq.own", 44), ("g", "dlq.other", 44), ("own", "dlq.copy", 44), ("g", "dlq.copy", 0)]
+    {
+        assert_eq!(link(&mut scenario, group, topic), code, "{group} -> {topic}");
+    }
+
+    scenario.store_config(&ConfigResource::topic("dlq.copy"), "ottla.mirror.state", Some("stopping"));
+    assert_eq!(alter(&mut scenario, GROUP, MIRROR, &[("ottla.mirror.topics", DELETE, None)]).0, 0);
+    assert_eq!(values(&scenario, ConfigResourceType::Group, "g"), format!("{DEAD_LETTER_TOPIC}=dlq.copy"));
+    assert_eq!(link(&mut scenario, "late", "dlq.copy"), 44);
+}

@@ -7,7 +7,7 @@ use anyhow::{anyhow, bail};
 use ottla_metadata::config::mirrors::{
     FOLLOWED_KEYS, MirrorState, NAME, SOURCE, SourceId, TOPIC_KEYS, either,
 };
-use ottla_metadata::config::queues::{DELAY_SOURCE, DELAY_TARGET};
+use ottla_metadata::config::queues::DELAY_TARGET;
 use ottla_metadata::config::{ConfigSource, topic_def};
 use ottla_metadata::image::{self, ConfigResourceType};
 use ottla_metadata::inventory::StateKind;
@@ -76,7 +76,7 @@ fn source_configs(entries: Vec<DescribeConfigsResourceResult>) -> SourceConfigs 
         if entry.name == SOURCE {
             configs.origin = SourceId::parse(value).map(|id| id.cluster_id);
         }
-        if TOPIC_KEYS.contains(&&*entry.name) || [DELAY_SOURCE, DELAY_TARGET].contains(&&*entry.name) {
+        if TOPIC_KEYS.contains(&&*entry.name) || super::topic_features::KEYS.contains(&&*entry.name) {
             continue;
         }
         let def = topic_def(&entry.name).filter(|_| FOLLOWED_KEYS.contains(&&*entry.name));
@@ -172,26 +172,7 @@ fn wanted_configs(
     configs: Result<SourceConfigs, ErrorCode>,
     is_new: bool,
 ) -> anyhow::Result<BTreeMap<String, String>> {
-    if configs.as_ref().is_ok_and(|configs| configs.is_delay_topic) {
-        round.report.verdicts.differs(StateKind::Topics, anyhow!(
-            "{0} is a delay topic, and its copy releases nothing: before a promotion, let the source release its \
-             pending records, and run `ottla mirror delete {1} --topic {0}`",
-            topic.name,
-            round.options.name
-        ));
-    }
-
-    let others = configs.iter().flat_map(|configs| &configs.others);
-    for key in others.filter(|key| FOLLOWED_KEYS.contains(&key.as_str())) {
-        if !round.settings.topic_configs.contains_key(key) {
-            let text = format!(
-                "the source's {key} of {} is not valid here: override it with `ottla mirror start {} --config`",
-                topic.name, round.options.name
-            );
-            round.report.verdicts.differs(StateKind::TopicConfigs, text);
-        }
-    }
-
+    let is_delay_topic = configs.as_ref().is_ok_and(|configs| configs.is_delay_topic);
     let mut wanted = match configs {
         Ok(configs) if configs.followed.contains_key("cleanup.policy") => configs.followed,
         Ok(_) | Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
@@ -207,8 +188,13 @@ fn wanted_configs(
         Err(code) => bail!("the source responds with {}", code.name()),
     };
     wanted.extend(round.settings.topic_configs.clone());
-    // A compacted topic cannot be tiered.
-    if wanted.get("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
+    if is_delay_topic {
+        // The source reports its defaults, which do not apply to a delay topic, and would delete pending
+        // records.
+        wanted.extend(UNKNOWN_CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    }
+    // Neither a delay topic nor a compacted one can be tiered.
+    if is_delay_topic || wanted.get("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
         wanted.retain(|key, _| !key.starts_with("remote.") && !key.starts_with("local.retention."));
     }
     Ok(wanted)

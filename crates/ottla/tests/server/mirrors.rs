@@ -1,6 +1,8 @@
 //! Mirrors of another Ottla cluster, through the command line. The compat suite `mirror` has Kafka as the
 //! source.
 
+mod queues;
+
 use std::fs;
 
 use ottla_client::{IsolationLevel, NewTopic, OffsetSpec, Producer, Record, TopicPartition};
@@ -152,13 +154,14 @@ async fn promotion_is_refused_while_something_would_stay_behind() {
     let (source, copy) = start(node()).await;
     copy.create("taken", "").await;
     source.create("taken", "").await;
+    copy.run("mirror start prod --exclude jobs");
     source.run("queue delay jobs");
     copy.wait_for("mirror status", |it| it["mirrors"][0]["sync"]["obstacle_count"] == 2).await;
     copy.shell.fails("mirror status prod --wait 1s", "this cluster has one of that name");
     copy.shell.fails(&format!("{PROMOTE} --wait 1s"), "`ottla mirror delete prod --topic jobs.later`");
-    copy.run("mirror start prod --exclude taken");
+    copy.run("mirror start prod --exclude jobs|taken");
     copy.run("mirror delete prod --topic jobs.later --yes");
-    copy.prints("mirror promote prod --dry-run --quiet-time 1s", "would promote 2 topics");
+    copy.prints("mirror promote prod --dry-run --quiet-time 1s", "would promote 1 topic");
     copy.run("mirror delete prod --yes");
     copy.wait_for("mirror status", |it| it["mirrors"] == json!([])).await;
     assert_eq!(column(&copy.json("topic list"), "topic"), json!(["taken"]));

@@ -90,6 +90,19 @@ impl Cluster<'_> {
 
     /// Returns the committed offsets of `group`. A group that does not exist has none.
     pub async fn offsets(self, group: &str) -> anyhow::Result<BTreeMap<TopicPartition, Committed>> {
+        self.fetch_offsets(group, false).await
+    }
+
+    /// Like [`Self::offsets`], but waits for the transactions that are committing some.
+    pub async fn stable_offsets(self, group: &str) -> anyhow::Result<BTreeMap<TopicPartition, Committed>> {
+        self.fetch_offsets(group, true).await
+    }
+
+    async fn fetch_offsets(
+        self,
+        group: &str,
+        require_stable: bool,
+    ) -> anyhow::Result<BTreeMap<TopicPartition, Committed>> {
         // Version 8 and later have a list of groups.
         let entry =
             OffsetFetchRequestGroup { group_id: group.to_owned(), topics: None, ..Default::default() };
@@ -97,7 +110,7 @@ impl Cluster<'_> {
             group_id: group.to_owned(),
             topics: None,
             groups: vec![entry],
-            require_stable: false,
+            require_stable,
         };
         self.call(To::Coordinator(group), request, fetched_offsets).await
     }

@@ -116,11 +116,14 @@ async fn await_readiness(
         *mirror = super::load(control.cluster, name).await?;
         let comparison = control.compare(mirror, pattern, &earlier, later_start).await.with_context(lost)?;
 
-        let obstacles = comparison.verdicts.obstacles();
+        control.check_links(mirror, pattern).await?;
+
+        let mut obstacles = comparison.verdicts.obstacles();
         if obstacles.is_empty() {
             return Ok(comparison);
         }
         if started.elapsed() + options.quiet_time.duration() > options.wait.duration() {
+            obstacles.extend(control.advice_on_delays(mirror).await);
             bail!(
                 "a promotion now could lose something, so nothing was changed\n  {}\n  Remove these causes, or wait longer \
                  with --wait. --force accepts the loss.",

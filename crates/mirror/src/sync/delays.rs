@@ -1,0 +1,379 @@
+//! The checkpoints of the source's delay topics (docs/decisions/0075).
+//!
+//! A checkpoint that is behind the copies only repeats releases. One that is ahead of them loses records: it
+//! counts a record as released which the target's copy lacks. So the order is:
+//!
+//! 1. Read the source's checkpoints.
+//! 2. Read the source's ends of both topics. Every record that those checkpoints have released, or have
+//!    copied forward, precedes these ends.
+//! 3. Wait until the last stable offsets of the copies have reached the ends, if need be for rounds.
+//! 4. Confirm that no promotion has begun, whose abort markers would raise those offsets too.
+//! 5. Commit the checkpoints, with the topic id and the leader epochs of the copy.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use futures_util::stream::{self, StreamExt};
+use ottla_coordinator::delay::Checkpoint;
+use ottla_metadata::config::mirrors::{MirrorState, STATE};
+use ottla_metadata::config::queues::{DELAY_ID_PREFIX, DELAY_PAUSED};
+use ottla_metadata::image::{ConfigResourceType, TopicImage};
+use ottla_metadata::inventory::{StateKind, Verdict};
+use ottla_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use ottla_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use ottla_protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, TopicPartition};
+
+use super::cluster::{Cluster, Committed, Position, TIMEOUT_MS, To, Topic};
+use super::host::check;
+use super::round::{Extent, Round};
+
+const KIND: StateKind = StateKind::DelayCheckpoints;
+/// Number of delay topics that are synchronized at a time.
+const CONCURRENCY: usize = 16;
+/// Time that the copies get in one round to reach the source's ends.
+const CATCH_UP_TIME: Duration = Duration::from_millis(100);
+
+type Offsets = BTreeMap<TopicPartition, Offset>;
+type Checkpoints = BTreeMap<TopicPartition, Checkpoint>;
+type Stored = BTreeMap<TopicPartition, Committed>;
+
+/// A delay topic of the source.
+pub(super) struct DelayLink {
+    pub topic: String,
+    pub target: String,
+    /// `ottla.delay.paused` at the source.
+    pub is_paused: bool,
+}
+
+/// The snapshot that each delay topic's copies have not reached yet. A mirror that always lags never reaches
+/// the newest one.
+#[derive(Default)]
+pub(super) struct Awaited(BTreeMap<String, Snapshot>);
+
+/// The checkpoints of one delay topic, with the condition for their commit.
+struct Snapshot {
+    checkpoints: Checkpoints,
+    /// The source's high watermarks of the delay topic and its target, read after `checkpoints`.
+    ends: Offsets,
+    /// The ids of both copies, and the local checkpoints, at that time. A change of either outdates it.
+    copy_ids: [TopicId; 2],
+    replaced: Stored,
+}
+
+impl Snapshot {
+    fn is_within(&self, ends: &Offsets) -> bool {
+        self.ends.iter().all(|(partition, end)| ends.get(partition) >= Some(end))
+    }
+
+    /// Returns `true` if the source and the copies have only grown until the snapshot `later`.
+    fn precedes(&self, later: &Self) -> bool {
+        self.copy_ids == later.copy_ids && self.replaced == later.replaced && self.is_within(&later.ends)
+    }
+
+    fn may_have_pending_records(&self) -> bool {
+        self.checkpoints
+            .iter()
+            .any(|(partition, checkpoint)| self.ends.get(partition) > Some(&checkpoint.start))
+    }
+}
+
+pub(super) async fn synchronize(round: &mut Round<'_>, links: &[DelayLink], awaited: &mut Awaited) {
+    let mut earlier = std::mem::take(&mut awaited.0);
+    let tasks = links.iter().map(|link| {
+        let mut snapshot = earlier.remove(&link.topic);
+        let round = &*round;
+        async move {
+            let result = follow(round, link, &mut snapshot).await;
+            (link.topic.clone(), snapshot, result)
+        }
+    });
+    let results: Vec<_> = stream::iter(tasks).buffered(CONCURRENCY).collect().await;
+
+    for (topic, snapshot, result) in results {
+        match result {
+            Ok(None) => {}
+            Ok(Some((verdict, text))) => round.report.verdicts.add(KIND, verdict, &text),
+            Err(error) => {
+                let error = error.context(format!("the progress of the delay topic {topic} does not follow"));
+                round.report.verdicts.unknown(KIND, error);
+            }
+        }
+        awaited.0.extend(snapshot.map(|snapshot| (topic, snapshot)));
+    }
+    round.report.verdicts.compared(KIND);
+}
+
+/// Synchronizes one delay topic, and returns a remark on it.
+async fn follow(
+    round: &Round<'_>,
+    link: &DelayLink,
+    awaited: &mut Option<Snapshot>,
+) -> anyhow::Result<Option<(Verdict, String)>> {
+    let DelayLink { topic, target, .. } = link;
+    let is_promotion = round.extent == Extent::Everything;
+    let Some(pair) = Pair::verified(round, link) else {
+        let text = format!(
+            "the progress of the delay topic {topic} does not follow while it or its target {target} is new, \
+             paused, failed or promoted"
+        );
+        return Ok(is_promotion.then_some((Verdict::Unknown, text)));
+    };
+
+    let stored = round.local.offsets(&pair.group).await?;
+    let starts = list(round.source, &[pair.source], Position::Start).await?;
+    if let Err(error) = pair.delete_released(&stored, &starts).await {
+        tracing::debug!(topic, %error, "failed to delete released records of a copy; retrying");
+    }
+
+    let checkpoints = pair.read_checkpoints(&starts).await?;
+    let is_unchanged = checkpoints.iter().all(|(partition, checkpoint)| {
+        stored.get(partition).is_some_and(|own| own.metadata == checkpoint.metadata(pair.copy.id))
+    });
+    if is_unchanged && !is_promotion {
+        *awaited = None;
+        return Ok(None);
+    }
+
+    let newest = pair.snapshot(checkpoints, stored).await?;
+    let is_releasing = !link.is_paused && newest.may_have_pending_records();
+    *awaited = pair.commit_reached(awaited.take(), newest).await?;
+
+    let pause = format!("`ottla topic alter {topic} --set {DELAY_PAUSED}=true` at the source");
+    Ok(if !is_promotion {
+        None
+    } else if awaited.is_some() {
+        Some((Verdict::Differs, format!("the copies lack the last releases of {topic}; {pause} stops them")))
+    } else if is_releasing {
+        let text = format!(
+            "the source will release the pending records of {topic} too: let no worker read {target} there, or \
+             run {pause}"
+        );
+        Some((Verdict::StaysBehind, text))
+    } else {
+        None
+    })
+}
+
+/// A delay topic and its target, whose copies agree with the source.
+struct Pair<'a> {
+    round: &'a Round<'a>,
+    /// The group with the checkpoints, in both clusters.
+    group: String,
+    source: &'a Topic,
+    source_target: &'a Topic,
+    copy: &'a TopicImage,
+    copy_target: &'a TopicImage,
+}
+
+impl<'a> Pair<'a> {
+    fn verified(round: &'a Round<'a>, link: &DelayLink) -> Option<Self> {
+        let pair = Self {
+            round,
+            group: format!("{DELAY_ID_PREFIX}{}", link.topic),
+            source: round.metadata.topics.get(link.topic.as_str())?,
+            source_target: round.metadata.topics.get(link.target.as_str())?,
+            copy: round.image.topics.by_name(&link.topic)?,
+            copy_target: round.image.topics.by_name(&link.target)?,
+        };
+        let is_verified =
+            partitions(&pair.topics()).iter().all(|partition| round.ends.contains_key(partition));
+        is_verified.then_some(pair)
+    }
+
+    const fn topics(&self) -> [&'a Topic; 2] {
+        [self.source, self.source_target]
+    }
+
+    /// Returns the source's checkpoints. The records before its log `starts` are not pending either.
+    async fn read_checkpoints(&self, starts: &Offsets) -> anyhow::Result<Checkpoints> {
+        // A transaction can end in the target before it ends in the group. A promotion must wait for that,
+        // but a busy source is hardly ever between two transactions.
+        let offsets = match self.round.extent {
+            Extent::Everything => self.round.source.stable_offsets(&self.group).await,
+            Extent::Changes => self.round.source.offsets(&self.group).await,
+        };
+        let offsets =
+            offsets.with_context(|| format!("cannot describe the source's group {}", self.group))?;
+
+        let mut checkpoints = Checkpoints::new();
+        for (partition, start) in starts {
+            let mut checkpoint = match offsets.get(partition) {
+                Some(stored) => parse(self.source.id, stored)
+                    .with_context(|| format!("the source's offset of {partition} is no checkpoint"))?,
+                None => Checkpoint::default(),
+            };
+            checkpoint.skip_to(*start);
+            checkpoints.insert(partition.clone(), checkpoint);
+        }
+        Ok(checkpoints)
+    }
+
+    async fn snapshot(&self, checkpoints: Checkpoints, replaced: Stored) -> anyhow::Result<Snapshot> {
+        let ends = list(self.round.source, &self.topics(), Position::End).await?;
+        for (partition, checkpoint) in &checkpoints {
+            let is_in_log = ends.get(partition) >= Some(&checkpoint.scanned_end());
+            ensure!(is_in_log, "the source's checkpoint of {partition} is beyond its log");
+        }
+
+        // The requests have named the topics, which may have been created again since the round began. A new
+        // partition of the target may have released records too.
+        let names = self.topics().map(|topic| &*topic.name).to_vec();
+        let metadata = self.round.source.metadata_of(Some(names)).await?;
+        for topic in self.topics() {
+            let current = metadata.topics.get(&topic.name);
+            let is_same = current.is_some_and(|current| {
+                current.id == topic.id && current.partitions.len() == topic.partitions.len()
+            });
+            ensure!(is_same, "the source has just changed the topic {}", topic.name);
+        }
+
+        Ok(Snapshot { checkpoints, ends, copy_ids: [self.copy.id, self.copy_target.id], replaced })
+    }
+
+    /// Commits the last of the two snapshots that the copies have reached. Returns the one to wait for.
+    async fn commit_reached(
+        &self,
+        earlier: Option<Snapshot>,
+        newest: Snapshot,
+    ) -> anyhow::Result<Option<Snapshot>> {
+        let local = self.round.local;
+        let mut stable_ends = list(local, &self.topics(), Position::StableEnd).await?;
+        if !newest.is_within(&stable_ends) {
+            self.round.host.sleep(CATCH_UP_TIME).await;
+            stable_ends = list(local, &self.topics(), Position::StableEnd).await?;
+        }
+
+        if newest.is_within(&stable_ends) || has_bug(Bug::CheckpointAheadOfCopy) {
+            self.commit(&newest).await?;
+            return Ok(None);
+        }
+        match earlier.filter(|earlier| earlier.precedes(&newest)) {
+            Some(earlier) if earlier.is_within(&stable_ends) => {
+                let replaced = self.commit(&earlier).await?;
+                Ok(Some(Snapshot { replaced, ..newest }))
+            }
+            Some(earlier) => Ok(Some(earlier)),
+            None => Ok(Some(newest)),
+        }
+    }
+
+    /// Commits the checkpoints of a snapshot that the copies have reached, and returns them as stored.
+    async fn commit(&self, snapshot: &Snapshot) -> anyhow::Result<Stored> {
+        let mut offsets = Stored::new();
+        for (partition, checkpoint) in &snapshot.checkpoints {
+            let committed = Committed {
+                offset: checkpoint.start,
+                leader_epoch: self.last_epoch(partition.partition).await?,
+                metadata: checkpoint.metadata(self.copy.id),
+            };
+            offsets.insert(partition.clone(), committed);
+        }
+
+        self.confirm_mirroring().await?;
+        self.round.local.commit_offsets(&self.group, &offsets).await?;
+        Ok(offsets)
+    }
+
+    /// Asks the controller whether a promotion of either topic has begun, because the image may lag.
+    async fn confirm_mirroring(&self) -> anyhow::Result<()> {
+        let resume = |topic: &Topic| AlterConfigsResource {
+            resource_type: ConfigResourceType::Topic.id(),
+            resource_name: topic.name.to_string(),
+            configs: vec![AlterableConfig {
+                name: STATE.to_owned(),
+                config_operation: 0,
+                value: Some(MirrorState::Mirroring.name().to_owned()),
+            }],
+        };
+        let request = IncrementalAlterConfigsRequest {
+            resources: self.topics().map(resume).into(),
+            validate_only: true,
+        };
+        let validating = self.round.local.call(To::Any, request, |response| {
+            response
+                .responses
+                .into_iter()
+                .try_for_each(|result| check(result.error_code, result.error_message))
+        });
+        validating.await
+    }
+
+    /// Returns the last leader epoch of the copy's log. With it, a later leader notices a truncation.
+    async fn last_epoch(&self, partition_index: i32) -> anyhow::Result<LeaderEpoch> {
+        let latest = ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };
+        let topic = ListOffsetsTopic { name: self.copy.name.to_string(), partitions: vec![latest] };
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            isolation_level: 0,
+            topics: vec![topic],
+            timeout_ms: TIMEOUT_MS,
+        };
+
+        let response = self.round.local.call(self.leader(partition_index)?, request, Ok).await?;
+        let found = response.topics.first().and_then(|topic| topic.partitions.first());
+        let found = found.context("the response lacks the partition")?;
+        check(found.error_code, None).map(|()| LeaderEpoch(found.leader_epoch))
+    }
+
+    /// Deletes the records that the source has deleted and that precede the `stored` checkpoints. A delay
+    /// topic has no retention, so its copy would otherwise grow forever.
+    async fn delete_released(&self, stored: &Stored, source_starts: &Offsets) -> anyhow::Result<()> {
+        for (partition, start) in list(self.round.local, &[self.source], Position::Start).await? {
+            let (Some(checkpoint), Some(source_start)) =
+                (stored.get(&partition), source_starts.get(&partition))
+            else {
+                continue;
+            };
+            let is_checkpoint = parse(self.copy.id, checkpoint).is_some();
+            let before = checkpoint.offset.min(*source_start);
+            if !is_checkpoint || before <= start {
+                continue;
+            }
+
+            let entry = DeleteRecordsPartition { partition_index: partition.partition, offset: before.0 };
+            let topic = DeleteRecordsTopic { name: partition.topic.to_string(), partitions: vec![entry] };
+            // The round does not wait for the followers. The next one sees whether the start has moved.
+            let request = DeleteRecordsRequest { topics: vec![topic], timeout_ms: 0 };
+            self.round.local.call(self.leader(partition.partition)?, request, Ok).await?;
+        }
+        Ok(())
+    }
+
+    fn leader(&self, index: i32) -> anyhow::Result<To<'static>> {
+        let partition = self.copy.partitions.get(&index).filter(|partition| partition.has_leader());
+        partition
+            .map(|partition| To::Broker(partition.leader))
+            .context("a partition of the copy has no leader")
+    }
+}
+
+fn parse(topic_id: TopicId, stored: &Committed) -> Option<Checkpoint> {
+    Checkpoint::parse(topic_id, stored.offset, stored.leader_epoch, &stored.metadata)
+}
+
+fn partitions(topics: &[&Topic]) -> Vec<TopicPartition> {
+    let mut partitions = Vec::new();
+    for topic in topics {
+        partitions
+            .extend((0..topic.partition_count()).map(|index| TopicPartition::new(topic.name.clone(), index)));
+    }
+    partitions
+}
+
+/// Returns an offset for every partition of `topics`.
+async fn list(cluster: Cluster<'_>, topics: &[&Topic], position: Position) -> anyhow::Result<Offsets> {
+    let mut offsets = Offsets::new();
+    for (partition, offset) in cluster.list_offsets(&partitions(topics), position).await {
+        offsets.insert(partition, offset?);
+    }
+    Ok(offsets)
+}

@@ -1,0 +1,144 @@
+//! The topic configs of delays, dead letters, conditional append and validation (docs/decisions/0075).
+//!
+//! They are written apart from the configs of retention, so that a refusal of either does not hold up the
+//! other, and after the creation of the topics, because a link needs both its ends.
+
+use ottla_metadata::config::flows::FLOW_USER;
+use ottla_metadata::config::followed::Followed;
+use ottla_metadata::config::mirrors::MirrorState;
+use ottla_metadata::config::queues::{
+    CONDITIONAL_APPEND, DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_PAUSED, DELAY_RETENTION_MS, DELAY_SOURCE,
+    DELAY_TARGET, needs_ottla, topic_names,
+};
+use ottla_metadata::config::{ConfigSource, schemas};
+use ottla_metadata::image::{ConfigResource, ConfigResourceType, MetadataImage};
+use ottla_metadata::inventory::{StateKind, Verdicts};
+use ottla_metadata::topic_name::SCHEMAS;
+use ottla_protocol::collect::CollectTree;
+use ottla_protocol::error::ErrorCode;
+
+use super::delays::DelayLink;
+use super::links::{self, Values};
+use super::round::Round;
+
+/// The configs that follow if they are set on the source's topic.
+pub(super) const KEYS: [&str; 14] = [
+    "confluent.key.schema.validation",
+    "confluent.key.subject.name.strategy",
+    "confluent.value.schema.validation",
+    "confluent.value.subject.name.strategy",
+    "errors.deadletterqueue.group.enable",
+    "ottla.key.schema.validation",
+    "ottla.value.schema.validation",
+    CONDITIONAL_APPEND,
+    DELAY_DEFAULT_MS,
+    DELAY_MAX_MS,
+    DELAY_RETENTION_MS,
+    DELAY_SOURCE,
+    DELAY_TARGET,
+    FLOW_USER,
+];
+/// Those that only a delay topic may have.
+const DELAY_KEYS: [&str; 5] = [DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_RETENTION_MS, DELAY_TARGET, FLOW_USER];
+
+/// Returns the source's delay topics whose link follows.
+pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<Vec<DelayLink>> {
+    let names = round.topics.iter().map(|topic| &*topic.name);
+    let names: Vec<_> = names.filter(|name| round.state_of(name) == Some(MirrorState::Mirroring)).collect();
+    let requested = [&KEYS[..], &[DELAY_PAUSED]].concat();
+    let described =
+        round.source.describe_configs(ConfigResourceType::Topic, &names, Some(&requested)).await?;
+
+    let mut delay_links = Vec::new();
+    for (name, entries) in described {
+        match entries {
+            Ok(entries) => {
+                let wanted = links::set_values(entries, ConfigSource::Topic, &round.options.principals);
+                delay_links.extend(follow(round, name, wanted).await);
+            }
+            // The synchronization of the topics has reported the missing right.
+            Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {}
+            Err(code) => {
+                let text =
+                    format!("cannot read the configs of {name}: the source responds with {}", code.name());
+                round.report.verdicts.unknown(StateKind::TopicConfigs, text);
+            }
+        }
+    }
+    Ok(delay_links)
+}
+
+/// Gives the copy `name` the `wanted` values, and returns its link if it is a delay topic.
+async fn follow(round: &mut Round<'_>, name: String, mut wanted: Values) -> Option<DelayLink> {
+    // This image also has the copies that the round has created.
+    let image = round.host.image();
+    let options = round.options;
+    let configs = image.configs.get_or_empty(&ConfigResource::topic(&name));
+    let local = Followed { mirror: &options.name, kind: ConfigResourceType::Topic, configs: &configs };
+    restrict_links(&image, local, &name, &mut wanted, &mut round.report.verdicts);
+
+    let keys: Vec<_> =
+        KEYS.into_iter().filter(|key| !round.settings.topic_configs.contains_key(*key)).collect();
+    let plan = local.plan(&keys, &wanted);
+    if let Err(error) = round.local.alter_configs(ConfigResourceType::Topic, &name, plan.changes).await {
+        let error = error.context(format!("cannot change the configs of {name}"));
+        round.report.verdicts.differs(StateKind::TopicConfigs, error);
+    }
+
+    let mut warnings = links::warnings(round, &format!("the topic {name}"), &wanted, &plan.kept_keys);
+    let has_schemas = options.imports_schemas || image.topics.by_name(SCHEMAS).is_some();
+    if validates(&wanted) && !has_schemas {
+        warnings.push(format!(
+            "{name} validates its records, and will refuse all until this cluster has their schemas"
+        ));
+    }
+    for warning in warnings {
+        round.report.verdicts.stays_behind(StateKind::TopicConfigs, warning);
+    }
+
+    let is_paused = wanted.get(DELAY_PAUSED).is_some_and(|value| value == "true");
+    Some(DelayLink { topic: name, target: wanted.remove(DELAY_TARGET)?, is_paused })
+}
+
+/// Removes the links to topics outside the mirror from the `wanted` values of the topic `name`.
+fn restrict_links(
+    image: &MetadataImage,
+    local: Followed<'_>,
+    name: &str,
+    wanted: &mut Values,
+    verdicts: &mut Verdicts,
+) {
+    let mirror = local.mirror;
+    if let Some(target) = wanted.get(DELAY_TARGET)
+        && !links::may_link(image, local, DELAY_TARGET, target)
+    {
+        let text = format!(
+            "the copy of the delay topic {name} would release nothing, because its target {target:.249} is not \
+             mirrored: mirror that too, or run `ottla mirror delete {mirror} --topic {name}`"
+        );
+        verdicts.differs(StateKind::DelayCheckpoints, text);
+        wanted.retain(|key, _| !DELAY_KEYS.contains(&key.as_str()));
+    }
+
+    let Some(list) = wanted.remove(DELAY_SOURCE) else { return };
+    let (linked, others): (Vec<&str>, Vec<&str>) = topic_names(&list)
+        .collect_set()
+        .into_iter()
+        .partition(|topic| links::may_link(image, local, DELAY_SOURCE, topic));
+    if !linked.is_empty() {
+        wanted.insert(DELAY_SOURCE.to_owned(), linked.join(","));
+    }
+    if !others.is_empty() {
+        let text = format!(
+            "{name} will not get the pending records of delay topics that are not mirrored: {}",
+            others.join(", ")
+        );
+        verdicts.stays_behind(StateKind::DelayCheckpoints, text);
+    }
+}
+
+fn validates(values: &Values) -> bool {
+    let is_on =
+        |key: &str| values.get(key).is_some_and(|value| needs_ottla(ConfigResourceType::Topic, key, value));
+    schemas::TOPIC_KEYS.into_iter().any(is_on)
+}
