@@ -26,7 +26,7 @@ use ottla_protocol::key_hash::partition_for_key;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::record::queue_headers::{
-    DELAY_FORWARDED, DELAY_ORIGIN, DELAY_REFUSALS, DELIVER_AT, batch_size,
+    DELAY_FORWARDED, DELAY_ORIGIN, DELAY_REFUSALS, DELIVER_AT, batch_size, needs_default_delay,
 };
 use ottla_protocol::record::reader::RecordReader;
 use ottla_protocol::time::Timestamp;
@@ -420,6 +420,10 @@ impl Scheduler {
                 if is_new && rank.due > now && self.checkpoint.has_passed(rank) {
                     self.checkpoint.go_back(rank.offset, now);
                 }
+                // The record is older than the topic's target, or an earlier version has appended it. Only
+                // the checkpoint can keep its default.
+                self.needs_checkpoint |= is_new && needs_default_delay(record.headers);
+
                 if !self.checkpoint.has_passed(rank) {
                     self.add_pending(rank, PendingRecord::new(&record), now);
                 } else if is_new {

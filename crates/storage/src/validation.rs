@@ -143,8 +143,8 @@ pub fn validate<'a>(
         return Err(BatchRejection::DependentBlocks);
     }
     let mut valid = validate::validate(batch, &policy, now)?;
-    let conditions = match rules.headers {
-        HeaderRules::None => None,
+    let checked = match rules.headers {
+        HeaderRules::None => CheckedHeaders::default(),
         _ => check_headers(&batch, &valid.header, rules, now)?,
     };
     if valid.needs_rebuild {
@@ -154,9 +154,23 @@ pub fn validate<'a>(
         }
         valid = validate::rebuild(&valid, &policy)?;
     }
+
+    // The record keeps the default of its append, whenever and in whichever cluster it is read.
+    if let Some(delay_ms) = checked.default_delay_ms {
+        valid = validate::rebuild_with_delay(&valid, &policy, delay_ms)?;
+    }
+
     let mut batch = LeaderBatch::from_parts(valid.header, valid.records);
-    batch.conditions = conditions;
+    batch.conditions = checked.conditions;
     Ok(batch)
+}
+
+/// The consequences of the queue headers of a batch.
+#[derive(Default)]
+struct CheckedHeaders {
+    conditions: Option<Box<Conditions>>,
+    /// `ottla.delay.default.ms`, if a record needs it.
+    default_delay_ms: Option<i64>,
 }
 
 /// Checks the queue headers of a well-formed batch, which will be stored with the header `stamped`.
@@ -165,9 +179,10 @@ fn check_headers(
     stamped: &BatchHeader,
     rules: &BatchRules,
     now: Timestamp,
-) -> Result<Option<Box<Conditions>>, BatchRejection> {
+) -> Result<CheckedHeaders, BatchRejection> {
     let plain = batch.uncompressed_records(rules.decompressed_bytes_max).map_err(ValidationError::from)?;
     let mut conditions = ConditionsBuilder::default();
+    let mut default_delay_ms = None;
     for (record, batch_index) in records(&plain, stamped.record_count).flatten().zip(0..) {
         let checked = match rules.headers {
             // Kafka stores any offset deltas of an uncompressed batch.
@@ -179,6 +194,9 @@ fn check_headers(
                 Err(format!("a batch of a delay topic has at most {DELAYED_BATCH_SIZE_MAX} bytes"))
             }
             HeaderRules::Delay { default_ms, max_ms } => {
+                if queue_headers::needs_default_delay(record.headers) {
+                    default_delay_ms = Some(default_ms);
+                }
                 queue_headers::due_time(record.headers, record.timestamp(stamped), default_ms)
                     .map_err(|error| error.to_string())
                     .and_then(|due| {
@@ -189,7 +207,9 @@ fn check_headers(
         };
         checked.map_err(|message| BatchRejection::Header(RejectedRecord { batch_index, message }))?;
     }
-    Ok((rules.headers == HeaderRules::Conditions).then(|| Box::new(conditions.build())))
+
+    let conditions = (rules.headers == HeaderRules::Conditions).then(|| Box::new(conditions.build()));
+    Ok(CheckedHeaders { conditions, default_delay_ms })
 }
 
 /// Checks a record of a delay topic that is due in `delay_ms`.
@@ -251,7 +271,7 @@ fn policy(rules: &BatchRules) -> ValidationPolicy {
 
 #[cfg(test)]
 mod tests {
-    use ottla_protocol::record::{BatchBuilder, BatchOptions};
+    use ottla_protocol::record::{BatchBuilder, BatchOptions, RecordHeader};
     use ottla_protocol::types::Offset;
 
     use super::*;
@@ -288,6 +308,33 @@ mod tests {
             let valid = validate(&bytes, &rules(), Timestamp(1000)).unwrap();
             assert!(matches!(valid.records, std::borrow::Cow::Borrowed(_)), "{compression:?}");
             assert_eq!(valid.header().base_offset, Offset(0));
+        }
+    }
+
+    #[test]
+    fn delayed_record_keeps_the_default_of_its_append() {
+        let own = RecordHeader { key: queue_headers::DELAY_MS.as_bytes(), value: Some(b"7") };
+        for (compression, default_ms) in [(Compression::None, 0), (Compression::Zstd, 500)] {
+            let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
+            builder.append(Timestamp(1000), None, Some(&[0; 300]), &[]).unwrap();
+            builder.append(Timestamp(1000), None, Some(&[0; 300]), &[own]).unwrap();
+
+            // The uncompressed batch is full.
+            let batch_bytes_max = builder.uncompressed_size() as u32;
+            let headers = HeaderRules::Delay { default_ms, max_ms: 500 };
+            let bytes = builder.build();
+            let valid =
+                validate(&bytes, &BatchRules { batch_bytes_max, headers, ..rules() }, Timestamp(1000))
+                    .unwrap();
+
+            let stored = [&valid.head[..], &valid.records[..]].concat();
+            let stored = BatchView::first_of(&stored).unwrap();
+            let plain = stored.uncompressed_records(1 << 20).unwrap();
+            let later_default_ms = 99;
+            let dues = records(&plain, 2).flatten().map(|record| {
+                queue_headers::due_time(record.headers, record.timestamp(valid.header()), later_default_ms)
+            });
+            assert_eq!(dues.collect::<Vec<_>>(), [Ok(Timestamp(1000 + default_ms)), Ok(Timestamp(1007))]);
         }
     }
 

@@ -224,13 +224,12 @@ fn shortage_of_memory_strands_no_record() {
 fn changed_default_applies_only_to_new_records() {
     let mut world = World::new(Settings { default_ms: 100, ..SETTINGS });
     world.append(b"old", &[]);
-    world.send("passing", 50);
     world.run(50);
     world.settings.default_ms = 10;
     world.restart();
     world.append(b"new", &[]);
     [59, 60, 99, 100].into_iter().for_each(|now| world.run(now));
-    assert_eq!(world.values(), [(50, "passing"), (60, "new"), (100, "old")]);
+    assert_eq!(world.values(), [(60, "new"), (100, "old")]);
 }
 
 #[test]

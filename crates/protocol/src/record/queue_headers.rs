@@ -25,6 +25,8 @@ pub const EXPECTED_OFFSET: &str = "ottla-expected-offset";
 /// The offset at and after which no record may have the same key.
 pub const KEY_UNCHANGED_SINCE: &str = "ottla-key-unchanged-since";
 
+/// The highest value of a header.
+pub const NUMBER_MAX: i64 = 999_999_999_999_999_999;
 /// Maximum [`delayed_size`] in bytes of a record that a delay topic releases.
 pub const DELAYED_SIZE_MAX: usize = 16 << 20;
 /// Maximum decompressed size in bytes of a batch whose records a delay topic releases.
@@ -76,6 +78,12 @@ pub fn number<'a>(
     let digits = header.value.filter(|it| (1..=18).contains(&it.len()) && it.iter().all(u8::is_ascii_digit));
     let digits = digits.ok_or(HeaderError::Malformed(name))?;
     Ok(Some(digits.iter().fold(0, |number, digit| number * 10 + i64::from(digit - b'0'))))
+}
+
+/// Returns `true` if the due time of a record depends on `ottla.delay.default.ms`.
+#[must_use]
+pub fn needs_default_delay(mut headers: RecordHeaders<'_>) -> bool {
+    !headers.any(|header| header.key == DELIVER_AT.as_bytes() || header.key == DELAY_MS.as_bytes())
 }
 
 /// Returns the time at which a record of a delay topic is due. `default_ms` is `ottla.delay.default.ms`.

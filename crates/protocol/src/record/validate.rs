@@ -31,7 +31,7 @@ use super::header::{BatchHeader, RECORD_BATCH_OVERHEAD, TimestampType};
 use crate::time::Timestamp;
 use crate::types::Offset;
 pub use error::{RejectedRecord, ValidationError};
-pub use rebuild::rebuild;
+pub use rebuild::{rebuild, rebuild_with_delay};
 use records::{check_records, timestamp_is_out_of_range};
 pub use shape::single_batch;
 use std::borrow::Cow;

@@ -1,9 +1,11 @@
 //! Re-encoding of a batch in the topic's codec, with consecutive offsets.
 
 use super::{TargetCompression, ValidBatch, ValidationError, ValidationPolicy, check_size};
+use crate::record::RecordHeader;
 use crate::record::builder::{BatchBuilder, BatchOptions};
 use crate::record::compression::{Compression, CompressionError, decompress};
 use crate::record::header::{BatchHeader, RECORD_BATCH_OVERHEAD};
+use crate::record::queue_headers::{DELAY_MS, NUMBER_MAX, needs_default_delay};
 use crate::record::records::records;
 use crate::time::Timestamp;
 use crate::types::Offset;
@@ -19,6 +21,31 @@ use std::borrow::Cow;
 pub fn rebuild(
     batch: &ValidBatch<'_>,
     policy: &ValidationPolicy,
+) -> Result<ValidBatch<'static>, ValidationError> {
+    let rebuilt = encode(batch, policy, None)?;
+    check_size(rebuilt.size_bytes(), policy)?;
+    Ok(rebuilt)
+}
+
+/// Like [`rebuild`], but adds the header `ottla-delay-ms` to each record without a due time. The caller must
+/// have bounded the number of headers.
+///
+/// The result may exceed `max.message.bytes` by those headers, because producers fill their batches up to it.
+///
+/// Errors: the records exceed the policy's decompressed size, or a timestamp cannot be encoded.
+pub fn rebuild_with_delay(
+    batch: &ValidBatch<'_>,
+    policy: &ValidationPolicy,
+    delay_ms: i64,
+) -> Result<ValidBatch<'static>, ValidationError> {
+    let digits = delay_ms.min(NUMBER_MAX).to_string();
+    encode(batch, policy, Some(RecordHeader { key: DELAY_MS.as_bytes(), value: Some(digits.as_bytes()) }))
+}
+
+fn encode(
+    batch: &ValidBatch<'_>,
+    policy: &ValidationPolicy,
+    default_delay: Option<RecordHeader<'_>>,
 ) -> Result<ValidBatch<'static>, ValidationError> {
     let header = &batch.header;
     let source = header.attributes.compression().map_err(CompressionError::from)?;
@@ -45,11 +72,26 @@ pub fn rebuild(
     };
     options.check()?;
     let mut builder = BatchBuilder::with_capacity(options, plain.len());
+    let mut headers = Vec::new();
     for record in records(&plain, header.record_count) {
         let record = record?;
         let own = Timestamp(header.base_timestamp.0.wrapping_add(record.timestamp_delta));
         let offset = Offset(builder.record_count().into());
-        builder.append_copy(offset, batch.shared_timestamp.unwrap_or(own), &record)?;
+        let timestamp = batch.shared_timestamp.unwrap_or(own);
+        match default_delay {
+            Some(delay) if needs_default_delay(record.headers) => {
+                headers.clear();
+                headers.extend(record.headers);
+                headers.push(delay);
+                builder.append_at(offset, timestamp, record.key, record.value, &headers)?;
+            }
+            _ => builder.append_copy(offset, timestamp, &record)?,
+        }
+
+        let limit = policy.decompressed_size_max;
+        if default_delay.is_some() && builder.uncompressed_size() > limit {
+            return Err(CompressionError::LimitExceeded { limit }.into());
+        }
     }
     if builder.record_count() == 0 {
         let last_offset_delta = header.last_offset_delta;
@@ -58,7 +100,6 @@ pub fn rebuild(
     }
     let mut bytes = builder.build();
     let header = BatchHeader::parse(&bytes)?;
-    check_size(header.size_bytes, policy)?;
     Ok(ValidBatch {
         header,
         records: Cow::Owned(bytes.split_off(RECORD_BATCH_OVERHEAD)),

@@ -109,7 +109,13 @@ impl ValidationQueue {
         if is_recompressed || self.batches.contains_key(&params.connection) {
             return None;
         }
+
+        // A batch that gets the default delay is compressed again.
         let is_plain = codec == Some(Compression::None);
+        if !is_plain && matches!(rules.headers, HeaderRules::Delay { .. }) {
+            return None;
+        }
+
         let work = if is_plain { records.len() / INLINE_RATIO_MAX } else { records.len() };
         let work = if rules.headers == HeaderRules::None { work } else { work * HEADERS_WORK_FACTOR };
         let work = match &config.schemas {
