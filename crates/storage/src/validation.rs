@@ -229,17 +229,20 @@ fn check_delay(
     if let Some(name) = [EXPECTED_OFFSET, KEY_UNCHANGED_SINCE].into_iter().find(is_condition) {
         return Err(format!("a delayed record cannot have a condition, but this one has the header {name}"));
     }
+
+    // This comes first, because no config raises it.
+    if !queue_headers::is_releasable(record.key, record.value, record.headers) {
+        return Err(format!(
+            "a delayed record has at most {DELAYED_SIZE_MAX} bytes and {HEADER_COUNT_MAX} headers"
+        ));
+    }
+
     let size =
         queue_headers::batch_size(queue_headers::delayed_size(record.key, record.value, record.headers));
     if size > batch_bytes_max as usize {
         return Err(format!(
             "a copy of the record needs up to {size} bytes, but the topic's max.message.bytes is \
              {batch_bytes_max}"
-        ));
-    }
-    if !queue_headers::is_releasable(record.key, record.value, record.headers) {
-        return Err(format!(
-            "a delayed record has at most {DELAYED_SIZE_MAX} bytes and {HEADER_COUNT_MAX} headers"
         ));
     }
     Ok(())

@@ -492,7 +492,7 @@ async fn releases_have_the_quota_and_the_current_rights_of_the_user_who_linked_t
 /// Produces each record in a compressed batch of its own.
 async fn produce_compressed(cluster: &Cluster, records: Vec<Record>) -> Result<(), ProduceError> {
     let builder = Producer::builder(cluster.admin.client()).compression(Compression::Zstd);
-    let producer = builder.request_size_max(16 << 20).start();
+    let producer = builder.request_size_max(20 << 20).start();
     for record in records {
         producer.send(record).await?.await?;
     }
@@ -505,6 +505,14 @@ fn with_too_many_headers(topic: &str) -> Record {
 
 fn with_value_size(topic: &str, size: usize) -> Record {
     Record::new(topic).value(vec![b'x'; size])
+}
+
+#[tokio::test]
+async fn record_beyond_the_bound_of_delay_topics_is_refused_with_that_bound() {
+    let cluster = start().await;
+    cluster.create("later", "-c ottla.delay.target=jobs -c max.message.bytes=30000000").await;
+    let error = produce_compressed(&cluster, vec![with_value_size("later", 17 << 20)]).await.unwrap_err();
+    assert!(error.to_string().contains("at most 16777216 bytes"), "{error}");
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, PartitionProduceResponse,
 };
+use ottla_protocol::record::compression::CompressionError;
 use ottla_protocol::record::validate::ValidationError;
 use ottla_protocol::record::{BatchHeader, Compression, TimestampType};
 use ottla_protocol::time::Now;
@@ -372,6 +373,15 @@ impl Rejection {
             Self::Batch(
                 error @ (BatchRejection::SchemasUnavailable | BatchRejection::SchemasUnchecked(_)),
             ) => response.error_message = Some(error.to_string()),
+            // A client's own message for this code blames `max.message.bytes`.
+            Self::Batch(BatchRejection::Batch(ValidationError::Compression(
+                CompressionError::LimitExceeded { limit },
+            ))) => {
+                response.error_message = Some(format!(
+                    "Without compression, a batch of this topic has at most {limit} bytes, and no topic config \
+                     raises that. Send smaller batches or records."
+                ));
+            }
             Self::Append(AppendError::Conflict(record)) => reject_record(&mut response, record),
             // The error code is enough: the client has its own message for it.
             Self::Code(_) | Self::Batch(_) | Self::Append(_) | Self::RefreshHint => {}
