@@ -150,7 +150,7 @@ fn assign(led: &mut BTreeMap<PartitionId, Led>, image: &MetadataImage, config: &
                 partition: *index,
                 default_ms: topic_config.delay_default_ms,
                 max_ms: topic_config.delay_max_ms,
-                batch_size_max: size(topic_config.max_message_bytes.min(topic_config.segment_bytes)),
+                batch_size_max: size(topic_config.segment_bytes),
                 target: *target,
                 cache_size_max,
                 block_size: (cache_size_max / 8).clamp(16 << 10, 1 << 20),

@@ -143,6 +143,24 @@ impl EffectiveTopicConfig {
         config
     }
 
+    /// Returns the config for the copies of delayed records. Those were accepted once, so the rules for new
+    /// input do not apply: a rejected copy would fail its whole release, again and again.
+    ///
+    /// A target keeps its rules for sizes and keys, on which its readers rely. The scheduler applies those
+    /// before it writes.
+    pub(crate) fn for_delay_copies(&self) -> Self {
+        let mut config = self.clone();
+        config.schemas = None;
+        config.rules.timestamp_before_max = None;
+        config.rules.timestamp_after_max = None;
+
+        if matches!(config.rules.headers, HeaderRules::Delay { .. }) {
+            config.rules.headers = HeaderRules::None;
+            config.rules.batch_bytes_max = config.log.segment_bytes;
+        }
+        config
+    }
+
     fn new(topic: TopicConfig, broker: &BrokerConfig) -> Self {
         Self {
             log: Arc::new(log_config(&topic, broker)),

@@ -1,8 +1,7 @@
 //! The backoff of a delayed record that its target would reject.
 //!
 //! Each attempt appends the record to the delay topic again, so the attempts must become rare. The backoff is
-//! added to the due time in the copy's header. It cannot be a part of that time, because the topic rejects a
-//! time beyond its `ottla.delay.max.ms`, which a tenant can set to a second.
+//! added to the due time in the copy's header.
 
 use ottla_protocol::record::queue_headers::{self, DELAY_REFUSALS};
 use ottla_protocol::record::reader::StoredRecord;

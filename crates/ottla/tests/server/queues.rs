@@ -516,6 +516,23 @@ async fn record_beyond_the_bound_of_delay_topics_is_refused_with_that_bound() {
 }
 
 #[tokio::test]
+async fn stricter_configs_neither_block_nor_repeat_the_copies_of_accepted_records() {
+    let cluster = start().await;
+    cluster.create("later", "--partitions 1 -c ottla.delay.target=jobs").await;
+    let records = vec![with_value_size("later", 5_000), Record::new("later").value("due")];
+    produce_compressed(&cluster, records).await.unwrap();
+    cluster.run(
+        "topic alter later --set ottla.value.schema.validation=id --set max.message.bytes=2000 \
+         --set ottla.delay.default.ms=3600000",
+    );
+
+    // The large record returns to the delay topic, in the transaction that releases the other.
+    cluster.create("jobs", "-c ottla.delay.source=later -c max.message.bytes=2000").await;
+    cluster.shell.prints("consume jobs --from beginning --read-committed", "", "due").await;
+    assert_eq!(cluster.run("consume jobs --from beginning"), "due\n");
+}
+
+#[tokio::test]
 async fn stranded_record_is_reported_until_it_is_deleted() {
     let cluster = start().await;
     cluster.create("jobs", "-c ottla.delay.source=later").await;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use append::{Rejection, append, rejected};
 use bytes::Bytes;
+use ottla_metadata::config::queues::DELAY_ID_PREFIX;
 use ottla_metadata::image::TopicImage;
 use ottla_metadata::topic_name;
 use ottla_protocol::api::ApiKey;
@@ -141,6 +142,7 @@ pub(crate) fn handle(
         record_errors_max: RECORD_ERRORS_MAX.div_ceil(partitions.len().max(1)),
         inline_work_left: validation::INLINE_WORK_MAX,
         hinted_partition: None,
+        has_delay_copies: writer.as_ref().is_some_and(is_delay_service),
     };
     for (request_index, &RequestedPartition { topic, id, records }) in partitions.iter().enumerate() {
         let found = &topics[topic];
@@ -355,6 +357,12 @@ fn check_transaction(
         Some(id) => access.check_transaction(AclOperation::Write, id),
         None => Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
     }
+}
+
+/// Returns `true` if `writer` releases delayed records. Its id needs `CLUSTER_ACTION`, which
+/// [`check_transaction`] has checked for every request that has a writer.
+fn is_delay_service(writer: &Writer) -> bool {
+    writer.transactional_id.starts_with(DELAY_ID_PREFIX)
 }
 
 /// A topic of the request.

@@ -23,6 +23,8 @@ pub(crate) struct AppendParams {
     pub inline_work_left: usize,
     /// The partition whose batch is rejected to make the client refresh its metadata.
     pub hinted_partition: Option<PartitionId>,
+    /// `true` if the batches are the copies that the release of a delay topic writes.
+    pub has_delay_copies: bool,
 }
 
 /// Batches for partitions of another shard.

@@ -7,6 +7,7 @@
 //! A batch also waits here while a job has its partition's log (docs/decisions/0052), and while the
 //! node reads the latest schemas, because the batch names an unknown one (docs/decisions/0063).
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,10 +99,11 @@ impl ValidationQueue {
         &self,
         params: &mut AppendParams,
         records: &'a [u8],
-        config: &EffectiveTopicConfig,
+        topic_config: &Arc<EffectiveTopicConfig>,
         cx: &ShardContext,
         now: Timestamp,
     ) -> Option<Validation<'a>> {
+        let config = &config_for(params, topic_config);
         let rules = &config.rules;
         let codec = BatchHeader::parse(records).ok().and_then(|header| header.attributes.compression().ok());
         let is_recompressed =
@@ -144,6 +146,18 @@ impl ValidationQueue {
     }
 }
 
+/// Returns the config by which the batches of a request are validated.
+fn config_for<'a>(
+    params: &AppendParams,
+    topic_config: &'a Arc<EffectiveTopicConfig>,
+) -> Cow<'a, Arc<EffectiveTopicConfig>> {
+    if params.has_delay_copies {
+        Cow::Owned(Arc::new(topic_config.for_delay_copies()))
+    } else {
+        Cow::Borrowed(topic_config)
+    }
+}
+
 /// Queues batches of a delayed Produce. Those that exceed the broker's budget get a retriable error.
 pub(super) fn enqueue(
     apis: &mut Apis<'_>,
@@ -159,8 +173,10 @@ pub(super) fn enqueue(
     let budget = apis.cx.budgets.validation_queue_bytes.of(&params.tenant);
     for (batch, verification_result) in batches {
         let bytes = size_of::<QueuedBatch>() + batch.records.len();
-        let topic_config =
-            apis.replicas.partition(batch.id).map(|partition| Arc::clone(partition.topic_config()));
+        let topic_config = apis
+            .replicas
+            .partition(batch.id)
+            .map(|partition| config_for(params, partition.topic_config()).into_owned());
         let reservation = budget.try_reserve(bytes, limit);
         let Some((topic_config, _reservation)) = topic_config.zip(reservation) else {
             apis.state.validation_queue.expected_retries.expect(
