@@ -13,6 +13,7 @@ GUIDE = "docs/guide/monitoring"
 
 # The findings whose remedy a test in `crates/ottla/tests/server` runs, each with the file of that test.
 TESTED_IN_RUST = {
+    "delay_checkpoint_unreadable": "queues.rs",
     "delay_stranded": "queues.rs",
     "corrupt_log": "explanations.rs",
     "hung_transaction": "monitoring/partitions.rs",

@@ -7,77 +7,50 @@
 //!  cache         the pending records that are due first, up to a budget
 //! ```
 //!
-//! The host reads with `read_committed`, and commits each [`Release`] with its [`Checkpoint`] in one
-//! transaction. The scheduler assumes that every release is committed, in order. If one is not, the host must
-//! repeat it, or start a new scheduler from the committed checkpoint.
+//! A [`Releaser`] drives it, and commits each [`Release`] with its [`Checkpoint`] in one transaction. The
+//! scheduler assumes that every release is committed, in order. If one is not, a new scheduler must start
+//! from the committed checkpoint.
 //!
 //! Memory does not grow with the number of pending records. A block knows only the first of its records that
 //! is not cached, and is read again before that one is due.
 
 mod checkpoint;
 mod committed;
+mod deletions;
+mod effects;
 mod record;
 mod refusals;
+mod releaser;
+mod route;
+mod settings;
 
 use std::collections::BTreeMap;
 
 use ottla_protocol::clock::CheckedTime;
-use ottla_protocol::key_hash::partition_for_key;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::record::queue_headers::{
-    DELAY_FORWARDED, DELAY_ORIGIN, DELAY_REFUSALS, DELIVER_AT, batch_size, needs_default_delay,
+    DELAY_FORWARDED, DELAY_ORIGIN, DELAY_REFUSALS, DELIVER_AT, NUMBER_MAX, batch_size, needs_default_delay,
 };
 use ottla_protocol::record::reader::RecordReader;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
-pub use checkpoint::Checkpoint;
 use checkpoint::Rank;
+pub use checkpoint::{Checkpoint, StoredOffset, UnreadableCheckpoint};
 use committed::visit_committed;
 pub use committed::{Stranded, UnreadableBatch};
+pub use effects::{Conditions, Effect, Input, LogRange, ProducerLimits, Status, Transaction, Write};
 use record::PendingRecord;
 pub use record::RecordCopy;
 use refusals::Refusals;
+pub use releaser::Releaser;
+pub use route::Blocker;
+use route::{Route, route};
+pub use settings::{Assignment, Settings, Target};
 
 /// Minimum time between two checkpoints that release nothing, in milliseconds.
 const IDLE_CHECKPOINT_INTERVAL_MS: i64 = 10_000;
-
-/// The settings of a scheduler. Sizes are in bytes, and times in milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Settings {
-    /// The index of the delay topic's partition.
-    pub partition: i32,
-    /// `ottla.delay.default.ms`. A change needs a new scheduler.
-    pub default_ms: i64,
-    /// `ottla.delay.max.ms`
-    pub max_ms: i64,
-    /// The delay topic's `max.message.bytes`.
-    pub batch_size_max: usize,
-    /// The topic that receives the records.
-    pub target: Target,
-    /// The budget of the cache. A single record may exceed it once it is due.
-    pub cache_size_max: usize,
-    /// The size of a block, and of a release.
-    pub block_size: usize,
-    /// The size of released records that pending ones may keep in the log, beyond their own size.
-    pub slack_size: usize,
-    /// A block is copied forward only if it would otherwise stay for this long.
-    pub forward_after_ms: i64,
-}
-
-/// The properties of a target topic that decide about a copy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Target {
-    /// Number of its partitions, at least 1.
-    pub partition_count: i32,
-    /// `true` if the delay topic has as many.
-    pub has_same_partitions: bool,
-    /// Its `max.message.bytes`.
-    pub batch_size_max: usize,
-    /// `true` if it is compacted, and so rejects records without a key.
-    pub needs_keys: bool,
-}
 
 /// The records and the checkpoint of one transaction.
 #[derive(Clone, Debug)]
@@ -150,6 +123,8 @@ pub struct Scheduler {
     stranded: Option<Stranded>,
     /// The highest rank of a scanned record that was refused before.
     last_refused: Option<Rank>,
+    /// The partition of the target for the next record that may go to any.
+    turn: i32,
 }
 
 impl Scheduler {
@@ -163,8 +138,14 @@ impl Scheduler {
         let needs_checkpoint = epoch_end < checkpoint.scanned_end;
         checkpoint.restrict(log_start, epoch_end);
         checkpoint.set_default(settings.default_ms);
+
+        // Otherwise all partitions, and each new leader, would begin with the same partition of the target.
+        let seed = checkpoint.scanned_end.0.wrapping_add(settings.partition.into());
+        let turn = seed.rem_euclid(settings.target.partition_count.into()) as i32;
+
         Self {
             settings,
+            turn,
             position: (checkpoint.start, checkpoint.leader_epoch),
             stable_end: checkpoint.start,
             checkpoint,
@@ -268,19 +249,27 @@ impl Scheduler {
     /// Returns the time at which [`Self::take_release`] has work, unless a read comes first.
     #[must_use]
     pub fn next_release(&self) -> Option<Timestamp> {
-        if self.is_loading() {
+        if self.is_loading() || self.overdue_blocker().is_some() {
             return None;
         }
         if self.needs_checkpoint || !self.overdue.is_empty() || !self.forwarded.is_empty() {
             return Some(Timestamp::NONE);
         }
         let limit = self.first_uncached().map(|(rank, _)| rank);
-        let due = self.cache.keys().next().filter(|first| limit.is_none_or(|limit| **first < limit));
+        let first = self.cache.first_key_value().filter(|(_, record)| self.blocker_of(record).is_none());
+        let due = first.map(|(rank, _)| rank).filter(|rank| limit.is_none_or(|limit| **rank < limit));
         let idle = Timestamp(self.checkpoint_at.0 + IDLE_CHECKPOINT_INTERVAL_MS);
         due.map(|rank| rank.due)
             .into_iter()
             .chain((self.first_needed() > self.checkpoint.start).then_some(idle))
             .min()
+    }
+
+    /// Returns the reason why the first record that is due cannot be released.
+    #[must_use]
+    pub fn blocker(&self, now: Timestamp) -> Option<Blocker> {
+        let first = self.cache.first_key_value().filter(|(rank, _)| rank.due <= now);
+        self.overdue_blocker().or_else(|| self.blocker_of(first?.1))
     }
 
     /// Returns the next transaction, if `now` is trusted and there is work.
@@ -295,6 +284,7 @@ impl Scheduler {
             && let Some(first) = self.cache.first_entry()
             && first.key().due <= now
             && limit.is_none_or(|limit| *first.key() < limit)
+            && route(first.get(), &self.settings, self.turn).is_ok()
         {
             let (rank, record) = first.remove_entry();
             assert!(rank > self.checkpoint.released, "a released record was cached");
@@ -326,35 +316,46 @@ impl Scheduler {
         Some(release)
     }
 
-    fn add_due(&self, release: &mut Release, rank: Rank, record: &PendingRecord, now: Timestamp) {
-        let Settings { partition, target, .. } = self.settings;
-        let copy = record.copy(DELAY_ORIGIN, (partition, rank.offset), rank.due);
-        let size = batch_size(record.copy_size());
-        let is_refused = size > target.batch_size_max || (target.needs_keys && copy.key.is_none());
-        let fits = size <= self.settings.batch_size_max;
-        if rank.due > now && fits {
+    fn add_due(&mut self, release: &mut Release, rank: Rank, record: &PendingRecord, now: Timestamp) {
+        if rank.due > now && batch_size(record.copy_size()) <= self.settings.batch_size_max {
             // The clock has gone back since this record was found overdue.
             return release.forwarded.push(self.forward(rank, record, record.refusals));
         }
-        if is_refused && fits {
+
+        let index = match route(record, &self.settings, self.turn).expect("a release has no blocked record") {
+            Route::Fixed(index) => index,
+            Route::RoundRobin(index) => {
+                self.turn = index + 1;
+                index
+            }
             // It must not hold up the records after it.
-            let refusals = record.refusals.next();
-            let due = Timestamp(now.0 + refusals.backoff_ms());
-            release.forwarded.push(self.forward(Rank { due, ..rank }, record, refusals));
-            release.refused_count += 1;
-            return;
-        }
-        let index = match &copy.key {
-            Some(key) if !target.has_same_partitions => partition_for_key(key, target.partition_count),
-            _ => partition % target.partition_count,
+            Route::Refused => {
+                let refusals = record.refusals.next();
+                let due = Timestamp(now.0 + refusals.backoff_ms());
+                release.forwarded.push(self.forward(Rank { due, ..rank }, record, refusals));
+                release.refused_count += 1;
+                return;
+            }
         };
-        release.due.push((index, copy));
+        release
+            .due
+            .push((index, record.copy(DELAY_ORIGIN, (self.settings.partition, rank.offset), rank.due)));
+    }
+
+    fn blocker_of(&self, record: &PendingRecord) -> Option<Blocker> {
+        route(record, &self.settings, self.turn).err()
+    }
+
+    /// Returns the blocker of an overdue record. It prevents every release, because each must include them
+    /// all.
+    fn overdue_blocker(&self) -> Option<Blocker> {
+        self.overdue.iter().find_map(|(_, record)| self.blocker_of(record))
     }
 
     /// Returns a copy for the delay topic, whose rank will have the due time of `rank`.
     fn forward(&self, rank: Rank, record: &PendingRecord, refusals: Refusals) -> RecordCopy {
         let mut copy = record.copy(DELAY_FORWARDED, (self.settings.partition, rank.offset), rank.due);
-        let deliver_at = rank.due.0 - refusals.backoff_ms();
+        let deliver_at = NUMBER_MAX.min(rank.due.0 - refusals.backoff_ms());
         copy.headers.push((DELIVER_AT.into(), Some(deliver_at.to_string().into())));
         if refusals.count() > 0 {
             copy.headers.push((DELAY_REFUSALS.into(), Some(refusals.count().to_string().into())));
@@ -386,7 +387,7 @@ impl Scheduler {
     /// records take most of the log, and the block keeps them there. On average, this copies at most one byte
     /// for each that it frees.
     fn block_to_forward(&self, now: Timestamp) -> Option<Offset> {
-        let Settings { slack_size, forward_after_ms, max_ms, .. } = self.settings;
+        let Settings { slack_size, forward_after_ms, .. } = self.settings;
         let (first, block) = self.blocks.first_key_value()?;
 
         // Only the checkpoint's start shows that a record was copied forward, and it cannot pass a stranded
@@ -397,8 +398,7 @@ impl Scheduler {
 
         let sizes = self.blocks.values().map(|block| (block.size, block.pending_size));
         let (size, pending_size) = sizes.fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
-        // The topic rejects a copy that is due after its `ottla.delay.max.ms`, which may have been lowered.
-        let stays = (forward_after_ms..=max_ms).contains(&block.last_due.0.saturating_sub(now.0));
+        let stays = block.last_due.0.saturating_sub(now.0) >= forward_after_ms;
         (stays && size > 2 * pending_size + slack_size).then_some(*first)
     }
 

@@ -112,7 +112,9 @@ impl QueueState {
             .filter(|it| sees(viewer, it))
             .filter_map(|it| blocked_dead_letters(it, &viewer.image));
         let topics = delays.chunk_by(|a, b| a.topic == b.topic).filter(|it| sees_delay(viewer, &it[0]));
-        let delays = topics.filter_map(|of_topic| delay_finding(of_topic, &viewer.image, now));
+        let delays = topics.filter_map(|of_topic| {
+            unreadable_checkpoints(of_topic).or_else(|| delay_finding(of_topic, &viewer.image, now))
+        });
         dead_letters
             .take(FINDINGS_MAX)
             .chain(delays.take(FINDINGS_MAX))
@@ -229,6 +231,34 @@ pub(crate) fn dead_letters_without_copies(group: &str, topic: &str) -> Finding {
     )
 }
 
+fn unreadable_checkpoints(partitions: &[DelayReport]) -> Option<Finding> {
+    let unreadable = partitions.iter().filter(|report| report.has_unreadable_checkpoint);
+    let indexes: Vec<_> = unreadable.map(|report| report.partition.to_string()).collect();
+    if indexes.is_empty() {
+        return None;
+    }
+
+    let topic = &partitions[0].topic;
+    let group = format!("{}{topic}", queues::DELAY_ID_PREFIX);
+    Some(Finding::new(
+        "delay_checkpoint_unreadable",
+        Severity::Warning,
+        Subject::Topic(topic.clone()),
+        format!("The delay topic {topic} has stopped, because it is unknown which records it has released."),
+        vec![format!(
+            "The group {group} has no readable checkpoint for {}. A reset, a consumer or a newer version has \
+             overwritten it.",
+            plural(indexes.len() as u64, "partition")
+        )],
+        format!(
+            "After a downgrade, return to the newer version. Otherwise run `ottla group delete-offsets {group} \
+             --topic {topic}:{}`. No record is lost, but the released records that the delay topic still has \
+             are released again.",
+            indexes.join(",")
+        ),
+    ))
+}
+
 fn delay_finding(partitions: &[DelayReport], image: &MetadataImage, now: i64) -> Option<Finding> {
     let DelayReport { topic, target, .. } = &partitions[0];
     let finding = |kind, summary: String, evidence, remedy: String| {
@@ -293,7 +323,7 @@ fn delay_finding(partitions: &[DelayReport], image: &MetadataImage, now: i64) ->
         format!("The delay topic {topic} releases its records late."),
         vec![format!("The first pending record was due {} ago.", duration(late_ms as f64 / 1e3))],
         "This ends once the backlog is released. If it recurs, add partitions to both topics, or raise \
-         `ottla.delay.cache.bytes`."
+         `ottla.delay.cache.bytes`. A default client quota also limits the client `ottla-delay`."
             .to_owned(),
     )
 }

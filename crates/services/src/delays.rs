@@ -6,7 +6,7 @@
 
 mod partition;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,21 +15,22 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_client::Client;
-use ottla_coordinator::delay::{Settings, Target};
+use ottla_coordinator::delay::{Assignment, LogRange, Settings, Status, Target};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser, MissingRight};
-use ottla_metadata::config::queues::{DELAY_CLIENT_ID, DELAY_SOURCE};
+use ottla_metadata::config::queues::DELAY_CLIENT_ID;
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_metadata::inventory::StateKind;
 use ottla_monitor::{Monitor, Sources};
-use ottla_protocol::types::{LeaderEpoch, PartitionId, TopicPartition};
+use ottla_protocol::time::Monotonic;
+use ottla_protocol::types::PartitionId;
 use ottla_reports::format::shell_word;
 use ottla_reports::report::{DelayReport, StrandedRecords};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, LocalSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use self::partition::{Clients, LogRange, Progress, Shared};
+use self::partition::{Clients, Shared};
 use super::Definition;
 
 pub(super) const SERVICE: Definition = Definition {
@@ -50,23 +51,10 @@ const TOPIC_READS_MAX: usize = 2;
 const SHARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time between two reports to the monitor, and between two attempts to connect.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
-/// Size of the released records that pending ones may keep in a partition, beyond their own size.
-const SLACK_SIZE: usize = 16 << 20;
-/// Time for which records must still be pending to be copied forward, in milliseconds.
-const FORWARD_AFTER_MS: i64 = 10_000;
-
-/// The properties of a partition whose change needs a new task.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Assignment {
-    name: TopicPartition,
-    leader_epoch: LeaderEpoch,
-    target: Arc<str>,
-    /// The user whose quota the releases use.
-    user: Option<FlowUser>,
-    default_ms: i64,
-    /// `ottla.delay.retention.ms`
-    retention: Duration,
-}
+/// Time for which a task fails before that is reported. A change of leaders causes a few failures.
+const FAILURE_TIME_MIN: Duration = Duration::from_secs(10);
+/// Time for which a refusal is reported. The backlog has the record's copy before that.
+const REFUSAL_REPORT_TIME: Duration = Duration::from_secs(5);
 
 /// A partition of a delay topic that this broker leads.
 struct Led {
@@ -113,7 +101,8 @@ async fn run(monitor: Arc<Monitor>) {
             start_tasks(monitor, &mut led, &mut connection).await;
         }
         if is_report_due {
-            monitor.set_delays(led.values().map(report).collect());
+            let now = sources.host.now().mono;
+            monitor.set_delays(led.values().map(|partition| report(partition, now)).collect());
             report_at = Instant::now() + REPORT_INTERVAL;
         }
         sleep(POLL_INTERVAL * (1 + (led.len() / PAGE_PARTITIONS_MAX) as u32)).await;
@@ -137,34 +126,20 @@ fn assign(led: &mut BTreeMap<PartitionId, Led>, image: &MetadataImage, config: &
         let target = find_target(topic, target_name, user.as_ref(), image, config);
         let cache_size_max = topic_share / own.len();
         for (index, state) in own {
-            let id = PartitionId { topic_id: topic.id, partition: *index };
-            let assignment = Assignment {
-                name: TopicPartition::new(Arc::clone(&topic.name), *index),
-                leader_epoch: state.leader_epoch,
-                target: Arc::clone(target_name),
-                user: user.clone(),
-                default_ms: topic_config.delay_default_ms,
-                retention: Duration::from_millis(topic_config.delay_retention_ms.unsigned_abs()),
-            };
-            let settings = target.as_ref().ok().map(|target| Settings {
-                partition: *index,
-                default_ms: topic_config.delay_default_ms,
-                max_ms: topic_config.delay_max_ms,
-                batch_size_max: size(topic_config.segment_bytes),
-                target: *target,
-                cache_size_max,
-                block_size: (cache_size_max / 8).clamp(16 << 10, 1 << 20),
-                slack_size: SLACK_SIZE,
-                forward_after_ms: FORWARD_AFTER_MS,
-            });
+            let assignment = Assignment::new(topic, *index, state.leader_epoch, &topic_config);
+            let id = assignment.id;
+            let settings = target
+                .clone()
+                .ok()
+                .map(|target| Settings::new(*index, &topic_config, target, cache_size_max));
             let kept = previous.remove(&id).filter(|it| it.assignment == assignment && settings.is_some());
             let mut partition = kept.unwrap_or_else(|| {
                 let range = watch::Sender::new(None);
-                let progress = RefCell::default();
-                let shared = Rc::new(Shared { settings: Cell::new(None), range, progress });
+                let status = RefCell::default();
+                let shared = Rc::new(Shared { settings: RefCell::new(None), range, status });
                 Led { assignment, shared, obstacle: None, task: None }
             });
-            partition.shared.settings.set(settings);
+            partition.shared.settings.replace(settings);
             partition.obstacle = target.clone().err();
             led.insert(id, partition);
         }
@@ -192,23 +167,7 @@ fn find_target(
         ));
     }
 
-    let Some(topic) = image.topics.by_name(name).filter(|topic| !topic.partitions.is_empty()) else {
-        return Err(format!(
-            "the target does not exist: run `ottla topic create {name} --config {DELAY_SOURCE}={source_name}`"
-        ));
-    };
-    let config = EffectiveTopicConfig::of_topic(name, image, config).topic;
-    if !config.delay_source.iter().any(|it| **it == **source_name) {
-        return Err(format!(
-            "the target does not name it in {DELAY_SOURCE}: run `ottla queue delay {name} --delay-topic {source_name}`"
-        ));
-    }
-    Ok(Target {
-        partition_count: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-        has_same_partitions: topic.partitions.len() == source.partitions.len(),
-        batch_size_max: size(config.max_message_bytes.min(config.segment_bytes)),
-        needs_keys: config.cleanup_policy.compact,
-    })
+    Target::find(source, image, &|topic| EffectiveTopicConfig::of_topic(topic, image, config).topic)
 }
 
 /// Returns the instruction to give `user` a missing right.
@@ -222,10 +181,6 @@ fn grant_remedy(user: &FlowUser, missing: MissingRight<'_>) -> String {
     let principal = shell_word(&format!("User:{}", user.name)).unwrap_or_else(|| "USER".to_owned());
     let topic = shell_word(topic).unwrap_or_else(|| "TOPIC".to_owned());
     format!("allow that with `ottla acl add {principal} --operation {operation} --topic {topic}`")
-}
-
-fn size(bytes: i32) -> usize {
-    usize::try_from(bytes).unwrap_or(0)
 }
 
 /// Passes the range of each partition to its task, or `None` unless a shard confirms the leadership.
@@ -257,7 +212,7 @@ struct Connection {
     reads: Client,
     /// Each topic writes through its own connections, so that a slow target delays no other topic, and
     /// has its own turns to read.
-    topics: BTreeMap<Arc<str>, (Client, Rc<Semaphore>)>,
+    topics: BTreeMap<Arc<str>, (Client, Arc<Semaphore>)>,
 }
 
 async fn start_tasks(
@@ -266,7 +221,7 @@ async fn start_tasks(
     connection: &mut Option<Connection>,
 ) {
     let sources = &monitor.sources;
-    let is_failing = |it: &Led| it.shared.progress.borrow().failure.is_some();
+    let is_failing = |it: &Led| it.shared.status.borrow().failure.is_some();
     // The brokers' addresses or this node's credentials may have changed.
     if led.values().any(is_failing) && connection.take_if(|it| it.route != sources.route()).is_some() {
         led.values_mut().filter_map(|it| it.task.take()).for_each(|task| task.abort());
@@ -279,26 +234,32 @@ async fn start_tasks(
         Some(connection) => connection,
         None => match connect(sources).await {
             Ok(connected) => connection.insert(connected),
-            Err(error) => return led.values().for_each(|it| it.shared.fail(&it.assignment.name, &error)),
+            Err(error) => {
+                for Led { assignment, shared, .. } in led.values() {
+                    let mut status = shared.status.borrow().clone();
+                    status.fail(format!("{error:#}"), sources.host.now().mono);
+                    shared.set_status(&assignment.name, status);
+                }
+                return;
+            }
         },
     };
     let mut topics = BTreeMap::new();
-    for (id, partition) in led {
+    for partition in led.values_mut() {
         let topic = &partition.assignment.name.topic;
         let (writes, read_turns) = topics.entry(Arc::clone(topic)).or_insert_with(|| {
-            let new = || (connection.reads.with_own_connections(), Rc::new(Semaphore::new(TOPIC_READS_MAX)));
+            let new = || (connection.reads.with_own_connections(), Arc::new(Semaphore::new(TOPIC_READS_MAX)));
             connection.topics.remove(topic).unwrap_or_else(new)
         });
         if is_unstarted(partition) {
             let clients = Clients {
                 reads: connection.reads.clone(),
                 writes: writes.clone(),
-                read_turns: Rc::clone(read_turns),
+                read_turns: Arc::clone(read_turns),
             };
             let task = partition::run(
                 Arc::clone(monitor),
                 clients,
-                *id,
                 partition.assignment.clone(),
                 Rc::clone(&partition.shared),
             );
@@ -320,10 +281,10 @@ async fn connect(sources: &Sources) -> anyhow::Result<Connection> {
     Ok(Connection { route, reads: reads.await?, topics: BTreeMap::new() })
 }
 
-fn report(partition: &Led) -> DelayReport {
-    let Progress { backlog, released_count, refused_at, is_throttled, failure, .. } =
-        &*partition.shared.progress.borrow();
-    let failure = failure.as_ref().filter(|(since, _)| since.elapsed() >= partition::FAILURE_TIME_MIN);
+fn report(partition: &Led, now: Monotonic) -> DelayReport {
+    let Status { backlog, released_count, refused_at, is_throttled, has_unreadable_checkpoint, failure } =
+        &*partition.shared.status.borrow();
+    let failure = failure.as_ref().filter(|(since, _)| now.since(*since) >= FAILURE_TIME_MIN);
     DelayReport {
         topic: partition.assignment.name.topic.to_string(),
         partition: partition.assignment.name.partition,
@@ -332,8 +293,9 @@ fn report(partition: &Led) -> DelayReport {
         next_due_at: backlog.and_then(|it| it.next_due).map(|due| due.0),
         released_count: *released_count,
         has_refused_records: backlog.is_some_and(|backlog| backlog.has_refused_records)
-            || refused_at.is_some_and(|at| at.elapsed() < partition::REFUSAL_REPORT_TIME),
+            || refused_at.is_some_and(|at| now.since(at) < REFUSAL_REPORT_TIME),
         is_throttled: *is_throttled,
+        has_unreadable_checkpoint: *has_unreadable_checkpoint,
         stranded: backlog.and_then(|backlog| backlog.stranded).map(|stranded| StrandedRecords {
             first_offset: stranded.first.0,
             end_offset: stranded.end.0,

@@ -100,7 +100,6 @@ pub fn is_tiered(topic: &str) -> bool {
 /// Returns `true` if an intact log of a topic can lack offsets: it is compacted, or it is the mirror of a
 /// topic whose records expire.
 pub fn may_have_gaps(sim: &Kernel, topic: &str) -> bool {
-    // The kernel has no image in a run with one node.
     if [PROFILES, mirror::ARCHIVE_COPY].contains(&topic) {
         return true;
     }

@@ -593,6 +593,12 @@ impl World {
             && let Some(process) = &machine.process
         {
             self.checker.check_sole_replicas(process, sim.now(), &mut self.context.history());
+
+            // After a restart, the node's image is an older one at first.
+            let newest = sim.image.borrow().provenance.last_contained_offset;
+            if process.image().provenance.last_contained_offset > newest {
+                sim.image.replace(process.image().clone());
+            }
         }
         if self.machines.len() > 1
             && !self.operator.has_forked_cluster()

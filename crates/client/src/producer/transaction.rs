@@ -523,6 +523,14 @@ impl Transaction<'_> {
         Ok(committed.await?)
     }
 
+    /// Waits for the records so far to be delivered.
+    ///
+    /// Errors: one was not. The transaction can then only be aborted.
+    pub async fn flush(&mut self) -> Result<(), ProduceError> {
+        self.producer.producer.flush().await;
+        self.producer.state().failure().clone().map_or(Ok(()), Err)
+    }
+
     /// Waits for all records to be delivered, and commits the transaction.
     ///
     /// Errors: [`TransactionError::Aborted`] if a record was not delivered and the transaction was aborted.

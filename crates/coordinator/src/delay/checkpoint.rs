@@ -18,6 +18,22 @@ const DEFAULTS_MAX: usize = 64;
 /// Maximum number of earlier ranks, for the same reason. Each needs a clock to go further back than the last.
 const EARLIER_RANKS_MAX: usize = 16;
 
+/// A committed offset of the group of a delay topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredOffset {
+    /// The offset.
+    pub offset: Offset,
+    /// The leader epoch that was committed with it.
+    pub leader_epoch: LeaderEpoch,
+    /// The metadata, which is empty if there is none.
+    pub metadata: String,
+}
+
+/// The error for a committed offset that does not show which records were released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the committed offset of its group is not a checkpoint")]
+pub struct UnreadableCheckpoint;
+
 /// The position of a record in the order of release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
@@ -58,6 +74,30 @@ impl Default for Checkpoint {
 }
 
 impl Checkpoint {
+    /// Returns the checkpoint from which a partition of the topic `topic_id` continues. It has released
+    /// nothing if there is no offset, or only the checkpoint of a deleted topic with the same name.
+    ///
+    /// Errors: the offset is anything else, for example from a reset of the group or from a newer version.
+    pub fn load(topic_id: TopicId, stored: Option<&StoredOffset>) -> Result<Self, UnreadableCheckpoint> {
+        let Some(stored) = stored else { return Ok(Self::default()) };
+
+        let owner = stored.metadata.split(' ').nth(1).and_then(|word| word.parse().ok());
+        let owner = TopicId(owner.ok_or(UnreadableCheckpoint)?);
+        let checkpoint = Self::parse(owner, stored.offset, stored.leader_epoch, &stored.metadata)
+            .ok_or(UnreadableCheckpoint)?;
+        Ok(if owner == topic_id { checkpoint } else { Self::default() })
+    }
+
+    /// Returns the offset to commit.
+    #[must_use]
+    pub fn to_stored(&self, topic_id: TopicId) -> StoredOffset {
+        StoredOffset {
+            offset: self.start,
+            leader_epoch: self.leader_epoch,
+            metadata: self.metadata(topic_id),
+        }
+    }
+
     /// Parses a committed offset of the topic `topic_id`. Returns `None` if it is no evidence of a release: a
     /// reset of the group has committed it, or it belongs to a deleted topic with the same name.
     #[must_use]
@@ -73,6 +113,10 @@ impl Checkpoint {
         let head = numbers(head)?;
         let earlier = numbers(earlier)?;
         let [own_start, scanned_end, due, offset, defaults @ ..] = &head[..] else { return None };
+        if !defaults.len().is_multiple_of(2) || !earlier.len().is_multiple_of(3) {
+            return None;
+        }
+
         let rank = |due, offset| Rank { due: Timestamp(due), offset: Offset(offset) };
         (*own_start == start.0 && start.0 <= *scanned_end).then(|| Self {
             start,

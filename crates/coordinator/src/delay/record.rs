@@ -79,6 +79,20 @@ impl PendingRecord {
         self.copy_size
     }
 
+    pub fn key(&self) -> Option<&[u8]> {
+        let (origin_length, rest) = self.fields.split_first_chunk()?;
+        let after_origin = match u32::from_le_bytes(*origin_length) {
+            NULL => rest,
+            length => &rest[length as usize..],
+        };
+
+        let (key_length, rest) = after_origin.split_first_chunk()?;
+        match u32::from_le_bytes(*key_length) {
+            NULL => None,
+            length => Some(&rest[..length as usize]),
+        }
+    }
+
     /// Returns a copy with the header `origin_name`. Its value is `position`, unless the record was
     /// forwarded.
     pub fn copy(&self, origin_name: &str, position: (i32, Offset), due: Timestamp) -> RecordCopy {

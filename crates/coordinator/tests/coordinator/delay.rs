@@ -1,11 +1,15 @@
 //! The scheduler of a delay topic, on a log in memory.
 
+mod releaser;
+
 use std::collections::BTreeMap;
 
 use ottla_coordinator::delay::{
-    Checkpoint, RecordCopy, Scheduler, Settings, Stranded, Target, UnreadableBatch,
+    Blocker, Checkpoint, RecordCopy, Scheduler, Settings, StoredOffset, Stranded, Target, UnreadableBatch,
+    UnreadableCheckpoint,
 };
 use ottla_protocol::budget::Budget;
+use ottla_protocol::key_hash::partition_for_key;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::record::queue_headers::{
     DELAY_ORIGIN, DELAYED_BATCH_SIZE_MAX, DELAYED_SIZE_MAX, DELIVER_AT, EXPECTED_OFFSET,
@@ -21,11 +25,11 @@ const WEEK: i64 = 604_800_000;
 const SETTINGS: Settings = Settings {
     partition: 3,
     default_ms: 0,
-    max_ms: WEEK,
     batch_size_max: 10_000,
     target: Target {
         partition_count: 4,
         has_same_partitions: true,
+        unavailable: Vec::new(),
         batch_size_max: 10_000,
         needs_keys: false,
     },
@@ -57,6 +61,10 @@ struct World {
     scheduler: Scheduler,
     /// The released records, each with the time of its release.
     released: Vec<(i64, RecordCopy)>,
+    /// The partition of the target of each released record.
+    partitions: Vec<i32>,
+    /// The key of the next records.
+    key: Option<&'static [u8]>,
     /// Number of batches in a response, and of all that were read.
     fetch_length: usize,
     read_count: usize,
@@ -65,7 +73,7 @@ struct World {
 
 impl World {
     fn new(settings: Settings) -> Self {
-        let scheduler = Scheduler::new(Checkpoint::default(), Offset(0), Offset(i64::MAX), settings);
+        let scheduler = Scheduler::new(Checkpoint::default(), Offset(0), Offset(i64::MAX), settings.clone());
         let (log, checkpoint, released) = Default::default();
         Self {
             settings,
@@ -74,6 +82,8 @@ impl World {
             checkpoint,
             scheduler,
             released,
+            partitions: Vec::new(),
+            key: None,
             fetch_length: 10,
             read_count: 0,
             now: 0,
@@ -89,7 +99,7 @@ impl World {
         let mut builder = BatchBuilder::new(options);
         let headers: Vec<_> =
             headers.iter().map(|it| RecordHeader { key: it.0.as_bytes(), value: Some(it.1) }).collect();
-        builder.append(Timestamp(self.now), None, Some(value), &headers).unwrap();
+        builder.append(Timestamp(self.now), self.key, Some(value), &headers).unwrap();
         self.log.insert(self.end, builder.build());
         self.end += 1;
     }
@@ -102,7 +112,7 @@ impl World {
         let Checkpoint { start, leader_epoch, .. } = self.checkpoint;
         let stored =
             Checkpoint::parse(TOPIC_ID, start, leader_epoch, &self.checkpoint.metadata(TOPIC_ID)).unwrap();
-        self.scheduler = Scheduler::new(stored, start, Offset(self.end), self.settings);
+        self.scheduler = Scheduler::new(stored, start, Offset(self.end), self.settings.clone());
     }
 
     fn read(&mut self) -> bool {
@@ -118,6 +128,7 @@ impl World {
 
     fn release(&mut self) -> bool {
         let Some(release) = self.scheduler.take_release(Timestamp(self.now).into()) else { return false };
+        self.partitions.extend(release.due.iter().map(|(partition, _)| *partition));
         self.released.extend(release.due.into_iter().map(|(_, copy)| (self.now, copy)));
         for copy in release.forwarded {
             let headers: Vec<_> = copy.headers.iter().map(|it| (&*it.0, it.1.as_deref().unwrap())).collect();
@@ -276,7 +287,7 @@ fn record_that_the_target_would_reject_waits_without_blocking_others() {
 #[test]
 fn refused_record_is_appended_ever_more_rarely_also_across_restarts() {
     let target = Target { needs_keys: true, ..SETTINGS.target };
-    let mut world = World::new(Settings { target, max_ms: 1_000, ..SETTINGS });
+    let mut world = World::new(Settings { target, ..SETTINGS });
     world.send("no key", 0);
 
     let mut append_seconds = Vec::new();
@@ -311,12 +322,76 @@ fn new_records_at_the_offsets_of_lost_ones_are_released() {
 }
 
 #[test]
-fn offset_from_a_reset_or_a_deleted_topic_is_no_checkpoint() {
-    let metadata = Checkpoint::default().metadata(TOPIC_ID);
-    assert!(Checkpoint::parse(TOPIC_ID, Offset(0), LeaderEpoch::UNKNOWN, &metadata).is_some());
-    assert_eq!(Checkpoint::parse(TOPIC_ID, Offset(7), LeaderEpoch::UNKNOWN, &metadata), None);
-    assert_eq!(Checkpoint::parse(TOPIC_ID, Offset(7), LeaderEpoch::UNKNOWN, ""), None);
-    assert_eq!(Checkpoint::parse(TopicId::ZERO, Offset(0), LeaderEpoch::UNKNOWN, &metadata), None);
+fn only_a_missing_checkpoint_or_that_of_a_deleted_topic_is_the_default() {
+    let stored = |offset, metadata: &str| StoredOffset {
+        offset: Offset(offset),
+        leader_epoch: LeaderEpoch(1),
+        metadata: metadata.replace("ID", &TOPIC_ID.to_string()),
+    };
+    let valid = stored(7, "delay1 ID 7 9 100 8 0 30; 8 200 7");
+    assert_eq!(Checkpoint::load(TOPIC_ID, Some(&valid)).unwrap().to_stored(TOPIC_ID), valid);
+    assert_eq!(Checkpoint::load(TopicId::ZERO, Some(&valid)), Ok(Checkpoint::default()));
+    assert_eq!(Checkpoint::load(TOPIC_ID, None), Ok(Checkpoint::default()));
+
+    for unreadable in [
+        stored(7, ""),
+        stored(8, "delay1 ID 7 9 100 8;"),
+        stored(7, "delay2 ID 7 9 100 8;"),
+        stored(7, "delay1 ID 7 9 100 8 0;"),
+        stored(7, "delay1 ID 7 9 100 8; 8 200"),
+    ] {
+        assert_eq!(
+            Checkpoint::load(TOPIC_ID, Some(&unreadable)),
+            Err(UnreadableCheckpoint),
+            "{unreadable:?}"
+        );
+    }
+}
+
+/// Returns the settings for a target with another number of partitions than the delay topic.
+fn with_unavailable(unavailable: Vec<i32>) -> Settings {
+    Settings { target: Target { has_same_partitions: false, unavailable, ..SETTINGS.target }, ..SETTINGS }
+}
+
+#[test]
+fn records_without_a_key_spread_over_the_available_partitions() {
+    let mut world = World::new(with_unavailable(vec![1]));
+    for now in 0..6 {
+        world.send(now, now);
+        world.run(now);
+    }
+    assert_eq!(world.partitions, [3, 0, 2, 3, 0, 2]);
+}
+
+#[test]
+fn records_of_a_key_wait_in_order_for_their_unavailable_partition() {
+    let partition = partition_for_key(b"key", 4);
+    let mut world = World::new(with_unavailable(vec![partition]));
+    world.send("no key", 5);
+    world.key = Some(b"key");
+    world.send("second", 6);
+    world.run(10);
+    world.send("first", 1);
+    world.run(11);
+    assert_eq!(world.scheduler.blocker(Timestamp(11)), Some(Blocker::Unavailable(partition)));
+
+    world.scheduler.set_settings(with_unavailable(Vec::new()), Timestamp(12));
+    world.run(12);
+    assert_eq!(world.values(), [(10, "no key"), (12, "first"), (12, "second")]);
+    assert_eq!(world.partitions[1..], [partition; 2]);
+}
+
+#[test]
+fn pending_record_keeps_its_partition_if_both_topics_grow() {
+    let mut world = World::new(SETTINGS);
+    world.key = Some(b"key");
+    world.send("pending", 5);
+    world.run(0);
+
+    let target = Target { partition_count: 100, ..SETTINGS.target };
+    world.scheduler.set_settings(Settings { target, ..SETTINGS }, Timestamp(0));
+    world.run(5);
+    assert_eq!(world.partitions, [SETTINGS.partition]);
 }
 
 #[test]
@@ -346,7 +421,7 @@ proptest! {
         block_size in prop::sample::select(&[1, 600, 5_000][..]),
     ) {
         let settings = Settings { cache_size_max, block_size, slack_size: 0, forward_after_ms: 20, ..SETTINGS };
-        let mut world = World::new(settings);
+        let mut world = World::new(settings.clone());
         let mut dues = Vec::new();
         world.now = 100;
         for (kind, number) in steps {
@@ -362,7 +437,8 @@ proptest! {
                 10 => world.fetch_length = 1 + number.unsigned_abs() as usize % 20,
                 11 => {
                     world.settings.target.needs_keys = number < 50;
-                    world.scheduler.set_settings(world.settings, Timestamp(world.now));
+                    world.settings.target.unavailable = if number > 300 { vec![3] } else { Vec::new() };
+                    world.scheduler.set_settings(world.settings.clone(), Timestamp(world.now));
                 }
                 _ if number < 50 => world.restart(),
                 _ => world.run(world.now),

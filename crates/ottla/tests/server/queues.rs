@@ -1,6 +1,6 @@
 //! The queue features through the command line and the console, and their limits for other users.
 
-use ottla_client::{Acks, Compression, Header, ProduceError, Producer, Record};
+use ottla_client::{Acks, Compression, Header, Offset, ProduceError, Producer, Record, TopicPartition};
 use ottla_protocol::record::reader::HEADER_COUNT_MAX;
 use ottla_reports::report::GroupQuery;
 use rustix::process::Signal;
@@ -60,6 +60,25 @@ async fn delay_topic_waits_for_its_target_and_releases_once_across_a_crash() {
     assert_eq!(cluster.run("consume jobs --from beginning --read-committed"), "due\nafter\n");
     cluster.wait_for("queue list", |it| column(&it["delay_topics"], "pending") == json!([1])).await;
     assert_eq!(cluster.nodes[0].http().get("/queues").await.status, 200);
+}
+
+#[tokio::test]
+async fn overwritten_checkpoint_stops_the_releases_until_it_is_deleted() {
+    let cluster = start().await;
+    cluster.create("jobs.later", "--partitions 1 -c ottla.delay.target=jobs").await;
+    cluster.shell.run("produce jobs.later", "due\n").unwrap();
+    let offsets = [(TopicPartition::new("jobs.later", 0), Offset(1))];
+    cluster.admin.alter_group_offsets("__ottla.delay.jobs.later", &offsets).await.unwrap();
+    cluster.create("jobs", "-c ottla.delay.source=jobs.later").await;
+
+    let remedy = "group delete-offsets __ottla.delay.jobs.later --topic jobs.later:0";
+    let finding = wait_for_finding(&cluster, "delay_checkpoint_unreadable").await;
+    assert!(finding.to_string().contains(remedy), "{finding}");
+    assert_eq!(cluster.run("consume jobs --from beginning"), "");
+
+    cluster.run(&format!("{remedy} --yes"));
+    cluster.shell.prints("consume jobs --from beginning --read-committed", "", "due").await;
+    wait_for_diagnosis(&cluster.shell, "delay_checkpoint_unreadable", false).await;
 }
 
 /// Seed 982 of three nodes: a replica began after the released records, and appended their retry again.

@@ -60,6 +60,9 @@ pub struct DelayReport {
     /// `true` if records that are due wait for the produce quota of the user who has linked the topics.
     #[serde(default)]
     pub is_throttled: bool,
+    /// `true` if nothing is released, because the offset of the topic's group is not a checkpoint.
+    #[serde(default)]
+    pub has_unreadable_checkpoint: bool,
     /// The reason why no records are released, with the remedy if there is one.
     pub error: Option<String>,
 }

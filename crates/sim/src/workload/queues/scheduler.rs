@@ -1,25 +1,31 @@
-//! The host of a delay topic's [`Scheduler`], with the steps of the server's. Two instances fence each other
-//! at arbitrary points, and have slow clocks, tiny budgets and changing default delays.
+//! The host of the [`Releaser`] of each partition of a delay topic. Two instances fence each other at
+//! arbitrary points, have slow clocks and tiny budgets, and complete their effects in any order.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::task::Poll;
 
-use ottla_coordinator::delay::{Checkpoint, RecordCopy, Release, Scheduler, Settings, Target};
-use ottla_metadata::config::queues::DELAY_ID_PREFIX;
-use ottla_protocol::clock::{CheckedTime, ClockTrust};
+use ottla_coordinator::delay::{
+    Assignment, Conditions, Effect, Input, LogRange, RecordCopy, Releaser, Settings, StoredOffset, Target,
+    Transaction,
+};
+use ottla_metadata::config::TopicConfig;
+use ottla_metadata::image::{ConfigResource, MetadataImage};
+use ottla_protocol::clock::ClockTrust;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
 use ottla_protocol::messages::fetch_response::PartitionData;
-use ottla_protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
 use ottla_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestPartition;
 use ottla_protocol::record::queue_headers::DELAYED_BATCH_SIZE_MAX;
 use ottla_protocol::record::reader::RecordReader;
-use ottla_protocol::time::{Now, Timestamp};
-use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
+use ottla_protocol::time::{Monotonic, Now, Timestamp};
+use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
 use super::super::auditor::stable_commit;
 use super::super::fetch::{Isolation, Source, fetch_batches};
@@ -28,7 +34,7 @@ use super::super::transactions::Transactional;
 use super::{Outgoing, batch, wall_ms};
 use crate::client::Client;
 use crate::history::{ClientContext, TopicPartition};
-use crate::kernel::{MS, SECOND};
+use crate::kernel::{Kernel, MS, SECOND};
 use crate::network::ADMIN_USER;
 
 pub const SOURCE: &str = "reminders.later";
@@ -37,18 +43,20 @@ pub const TARGET_PARTITIONS: i32 = 2;
 /// The values of `ottla.delay.default.ms`, in ascending order.
 pub const DEFAULTS_MS: [i64; 3] = [500, 3_000, 9_000];
 
-struct Host {
-    context: ClientContext,
-    client: Client,
-    partition: TopicPartition,
-    id: String,
-    /// The time by which its clock is slow, in milliseconds.
-    clock_lag_ms: i64,
-    /// `true` while the producer may retry a batch.
-    is_sending: Rc<Cell<bool>>,
+/// Time between two looks at the image, in nanoseconds.
+const POLL_INTERVAL: u64 = 300 * MS;
+
+/// A partition that an instance serves. Its task ends when the instance drops it.
+struct Served {
+    assignment: Assignment,
+    /// Settings that the task has not taken yet.
+    new_settings: Cell<Option<Settings>>,
+    /// The start of the last fetch that found nothing pending and no open transaction, in nanoseconds.
+    empty_at: Cell<u64>,
 }
 
-/// Runs one instance. The first continues until `is_drained` is set and no record is pending.
+/// Runs one instance for all delay topics. The first continues until `is_drained` is set, and no record is
+/// pending that may be released. `is_sending` is `true` while a producer may retry a batch.
 pub async fn run(
     context: ClientContext,
     instance: usize,
@@ -56,163 +64,298 @@ pub async fn run(
     is_sending: Rc<Cell<bool>>,
 ) {
     let sim = context.sim.clone();
-    let client = Client::with_user(&context, format!("scheduler-{instance}"), ADMIN_USER);
-    let partition = (SOURCE.to_owned(), 0);
-    let id = format!("{DELAY_ID_PREFIX}{SOURCE}");
-    let mut host = Host { context, client, partition, id, clock_lag_ms: 0, is_sending };
     sim.sleep(sim.range(0, 1 + instance as u64 * 20 * SECOND)).await;
+
+    let mut partitions = BTreeMap::<PartitionId, Rc<Served>>::new();
+    let mut applied = Arc::<MetadataImage>::default();
+    let mut drained_at = None;
     while sim.is_working() || instance == 0 {
-        host.clock_lag_ms = [0, 0, 300, 4_000][sim.index(4)];
-        if host.attempt(instance, &is_drained).await.is_some() {
-            break;
+        let image = sim.image.borrow().clone();
+        if !Arc::ptr_eq(&image, &applied) {
+            let mut previous = std::mem::take(&mut partitions);
+            for (assignment, settings) in assignments(&image) {
+                let kept = previous.remove(&assignment.id).filter(|served| served.assignment == assignment);
+                let served =
+                    kept.unwrap_or_else(|| start(&context, instance, assignment, &settings, &is_sending));
+                served.new_settings.set(Some(settings));
+                partitions.insert(served.assignment.id, served);
+            }
+            applied = image;
         }
-        host.client.refresh();
-        sim.sleep(sim.range(100 * MS, if sim.is_working() { 10 * SECOND } else { SECOND })).await;
+
+        if is_drained.get() {
+            let since = *drained_at.get_or_insert(sim.now());
+            if partitions.values().all(|served| served.empty_at.get() >= since) {
+                return;
+            }
+        }
+        sim.sleep(POLL_INTERVAL).await;
     }
-    host.client.disconnect_all();
+}
+
+/// Returns the partitions of `image` that may release records.
+fn assignments(image: &MetadataImage) -> Vec<(Assignment, Settings)> {
+    let defaults = TopicConfig::default();
+    let config_of =
+        |name: &str| defaults.with_overrides(&image.configs.get_or_empty(&ConfigResource::topic(name)));
+
+    let mut found = Vec::new();
+    for (name, _) in image.configs.active_delay_targets() {
+        let Some(topic) = image.topics.by_name(name) else { continue };
+        let Ok(target) = Target::find(topic, image, &config_of) else { continue };
+
+        let config = config_of(name);
+        for (index, state) in topic.partitions.iter() {
+            let assignment = Assignment::new(topic, *index, state.leader_epoch, &config);
+            found.push((assignment, Settings::new(*index, &config, target.clone(), 1 << 20)));
+        }
+    }
+    found
+}
+
+fn with_random_budgets(sim: &Kernel, settings: Settings) -> Settings {
+    Settings {
+        cache_size_max: [1, 2_000, 20_000, 1 << 20][sim.index(4)],
+        block_size: [1_000, 8_000][sim.index(2)],
+        slack_size: [0, 5_000][sim.index(2)],
+        forward_after_ms: 2_000,
+        ..settings
+    }
+}
+
+/// Starts the task of a partition.
+fn start(
+    context: &ClientContext,
+    instance: usize,
+    assignment: Assignment,
+    settings: &Settings,
+    is_sending: &Rc<Cell<bool>>,
+) -> Rc<Served> {
+    let name = format!("scheduler-{instance}-{}", assignment.name);
+    let mut host = Host {
+        context: context.clone(),
+        client: Client::with_user(context, name.clone(), ADMIN_USER),
+        partition: (assignment.name.topic.to_string(), assignment.name.partition),
+        assignment: assignment.clone(),
+        releaser: Releaser::new(assignment.clone(), settings.clone()),
+        producer: None,
+        range: None,
+        clock_lag_ms: 0,
+        is_sending: Rc::clone(is_sending),
+    };
+
+    let served = Rc::new(Served { assignment, new_settings: Cell::new(None), empty_at: Cell::new(0) });
+    let weak = Rc::downgrade(&served);
+    context.sim.spawn(name, async move {
+        // As in the server, the task is canceled in the middle of any effect.
+        {
+            let mut serving = pin!(host.serve(&weak));
+            poll_fn(|cx| if weak.strong_count() == 0 { Poll::Ready(()) } else { serving.as_mut().poll(cx) })
+                .await;
+        }
+        host.client.disconnect_all();
+    });
+    served
+}
+
+struct Host {
+    context: ClientContext,
+    client: Client,
+    partition: TopicPartition,
+    assignment: Assignment,
+    releaser: Releaser,
+    producer: Option<Transactional>,
+    /// The range that the fetches of this attempt have shown.
+    range: Option<LogRange>,
+    /// The time by which its clock is slow, in milliseconds.
+    clock_lag_ms: i64,
+    is_sending: Rc<Cell<bool>>,
 }
 
 impl Host {
-    fn now(&self) -> Timestamp {
-        Timestamp(wall_ms(&self.client.sim) - self.clock_lag_ms)
+    fn now(&self) -> Now {
+        let sim = &self.context.sim;
+        Now { wall: Timestamp(wall_ms(sim) - self.clock_lag_ms), mono: Monotonic(sim.now()) }
     }
 
-    fn trusted_now(&self) -> CheckedTime {
-        let now = Now { wall: self.now(), ..Now::default() };
-        ClockTrust::without_peers(now).shared().check(now)
-    }
-
-    /// Releases records from the committed checkpoint on. Returns `None` after a failure.
-    async fn attempt(&mut self, instance: usize, is_drained: &Cell<bool>) -> Option<()> {
+    async fn serve(&mut self, served: &Weak<Served>) {
         let sim = self.context.sim.clone();
-        let log_start = Offset(list_offset(&mut self.client, &self.partition, EARLIEST).await?);
-        let mut producer = Transactional::init(&self.context, &mut self.client, &self.id).await;
-        let commit = stable_commit(&mut self.client, &self.id, &self.partition).await;
-        let offset = Offset(commit.committed_offset);
-        let epoch = LeaderEpoch(commit.committed_leader_epoch);
-        let checkpoint =
-            Checkpoint::parse(TopicId::ZERO, offset, epoch, &commit.metadata.unwrap_or_default())
-                .unwrap_or_default();
-        sim.log(|| format!("{} starts from {checkpoint:?}", self.client.name));
-        let epoch_end = self.end_of_epoch(checkpoint.leader_epoch).await?;
-        let settings = Settings {
-            partition: 0,
-            default_ms: DEFAULTS_MS[sim.index(DEFAULTS_MS.len())],
-            max_ms: i64::MAX,
-            batch_size_max: 1 << 20,
-            target: Target {
-                partition_count: TARGET_PARTITIONS,
-                has_same_partitions: false,
-                batch_size_max: 1 << 20,
-                needs_keys: false,
-            },
-            cache_size_max: [1, 2_000, 20_000, 1 << 20][sim.index(4)],
-            block_size: [1_000, 8_000][sim.index(2)],
-            slack_size: [0, 5_000][sim.index(2)],
-            forward_after_ms: 2_000,
-        };
-        let mut scheduler = Scheduler::new(checkpoint, log_start, epoch_end, settings);
-        let reader = RecordReader::standalone(DELAYED_BATCH_SIZE_MAX);
-        let mut stable_end = scheduler.first_needed();
-        while sim.is_working() || instance == 0 {
-            let was_drained = is_drained.get();
-            let wanted = scheduler.next_read(self.now());
-            // Without a read to make, a long poll at the end waits for new records.
-            let Some(data) = self.fetch(wanted.unwrap_or(stable_end)).await? else {
-                sim.sleep(300 * MS).await;
-                continue;
+        let mut effects = Vec::new();
+        loop {
+            let now = self.now();
+            if let Some(settings) = served.upgrade().and_then(|served| served.new_settings.take()) {
+                self.releaser.set_settings(&with_random_budgets(&sim, settings), now.wall);
+            }
+
+            let conditions = Conditions {
+                mono: now.mono,
+                wall: ClockTrust::without_peers(now).shared().check(now),
+                range: self.range,
+                is_quota_exceeded: sim.is_working() && sim.chance(100),
             };
-            let is_at_end = wanted.is_none() && data.high_watermark <= stable_end.0;
-            stable_end = stable_end.max(Offset(data.last_stable_offset));
-            scheduler.set_stable_end(stable_end);
-            // The server also takes releases while a read is in flight.
-            let early = sim.chance(300).then(|| scheduler.take_release(self.trusted_now())).flatten();
-            if let Some(offset) = wanted {
-                scheduler
-                    .on_read(offset, &data, &reader, self.now())
-                    .unwrap_or_else(|error| panic!("{error}"));
+            effects.extend(std::iter::from_fn(|| self.releaser.poll_effect(&conditions)));
+
+            if !effects.is_empty() {
+                self.perform(effects.swap_remove(sim.index(effects.len()))).await;
+                continue;
             }
-            let is_idle =
-                early.is_none() && scheduler.backlog().count == 0 && scheduler.first_needed() >= stable_end;
-            if was_drained && is_at_end && is_idle {
-                break;
-            }
-            if let Some(release) = early.or_else(|| scheduler.take_release(self.trusted_now())) {
-                self.commit(&mut producer, release).await?;
+
+            let is_empty = self.range.is_some_and(|range| self.releaser.has_released_all(range));
+            let has_no_more = self.await_records().await;
+            if is_empty
+                && has_no_more
+                && let Some(served) = served.upgrade()
+            {
+                served.empty_at.set(now.mono.0);
             }
         }
-        Some(())
     }
 
-    /// Returns `None` after a failure, and `Some(None)` if the caller should retry.
-    async fn fetch(&mut self, offset: Offset) -> Option<Option<PartitionData>> {
-        let (topic_id, node) = self.client.leader(SOURCE, 0).await;
-        let source = Source { topic_id, node, leader_epoch: self.client.leader_epoch(topic_id, 0) };
-        fetch_batches(&mut self.client, &self.partition, source, offset.0, Isolation::Committed).await.ok()
-    }
-
-    async fn end_of_epoch(&mut self, epoch: LeaderEpoch) -> Option<Offset> {
-        if epoch == LeaderEpoch::UNKNOWN {
-            return Some(Offset(i64::MAX));
-        }
-        let (topic_id, node) = self.client.leader(SOURCE, 0).await;
-        let current_leader_epoch = self.client.leader_epoch(topic_id, 0);
-        let partitions =
-            vec![OffsetForLeaderPartition { partition: 0, current_leader_epoch, leader_epoch: epoch.0 }];
-        let topics = vec![OffsetForLeaderTopic { topic: SOURCE.to_owned(), partitions }];
-        let response =
-            self.client.call(node, &OffsetForLeaderEpochRequest { replica_id: -1, topics }).await.ok()?;
-        let found = response.topics.first()?.partitions.first()?;
-        (found.error_code == 0 && found.end_offset >= 0).then_some(Offset(found.end_offset))
-    }
-
-    async fn commit(&mut self, producer: &mut Transactional, release: Release) -> Option<()> {
-        let sim = self.context.sim.clone();
-        let now = self.now().0;
-        let Release { due, forwarded, checkpoint, .. } = release;
-        sim.log(|| {
-            format!(
-                "{} releases {} and forwards {} up to {checkpoint:?}",
-                self.client.name,
-                due.len(),
-                forwarded.len()
-            )
-        });
-        let forwarded_count = forwarded.len() as u64;
-        let copies = due
-            .into_iter()
-            .map(|(index, it)| ((TARGET, index), it))
-            .chain(forwarded.into_iter().map(|it| ((SOURCE, 0), it)));
-        let mut batches = BTreeMap::<_, Vec<_>>::new();
-        for (partition, RecordCopy { key, value, headers, .. }) in copies {
-            batches.entry(partition).or_default().push(Outgoing { key, value, headers });
-        }
-        for ((topic, index), records) in batches {
-            let build = |sender| batch(&sim, sender, now, &records);
-            producer
-                .send_batch(&mut self.client, &(topic.to_owned(), index), records.len(), build)
-                .await
-                .ok()?;
-        }
-        let offset = TxnOffsetCommitRequestPartition {
-            partition_index: 0,
-            committed_offset: checkpoint.start.0,
-            committed_leader_epoch: checkpoint.leader_epoch.0,
-            committed_metadata: Some(checkpoint.metadata(TopicId::ZERO)),
+    /// Updates the range with a long poll at its end. Returns `true` if the log has nothing after that end.
+    async fn await_records(&mut self) -> bool {
+        let end = match self.range {
+            Some(range) => Some(range.stable_end),
+            None => list_offset(&mut self.client, &self.partition, EARLIEST).await.map(Offset),
         };
-        producer.commit_partition(&mut self.client, &self.id, &self.partition, offset).await.ok()?;
-        producer.end(&mut self.client, true).await.ok()?;
-        self.context.history().count("delayed records copied forward", forwarded_count);
-        // The server waits for `ottla.delay.retention.ms`, which outlasts a producer's retries. Here they
-        // have no timeout, so the shortest wait that does is until they have ended.
-        if sim.chance(200) && !self.is_sending.get() {
-            self.context.history().delete_records(&self.partition, checkpoint.start.0);
-            let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: checkpoint.start.0 }];
-            let topics = vec![DeleteRecordsTopic { name: SOURCE.to_owned(), partitions }];
-            let (_, node) = self.client.leader(SOURCE, 0).await;
-            let _ = self.client.call(node, &DeleteRecordsRequest { topics, timeout_ms: 500 }).await;
+        if let Some(end) = end
+            && let Ok(Some(data)) = self.fetch(end).await
+        {
+            return data.high_watermark <= end.0;
         }
+
+        self.context.sim.sleep(POLL_INTERVAL).await;
+        false
+    }
+
+    async fn perform(&mut self, effect: Effect) {
+        let input = match effect {
+            Effect::OpenLog => {
+                self.begin_attempt().await;
+                Input::Opened(Ok(()))
+            }
+            Effect::Fence(_) => {
+                let id = self.assignment.transactional_id();
+                self.producer = Some(Transactional::init(&self.context, &mut self.client, &id).await);
+                Input::Fenced(Ok(()))
+            }
+            Effect::Load => Input::Loaded(Ok(self.load().await)),
+            Effect::Locate(request) => {
+                let (_, node) = self.client.leader(&self.partition.0, self.partition.1).await;
+                Input::Located(self.client.call(node, &request).await.map_err(|error| error.to_string()))
+            }
+            Effect::Read { offset, .. } => match self.fetch(offset).await {
+                Ok(data) => {
+                    let reader = RecordReader::standalone(DELAYED_BATCH_SIZE_MAX);
+                    let now = self.now();
+                    let unreadable = self.releaser.on_read(&data.unwrap_or_default(), &reader, now);
+                    assert_eq!(unreadable, None);
+                    return;
+                }
+                Err(error) => Input::ReadFailed(error.name().to_owned()),
+            },
+            Effect::Commit(transaction) => {
+                Input::Committed(self.commit(transaction).await.map_err(|error| error.name().to_owned()))
+            }
+            Effect::Delete(before) => {
+                self.delete(before).await;
+                Input::Deleted
+            }
+        };
+
+        let now = self.now();
+        self.releaser.handle(input, now);
+    }
+
+    async fn begin_attempt(&mut self) {
+        let sim = self.context.sim.clone();
+        self.client.refresh();
+        self.range = None;
+        self.clock_lag_ms = [0, 0, 300, 4_000][sim.index(4)];
+
+        // The pause lets the other instance work before this one fences it.
+        if let Some((_, error)) = &self.releaser.status().failure {
+            sim.log(|| format!("{} has failed: {error}", self.client.name));
+            sim.sleep(sim.range(0, if sim.is_working() { 10 * SECOND } else { MS })).await;
+        }
+    }
+
+    async fn load(&mut self) -> Option<StoredOffset> {
+        let commit = stable_commit(&mut self.client, &self.assignment.group_id(), &self.partition).await;
+        let stored = StoredOffset {
+            offset: Offset(commit.committed_offset),
+            leader_epoch: LeaderEpoch(commit.committed_leader_epoch),
+            metadata: commit.metadata.unwrap_or_default(),
+        };
+        self.context.sim.log(|| format!("{} starts from {stored:?}", self.client.name));
+        (stored.offset >= Offset::ZERO).then_some(stored)
+    }
+
+    /// Fetches, and updates the range. Returns `None` after a retriable error.
+    async fn fetch(&mut self, offset: Offset) -> Result<Option<PartitionData>, ErrorCode> {
+        let (topic_id, node) = self.client.leader(&self.partition.0, self.partition.1).await;
+        let source = Source { topic_id, node, leader_epoch: self.assignment.leader_epoch.0 };
+        let fetched =
+            fetch_batches(&mut self.client, &self.partition, source, offset.0, Isolation::Committed).await;
+
+        match &fetched {
+            Ok(Some(data)) => {
+                let start = Offset(data.log_start_offset);
+                self.range = Some(LogRange { start, stable_end: start.max(Offset(data.last_stable_offset)) });
+            }
+            Ok(None) => {}
+            Err(_) => self.range = None,
+        }
+        fetched
+    }
+
+    async fn commit(&mut self, Transaction { offset, writes }: Transaction) -> Result<(), ErrorCode> {
+        let sim = self.context.sim.clone();
+        let now = self.now().wall.0;
+        let [forwarded_count, due_count] = writes.each_ref().map(|write| write.copies.len());
+        sim.log(|| {
+            format!("{} releases {due_count} and forwards {forwarded_count}: {offset:?}", self.client.name)
+        });
+
+        let producer = self.producer.as_mut().expect("a commit follows a fence");
+        let checkpoint = TxnOffsetCommitRequestPartition {
+            partition_index: self.partition.1,
+            committed_offset: offset.offset.0,
+            committed_leader_epoch: offset.leader_epoch.0,
+            committed_metadata: Some(offset.metadata),
+        };
+        producer
+            .commit_partition(&mut self.client, &self.assignment.group_id(), &self.partition, checkpoint)
+            .await?;
+
+        for write in writes {
+            let mut batches = BTreeMap::<_, Vec<_>>::new();
+            for (index, RecordCopy { key, value, headers, .. }) in write.copies {
+                batches.entry(index).or_default().push(Outgoing { key, value, headers });
+            }
+            for (index, records) in batches {
+                let partition = (write.topic.to_string(), index);
+                let build = |sender| batch(&sim, sender, now, &records);
+                producer.send_batch(&mut self.client, &partition, records.len(), build).await?;
+            }
+        }
+
+        producer.end(&mut self.client, true).await?;
+        self.context.history().count("delayed records copied forward", forwarded_count as u64);
         sim.sleep(sim.range(0, if sim.is_working() { SECOND } else { MS })).await;
-        Some(())
+        Ok(())
+    }
+
+    async fn delete(&mut self, before: Offset) {
+        // A real `ottla.delay.retention.ms` outlasts a producer's retries. Here they have no timeout, so the
+        // deletion fails until they have ended.
+        if self.is_sending.get() {
+            return;
+        }
+
+        self.context.history().delete_records(&self.partition, before.0);
+        let partitions = vec![DeleteRecordsPartition { partition_index: self.partition.1, offset: before.0 }];
+        let topics = vec![DeleteRecordsTopic { name: self.partition.0.clone(), partitions }];
+        let (_, node) = self.client.leader(&self.partition.0, self.partition.1).await;
+        let _ = self.client.call(node, &DeleteRecordsRequest { topics, timeout_ms: 500 }).await;
     }
 }

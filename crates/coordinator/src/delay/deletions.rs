@@ -1,0 +1,63 @@
+//! The schedule of the deletions of released records.
+
+use std::time::Duration;
+
+use ottla_protocol::time::Monotonic;
+use ottla_protocol::types::Offset;
+
+/// Minimum time between two deletions.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// The deletions of one partition in one leader epoch. They outlast a failed release, because the log stays
+/// the same.
+#[derive(Debug)]
+pub(super) struct Deletions {
+    /// The start of the last checkpoint that is known to be committed.
+    pub committed_start: Offset,
+    /// `ottla.delay.retention.ms`
+    retention: Duration,
+    step: Step,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Idle { not_before: Monotonic },
+    Waiting { before: Offset, until: Monotonic },
+    InFlight,
+}
+
+impl Deletions {
+    pub const fn new(retention: Duration) -> Self {
+        Self { committed_start: Offset::ZERO, retention, step: Step::Idle { not_before: Monotonic(0) } }
+    }
+
+    /// Returns the offset before which the records must be deleted now.
+    pub fn poll(&mut self, log_start: Offset, now: Monotonic) -> Option<Offset> {
+        // A replica that begins at the new log start knows no producer of the deleted records. As a leader,
+        // it would append a producer's retry again. So the offset is chosen before the wait.
+        if let Step::Idle { not_before } = self.step
+            && log_start < self.committed_start
+        {
+            self.step =
+                Step::Waiting { before: self.committed_start, until: not_before.max(now + self.retention) };
+        }
+
+        match self.step {
+            // The last deletion took effect only after it had returned.
+            Step::Waiting { before, .. } if before <= log_start => {
+                self.on_finished(now);
+                None
+            }
+            Step::Waiting { before, until } if until <= now => {
+                self.step = Step::InFlight;
+                Some(before)
+            }
+            _ => None,
+        }
+    }
+
+    /// Ends a deletion. If it has failed, the log start shows that another is needed.
+    pub fn on_finished(&mut self, now: Monotonic) {
+        self.step = Step::Idle { not_before: now + INTERVAL };
+    }
+}
