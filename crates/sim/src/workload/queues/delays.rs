@@ -5,7 +5,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use ottla_metadata::config::queues::{DELAY_MAX_MS, DELAY_SOURCE, DELAY_TARGET};
+use ottla_metadata::config::queues::{
+    DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_RETENTION_MS, DELAY_SOURCE, DELAY_TARGET,
+};
+use ottla_metadata::image::ConfigResourceType;
+use ottla_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use ottla_protocol::record::queue_headers::{DELAY_MS, DELIVER_AT};
 
 use super::super::create_topic;
@@ -15,6 +21,10 @@ use super::{Outgoing, Writer, batch, read_rest, wall_ms};
 use crate::client::Client;
 use crate::history::{ClientContext, TransactionOutcome, Value};
 use crate::kernel::{Kernel, MS, SECOND};
+use crate::network::ADMIN_USER;
+
+/// The `ottla.delay.default.ms` with which the topic is created.
+const FIRST_DEFAULT_MS: i64 = DEFAULTS_MS[2];
 
 /// The earliest time at which each record may be released, and the outcome of its append.
 type Sent = Rc<RefCell<BTreeMap<Value, (i64, TransactionOutcome)>>>;
@@ -23,8 +33,15 @@ type Sent = Rc<RefCell<BTreeMap<Value, (i64, TransactionOutcome)>>>;
 pub async fn run(context: ClientContext) {
     let sim = context.sim.clone();
     let mut client = Client::new(&context, "reminders-auditor");
+    let default_ms = FIRST_DEFAULT_MS.to_string();
     // The brokers' clocks may be wrong.
-    let configs = [(DELAY_TARGET, TARGET), (DELAY_MAX_MS, "1000000000000"), ("segment.ms", "10000")];
+    let configs = [
+        (DELAY_TARGET, TARGET),
+        (DELAY_MAX_MS, "1000000000000"),
+        (DELAY_DEFAULT_MS, &default_ms),
+        (DELAY_RETENTION_MS, "2000"),
+        ("segment.ms", "10000"),
+    ];
     create_topic(&mut client, SOURCE, 1, &configs).await;
     create_topic(&mut client, TARGET, TARGET_PARTITIONS, &[(DELAY_SOURCE, SOURCE)]).await;
     let sent = Sent::default();
@@ -82,10 +99,20 @@ async fn produce(context: ClientContext, sent: Sent, is_sending: Rc<Cell<bool>>)
     let partition = (SOURCE.to_owned(), 0);
     let mut writer = Writer::start(&context, "reminders".to_owned()).await;
     let mut transactional = None;
+    let mut default_ms_min = FIRST_DEFAULT_MS;
     while sim.is_working() {
+        // A leader may apply a change at any later time, so a record is only sure of the lowest default so
+        // far.
+        if sim.chance(50) {
+            let default_ms = DEFAULTS_MS[sim.index(DEFAULTS_MS.len())];
+            default_ms_min = default_ms_min.min(default_ms);
+            try_to_set_default(&context, default_ms).await;
+        }
+
         let now = wall_ms(&sim);
         let values: Vec<_> = (0..=sim.index(6)).map(|_| writer.new_value()).collect();
-        let (dues, records): (Vec<_>, Vec<_>) = values.iter().map(|value| delayed(&sim, *value, now)).unzip();
+        let (dues, records): (Vec<_>, Vec<_>) =
+            values.iter().map(|value| delayed(&sim, *value, now, default_ms_min)).unzip();
         let outcome = if sim.chance(700) {
             is_sending.set(true);
             let result = writer.send(&partition, now, &records).await;
@@ -126,11 +153,29 @@ async fn produce(context: ClientContext, sent: Sent, is_sending: Rc<Cell<bool>>)
     writer.client.disconnect_all();
 }
 
+async fn try_to_set_default(context: &ClientContext, default_ms: i64) {
+    let config = AlterableConfig {
+        name: DELAY_DEFAULT_MS.to_owned(),
+        value: Some(default_ms.to_string()),
+        ..Default::default()
+    };
+    let resource = AlterConfigsResource {
+        resource_type: ConfigResourceType::Topic as i8,
+        resource_name: SOURCE.to_owned(),
+        configs: vec![config],
+    };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+
+    let mut client = Client::with_user(context, "reminders-admin", ADMIN_USER);
+    let _ = client.call(client.any_node(), &request).await;
+    client.disconnect_all();
+}
+
 /// Returns a record with a random due time, after the earliest time at which it may be released.
-fn delayed(sim: &Kernel, value: Value, now: i64) -> (i64, Outgoing) {
+fn delayed(sim: &Kernel, value: Value, now: i64, default_ms: i64) -> (i64, Outgoing) {
     let delay_ms = sim.range(0, [1, 1_000, 1_000, 25_000][sim.index(4)]) as i64;
     let (due, header) = match sim.index(8) {
-        0 => (now + DEFAULTS_MS[0], None),
+        0 => (now + default_ms, None),
         1 => (now - delay_ms, Some((DELIVER_AT, now - delay_ms))),
         // Several records have the same due time.
         2 | 3 => ((now + delay_ms) / 1000 * 1000, Some((DELIVER_AT, (now + delay_ms) / 1000 * 1000))),
