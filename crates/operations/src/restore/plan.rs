@@ -8,6 +8,7 @@ use anyhow::{Context, anyhow, ensure};
 use ottla_client::TopicPartition;
 use ottla_coordinator::partitioner::partition_for;
 use ottla_metadata::config::validate::is_true;
+use ottla_metadata::config::{is_service_id, mirrors};
 use ottla_metadata::restore::RestoredTopic;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::Timestamp;
@@ -82,6 +83,11 @@ impl TopicPlan {
     /// Returns `true` if the topic uses tiered storage.
     pub fn is_tiered(&self) -> bool {
         self.is_set(TIERED)
+    }
+
+    /// Returns the name of the topic's mirror, if it is a copy.
+    pub fn mirror(&self) -> Option<&str> {
+        self.configs.get(mirrors::NAME).map(String::as_str)
     }
 
     fn is_set(&self, key: &str) -> bool {
@@ -183,6 +189,7 @@ impl Plan {
         );
         plan.check_retention(selection, now);
         plan.select_offsets(offsets);
+        plan.keep_copies();
         Ok(plan)
     }
 
@@ -208,6 +215,35 @@ impl Plan {
         self.topics.iter().flat_map(|(name, topic)| {
             (0..).zip(&topic.partitions).map(|(index, it)| (TopicPartition::new(name.as_str(), index), it))
         })
+    }
+
+    /// Returns the log start offsets that the restore must set. The copy of a mirror refuses that, and keeps
+    /// the one that its leader has read from the store.
+    pub(super) fn log_starts(&self) -> Vec<(TopicPartition, Option<Offset>)> {
+        let mut starts = Vec::new();
+        for (partition, lineage) in self.partitions() {
+            let is_copy = self.topics[&*partition.topic].mirror().is_some();
+            if !is_copy && lineage.log_start_offset > Offset::ZERO {
+                starts.push((partition, Some(lineage.log_start_offset)));
+            }
+        }
+        starts
+    }
+
+    /// Leaves the open transactions of copies to their mirrors. The source may have committed them, and a
+    /// marker would take one of its offsets.
+    fn keep_copies(&mut self) {
+        for topic in self.topics.values_mut().filter(|topic| topic.mirror().is_some()) {
+            topic.partitions.iter_mut().for_each(|lineage| lineage.open_transactions.clear());
+        }
+
+        for name in self.topics.values().filter_map(TopicPlan::mirror).collect_set() {
+            self.warnings.push(format!(
+                "the topics of the mirror {name} stay read-only copies, and keep their open transactions; give \
+                 the nodes its file, and see `ottla mirror status {name}`, or run `ottla mirror promote {name} \
+                 --force`"
+            ));
+        }
     }
 
     /// Returns the identity with which the new cluster creates `topic`.
@@ -306,6 +342,9 @@ impl Plan {
             self.groups.insert(group, offsets);
         }
         self.groups.retain(|_, offsets| !offsets.is_empty());
+
+        // The state of a service is in the metadata of its offsets, which a backup lacks.
+        self.groups.retain(|group, _| !is_service_id(group));
     }
 
     /// Writes a segment for each partition of the `missing` topics whose records are all gone, so that its

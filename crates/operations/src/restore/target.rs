@@ -113,8 +113,7 @@ impl Target {
         self.admin.client().refresh_all().await?;
         self.wait_for_recovery_points(plan).await?;
         self.abort_transactions(plan).await?;
-        let starts = plan.partitions().filter(|(_, lineage)| lineage.log_start_offset > Offset::ZERO);
-        let starts: Vec<_> = starts.map(|(partition, it)| (partition, Some(it.log_start_offset))).collect();
+        let starts = plan.log_starts();
         self.admin.delete_records(&starts).await.into_iter().try_for_each(|(_, it)| it.map(drop))?;
         let commits = stream::iter(&plan.groups).map(|(group, offsets)| self.commit(group, offsets));
         commits.buffer_unordered(CALLS_IN_FLIGHT_MAX).try_collect().await
