@@ -23,6 +23,7 @@ TESTED_IN_RUST = {
     "safe_mode": "schemas.rs",
     "schema_input_refused": "schema_workers.rs",
     "scrub_overdue": "corruption.rs",
+    "services_held": "tiered/backups.rs",
     "unreadable_record": "isolation.rs",
 }
 # The findings whose remedy has no `ottla` command that changes something.

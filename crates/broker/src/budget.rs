@@ -14,6 +14,7 @@ use crate::budget::pacer::Pacer;
 use crate::quota::client::ClientQuotaUsage;
 use crate::quota::replication::{ReplicationQuota, ReplicationQuotas};
 use crate::quota::service::ServiceWrites;
+use crate::service_hold::ServiceHold;
 use crate::telemetry::instances::ClientInstances;
 
 pub(crate) mod cleaner_threads;
@@ -29,6 +30,8 @@ pub struct BrokerBudgets {
     pub(crate) client_quotas: ClientQuotaUsage,
     /// Bytes that the services have written for each user.
     pub service_writes: ServiceWrites,
+    /// The hold on the writes of the services during a restore.
+    pub service_hold: ServiceHold,
     /// The clients that send telemetry.
     pub(crate) client_instances: ClientInstances,
     /// Bytes of client telemetry that waits for the monitor.

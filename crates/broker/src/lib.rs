@@ -20,9 +20,11 @@ pub mod metrics;
 pub mod node;
 pub mod peer;
 pub mod quota;
+mod recovery_gaps;
 pub mod request;
 pub mod schemas;
 pub mod security;
+pub mod service_hold;
 pub mod shard;
 pub mod telemetry;
 #[cfg(any(test, feature = "testkit"))]

@@ -240,6 +240,14 @@ impl Encode for Bytes {
     }
 }
 
+/// The start of the client id of a node's requests to other nodes. Its node id follows.
+pub const NODE_CLIENT_ID_PREFIX: &str = "ottla-";
+
+/// Returns `true` for the client id of a node's requests to other nodes.
+pub(crate) fn is_node_client_id(client_id: &str) -> bool {
+    client_id.strip_prefix(NODE_CLIENT_ID_PREFIX).is_some_and(|id| id.parse::<u32>().is_ok())
+}
+
 #[cfg(test)]
 mod tests {
     use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_broker::config::source::EffectiveTopicConfig;
+use ottla_broker::service_hold::ServiceHold;
 use ottla_client::Client;
 use ottla_coordinator::delay::{Assignment, LogRange, Settings, Status, Target};
 use ottla_metadata::config::BrokerConfig;
@@ -86,14 +87,19 @@ async fn run(monitor: Arc<Monitor>) {
     let sources = &reporter.0.sources;
     let mut led = BTreeMap::new();
     let mut applied = None::<Arc<MetadataImage>>;
+    let hold = &sources.budgets.service_hold;
+    let mut applied_hold = None;
     let mut connection = None;
     let mut report_at = Instant::now();
     loop {
         let image = sources.image();
-        let is_changed = applied.as_ref().is_none_or(|applied| !Arc::ptr_eq(applied, &image));
+        let hold_reason = hold.reason();
+        let is_changed = hold_reason != applied_hold
+            || applied.as_ref().is_none_or(|applied| !Arc::ptr_eq(applied, &image));
         if is_changed && let Ok(config) = sources.config_resolver.broker(&image) {
-            assign(&mut led, &image, &config);
+            assign(&mut led, &image, &config, hold);
             applied = Some(image);
+            applied_hold = hold_reason;
         }
         read_ranges(sources, &led).await;
         let is_report_due = report_at <= Instant::now();
@@ -110,7 +116,12 @@ async fn run(monitor: Arc<Monitor>) {
 }
 
 /// Updates `led` to the partitions that this broker leads in `image`.
-fn assign(led: &mut BTreeMap<PartitionId, Led>, image: &MetadataImage, config: &BrokerConfig) {
+fn assign(
+    led: &mut BTreeMap<PartitionId, Led>,
+    image: &MetadataImage,
+    config: &BrokerConfig,
+    hold: &ServiceHold,
+) {
     let topics = image.configs.active_delay_targets().filter_map(|(name, target)| {
         let topic = image.topics.by_name(name)?;
         let own: Vec<_> = topic.partitions.iter().filter(|(_, it)| it.leader == config.node.id).collect();
@@ -123,7 +134,11 @@ fn assign(led: &mut BTreeMap<PartitionId, Led>, image: &MetadataImage, config: &
     for (topic, target_name, own) in topics {
         let topic_config = EffectiveTopicConfig::of_topic(&topic.name, image, config).topic;
         let user = FlowUser::parse(&topic_config.flow_user);
-        let target = find_target(topic, target_name, user.as_ref(), image, config);
+        let target_config = EffectiveTopicConfig::of_topic(target_name, image, config).topic;
+        let target = match hold.check_append(&target_config) {
+            Ok(()) => find_target(topic, target_name, user.as_ref(), image, config),
+            Err(reason) => Err(reason.to_string()),
+        };
         let cache_size_max = topic_share / own.len();
         for (index, state) in own {
             let assignment = Assignment::new(topic, *index, state.leader_epoch, &topic_config);

@@ -5,8 +5,12 @@
 
 use std::path::Path;
 
+use ottla_protocol::types::Offset;
+
 use crate::io::Disk;
-use crate::layout::{COMMITTED_METADATA, HIGH_WATERMARK_CHECKPOINT, INCARNATION, RECOVERY_POINT_CHECKPOINT};
+use crate::layout::{
+    COMMITTED_METADATA, HIGH_WATERMARK_CHECKPOINT, INCARNATION, RECOVERY_POINT_CHECKPOINT, REMOTE_WRITER,
+};
 use crate::remote::writers;
 
 /// The files that a running node keeps changing. A tool such as rsync replaces only files that differ.
@@ -20,8 +24,10 @@ pub struct DirectoryOrigin {
     pub(crate) created_ns: Option<i64>,
     /// `true` if one of [`CHANGING_FILES`] was modified before it was created.
     pub(crate) has_restored_files: bool,
-    /// `true` if the tokens for the bucket were written in a directory with another birth time.
+    /// `true` if the tokens for the bucket were written in a directory with another birth time, or their
+    /// file was restored. This sign lasts until the bucket confirms the broker.
     has_foreign_tokens: bool,
+    confirmed_at: Option<Offset>,
 }
 
 impl DirectoryOrigin {
@@ -34,8 +40,16 @@ impl DirectoryOrigin {
         Self {
             created_ns,
             has_restored_files: CHANGING_FILES.into_iter().any(is_restored),
-            has_foreign_tokens: writers::has_foreign_tokens(disk, dir, created_ns),
+            has_foreign_tokens: writers::has_foreign_tokens(disk, dir, created_ns)
+                || is_restored(REMOTE_WRITER),
+            confirmed_at: writers::confirmed_at(disk, dir),
         }
+    }
+
+    /// Returns the metadata offset at which the bucket last confirmed the broker before this start, if ever.
+    #[must_use]
+    pub const fn confirmed_at(self) -> Option<Offset> {
+        self.confirmed_at
     }
 
     /// Returns `true` if the directory showed any sign of a copy when the node started.

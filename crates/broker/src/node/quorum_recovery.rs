@@ -28,13 +28,10 @@ use ottla_storage::log_dir::{LogDir, LogDirError, MetaProperties};
 use super::controller::with_context;
 use super::format::KRAFT_VERSIONS;
 use super::metadata_log::{OpenMetadataLogError, StoredMetadata, read_quorum_state, read_stored};
+use crate::recovery_gaps::{OFFSET_GAP, PRODUCER_ID_GAP};
 
 /// Number of quorum, leader and partition epochs that are skipped.
 const EPOCH_GAP: i32 = 100_000;
-/// Number of metadata offsets that are skipped. Broker epochs are offsets, so they keep increasing too.
-pub(super) const OFFSET_GAP: i64 = 1_000_000_000;
-/// Number of producer ids that are skipped.
-const PRODUCER_ID_GAP: i64 = 1_000_000_000;
 /// The first level of `metadata.version` that allows a dynamic quorum. Source: Kafka `KRaftVersion`.
 const DYNAMIC_QUORUM_RELEASE: &str = "3.9-IV0";
 /// Size of one read of a file that is backed up, in bytes.

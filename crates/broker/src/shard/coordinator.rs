@@ -430,6 +430,7 @@ impl<C: Coordinator> CoordinatorTable<C> {
 impl CoordinatorRuntime {
     /// Loads the coordinators of the first metadata image.
     pub(crate) fn start(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
+        self.producer_ids.on_metadata(&cx.image);
         self.reconcile::<GroupCoordinator>(cx, replicas, now);
         self.reconcile::<TransactionCoordinator>(cx, replicas, now);
         self.reconcile_share_coordinators(cx, replicas, now);
@@ -447,6 +448,7 @@ impl CoordinatorRuntime {
         now: Now,
     ) {
         let image = Arc::clone(&cx.image);
+        self.producer_ids.on_metadata(&image);
         for topic in changes.deleted_topics.values() {
             self.groups.topic_deleted(&topic.name, topic.id);
             self.share_states.topic_deleted(&topic.name, topic.id);

@@ -111,6 +111,8 @@ pub struct RemoteStorageSnapshot {
     pub pending_read_count: usize,
     /// The reason why the broker only reads the store, if an operator must remove it.
     pub claim_conflict: Option<Arc<str>>,
+    /// `true` while the services wait for the end of a restore.
+    pub are_services_held: bool,
     /// The led partitions with complete segments that `__remote_log_metadata` lacks, and the numbers of
     /// those.
     pub unknown_segments: Vec<(RemotePartition, usize)>,
@@ -181,6 +183,7 @@ impl RemoteLogManager {
             cached_size: cx.remote_storage.as_ref().map_or(0, |storage| storage.cached_size()),
             pending_read_count: cx.budgets.remote_reads.used(),
             claim_conflict: self.claim.conflict(),
+            are_services_held: cx.budgets.service_hold.reason().is_some(),
             unknown_segments: self.tasks.values().filter_map(|task| self.unknown_segments(task)).collect(),
             unknown_topics: self.deleted_topics.unknown().to_vec(),
         }
@@ -218,6 +221,7 @@ impl RemoteLogManager {
             self.follower_barriers.clear();
             self.timers.extend(self.restarts.keys().map(|id| (Monotonic(0), *id)));
         }
+        claim::maybe_hold_services(cx);
         self.update_owner(cx, now);
         if changes.is_some_and(|changes| !changes.brokers.is_empty() || changes.has_broker_configs()) {
             self.claim.on_brokers_changed(cx, now);

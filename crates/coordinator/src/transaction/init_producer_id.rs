@@ -143,7 +143,9 @@ fn decide_action(
         TransactionState::Ongoing => Ok(Action::Fence),
         TransactionState::Empty | TransactionState::CompleteCommit | TransactionState::CompleteAbort => {
             let epoch_matches = known.is_none_or(|(_, epoch)| epoch == metadata.producer_epoch);
-            if metadata.is_epoch_exhausted() && epoch_matches {
+            // A producer that names its id could not repeat a request that has replaced it.
+            let is_outdated = known.is_none() && producer_ids.is_outdated(metadata.producer_id);
+            if is_outdated || (metadata.is_epoch_exhausted() && epoch_matches) {
                 let next = producer_ids.next_producer_id()?;
                 return Ok(Action::Write(metadata.with_next_producer_id(
                     next,

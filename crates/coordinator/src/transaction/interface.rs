@@ -19,6 +19,12 @@ pub trait ProducerIds {
     /// Errors: the error code for the client if no id is available. Kafka returns
     /// COORDINATOR_LOAD_IN_PROGRESS while it fetches the next block.
     fn next_producer_id(&mut self) -> Result<ProducerId, ErrorCode>;
+
+    /// Returns `true` if the id may be from before a restore. Partitions can then have later epochs of it
+    /// than its coordinator, and would reject the next ones (docs/decisions/0077).
+    fn is_outdated(&self, _id: ProducerId) -> bool {
+        false
+    }
 }
 
 /// The partitions to add to or verify in one transaction. They come from one transaction of an

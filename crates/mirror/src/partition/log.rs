@@ -137,6 +137,10 @@ impl Partition {
             ShardError::Rejected(ErrorCode::INVALID_TXN_STATE) => {
                 self.fail(FailureKind::InvalidBatch, "the source has too many open transactions");
             }
+            ShardError::Rejected(ErrorCode::OPERATION_NOT_ATTEMPTED) => {
+                self.drop_pending();
+                self.back_off("the copy waits for the end of a restore: see `ottla diagnose`", now);
+            }
             ShardError::Rejected(code) => {
                 self.drop_pending();
                 self.back_off(&format!("cannot append to the local log: {}", code.name()), now);

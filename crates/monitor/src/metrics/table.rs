@@ -410,6 +410,9 @@ metrics! {
         RemoteCacheSize: Gauge "ottla_remote_cache_size_bytes" []
             ""
             "Size of the cache of remote records, up to `ottla.remote.cache.bytes`.";
+        ServicesHeld: Gauge "ottla_remote_services_held" []
+            ""
+            "1 while the services of this broker wait for the end of a restore, and otherwise 0.";
     }
 
     Node "Controller" {

@@ -53,6 +53,9 @@ impl Partitions {
         findings.extend(self.corruption_finding(config.node.id, viewer));
         findings.extend(self.scrubber_findings(sources, viewer));
         findings.extend(tiering::unknown_segments(viewer, &replicas));
+        if may_describe_cluster && let Some(reason) = sources.budgets.service_hold.reason() {
+            findings.push(tiering::services_held(config, reason));
+        }
 
         // A foreign prefix is the cause of all failing uploads, and has a remedy of its own.
         match tiering::foreign_prefix(config, &replicas).filter(|_| may_describe_cluster) {

@@ -69,6 +69,7 @@ pub(super) fn write_metrics(image: &MetadataImage, replicas: &Replicas, out: &mu
     let shared = replicas.shards.first().map(|shard| &shard.remote_storage);
     out.add(Metric::RemoteReaderQueueSize, &[], shared.map_or(0, |it| it.pending_read_count));
     out.add(Metric::RemoteCacheSize, &[], shared.map_or(0, |it| it.cached_size));
+    out.add(Metric::ServicesHeld, &[], usize::from(shared.is_some_and(|storage| storage.are_services_held)));
 }
 
 fn series(report: &TieringReport) -> [(Metric, f64); 5] {

@@ -21,6 +21,7 @@ use self::ledger::{Ledger, Outcome};
 use crate::command::Shell;
 use crate::formation::{seeded, wait_for_three_in_sync_replicas, wait_for_voters};
 use crate::harness::{Server, TIMEOUT, eventually};
+use crate::mirrors::with_mirror;
 
 const RESTORE_ENABLE: &str = "ottla.remote.storage.restore.enable";
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -385,4 +386,36 @@ async fn store_without_backups_is_restored_from_manifests_and_gap_needs_consent(
             .await
             .contains(&"retention.ms=-1".into())
     );
+}
+
+#[tokio::test]
+async fn standby_is_restored_before_its_mirror_continues() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", dir.path().display());
+    let source = start(Server::new(1)).await;
+    let main = shell(&source);
+    main.run("topic create clicks --partitions 1", "").unwrap();
+    for input in ["a\n", "b\n", "c\n"] {
+        main.run("produce clicks", input).unwrap();
+    }
+    main.run("topic delete-records clicks --before-offset 2 --yes", "").unwrap();
+
+    let standby = || {
+        let node = tiered(Server::new(1), &url).set("ottla.remote.upload.delay.max.ms", "1000");
+        with_mirror(node, &format!("bootstrap.servers={}", source.address()))
+    };
+    let lost = start(standby()).await;
+    shell(&lost).run("mirror start prod --topic clicks --config remote.storage.enable=true", "").unwrap();
+    wait_for_store(&lost, &url, |report| ranges(report, "clicks") == [(2, 3)]).await;
+    destroy([lost]).await;
+    main.run("produce clicks", "d\n").unwrap();
+
+    let node = start(standby().set(RESTORE_ENABLE, "true")).await;
+    restore(&shell(&node), &url).unwrap();
+    shell(&node).prints("consume clicks --from beginning", "", "c\nd").await;
+
+    let admin = node.client().await.admin();
+    let partition = TopicPartition::new("clicks", 0);
+    let earliest = admin.list_offset(&partition, OffsetSpec::Earliest, IsolationLevel::ReadUncommitted).await;
+    assert_eq!(earliest.unwrap().offset, Some(Offset(2)));
 }

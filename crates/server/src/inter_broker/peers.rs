@@ -21,7 +21,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_broker::log_throttle::LogThrottle;
-use ottla_broker::peer::{PeerAddress, PeerChannel, PeerError, PeerRequest, PeerResponse, PeerResponseBody};
+use ottla_broker::peer::{
+    NODE_CLIENT_ID_PREFIX, PeerAddress, PeerChannel, PeerError, PeerRequest, PeerResponse, PeerResponseBody,
+};
 use ottla_client::{
     Address, ConnectError, ConnectFailure, ConnectionOptions, Pipeline, RequestError, Resolver, connect_tcp,
 };
@@ -70,7 +72,7 @@ pub(crate) struct PeerOptions {
 
 impl PeerOptions {
     pub(crate) fn new(config: &BrokerConfig, security: Arc<NodeSecurity>) -> Self {
-        let client_id = format!("ottla-{}", config.node.id);
+        let client_id = format!("{NODE_CLIENT_ID_PREFIX}{}", config.node.id);
         Self { client_id, config: config.inter_node, resolver: Resolver::default(), security }
     }
 

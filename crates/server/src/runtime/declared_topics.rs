@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_broker::node::Booted;
 use ottla_client::NewTopic;
+use ottla_metadata::config::BrokerConfig;
 use ottla_monitor::{Monitor, Sources};
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use tokio::time::{Instant, sleep};
@@ -16,8 +18,20 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 const QUIET_PERIOD: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(500);
 
+/// Lets a node in single-node mode create `topics` before it is ready, unless a restore may bring them back.
+/// In that case [`create`] waits for the end of the restore.
+pub(super) fn schedule(booted: &mut Booted, config: &BrokerConfig, topics: &[CreatableTopic]) {
+    if !config.remote_storage.is_restore_enabled && !booted.origin.is_copy() {
+        booted.node.set_optional_topics(topics);
+    }
+}
+
 /// Creates the `topics` that do not exist, with this node's credentials for other brokers.
 pub(super) async fn create(monitor: Arc<Monitor>, mut topics: Vec<CreatableTopic>) {
+    while !topics.is_empty() && monitor.sources.budgets.service_hold.check_creation().is_err() {
+        sleep(RETRY_INTERVAL_MIN).await;
+    }
+
     let start = Instant::now();
     let mut reported = BTreeSet::new();
     loop {

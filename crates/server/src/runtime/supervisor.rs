@@ -161,7 +161,7 @@ impl Supervisor {
             booted.node.set_initial_topics(configuration.topics.clone(), &config);
         }
         let topics = configuration.declared_topics.clone();
-        booted.node.set_optional_topics(&topics);
+        declared_topics::schedule(&mut booted, &config, &topics);
 
         log_start(&config, &booted.cluster_id, &listeners, shard_count);
         limits.log();

@@ -41,9 +41,13 @@ pub(super) async fn synchronize(mirror: &Mirror, extent: Extent) -> MirrorSync {
 /// Runs one round, and reports it.
 async fn run_round(mirror: &Mirror, extent: Extent) -> Report {
     let mut synchronizer = mirror.synchronizer.lock().await;
-    let report = match options(mirror) {
-        Ok(options) => synchronizer.synchronize(&ClientHost::new(mirror), &options, extent).await,
-        Err(error) => synchronizer.failed(&error.context("cannot reach the source")),
+
+    // A round would create the topics, and overwrite the offsets, that a restore is about to bring back.
+    let hold = mirror.node.sources().budgets.service_hold.check_creation();
+    let report = match (hold, options(mirror)) {
+        (Err(reason), _) => synchronizer.failed(&reason.into()),
+        (Ok(()), Ok(options)) => synchronizer.synchronize(&ClientHost::new(mirror), &options, extent).await,
+        (Ok(()), Err(error)) => synchronizer.failed(&error.context("cannot reach the source")),
     };
 
     if mirror.node.is_synchronizer() {

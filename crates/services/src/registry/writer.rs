@@ -112,7 +112,12 @@ impl Service {
         if let Some(broker) = image.cluster.brokers.values().find(|broker| !broker.is_ottla()) {
             return Err(format!("The registry is read-only while broker {} runs Apache Kafka", broker.id));
         }
-        let Some(topic) = image.topics.by_name(SCHEMAS) else { return Ok(()) };
+        let Some(topic) = image.topics.by_name(SCHEMAS) else {
+            let hold = &self.monitor.sources.budgets.service_hold;
+            return hold
+                .check_creation()
+                .map_err(|reason| format!("The registry is read-only, because {reason}"));
+        };
         if let Some(mirror) = image.configs.mirror_topics().get(SCHEMAS) {
             return Err(format!("The registry is read-only until the mirror {mirror} is promoted"));
         }

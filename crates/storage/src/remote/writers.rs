@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, MutexGuard, PoisonError};
 
-use ottla_protocol::types::{BrokerId, Uuid};
+use ottla_protocol::types::{BrokerId, Offset, Uuid};
 use serde::{Deserialize, Serialize};
 
 use super::backup::{Owner, to_json};
@@ -52,6 +52,8 @@ pub struct Writer {
     pub dir: PathBuf,
     /// The origin of that directory.
     pub origin: DirectoryOrigin,
+    /// The offset of its metadata image.
+    pub metadata_offset: Offset,
 }
 
 /// The result of [`RemoteStorage::renew`].
@@ -80,6 +82,9 @@ struct Tokens {
     writers_dir: String,
     /// The birth time of the metadata directory, if the file system records it.
     created_ns: Option<i64>,
+    /// [`Writer::metadata_offset`]. The files of earlier versions lack it.
+    #[serde(default)]
+    metadata_offset: i64,
     previous: Option<Token>,
     /// Its object may not exist yet.
     next: Token,
@@ -164,7 +169,13 @@ impl RemoteStorage {
             None => {
                 let number = newest.as_ref().map_or(0, |newest| newest.number.saturating_add(1));
                 let next = Token { number, value: writer.token.to_string() };
-                let tokens = Tokens { writers_dir: dir.clone(), created_ns, previous: newest.clone(), next };
+                let tokens = Tokens {
+                    writers_dir: dir.clone(),
+                    created_ns,
+                    metadata_offset: writer.metadata_offset.0,
+                    previous: newest.clone(),
+                    next,
+                };
                 if let Err(error) =
                     replace_file(&*writer.disk, &writer.dir.join(REMOTE_WRITER), &to_json(&tokens))
                 {
@@ -280,6 +291,11 @@ impl RemoteStorage {
 /// Returns `true` if `dir` has tokens from a directory whose birth time was not `created_ns`.
 pub(crate) fn has_foreign_tokens(disk: &dyn Disk, dir: &Path, created_ns: Option<i64>) -> bool {
     Tokens::read(disk, dir).is_some_and(|tokens| tokens.created_ns != created_ns)
+}
+
+/// Returns the offset of the metadata with which the tokens in `dir` were written, if there are any.
+pub(crate) fn confirmed_at(disk: &dyn Disk, dir: &Path) -> Option<Offset> {
+    Tokens::read(disk, dir).map(|tokens| Offset(tokens.metadata_offset))
 }
 
 fn token_key(dir: &str, broker: BrokerId, number: u64) -> String {

@@ -23,7 +23,7 @@ use ottla_storage::log::ReadRequest;
 
 use super::MetadataLog;
 use crate::log_throttle::LogThrottle;
-use crate::node::quorum_recovery::OFFSET_GAP;
+use crate::recovery_gaps::OFFSET_GAP;
 
 /// Time for which a deposed leader may not know its successor's epoch.
 const STALE_LEADER_TIME: Duration = Duration::from_secs(10);

@@ -3,10 +3,12 @@
 //! Source: KIP-730; Kafka `RPCProducerIdManager`.
 
 use ottla_coordinator::transaction;
+use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::ProducerId;
 
 use crate::message::ProducerIdBlock;
+use crate::recovery_gaps::outdated_producer_ids_end;
 
 /// The remaining ids of the current block, and the state of the request for the next one.
 #[derive(Debug, Default)]
@@ -16,6 +18,8 @@ pub(crate) struct ProducerIds {
     is_request_in_flight: bool,
     /// Set if a coordinator needed an id while none was left.
     is_missed: bool,
+    /// The ids below this one may be from before a recovery of the quorum.
+    outdated_end: i64,
 }
 
 impl transaction::ProducerIds for ProducerIds {
@@ -24,9 +28,18 @@ impl transaction::ProducerIds for ProducerIds {
         self.is_missed |= id.is_none();
         id.ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
     }
+
+    fn is_outdated(&self, id: ProducerId) -> bool {
+        id.0 < self.outdated_end
+    }
 }
 
 impl ProducerIds {
+    /// Applies a new metadata image.
+    pub fn on_metadata(&mut self, image: &MetadataImage) {
+        self.outdated_end = outdated_producer_ids_end(image).0;
+    }
+
     /// Takes the next id, if one is left.
     pub fn take(&mut self) -> Option<ProducerId> {
         (self.next < self.end).then(|| {

@@ -15,6 +15,7 @@ use ottla_storage::remote::{RemoteError, RemoteErrorKind};
 
 use super::{RemoteLogManager, SETUP_INTERVAL, start_job};
 use crate::log_throttle::LogThrottle;
+use crate::service_hold::HoldReason;
 use crate::shard::context::{Action, ShardContext};
 use crate::shard::job::remote::{ClaimStep, RemoteWork};
 
@@ -144,6 +145,7 @@ impl RemoteLogManager {
             disk: Arc::clone(&cx.disk),
             dir: cx.config.node.metadata_log_dir.clone().into(),
             origin: cx.identity.origin,
+            metadata_offset: image.provenance.last_contained_offset,
         };
         let step = match claim.state {
             _ if cx.id.0 != 0 => ClaimStep::Check,
@@ -181,6 +183,7 @@ impl RemoteLogManager {
         let interval = cx.config.remote_storage.task_interval.clamp(SETUP_INTERVAL, RENEWAL_INTERVAL_MAX);
         let conflict = match (result, claim.state) {
             (Ok(Renewal::Confirmed), state) => {
+                cx.budgets.service_hold.confirm();
                 if cx.id.0 == 0 {
                     claim.next_run = claim.next_run.min(now.mono + interval);
                 }
@@ -200,6 +203,11 @@ impl RemoteLogManager {
             }
             (Ok(Renewal::Unconfirmed(reason)), state) => {
                 let is_new = reason == NEVER_WRITTEN;
+                // An image of a whole disk shows no sign of a copy. Only the store reveals that it is old.
+                if !is_new {
+                    cx.budgets.service_hold.begin(HoldReason::Backup);
+                }
+
                 let reason = format!("the broker only reads the prefix, because {reason}");
                 claim.give_up(&reason, now);
                 let has_peer = cx.image.cluster.brokers.values().any(|it| it.id != cx.identity.node_id);
@@ -263,5 +271,13 @@ impl RemoteLogManager {
             self.claim.next_run = now.mono;
         }
         self.log_failure(action, error, now);
+    }
+}
+
+/// Holds the services if the broker's directory, its config or the metadata image shows a restore.
+pub(super) fn maybe_hold_services(cx: &ShardContext) {
+    let offset = cx.image.provenance.last_contained_offset;
+    if let Some(reason) = HoldReason::detect(cx.identity.origin, &cx.config.remote_storage, offset) {
+        cx.budgets.service_hold.begin(reason);
     }
 }

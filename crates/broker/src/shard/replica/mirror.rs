@@ -49,6 +49,12 @@ impl ReplicaManager {
         if !is_allowed {
             return Err(ErrorCode::POLICY_VIOLATION);
         }
+
+        // Even the log's end would mislead the fetcher, because the bucket's segments may yet raise it.
+        if cx.budgets.service_hold.check_append(&partition.topic_config().topic).is_err() {
+            return Err(ErrorCode::OPERATION_NOT_ATTEMPTED);
+        }
+
         partition.get_or_open_log(cx, now)?;
         let high_watermark = partition.high_watermark();
         let role = partition.role();

@@ -282,6 +282,8 @@ fn find_destination(
     if !config.errors_deadletterqueue_group_enable {
         return Err(format!("set {TOPIC_ENABLE}=true on the topic"));
     }
+    cx.budgets.service_hold.check_append(&config).map_err(|reason| reason.to_string())?;
+
     let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX).max(1);
     let partition = PartitionId { topic_id: topic.id, partition: source_partition % count };
     let leader = cx.image.topics.partition(partition).filter(|partition| partition.has_leader());
@@ -292,6 +294,9 @@ fn find_destination(
 
 /// Requests the creation of a dead-letter topic if that is enabled. Returns the reason why it is missing.
 fn create_topic(cx: &mut ShardContext, user: &DeadLetterUser, name: String) -> String {
+    if let Err(reason) = cx.budgets.service_hold.check_creation() {
+        return format!("the topic does not exist, and {reason}");
+    }
     if !cx.config.dead_letters.creates_topics {
         return format!(
             "the topic does not exist: create it with {TOPIC_ENABLE}=true, or set \

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ottla_broker::service_hold::HoldReason;
 use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::time::Monotonic;
 use ottla_reports::format::{bytes, duration, plural};
@@ -53,6 +54,37 @@ pub(super) fn foreign_prefix(config: &BrokerConfig, replicas: &Replicas) -> Opti
         remedy: remedy.to_owned(),
         record: None,
     })
+}
+
+/// Returns the finding of a broker whose services wait for the end of a restore.
+pub(super) fn services_held(config: &BrokerConfig, reason: HoldReason) -> Finding {
+    let node = config.node.id;
+    let (evidence, remedy) = match reason {
+        HoldReason::Restore => (
+            "The broker has `ottla.remote.storage.restore.enable`, and has never written to the bucket.",
+            "Run `ottla restore URL` with the `ottla.remote.storage.url` of the nodes. If there is nothing to \
+             restore, remove the setting, and restart the nodes.",
+        ),
+        HoldReason::Backup => (
+            "The broker runs on a copied directory or a recovered quorum, so the bucket may have newer records.",
+            "If this cluster replaces a lost one, run `ottla remote list`, `ottla remote adopt` and `ottla remote \
+             claim`, in this order. A clone first needs its own copy of the bucket. A broker that is not behind \
+             resumes by itself, once it reaches the bucket.",
+        ),
+    };
+
+    Finding {
+        kind: "services_held".to_owned(),
+        severity: Severity::Warning,
+        subject: Subject::Broker(node.0),
+        summary: format!(
+            "Broker {node} waits for the end of a restore: its delay topics, dead letters and mirrors write to no \
+             tiered topic, and create no topic."
+        ),
+        evidence: vec![evidence.to_owned()],
+        remedy: remedy.to_owned(),
+        record: None,
+    }
 }
 
 /// Returns a finding if the store has segments that no partition serves.

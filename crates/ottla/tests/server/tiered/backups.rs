@@ -1,7 +1,9 @@
 //! A backup or a clone of a node with a bucket, and `ottla remote`.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use ottla_client::{IsolationLevel, OffsetSpec, Producer, Record, TopicPartition};
 use rustix::process::Signal;
 
 use super::fixture::{RECORDS_PER_MIB, Store, Topic, broker_at};
@@ -119,4 +121,62 @@ async fn topic_that_a_backup_lacks_is_kept_and_adopted() {
     cluster.run("remote claim");
     topic.forget_last(1);
     topic.verify_from(&cluster.nodes[0], 0).await;
+}
+
+#[tokio::test]
+async fn restored_node_holds_its_own_writers_until_the_claim() {
+    const CONSUME: &str = "consume orders --from beginning --read-committed";
+    let store = Store::directory();
+    let node = broker_at(&store.url())
+        .set("ottla.remote.upload.delay.max.ms", "1000")
+        .set("ottla.remote.backup.interval.ms", "200")
+        .set("ottla.monitor.interval.ms", "200")
+        .set("offsets.topic.num.partitions", "1")
+        .set("transaction.state.log.num.partitions", "1")
+        .set("transaction.abort.timed.out.transaction.cleanup.interval.ms", "100");
+    let mut cluster = Cluster::start([node]).await;
+    cluster.create("orders", "--partitions 1 -c remote.storage.enable=true").await;
+    cluster.run("queue delay orders");
+    cluster.shell.run("produce orders.later --header ottla-delay-ms=0", "monday\n").unwrap();
+    cluster.shell.prints(CONSUME, "", "monday").await;
+
+    // The backup has an open transaction and a pending record. Both end in the lost history too.
+    let starting =
+        Producer::builder(cluster.admin.client()).start_transactional("app", Duration::from_secs(2));
+    let mut producer = starting.await.unwrap();
+    let mut transaction = producer.begin().await.unwrap();
+    transaction.send(Record::new("orders").value("open")).await.unwrap().await.unwrap();
+    cluster.shell.run("produce orders.later --header ottla-delay-ms=2000", "reminder\n").unwrap();
+    let node = &mut cluster.nodes[0];
+    node.stop(Signal::TERM).await;
+    copy_dir(&node.path("data"), &node.path("backup"));
+    node.start().await;
+
+    cluster.shell.prints(CONSUME, "", "reminder").await;
+    cluster.shell.run("produce orders", "tuesday\n").unwrap();
+    let partition = TopicPartition::new("orders", 0);
+    let end =
+        cluster.admin.list_offset(&partition, OffsetSpec::Latest, IsolationLevel::ReadUncommitted).await;
+    let end = end.unwrap().offset.unwrap().0;
+    let dry_run = format!("restore {} --dry-run", store.url());
+    cluster.wait_for(&dry_run, |json| json["topics"][0]["partitions"][0]["recovery_point"] == end).await;
+
+    restore_backup(&mut cluster, "backup").await;
+    cluster.nodes[0].stop(Signal::KILL).await;
+    cluster.nodes[0].start().await;
+    assert!(remedy(&cluster, "services_held").await.contains("ottla remote claim"));
+    remedy(&cluster, "delay_blocked").await;
+
+    cluster.run("remote adopt");
+    cluster.run("remote claim");
+    cluster.shell.run("produce orders.later --header ottla-delay-ms=0", "wednesday\n").unwrap();
+    cluster.shell.prints(CONSUME, "", "wednesday").await;
+    cluster.prints(CONSUME, "tuesday");
+    cluster.wait_for("diagnose", |json| !json.to_string().contains("services_held")).await;
+
+    // The transaction of the backup has ended, so its id can be used again.
+    Producer::builder(cluster.admin.client())
+        .start_transactional("app", Duration::from_secs(2))
+        .await
+        .unwrap();
 }

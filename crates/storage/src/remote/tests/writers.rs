@@ -43,6 +43,7 @@ impl Process {
             disk: self.disk.shared(),
             dir: DIR.into(),
             origin: self.origin,
+            metadata_offset: Offset(self.incarnation as i64),
         };
         self.storage.renew(&Owner::default(), &writer)
     }
@@ -130,4 +131,21 @@ fn broker_succeeds_removed_writers_only_if_they_knew_it() {
     assert_eq!(restarted.renew(), Renewal::Confirmed);
     let copy = Process::start(&store, &SimulatedDisk::new(4), 2, 22);
     assert!(matches!(copy.renew(), Renewal::Unconfirmed(_)));
+}
+
+#[test]
+fn signs_of_a_backup_survive_a_restart_until_the_broker_is_confirmed() {
+    let (store, original) = running_broker();
+    assert_eq!(original.origin.confirmed_at(), None);
+    let disk = original.disk.copy(Some(7));
+    assert!(matches!(Process::start(&store, &disk, 1, 11).renew(), Renewal::Unconfirmed(_)));
+
+    let restarted = Process::start(&SimulatedStore::new(2), &disk, 1, 12);
+    assert!(restarted.origin.is_copy());
+    assert_eq!(restarted.origin.confirmed_at(), Some(Offset(10)));
+
+    assert_eq!(restarted.renew(), Renewal::Confirmed);
+    let origin = DirectoryOrigin::detect(&disk, Path::new(DIR));
+    assert!(!origin.is_copy());
+    assert_eq!(origin.confirmed_at(), Some(Offset(12)));
 }

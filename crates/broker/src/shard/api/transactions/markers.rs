@@ -20,6 +20,8 @@ use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
 
+use crate::peer::is_node_client_id;
+use crate::recovery_gaps::outdated_producer_ids_end;
 use crate::request::RequestOrigin;
 use crate::shard::api::delayed::DelayedOperation;
 use crate::shard::api::{Apis, coordinators, groups};
@@ -62,6 +64,7 @@ enum State {
 pub(super) fn write(apis: &mut Apis<'_>, origin: RequestOrigin, request: &WriteTxnMarkersRequest, now: Now) {
     let mut slots = Vec::new();
     let mut append_count = 0;
+    let is_from_coordinator = is_from_node(&origin);
     for marker in &request.markers {
         let contents = contents(marker);
         for topic in &marker.topics {
@@ -77,6 +80,8 @@ pub(super) fn write(apis: &mut Apis<'_>, origin: RequestOrigin, request: &WriteT
                     State::Done(ErrorCode::REQUEST_TIMED_OUT)
                 } else if topic.name == CONSUMER_OFFSETS {
                     State::Group(contents)
+                } else if is_from_coordinator {
+                    append_for_coordinator(apis, id, contents, now)
                 } else {
                     append(apis, id, contents, now)
                 };
@@ -102,6 +107,43 @@ fn contents(marker: &WritableTxnMarker) -> TxnMarker {
         result: if marker.transaction_result { TransactionResult::Commit } else { TransactionResult::Abort },
         transaction_version: marker.transaction_version,
     }
+}
+
+/// Returns `true` if a node has sent the request, and not a command such as `ottla restore`.
+fn is_from_node(origin: &RequestOrigin) -> bool {
+    origin.request.connection.is_internal()
+        || origin.context.client_id.as_deref().is_some_and(is_node_client_id)
+}
+
+/// Like [`append`], for a coordinator that may have been restored from a backup (docs/decisions/0077).
+fn append_for_coordinator(apis: &mut Apis<'_>, id: PartitionId, marker: TxnMarker, now: Now) -> State {
+    if is_held(apis, id) {
+        return State::Done(ErrorCode::REQUEST_TIMED_OUT);
+    }
+
+    // Adopted segments can have later epochs of a producer than its restored coordinator. The transaction has
+    // then ended in this partition, and the error would keep the coordinator from ever completing it.
+    let state = append(apis, id, marker, now);
+    let is_outdated = marker.producer_id < outdated_producer_ids_end(&apis.cx.image);
+    if is_outdated && state == State::Done(ErrorCode::INVALID_PRODUCER_EPOCH) {
+        return State::Done(ErrorCode::NONE);
+    }
+    state
+}
+
+/// Returns `true` if a marker could take the offset of a record that only the bucket has.
+fn is_held(apis: &mut Apis<'_>, id: PartitionId) -> bool {
+    let Some(partition) = apis.replicas.partition_mut(id) else { return false };
+    if apis.cx.budgets.service_hold.check_append(&partition.topic_config().topic).is_ok() {
+        return false;
+    }
+
+    // Once a client has written to this leader, as in a clone for a test, no segment can be adopted any more.
+    // That client's transactions must be able to end.
+    let leader_epoch = partition.leader_epoch();
+    let Some(log) = partition.log_if_open() else { return true };
+    let end = log.log_end_offset();
+    !log.leader_epochs().last().is_some_and(|last| last.epoch == leader_epoch && last.start_offset < end)
 }
 
 fn append(apis: &mut Apis<'_>, id: PartitionId, marker: TxnMarker, now: Now) -> State {
