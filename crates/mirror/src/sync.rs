@@ -25,7 +25,9 @@ use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::BrokerId;
 
 pub use self::cluster::{Cluster, Committed, Group, Metadata, Position, To, Topic};
-pub use self::host::{Api, Call, Host, Pending, Refusal, Reply, Side, Transport, check, code_of};
+pub use self::host::{
+    Api, Call, Host, Pending, Refusal, Reply, SchemaImport, Side, Transport, check, code_of,
+};
 pub use self::promotion::end_promotions;
 use self::round::Round;
 pub use self::round::{Extent, Options, Report, describe, select};
@@ -47,7 +49,7 @@ pub struct Synchronizer {
     delays: delays::Awaited,
     offsets: offsets::Written,
     /// The time of the last import of schemas, and its result.
-    schemas: Option<(Monotonic, Result<usize, String>)>,
+    schemas: Option<(Monotonic, Result<SchemaImport, String>)>,
     /// The end of the last round in which the offsets were synchronized.
     synced_at: Option<i64>,
     /// The remarks of the last complete round.
@@ -169,7 +171,12 @@ impl Synchronizer {
         };
 
         match &self.schemas.insert(import).1 {
-            Ok(count) => round.report.schema_count = Some(*count),
+            Ok(import) => {
+                round.report.schema_count = Some(import.version_count);
+                for remark in import.verdicts.remarks() {
+                    round.report.verdicts.add(remark.kind, remark.verdict, &remark.text);
+                }
+            }
             Err(reason) => {
                 for kind in [StateKind::Schemas, StateKind::SchemaSettings] {
                     round.report.verdicts.unknown(kind, format!("cannot import the schemas: {reason}"));

@@ -7,6 +7,7 @@
 mod delete;
 mod error;
 pub mod external;
+mod mirror;
 mod read;
 mod register;
 mod settings;
@@ -20,6 +21,7 @@ use ottla_security::json;
 use serde_json::{Value, json};
 
 pub use self::error::{ApiError, Code};
+pub(crate) use self::settings::{default_setting, is_importable};
 use crate::record::{RECORD_VALUE_COUNT_MAX, Record, Version};
 use crate::state::State;
 use crate::subject::{self, DEFAULT_CONTEXT};
@@ -212,6 +214,8 @@ impl<'a> Call<'a> {
             ("GET", ["v1", "metadata", "version"]) => {
                 json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "ottla" })
             }
+            ("GET", ["ottla", "settings"]) => return self.list_settings().map(Reply::Text),
+            (_, ["ottla", "mirrors", name]) => self.route_import(method, name)?,
             ("GET", ["contexts"]) => self.list_contexts(),
             ("GET", ["schemas"]) => return self.list_schemas().map(Reply::Text),
             ("GET", ["schemas", "types"]) => json!(["JSON", "PROTOBUF", "AVRO"]),

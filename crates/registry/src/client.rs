@@ -84,6 +84,9 @@ pub struct Entry {
     /// `ruleSet`, or null.
     #[serde(skip_serializing_if = "Value::is_null", deserialize_with = "json::field")]
     pub rule_set: Value,
+    /// The [owner](crate::import::Import::owner), in a list with `owners=true`. Otherwise it is empty.
+    #[serde(rename = "ottlaMirror", skip_serializing)]
+    pub owner: String,
 }
 
 impl Registry {

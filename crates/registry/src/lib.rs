@@ -14,6 +14,7 @@ pub mod api;
 mod client;
 pub mod filter;
 pub mod framing;
+pub mod import;
 mod readable;
 pub mod record;
 mod response_body;

@@ -23,6 +23,11 @@ pub(crate) const RECORD_VALUE_COUNT_MAX: usize = 50_000;
 /// The header with the user whose share of the memory a record uses. A schema with it has the text that
 /// Ottla prints.
 pub const USER_HEADER: &str = "ottla-user";
+/// The field of a version or a setting with its [owner](crate::import::Import::owner), if a mirror has
+/// written it.
+pub(crate) const OWNER_FIELD: &str = "ottlaMirror";
+/// The start of the subject of a [`Key::Import`]. The mirror's name follows.
+const IMPORT_PREFIX: &str = "__ottla.mirror.";
 
 /// A record to append.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,10 +105,23 @@ impl Schema {
 }
 
 /// The kinds of settings of a subject, a context or the whole registry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Setting {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Setting {
+    /// The compatibility level, and the other rules for new versions.
     Config,
+    /// The kinds of changes that are allowed.
     Mode,
+}
+
+impl Setting {
+    /// Returns the first segment of its paths.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Config => "config",
+            Self::Mode => "mode",
+        }
+    }
 }
 
 /// A key that Ottla understands. The subject of a global setting is empty.
@@ -117,12 +135,15 @@ pub(crate) enum Key {
     ClearSubject(Arc<str>),
     /// The highest id of a context. It is a NOOP record, whose value other registries ignore.
     HighestId(Arc<str>),
+    /// The [`Import`](crate::import::Import) of the mirror with this name. It is a NOOP record too.
+    Import(Arc<str>),
 }
 
 // A new key does not compile until it names its row of the inventory.
 const _: fn(&Key) -> StateKind = |key| match key {
     Key::Schema(..) | Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_) => StateKind::Schemas,
     Key::Setting(Setting::Config | Setting::Mode, _) => StateKind::SchemaSettings,
+    Key::Import(_) => StateKind::Mirrors,
 };
 
 impl Key {
@@ -144,7 +165,10 @@ impl Key {
             ("MODE", ..) => Some(Self::Setting(Setting::Mode, name())),
             ("DELETE_SUBJECT", Some(_), _) => Some(Self::DeleteSubject(name())),
             ("CLEAR_SUBJECT", ..) => Some(Self::ClearSubject(name())),
-            ("NOOP", Some(subject), _) => Some(Self::HighestId(subject::split(subject).0.into())),
+            ("NOOP", Some(subject), _) => Some(match subject.strip_prefix(IMPORT_PREFIX) {
+                Some(mirror) => Self::Import(mirror.into()),
+                None => Self::HighestId(subject::split(subject).0.into()),
+            }),
             _ => None,
         })
     }
@@ -163,6 +187,7 @@ impl Key {
             Self::DeleteSubject(subject) => ("DELETE_SUBJECT", subject),
             Self::ClearSubject(subject) => ("CLEAR_SUBJECT", subject),
             Self::HighestId(context) => ("NOOP", &format!(":{context}:").into()),
+            Self::Import(mirror) => ("NOOP", &format!("{IMPORT_PREFIX}{mirror}").into()),
         };
         let subject = json!(Some(subject).filter(|it| !it.is_empty()));
         format!(r#"{{"keytype":"{keytype}","subject":{subject},"magic":0}}"#).into()
@@ -184,6 +209,8 @@ pub(crate) struct Version {
     pub is_deleted: bool,
     /// The value of [`USER_HEADER`]. It is empty if another registry wrote the text, or if it was imported.
     pub user: Arc<str>,
+    /// The value of [`OWNER_FIELD`].
+    pub owner: Option<Arc<str>>,
     /// Estimated bytes of memory.
     pub size: usize,
 }
@@ -208,6 +235,7 @@ impl Version {
             rule_set: Option<Box<Value>>,
             md5: Option<String>,
             deleted: Option<bool>,
+            ottla_mirror: Option<Arc<str>>,
         }
 
         json::check_value_count(value, RECORD_VALUE_COUNT_MAX)?;
@@ -218,7 +246,7 @@ impl Version {
         if let Some(guid) = it.md5.and_then(|text| STANDARD.decode(text).ok()?.try_into().ok()) {
             schema.guid = Guid(guid);
         }
-        let size = memory_of(&subject, &schema);
+        let size = memory_of(&subject, &schema) + it.ottla_mirror.as_deref().map_or(0, str::len);
         Ok(Self {
             subject,
             number,
@@ -226,6 +254,7 @@ impl Version {
             schema: Arc::new(schema),
             is_deleted: it.deleted == Some(true),
             user,
+            owner: it.ottla_mirror,
             size,
         })
     }
@@ -249,8 +278,15 @@ impl Version {
     pub fn record(&self) -> Record {
         let mut value = Value::from(self.fields());
         value["deleted"] = self.is_deleted.into();
-        // Another registry would hash these differently.
-        if self.schema.metadata.is_some() || self.schema.rule_set.is_some() {
+        if let Some(owner) = &self.owner {
+            value[OWNER_FIELD] = json!(owner);
+        }
+
+        // Another registry would hash the attributes differently, and a mirror may have moved the references.
+        let has_attributes = self.schema.metadata.is_some() || self.schema.rule_set.is_some();
+        let has_moved =
+            self.schema.references.iter().any(|reference| subject::is_retired(&reference.subject));
+        if has_attributes || has_moved {
             value["md5"] = STANDARD.encode(self.schema.guid.0).into();
         }
         self.key().record(&value, &self.user)

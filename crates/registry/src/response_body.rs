@@ -77,7 +77,7 @@ impl Entry {
     /// Returns the estimated memory in bytes.
     #[must_use]
     pub fn memory(&self) -> usize {
-        let texts = self.subject.len() + self.schema.len();
+        let texts = self.subject.len() + self.schema.len() + self.owner.len();
         let trees = memory_of_value(&self.metadata) + memory_of_value(&self.rule_set);
         let references = self
             .references

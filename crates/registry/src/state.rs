@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::filter::lookup;
 use crate::framing::{Guid, SchemaId};
+use crate::import::Import;
 use crate::record::{
     Key, RECORD_VALUE_COUNT_MAX, Record, Reference, Schema, Setting, Version, memory_of_value,
 };
@@ -39,6 +40,8 @@ pub struct State {
     /// By context. They never decrease.
     highest_ids: OrdMap<Arc<str>, i32>,
     settings: OrdMap<(Setting, Arc<str>), StoredSetting>,
+    /// By the name of the mirror.
+    imports: OrdMap<Arc<str>, Import>,
     /// The keys that were written in another form than Ottla's. Each needs its own tombstone.
     spellings: OrdSet<(Key, Bytes)>,
     /// Estimated bytes, by user.
@@ -154,6 +157,12 @@ impl State {
                 cleared.collect::<Vec<_>>().iter().for_each(|key| self.remove(key));
             }
             (Key::HighestId(context), Some(value)) => self.raise_highest_id(&context, number(value, "id")?),
+            (Key::Import(mirror), Some(value)) => {
+                self.imports.insert(mirror, serde_json::from_slice::<Import>(value)?);
+            }
+            (Key::Import(mirror), None) => {
+                self.imports.remove(&mirror);
+            }
             (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_), None) => {}
         }
         Ok(())
@@ -295,6 +304,23 @@ impl State {
     /// empty.
     pub(crate) fn setting(&self, kind: Setting, scope: &str) -> Option<&Value> {
         self.settings.get(&(kind, scope.into())).map(|stored| &*stored.value)
+    }
+
+    /// Returns the kind, the scope and the object of each stored setting.
+    pub(crate) fn all_settings(&self) -> impl Iterator<Item = (Setting, &str, &Value)> {
+        self.settings.iter().map(|((kind, scope), stored)| (*kind, &**scope, &*stored.value))
+    }
+
+    pub(crate) fn import(&self, mirror: &str) -> Import {
+        self.imports.get(mirror).copied().unwrap_or_default()
+    }
+
+    /// Returns the imports that keep the registry from assigning ids, with the names of their mirrors.
+    pub(crate) fn active_imports(&self) -> impl Iterator<Item = (&str, Import)> {
+        self.imports
+            .iter()
+            .filter(|(_, import)| import.is_active)
+            .map(|(mirror, import)| (&**mirror, *import))
     }
 
     /// Returns the settings that apply to `subject`: its own, its context's and the global ones.

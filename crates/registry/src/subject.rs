@@ -6,6 +6,8 @@
 pub const DEFAULT_CONTEXT: &str = ".";
 /// Maximum size in bytes of a subject with its context.
 const NAME_SIZE_MAX: usize = 1024;
+/// The part that [`retired`] adds to a name.
+const RETIRED: &str = ".ottla_retired";
 
 /// Splits a subject into its context and its name. The name is empty if it stands for the whole context.
 #[must_use]
@@ -31,6 +33,21 @@ pub fn qualify(context: &str, subject: &str) -> String {
 pub fn topic_of(subject: &str) -> Option<&str> {
     let (topic, rest) = split(subject).1.rsplit_once('-')?;
     (!topic.contains('/') && !rest.contains('/') && !rest.ends_with(".proto")).then_some(topic)
+}
+
+/// Returns the subject in which a mirror keeps the schemas that have no version of `subject` any more, so
+/// that their ids resolve. They are soft-deleted, and numbered by their ids. It has the same readers.
+#[must_use]
+pub fn retired(subject: &str) -> String {
+    match subject.strip_suffix(".proto") {
+        Some(stem) => format!("{stem}{RETIRED}.proto"),
+        None => format!("{subject}{RETIRED}"),
+    }
+}
+
+/// Returns `true` for a result of [`retired`].
+pub(crate) fn is_retired(subject: &str) -> bool {
+    subject.strip_suffix(".proto").unwrap_or(subject).ends_with(RETIRED)
 }
 
 /// Returns `true` if a schema or a setting may be stored under this qualified name.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use ottla_metadata::image::MetadataImage;
+use ottla_metadata::inventory::Verdicts;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{self, Request};
 use ottla_protocol::time::Now;
@@ -47,8 +48,17 @@ pub trait Host {
     /// Runs a long computation where it delays no other task.
     fn run_job(&self, job: Box<dyn FnOnce() + Send>) -> Pending<'_, ()>;
 
-    /// Imports the schemas of the source's registry, and returns the number of its versions.
-    fn import_schemas(&self) -> Pending<'_, anyhow::Result<usize>>;
+    /// Imports the schemas of the source's registry, and its settings.
+    fn import_schemas(&self) -> Pending<'_, anyhow::Result<SchemaImport>>;
+}
+
+/// The result of [`Host::import_schemas`].
+#[derive(Debug, Default)]
+pub struct SchemaImport {
+    /// Number of versions at the source.
+    pub version_count: usize,
+    /// The remarks on the schemas and settings that have not followed.
+    pub verdicts: Verdicts,
 }
 
 /// A host's way to one broker, for [`Call::send_with`].

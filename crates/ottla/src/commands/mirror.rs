@@ -1,21 +1,21 @@
 //! `ottla mirror`: checks, starts, pauses, verifies and promotes the mirrors of other clusters.
 
 mod promote;
+mod schemas;
 mod start;
 mod status;
 mod verify;
 
 use std::process::ExitCode;
 
-use anyhow::Context;
 use ottla_metadata::config::mirrors::validate_name;
 use ottla_operations::mirror::{Control, select};
-use ottla_registry::{Registry, RequestPath};
 use ottla_reports::Cluster;
 use ottla_reports::format::counted;
 use ottla_reports::mirrors::{Mirror, Status};
-use serde_json::{Value, json};
+use serde_json::json;
 
+use self::schemas::Ending;
 use super::lookup;
 use super::output::{or_broken_pipe, print, print_json};
 use crate::cli::{Confirmation, MirrorArgs, MirrorCommand, MirrorTopics, Span};
@@ -109,7 +109,7 @@ async fn delete(
     if !confirmation.mode.is_dry_run {
         control(cluster, name)?.delete(&mirror, pattern).await?;
         if pattern.is_none() {
-            end_import(cluster, &mirror).await?;
+            schemas::end_import(cluster, &mirror, Ending::Unchecked).await?;
         }
     }
     match is_json {
@@ -118,17 +118,6 @@ async fn delete(
     }
     confirmation.mode.finish();
     Ok(true)
-}
-
-/// Lets the registry assign ids again, if `mirror` has imported schemas.
-async fn end_import(cluster: &Cluster, mirror: &Mirror) -> anyhow::Result<()> {
-    if mirror.imports_schemas {
-        let registry = Registry::of_cluster(cluster);
-        let mode = json!({ "mode": "READWRITE" });
-        let result = registry.call::<Value>("PUT", &RequestPath::new(&["mode"]), &mode).await;
-        result.context("the registry is still in the mode IMPORT, so set READWRITE with PUT /mode")?;
-    }
-    Ok(())
 }
 
 /// Prints lines, which may quote the source.

@@ -7,7 +7,7 @@ use ottla_protocol::collect::CollectTree;
 use serde_json::{Value, json};
 
 use super::{ApiError, Call, Code, LIST_SIZE_MAX};
-use crate::record::Version;
+use crate::record::{OWNER_FIELD, Version};
 use crate::schema::SchemaType;
 use crate::subject::{self, DEFAULT_CONTEXT};
 
@@ -35,7 +35,8 @@ impl<'a> Call<'a> {
         )
     }
 
-    /// With `brief`, which only Ottla has, the texts are omitted.
+    /// With `brief`, which only Ottla has, the texts are omitted. With `owners`, the versions that a mirror
+    /// has written name it.
     pub(super) fn list_schemas(&self) -> Result<String, ApiError> {
         let versions = self.matching(self.target.is_set("deleted"));
         let versions: Box<dyn Iterator<Item = _>> = match self.target.is_set("latestOnly") {
@@ -44,7 +45,14 @@ impl<'a> Call<'a> {
         };
         let brief = |it: &Version| json!({ "subject": it.subject, "version": it.number, "id": it.id, "schemaType": it.schema.schema_type });
         let is_brief = self.target.is_set("brief");
-        self.list(versions.map(|it| if is_brief { brief(it) } else { describe(it) }))
+        let has_owners = self.target.is_set("owners");
+        self.list(versions.map(|version| {
+            let mut fields = if is_brief { brief(version) } else { describe(version) };
+            if has_owners && let Some(owner) = &version.owner {
+                fields[OWNER_FIELD] = json!(owner);
+            }
+            fields
+        }))
     }
 
     pub(super) fn schema_by_id(&self, id: &str) -> Result<Value, ApiError> {
@@ -151,7 +159,9 @@ impl<'a> Call<'a> {
             subject::qualify(&self.target.context, self.target.parameter("subject").unwrap_or_default());
         let state = self.state;
         let caller = self.caller;
-        let elsewhere = || state.with_id_anywhere(id).find(|it| subject::split(&it.subject).1 == subject);
+        let is_named = |name: &str| name == subject || name == subject::retired(&subject);
+        let elsewhere =
+            || state.with_id_anywhere(id).find(|version| is_named(subject::split(&version.subject).1));
         let first = state
             .with_id(subject::split(&subject).0, id)
             .next()
@@ -195,7 +205,7 @@ impl<'a> Call<'a> {
         latest.filter(|it| self.caller.sees(it))
     }
 
-    fn list(&self, items: impl Iterator<Item = Value>) -> Result<String, ApiError> {
+    pub(super) fn list(&self, items: impl Iterator<Item = Value>) -> Result<String, ApiError> {
         let mut text = String::from('[');
         for item in self.target.page(items) {
             text.extend([if text.len() > 1 { "," } else { "" }, &item.to_string()]);

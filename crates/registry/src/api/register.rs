@@ -168,6 +168,7 @@ impl<'a> Call<'a> {
             schema,
             is_deleted: false,
             user,
+            owner: None,
             size: 0,
         })
     }
@@ -218,11 +219,12 @@ impl<'a> Call<'a> {
             schema,
             is_deleted: false,
             user: Arc::default(),
+            owner: None,
             size: 0,
         })
     }
 
-    fn store(&mut self, version: &Version) -> Result<Value, ApiError> {
+    pub(super) fn store(&mut self, version: &Version) -> Result<Value, ApiError> {
         self.reserve(memory_of(&version.subject, &version.schema))?;
         let record = version.record();
         // Other registries must be able to write it again, with their default limits.

@@ -6,7 +6,7 @@ use ottla_security::json;
 use serde_json::{Value, json};
 
 use super::{ApiError, Call, Code};
-use crate::record::{Key, Schema, Setting, Version, memory_of_value};
+use crate::record::{Key, OWNER_FIELD, Schema, Setting, Version, memory_of_value};
 use crate::schema::Policy;
 use crate::state::State;
 use crate::subject;
@@ -140,15 +140,50 @@ impl Mode {
     }
 }
 
-fn effective(state: &State, kind: Setting, subject: &str) -> Value {
-    let mut fields = match kind {
+/// Returns the global setting of a registry that stores none.
+pub(crate) fn default_setting(kind: Setting) -> Value {
+    match kind {
         Setting::Config => json!({ LEVEL: "BACKWARD" }),
         Setting::Mode => json!({ "mode": "READWRITE" }),
-    };
+    }
+}
+
+/// Returns `true` if a mirror may store this field of a setting. The mode IMPORT belongs to a migration into
+/// the source, and would outlast it here.
+pub(crate) fn is_importable(kind: Setting, scope: &str, key: &str, value: &Value) -> bool {
+    match kind {
+        Setting::Config => is_config_field(scope, key, value),
+        Setting::Mode => {
+            key == "mode" && value.as_str().and_then(Mode::parse).is_some_and(|mode| mode != Mode::Import)
+        }
+    }
+}
+
+/// Returns `true` if the stored config of `scope` may have this field.
+fn is_config_field(scope: &str, key: &str, value: &Value) -> bool {
+    match key {
+        LEVEL => value.as_str().is_some_and(|name| LEVELS.contains(&name)),
+        "compatibilityPolicy" => value == "STRICT" || value == "LENIENT",
+        "normalize" => value.is_boolean(),
+        "alias" => value.is_string() && !subject::split(scope).1.is_empty(),
+        "compatibilityGroup" => value.is_string(),
+        "defaultMetadata" | "overrideMetadata" | "defaultRuleSet" | "overrideRuleSet" => value.is_object(),
+        "validateFields" | "validateRules" => value == false,
+        _ => false,
+    }
+}
+
+fn effective(state: &State, kind: Setting, subject: &str) -> Value {
+    let mut fields = default_setting(kind);
     for (key, value) in state.settings_for(kind, subject).rev().filter_map(Value::as_object).flatten() {
-        if !value.is_null() && key != "subject" {
+        if !value.is_null() && key != "subject" && key != OWNER_FIELD {
             fields[key] = value.clone();
         }
+    }
+
+    // No subject may get an id that the source of a mirror could assign next, whatever its own mode is.
+    if kind == Setting::Mode && fields["mode"] == "READWRITE" && state.active_imports().next().is_some() {
+        fields["mode"] = "IMPORT".into();
     }
     fields
 }
@@ -181,6 +216,11 @@ impl Call<'_> {
         };
         changes.retain(|_, value| !value.is_null());
         let mut stored = self.state.setting(Setting::Config, scope).cloned().unwrap_or_else(|| json!({}));
+        // A config that a user has changed belongs to this cluster.
+        if let Some(fields) = stored.as_object_mut() {
+            fields.remove(OWNER_FIELD);
+        }
+
         for (key, value) in &mut changes {
             let is_valid = match &**key {
                 "compatibility" | LEVEL => {
@@ -194,15 +234,7 @@ impl Call<'_> {
                     *value = name.into();
                     true
                 }
-                "compatibilityPolicy" => value == "STRICT" || value == "LENIENT",
-                "normalize" => value.is_boolean(),
-                "alias" => value.is_string() && !subject::split(scope).1.is_empty(),
-                "compatibilityGroup" => value.is_string(),
-                "defaultMetadata" | "overrideMetadata" | "defaultRuleSet" | "overrideRuleSet" => {
-                    value.is_object()
-                }
-                "validateFields" | "validateRules" => value == false,
-                _ => false,
+                key => is_config_field(scope, key, value),
             };
             if !is_valid {
                 return Err(Code::Unprocessable
@@ -227,6 +259,9 @@ impl Call<'_> {
                 return Err(Code::NotPermitted
                     .error("Cannot import since found existing subjects; force=true overrides that"));
             }
+        }
+        if scope.is_empty() && name == "READWRITE" {
+            self.suspend_imports();
         }
         self.store_setting(Setting::Mode, scope, json!({ "mode": name }))?;
         Ok(json!({ "mode": name }))
@@ -258,7 +293,12 @@ impl Call<'_> {
         }
     }
 
-    fn store_setting(&mut self, kind: Setting, scope: &str, mut value: Value) -> Result<(), ApiError> {
+    pub(super) fn store_setting(
+        &mut self,
+        kind: Setting,
+        scope: &str,
+        mut value: Value,
+    ) -> Result<(), ApiError> {
         if !scope.is_empty() {
             value["subject"] = scope.into();
         }

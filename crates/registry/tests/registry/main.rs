@@ -3,6 +3,7 @@
 mod api;
 mod external;
 mod hostile;
+mod import;
 mod json_rules;
 mod json_trees;
 mod log;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use ottla_client::{Client, Error, RequestError};
 use ottla_metadata::image::MetadataImage;
-use ottla_mirror::sync::{Call, Host, Pending, Refusal, Reply, Side, Transport};
+use ottla_mirror::sync::{Call, Host, Pending, Refusal, Reply, SchemaImport, Side, Transport};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
 use ottla_protocol::time::Now;
@@ -82,7 +82,7 @@ impl Host for ClientHost<'_> {
         Box::pin(async { drop(tokio::task::spawn_blocking(job).await) })
     }
 
-    fn import_schemas(&self) -> Pending<'_, anyhow::Result<usize>> {
+    fn import_schemas(&self) -> Pending<'_, anyhow::Result<SchemaImport>> {
         Box::pin(async {
             let mirror = self.mirror()?;
             let definition = mirror.definition()?;

@@ -1,102 +1,221 @@
-//! The import of another registry's schemas, with their ids, for a source that does not expose `_schemas`.
-//!
-//! The local registry stays in the mode IMPORT until the mirror is promoted, so that it assigns no id that
-//! the source may use next.
+//! The host of an import of schemas, for a source that does not expose `_schemas`. It reads both registries,
+//! and sends the changes of [`Plan`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
+use futures_util::future::join_all;
 use ottla_metadata::config::mirrors::MirrorSettings;
+use ottla_metadata::inventory::StateKind;
 use ottla_metadata::topic_name::SCHEMAS;
-use ottla_registry::{Entry, Registry, RequestPath, config_path};
+use ottla_mirror::sync::SchemaImport;
+use ottla_protocol::collect::CollectTree;
+use ottla_registry::import::{
+    Change, Contents, Import, ListedSetting, ListedVersion, Plan, import_path, setting_path,
+};
+use ottla_registry::record::Setting;
+use ottla_registry::{Entry, Registry, RegistryError, RequestPath, subject};
 use ottla_reports::Cluster;
 use serde_json::{Value, json};
 
 use super::Mirror;
 
-/// Number of versions in one response.
+/// Number of versions or settings in one response.
 const PAGE_SIZE: usize = 500;
-/// Maximum estimated memory in bytes of all versions.
-const SIZE_MAX: usize = 256 << 20;
+/// Maximum estimated memory in bytes of the versions of one registry, and of its settings.
+const VERSIONS_SIZE_MAX: usize = 256 << 20;
+const SETTINGS_SIZE_MAX: usize = 64 << 20;
+/// Maximum number of concurrent requests for settings.
+const READS_MAX: usize = 12;
 
-/// Versions by id, subject and number. A schema has a higher id than its references.
-type Versions = BTreeMap<(i32, String, i32), Entry>;
+/// Runs one import. Errors: a registry is unavailable. Some changes may have been made.
+pub(super) async fn import(mirror: &Mirror, source: &Registry) -> anyhow::Result<SchemaImport> {
+    let local = Registry::of_cluster(&Cluster::new(mirror.node.client().await?.with_own_connections()));
+    let import = serde_json::from_value::<Import>(local.get(&import_path(&mirror.name)).await?)?;
 
-/// Imports the versions that are missing. Returns the number of all.
-pub(super) async fn import(mirror: &Mirror, source: &Registry) -> anyhow::Result<usize> {
+    // A promotion changes the settings before the generation, so they are read in the opposite order.
+    let image = mirror.node.sources().image();
+    ensure!(!MirrorSettings::of(&image.configs, &mirror.name).topics.is_empty(), "the mirror is promoted");
     ensure!(
-        !mirror.node.sources().image().configs.mirror_topics().contains_key(SCHEMAS),
+        !image.configs.mirror_topics().contains_key(SCHEMAS),
         "{SCHEMAS} is mirrored too: remove mirror.schema.registry.url"
     );
-    let local = Registry::of_cluster(&Cluster::new(mirror.node.client().await?.with_own_connections()));
-    // Records can still have the id of a version that was deleted softly.
-    let all = list(source, &["deleted"]).await?;
-    let live = list(source, &[]).await?;
-    let known = list(&local, &["deleted", "brief"]).await?;
-    let known_live = list(&local, &["brief"]).await?;
-    if local.get::<Value>(&RequestPath::new(&["mode"])).await?["mode"] != "IMPORT" {
-        // A promotion may have ended the mode since this round began.
-        let settings = MirrorSettings::of(&mirror.node.sources().image().configs, &mirror.name);
-        ensure!(!settings.topics.is_empty(), "the mirror is promoted");
-        let path = RequestPath::new(&["mode"]).with("force", true);
-        local.call::<Value>("PUT", &path, &json!({ "mode": "IMPORT" })).await?;
+
+    // Records are copied even while the source's registry is down, so their ids must be protected first.
+    let path = import_path(&mirror.name).with("generation", import.generation);
+    if !import.is_active {
+        local.call::<Value>("POST", &path, &json!(Change::Reserve(BTreeMap::new()))).await?;
     }
-    // The empty subject stands for the global config.
-    let mut configured_subjects = BTreeSet::from([""]);
-    let mut first_error = None;
-    for (key @ (_, subject, number), entry) in &all {
-        let path = RequestPath::new(&["subjects", subject, "versions"]);
-        let importing = async {
-            if !known.contains_key(key) {
-                local.call::<Value>("POST", &path, &serde_json::to_value(entry)?).await?;
-                configured_subjects.insert(subject.as_str());
-            }
-            anyhow::Ok(())
-        };
-        let result = importing.await.with_context(|| format!("version {number} of the subject {subject}"));
-        first_error = first_error.or(result.err());
-    }
-    for key @ (_, subject, number) in all.keys().rev().filter(|key| !live.contains_key(key)) {
-        if known_live.contains_key(key) || !known.contains_key(key) {
-            let path = RequestPath::new(&["subjects", subject, "versions", &number.to_string()]);
-            first_error = first_error.or(local
-                .call::<Value>("DELETE", &path, &Value::Null)
-                .await
-                .err()
-                .map(Into::into));
-        }
-    }
-    for path in configured_subjects.into_iter().map(config_path) {
-        // A subject without a level of its own has no config.
-        let level = async |registry: &Registry| {
-            Some(registry.get::<Value>(&path).await.ok()?["compatibilityLevel"].take())
-        };
-        if let Some(wanted) = level(source).await.filter(Value::is_string)
-            && level(&local).await.as_ref() != Some(&wanted)
+
+    let ours = read(&local, &["deleted", "owners"]).await?;
+    let mut theirs = read(source, &["deleted"]).await?;
+    theirs.highest_ids = read_highest_ids(source, &theirs).await?;
+
+    let version_count = theirs.versions.len();
+    let owner = import.owner(&mirror.name);
+    let Plan { changes, mut verdicts } =
+        tokio::task::spawn_blocking(move || Plan::new(&owner, &theirs, &ours)).await?;
+
+    for change in changes {
+        let kind =
+            if matches!(change, Change::Set(_)) { StateKind::SchemaSettings } else { StateKind::Schemas };
+        let item = change.item();
+
+        if let Some(confirmation) = change.confirmation()
+            && !change.is_confirmed_by(&unless_unavailable(source.get(&confirmation).await)?)
         {
-            local.call::<Value>("PUT", &path, &json!({ "compatibility": wanted })).await?;
+            verdicts.unknown(
+                kind,
+                format!("the source neither lists {item} nor confirms its deletion: check the rights there"),
+            );
+            continue;
+        }
+        if let Err(error) = unless_unavailable(local.call("POST", &path, &json!(change)).await)? {
+            verdicts.differs(kind, format!("cannot import {item}: {error}"));
         }
     }
-    first_error.map_or(Ok(all.len()), Err)
+    Ok(SchemaImport { version_count, verdicts })
 }
 
-/// Returns all versions. `flags` are the parameters that are set to `true`.
-async fn list(registry: &Registry, flags: &[&str]) -> anyhow::Result<Versions> {
-    let mut versions = Versions::new();
+/// Returns a response or a refusal. Errors: the registry is unavailable, so further requests are pointless.
+fn unless_unavailable(result: Result<Value, RegistryError>) -> anyhow::Result<Result<Value, RegistryError>> {
+    match result {
+        Err(error) if error.status() >= 500 || error.status() == 429 => Err(error.into()),
+        result => Ok(result),
+    }
+}
+
+/// Reads the versions and the settings. `flags` are those of the list of all versions.
+async fn read(registry: &Registry, flags: &[&str]) -> anyhow::Result<Contents> {
+    let all = list_versions(registry, flags).await?;
+    let live = list_versions(registry, &["brief"]).await?;
+
+    let mut contents = Contents::default();
+    for (key, entry) in all {
+        let is_deleted = !live.contains_key(&key);
+        contents.versions.insert(key, ListedVersion { entry, is_deleted });
+    }
+
+    contents.settings = match list_settings(registry).await? {
+        Some(settings) => settings,
+        None => read_each_setting(registry, &contents).await?,
+    };
+    Ok(contents)
+}
+
+/// Returns the versions by subject and number. `flags` are the parameters that are set to `true`.
+async fn list_versions(
+    registry: &Registry,
+    flags: &[&str],
+) -> anyhow::Result<BTreeMap<(String, i32), Entry>> {
+    let mut versions = BTreeMap::new();
     let mut size = 0;
     loop {
         let known_count = versions.len();
         let path = RequestPath::new(&["schemas"]).with("offset", known_count).with("limit", PAGE_SIZE);
         let path = flags.iter().fold(path, |path, flag| path.with(flag, true));
-        let page: Vec<Entry> = registry.get(&path).await?;
-        for entry in page {
+        for entry in registry.get::<Vec<Entry>>(&path).await? {
             size += entry.subject.len() + entry.memory();
-            versions.insert((entry.id, entry.subject.clone(), entry.version), entry);
+            versions.insert((entry.subject.clone(), entry.version), entry);
         }
-        ensure!(size <= SIZE_MAX, "the source has more than {} MiB of schemas", SIZE_MAX >> 20);
+        ensure!(
+            size <= VERSIONS_SIZE_MAX,
+            "a registry has more than {} MiB of schemas",
+            VERSIONS_SIZE_MAX >> 20
+        );
+
         // Karapace ignores the paging, and returns all versions again.
         if versions.len() - known_count < PAGE_SIZE {
             return Ok(versions);
         }
     }
+}
+
+/// The settings that have been read, within their limit.
+#[derive(Default)]
+struct Settings {
+    list: Vec<ListedSetting>,
+    size: usize,
+}
+
+impl Settings {
+    fn add(&mut self, setting: ListedSetting) -> anyhow::Result<()> {
+        self.size += setting.memory();
+        ensure!(
+            self.size <= SETTINGS_SIZE_MAX,
+            "a registry has more than {} MiB of settings",
+            SETTINGS_SIZE_MAX >> 20
+        );
+        self.list.push(setting);
+        Ok(())
+    }
+}
+
+/// Returns all settings, or `None` if the registry cannot list them. Only Ottla's can.
+async fn list_settings(registry: &Registry) -> anyhow::Result<Option<Vec<ListedSetting>>> {
+    let mut settings = Settings::default();
+    loop {
+        let offset = settings.list.len();
+        let path = RequestPath::new(&["ottla", "settings"]).with("offset", offset).with("limit", PAGE_SIZE);
+        let Ok(Value::Array(page)) = unless_unavailable(registry.get(&path).await)? else { return Ok(None) };
+
+        for item in page {
+            settings.add(serde_json::from_value::<ListedSetting>(item)?)?;
+        }
+        if settings.list.len() - offset < PAGE_SIZE {
+            return Ok(Some(settings.list));
+        }
+    }
+}
+
+/// Requests the global settings, and those of each context and subject of `contents`.
+async fn read_each_setting(registry: &Registry, contents: &Contents) -> anyhow::Result<Vec<ListedSetting>> {
+    let subjects = contents.versions.keys().map(|(name, _)| name.clone());
+    let contexts = contents.versions.keys().map(|(name, _)| subject::qualify(subject::split(name).0, ""));
+    let scopes = subjects.chain(contexts).chain([String::new()]).collect_set();
+    let keys: Vec<_> =
+        scopes.iter().flat_map(|scope| [(Setting::Config, scope), (Setting::Mode, scope)]).collect();
+
+    let mut settings = Settings::default();
+    for chunk in keys.chunks(READS_MAX) {
+        for result in join_all(chunk.iter().map(|(kind, scope)| read_setting(registry, *kind, scope))).await {
+            if let Some(setting) = result? {
+                settings.add(setting)?;
+            }
+        }
+    }
+    Ok(settings.list)
+}
+
+async fn read_setting(
+    registry: &Registry,
+    kind: Setting,
+    scope: &str,
+) -> anyhow::Result<Option<ListedSetting>> {
+    // Some registries have no modes, but each has a global config.
+    let is_optional = kind == Setting::Mode || !scope.is_empty();
+
+    let path = setting_path(kind, scope);
+    match registry.get::<Value>(&path).await {
+        Ok(value) => Ok(Some(ListedSetting { kind, scope: scope.to_owned(), value })),
+        Err(error) if is_optional && error.status() == 404 => Ok(None),
+        Err(error) => Err(error).with_context(|| format!("cannot read {path}")),
+    }
+}
+
+/// Returns the highest id of each context of `contents`, if the registry reports it.
+async fn read_highest_ids(registry: &Registry, contents: &Contents) -> anyhow::Result<BTreeMap<String, i32>> {
+    let entries = contents.versions.values().map(|version| &version.entry);
+    let samples = entries.map(|entry| (subject::split(&entry.subject).0, entry)).collect_map();
+
+    let mut highest_ids = BTreeMap::new();
+    for (context, entry) in samples {
+        let path = RequestPath::new(&["schemas", "ids", &entry.id.to_string()]);
+        let path = path.with("subject", &entry.subject).with("fetchMaxId", true);
+        let schema = unless_unavailable(registry.get(&path).await)?.unwrap_or_default();
+        if let Some(id) = schema["maxId"].as_i64().and_then(|id| i32::try_from(id).ok()) {
+            highest_ids.insert(context.to_owned(), id);
+        }
+    }
+    Ok(highest_ids)
 }

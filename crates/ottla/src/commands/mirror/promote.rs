@@ -14,6 +14,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::print_lines;
+use super::schemas::{Ending, end_import, skip_unseen_ids};
 use crate::cli::PromoteOptions;
 use crate::commands::explain::print_notice;
 use crate::commands::output::{print, print_json};
@@ -64,7 +65,8 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
         if proof.is_some() { collect_warnings(&mirror, options, proof.as_ref())? } else { warnings.clone() };
     let mut errors = Vec::new();
     if !confirmation.mode.is_dry_run {
-        promote(&control, &mirror, pattern, &mut errors).await?;
+        let ending = if proof.is_some() { Ending::Complete } else { Ending::Unchecked };
+        promote(&control, &mirror, pattern, ending, &mut errors).await?;
         if let Some(proof) = &proof
             && let Err(error) = control.check_late_writes(&mirror, pattern, &proof.ranges).await
         {
@@ -215,10 +217,15 @@ async fn promote(
     control: &Control<'_>,
     mirror: &Mirror,
     pattern: Option<&str>,
+    ending: Ending,
     errors: &mut Vec<String>,
 ) -> anyhow::Result<()> {
     control.begin_promotion(mirror, pattern).await?;
     let left = control.await_promotion(&select(mirror, pattern)?, PROMOTION_TIMEOUT).await?;
+    if ending == Ending::Unchecked && select(mirror, pattern)?.iter().any(|topic| topic.name == SCHEMAS) {
+        skip_unseen_ids(control.cluster, mirror).await;
+    }
+
     if pattern.is_some() {
         return Ok(());
     }
@@ -232,6 +239,6 @@ async fn promote(
         }
         None => control.remove().await?,
     }
-    errors.extend(super::end_import(control.cluster, mirror).await.err().map(|error| format!("{error:#}")));
+    errors.extend(end_import(control.cluster, mirror, ending).await.err().map(|error| format!("{error:#}")));
     Ok(())
 }

@@ -1,0 +1,291 @@
+//! The requests with which a mirror [imports](crate::import) another registry. Only Ottla has them.
+//!
+//! They ignore modes and aliases, which the import itself copies. Instead they change only what the mirror
+//! owns.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::config::mirrors::validate_name;
+use serde_json::{Value, json};
+
+use super::{ApiError, Call, Code, is_importable};
+use crate::import::{Change, ID_GAP, Import, ListedSetting, ListedVersion};
+use crate::record::{Key, OWNER_FIELD, Schema, Setting, Version};
+use crate::workers::Form;
+use crate::{Entry, subject};
+
+/// Maximum number of contexts up to which a mirror may reserve the ids of further ones.
+const CONTEXT_COUNT_MAX: usize = 1_000;
+
+impl Call<'_> {
+    pub(super) fn list_settings(&self) -> Result<String, ApiError> {
+        let visible = self.state.all_settings().filter(|(_, scope, _)| self.caller.check_read(scope).is_ok());
+        self.list(visible.map(|(kind, scope, value)| json!({ "kind": kind, "scope": scope, "value": value })))
+    }
+
+    pub(super) fn route_import(&mut self, method: &str, name: &str) -> Result<Value, ApiError> {
+        self.caller.check_cluster(AclOperation::AlterConfigs)?;
+        validate_name(name).map_err(|reason| Code::Unprocessable.error(reason))?;
+
+        let import = self.state.import(name);
+        match method {
+            "GET" => return Ok(json!(import)),
+            "POST" => self.apply_change(name, import)?,
+            "DELETE" => self.end_import(name, import),
+            _ => return Err(Code::MethodNotAllowed.error("HTTP 405 Method Not Allowed")),
+        }
+        Ok(json!({}))
+    }
+
+    /// Lets the registry assign ids, until a mirror that still runs activates its import again.
+    pub(super) fn suspend_imports(&mut self) {
+        let state = self.state;
+        for (name, import) in state.active_imports() {
+            self.store_import(name, Import { is_active: false, ..import });
+        }
+    }
+
+    fn apply_change(&mut self, name: &str, import: Import) -> Result<(), ApiError> {
+        // The ACLs of the subjects do not apply, so only a node may send this.
+        self.caller.check_cluster(AclOperation::ClusterAction)?;
+        let generation = self.target.parameter("generation").and_then(|text| text.parse::<u32>().ok());
+        if generation != Some(import.generation) {
+            return Err(Code::NotPermitted.error("The import has ended"));
+        }
+
+        if !import.is_active {
+            self.store_import(name, Import { is_active: true, ..import });
+        }
+
+        let owner = Arc::<str>::from(import.owner(name));
+        match self.parse_body(parse_change)? {
+            Change::Reserve(highest_ids) => self.reserve_ids(&highest_ids),
+            Change::Store(version, reference_ids) => self.store_version(owner, *version, &reference_ids),
+            Change::Retire { subject, number, id } => {
+                match self.state.version(&subject, number).filter(|version| version.id == id) {
+                    Some(version) => self.retire(&owner, version),
+                    None => Ok(()),
+                }
+            }
+            Change::Set(setting) => self.replace_setting(&owner, setting),
+        }
+    }
+
+    fn end_import(&mut self, name: &str, import: Import) {
+        let state = self.state;
+        self.store_import(name, Import { generation: import.generation.wrapping_add(1), is_active: false });
+
+        if !self.target.is_set("complete") {
+            for context in state.contexts() {
+                self.store_highest_id(context, state.highest_id(context).saturating_add(ID_GAP));
+            }
+        }
+
+        // The mirrors of earlier versions have stored this mode instead of an `Import`.
+        if state.setting(Setting::Mode, "").is_some_and(|stored| stored["mode"] == "IMPORT") {
+            self.records.extend(state.tombstones(&Key::Setting(Setting::Mode, Arc::default())));
+        }
+    }
+
+    fn reserve_ids(&mut self, highest_ids: &BTreeMap<String, i32>) -> Result<(), ApiError> {
+        let state = self.state;
+        let new_count = highest_ids.keys().filter(|context| state.highest_id(context) == 0).count();
+        if new_count > 0 && state.contexts().count() + new_count > CONTEXT_COUNT_MAX {
+            return Err(Code::TooLarge.error(format!("A mirror may import {CONTEXT_COUNT_MAX} contexts")));
+        }
+
+        for (context, id) in highest_ids {
+            check_name(&subject::qualify(context, ""))?;
+            if *id > state.highest_id(context) {
+                self.store_highest_id(context, *id);
+            }
+        }
+        Ok(())
+    }
+
+    fn store_version(
+        &mut self,
+        owner: Arc<str>,
+        ListedVersion { entry, is_deleted }: ListedVersion,
+        reference_ids: &[i32],
+    ) -> Result<(), ApiError> {
+        check_name(&entry.subject)?;
+        if subject::split(&entry.subject).1.is_empty() || entry.id < 1 || entry.version < 1 {
+            return Err(Code::Unprocessable.error("A version needs a subject, and a positive number and id"));
+        }
+
+        if let Some(known) = self.state.version(&entry.subject, entry.version) {
+            check_owner(&owner, known)?;
+            if known.id != entry.id || *known.schema.text != *entry.schema {
+                return Err(Code::NotPermitted.error("The version exists here, with another schema"));
+            }
+            if known.is_deleted != is_deleted {
+                self.records.push(Version { is_deleted, ..known.clone() }.record());
+            }
+            return Ok(());
+        }
+
+        self.check_references(&entry, reference_ids)?;
+        let version = Version {
+            subject: entry.subject.as_str().into(),
+            number: entry.version,
+            id: entry.id,
+            schema: Arc::new(self.imported_schema(entry)?),
+            is_deleted,
+            user: Arc::default(),
+            owner: Some(owner),
+            size: 0,
+        };
+        self.store(&version).map(drop)
+    }
+
+    /// Errors: a reference names another schema here than at the source, so the id would change its meaning.
+    fn check_references(&self, entry: &Entry, reference_ids: &[i32]) -> Result<(), ApiError> {
+        let context = subject::split(&entry.subject).0;
+        for (index, reference) in entry.references.iter().enumerate() {
+            let name = subject::qualify(context, &reference.subject);
+            let found = self.state.version(&name, reference.version);
+            if found.is_none_or(|version| reference_ids.get(index) != Some(&version.id)) {
+                let message =
+                    format!("Its reference, version {} of {name}, is not imported", reference.version);
+                return Err(Code::NotPermitted.error(message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the schema of `entry`, with the source's text. Errors: it is invalid, or its id is in use.
+    fn imported_schema(&self, entry: Entry) -> Result<Schema, ApiError> {
+        let context = subject::split(&entry.subject).0;
+        let attributes =
+            [entry.metadata, entry.rule_set].map(|value| value.is_object().then(|| Box::new(value)));
+        let schema = Schema::new(entry.schema_type, entry.schema.into(), entry.references, attributes);
+
+        if let Some(known) = self.state.with_id(context, entry.id).next() {
+            // A retired version keeps its GUID when its references move.
+            let has_same_attributes =
+                known.schema.has_same_attributes(&schema) || known.schema.guid == schema.guid;
+            if known.schema.text != schema.text || !has_same_attributes {
+                return Err(Code::NotPermitted.error(format!(
+                    "The id {} names another schema here, version {} of {}, with which copied records are \
+                     decoded. Mirror into a cluster whose registry does not have the source's ids",
+                    entry.id, known.number, known.subject
+                )));
+            }
+        }
+
+        self.workers.print(&self.state.source(context, &schema)?, Form::Declared)?;
+        Ok(schema)
+    }
+
+    /// Frees the subject and the number of `version`. Its id keeps resolving, to the same schema.
+    fn retire(&mut self, owner: &str, version: &Version) -> Result<(), ApiError> {
+        let state = self.state;
+        check_owner(owner, version)?;
+
+        let subject = subject::retired(&version.subject).into();
+        let retired = Version { subject, number: version.id, is_deleted: true, ..version.clone() };
+        match state.version(&retired.subject, retired.number) {
+            None => self.records.push(retired.record()),
+            Some(known) if known.id == retired.id => {}
+            Some(_) => {
+                return Err(Code::NotPermitted.error(format!("The subject {} is in use", retired.subject)));
+            }
+        }
+
+        // The next schema with this subject and number would change the meaning of the referrers.
+        for referrer in state.referrers(version) {
+            if referrer.owner.as_deref() != Some(owner) || !referrer.is_deleted {
+                let message =
+                    format!("Version {} of {} still refers to it", referrer.number, referrer.subject);
+                return Err(Code::StillReferenced.error(message));
+            }
+            self.records.push(with_moved_reference(referrer, version, &retired).record());
+        }
+
+        self.records.extend(state.tombstones(&version.key()));
+        Ok(())
+    }
+
+    fn replace_setting(&mut self, owner: &str, setting: ListedSetting) -> Result<(), ApiError> {
+        let ListedSetting { kind, scope, value } = setting;
+        check_name(&scope)?;
+        let stored = self.state.setting(kind, &scope);
+        if stored.is_some_and(|stored| stored[OWNER_FIELD] != owner) {
+            return Err(Code::NotPermitted.error("The mirror has not created this setting"));
+        }
+
+        let Value::Object(mut fields) = value else {
+            if stored.is_some() {
+                self.records.extend(self.state.tombstones(&Key::Setting(kind, scope.into())));
+            }
+            return Ok(());
+        };
+        if let Some((key, _)) = fields.iter().find(|(key, value)| !is_importable(kind, &scope, key, value)) {
+            return Err(Code::Unprocessable.error(format!("A mirror cannot set `{key}` to this value")));
+        }
+
+        // The source decides how many contexts have settings, so those count against the limit too.
+        self.reserve(self.body.len())?;
+        fields.insert(OWNER_FIELD.to_owned(), owner.into());
+        self.store_setting(kind, &scope, fields.into())
+    }
+
+    fn store_import(&mut self, name: &str, import: Import) {
+        // Earlier versions take every NOOP record for a highest id.
+        let mut value = json!(import);
+        value["id"] = 0.into();
+        self.records.push(Key::Import(name.into()).record(&value, &self.caller.user));
+    }
+
+    fn store_highest_id(&mut self, context: &str, id: i32) {
+        self.records.push(Key::HighestId(context.into()).record(&json!({ "id": id }), &self.caller.user));
+    }
+}
+
+fn parse_change(body: &[u8]) -> Result<Change, serde_json::Error> {
+    serde_json::from_slice::<Change>(body)
+}
+
+/// Errors: the name is invalid, or is another spelling of a stored one, such as `:.:orders-value`.
+fn check_name(name: &str) -> Result<(), ApiError> {
+    if subject::is_valid(name) && subject::qualify(subject::DEFAULT_CONTEXT, name) == name {
+        return Ok(());
+    }
+    Err(Code::InvalidSubject.error("The subject is invalid"))
+}
+
+fn check_owner(owner: &str, version: &Version) -> Result<(), ApiError> {
+    if version.owner.as_deref() == Some(owner) {
+        return Ok(());
+    }
+    Err(Code::NotPermitted.error("The version exists here, and the mirror has not created it"))
+}
+
+/// Returns `referrer` with its references to `from` pointing to `to`. Records can have its GUID, which
+/// therefore stays.
+fn with_moved_reference(referrer: &Version, from: &Version, to: &Version) -> Version {
+    let old = &referrer.schema;
+
+    let mut references = old.references.clone();
+    for reference in &mut references {
+        let name = subject::qualify(referrer.context(), &reference.subject);
+        if *name == *from.subject && reference.version == from.number {
+            reference.subject = subject::retired(&reference.subject);
+            reference.version = to.number;
+        }
+    }
+
+    let schema = Schema {
+        schema_type: old.schema_type,
+        text: Arc::clone(&old.text),
+        references,
+        metadata: old.metadata.clone(),
+        rule_set: old.rule_set.clone(),
+        guid: old.guid,
+        fingerprint: OnceLock::new(),
+    };
+    Version { schema: Arc::new(schema), ..referrer.clone() }
+}
