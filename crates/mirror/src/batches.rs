@@ -12,7 +12,7 @@ use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::record::scan::scan_records;
 use ottla_protocol::record::{BatchError, BatchHeader, BatchMut, BatchView, records};
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{Offset, PartitionId};
 
 use crate::fetcher::call::ShardError;
 
@@ -129,9 +129,17 @@ pub struct Operation {
     pub(crate) request: MirrorRequest,
     /// The batches of an append.
     pub(crate) batches: Bytes,
+    pub(crate) reads_remote_batch: bool,
 }
 
 impl Operation {
+    /// Returns the partition if the result needs its last batch even if no local segment has it. The host
+    /// then fetches that batch from the local cluster, which reads it from remote storage.
+    #[must_use]
+    pub fn remote_batch(&self) -> Option<PartitionId> {
+        self.reads_remote_batch.then_some(self.request.partition)
+    }
+
     /// Returns the size of its batches in bytes.
     #[must_use]
     pub fn size(&self) -> usize {

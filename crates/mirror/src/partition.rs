@@ -99,6 +99,8 @@ pub(crate) struct Partition {
     /// `None` until the shard has described the log.
     position: Option<MirrorPosition>,
     last_batch: Option<BatchHeader>,
+    /// Set if `last_batch` is needed, and only in remote storage. The next append clears it.
+    reads_remote_batch: bool,
     running: Option<Running>,
     /// The time of the last result from the shard.
     described_at: Monotonic,
@@ -139,6 +141,7 @@ impl Partition {
             storing: None,
             position: None,
             last_batch: None,
+            reads_remote_batch: false,
             running: None,
             described_at: Monotonic(0),
             pending: VecDeque::new(),

@@ -25,7 +25,7 @@ use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId, Uuid};
 
 use crate::compare::compare;
-use crate::state::FailureKind;
+use crate::state::{self, FailureKind, PartitionState};
 use crate::{Assignment, Call, Fetcher, Operation, Reply, Settings, ShardError};
 
 const TOPIC_ID: TopicId = TopicId(Uuid([1; 16]));
@@ -80,6 +80,8 @@ struct Host {
     /// Bytes that the source returns after its log.
     tail: Vec<u8>,
     copy: Vec<u8>,
+    /// `true` if no local segment has the last batch of the copy.
+    is_only_remote: bool,
     /// Number of segments that each append begins.
     roll_count: usize,
     source_configs: BTreeMap<&'static str, &'static str>,
@@ -123,6 +125,7 @@ impl Host {
             source,
             tail,
             copy,
+            is_only_remote: false,
             roll_count: 0,
             source_configs: [("cleanup.policy", "delete"), ("retention.ms", "604800000")].into(),
             configs_error: ErrorCode::NONE,
@@ -205,9 +208,11 @@ impl Host {
                     ..Default::default()
                 })
             }
-            Call::EpochEnds(..) => {
+            Call::EpochEnds(_, request) => {
+                let leader_epoch = request.topics[0].partitions[0].leader_epoch.min(3);
+                let end_offset = if leader_epoch == 3 { end } else { 0 };
                 let partitions =
-                    vec![epochs::EpochEndOffset { leader_epoch: 3, end_offset: end, ..Default::default() }];
+                    vec![epochs::EpochEndOffset { leader_epoch, end_offset, ..Default::default() }];
                 let topics = vec![epochs::OffsetForLeaderTopicResult { topic: name, partitions }];
                 Reply::EpochEnds(epochs::OffsetForLeaderEpochResponse { topics, ..Default::default() })
             }
@@ -246,6 +251,7 @@ impl Host {
     }
 
     fn apply(&mut self, operation: Operation) -> Result<MirrorPosition, ShardError> {
+        let has_last_batch = !self.is_only_remote || operation.remote_batch().is_some();
         match operation.prepare()?.action {
             MirrorAction::Describe => {}
             MirrorAction::AllowCleanup { duration, .. } => {
@@ -256,6 +262,7 @@ impl Host {
                     batch.verify_crc().map_err(|_| ShardError::Rejected(ErrorCode::CORRUPT_MESSAGE))?;
                     assert!(batch.header().base_offset.0 >= end_of(&self.copy), "batches must not overlap");
                     self.copy.extend(batch.bytes());
+                    self.is_only_remote = false;
                 }
             }
             action => panic!("{action:?} would delete records, or stop the mirror"),
@@ -266,7 +273,7 @@ impl Host {
             log_end,
             committed_end: log_end,
             first_open_offset: None,
-            last_batch: last_header(&self.copy),
+            last_batch: if has_last_batch { last_header(&self.copy) } else { None },
             roll_count: self.roll_count,
             is_stopped: false,
         })
@@ -339,6 +346,25 @@ fn state_that_does_not_parse_fails_the_partition_until_it_is_resumed() {
 
         host.reassign(|assignment| assignment.attempt += 1);
         assert_eq!(host.run(), (6, None), "{text}");
+    }
+}
+
+#[test]
+fn restored_copy_continues_only_if_the_source_has_its_last_remote_batch() {
+    let old = PartitionState { epochs: vec![(2, 0)], ..PartitionState::default() };
+    let from_backup = state::entry(0, &old, (LOCAL_EPOCH, 0)).committed_metadata;
+
+    for stored_state in [None, from_backup] {
+        for (value, expected) in [(b"value", (6, None)), (b"other", (4, Some(FailureKind::Diverged)))] {
+            let mut host = Host::caught_up();
+            host.source = [log(&[0]), batch(2, value), log(&[4])].concat();
+            host.is_only_remote = true;
+            host.stored_state.clone_from(&stored_state);
+            host.fetcher = Fetcher::new("prod");
+            host.reassign(|_| {});
+
+            assert_eq!(host.run(), expected, "{stored_state:?}");
+        }
     }
 }
 

@@ -223,7 +223,7 @@ impl Fetcher {
 
             let action = MirrorAction::AllowCleanup { rules: replica.cleanup, duration };
             let request = MirrorRequest { partition: replica.id, leader_epoch: replica.leader_epoch, action };
-            self.cleanup.leases.push(Operation { request, batches: Bytes::new() });
+            self.cleanup.leases.push(Operation { request, batches: Bytes::new(), reads_remote_batch: false });
         }
     }
 

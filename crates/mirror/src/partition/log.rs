@@ -85,10 +85,15 @@ impl Partition {
                 }
             }
         };
+        let reads_remote_batch = self.reads_remote_batch && matches!(running, Running::Describe);
         self.running = Some(running);
         let partition = self.assignment.id;
         let leader_epoch = self.assignment.leader_epoch;
-        Some(Operation { request: MirrorRequest { partition, leader_epoch, action }, batches })
+        Some(Operation {
+            request: MirrorRequest { partition, leader_epoch, action },
+            batches,
+            reads_remote_batch,
+        })
     }
 
     pub fn on_operation(&mut self, result: Result<MirrorPosition, ShardError>, now: Now) {
@@ -105,6 +110,7 @@ impl Partition {
                 let excess = position.roll_count.saturating_sub(size / ROLL_SIZE_MIN);
                 self.retry_at = self.retry_at.max(now.mono + ROLL_PAUSE * excess as u32);
                 self.last_batch = Some(last);
+                self.reads_remote_batch = false;
                 self.waiting_since = now.mono;
                 self.errors = None;
             }
@@ -125,6 +131,22 @@ impl Partition {
             self.errors.take_if(|_| self.stored.as_ref().is_some_and(|it| it.saved_count == it.change_count));
         }
         self.advance_complete_at();
+    }
+
+    /// Starts a new pass with the last batch from remote storage. Returns `false` if that batch is known, or
+    /// was requested in vain.
+    pub(super) fn maybe_read_remote_batch(&mut self) -> bool {
+        if self.last_batch.is_some() || self.reads_remote_batch {
+            return false;
+        }
+
+        // The result of an operation in flight would pass for that of the read. The next pass tries again.
+        if self.running.is_none() {
+            self.reads_remote_batch = true;
+            self.position = None;
+        }
+        self.start_over();
+        true
     }
 
     fn on_operation_failed(&mut self, error: ShardError, now: Now) {

@@ -199,6 +199,19 @@ impl Partition {
             self.step = Step::FindingStart(leader.clone(), false);
             return;
         }
+
+        // Adopted segments are newer than a state from a backup, and may be of the source's later epochs. In
+        // that case the last batch decides, as it does without a state.
+        if Some(epoch) == self.last_epoch() && leader.epoch > epoch {
+            if self.maybe_read_remote_batch() {
+                return;
+            }
+            if self.reads_remote_batch && self.last_batch.is_some() {
+                self.change_state(|state| state.epochs.clear());
+                return self.start_over();
+            }
+        }
+
         let last = self.log_end().plus(-1);
         let detail = match Some(epoch) == self.last_epoch() {
             true => {
@@ -254,6 +267,10 @@ impl Partition {
             && !is_empty
             && let Err((kind, detail)) = self.require_epoch()
         {
+            // A copy that was restored from its bucket has neither a state nor a local batch.
+            if self.maybe_read_remote_batch() {
+                return;
+            }
             return self.fail(kind, &detail);
         }
         self.source_start = start;

@@ -151,7 +151,7 @@ impl Host<'_> {
         let result = match call {
             Call::Load(request) => node.call_coordinator(&group(), &request).await.map(Reply::Load),
             Call::Save(request) => node.call_coordinator(&group(), &request).await.map(Reply::Save),
-            Call::Shard(operations) => self.call_shards(operations).await.map(Reply::Shard),
+            Call::Shard(operations) => self.operate(operations).await.map(Reply::Shard),
             Call::Metadata(request) => self.call_source(None, &request).await.map(|response| {
                 let brokers = response.brokers.iter().take(ottla_mirror::BROKERS_MAX);
                 let addresses =
@@ -256,6 +256,34 @@ impl Host<'_> {
         let _turn = self.jobs.acquire().await?;
         let step = move || audit.on_response(&response, &reader).map(|()| audit);
         tokio::task::spawn_blocking(step).await?.map_err(anyhow::Error::msg)
+    }
+
+    /// Performs the operations, and adds each [`Operation::remote_batch`] to its result.
+    async fn operate(
+        &self,
+        operations: Vec<Operation>,
+    ) -> anyhow::Result<Vec<Result<MirrorPosition, ShardError>>> {
+        let wanted: Vec<_> = operations.iter().map(Operation::remote_batch).collect();
+        let mut results = self.call_shards(operations).await?;
+
+        // The mirror's other partitions wait meanwhile, so a slow store must not take a timeout for each.
+        let mut has_failed = false;
+        for (id, result) in wanted.into_iter().zip(&mut results) {
+            let (Some(id), Ok(position)) = (id, &mut *result) else { continue };
+            if position.last_batch.is_some() || position.log_start == position.log_end {
+                continue;
+            }
+
+            if !has_failed {
+                position.last_batch =
+                    verify::local_batch(self.mirror, id, position.log_end.plus(-1)).await.ok();
+            }
+            if position.last_batch.is_none() {
+                has_failed = true;
+                *result = Err(ShardError::Rejected(ErrorCode::OFFSET_NOT_AVAILABLE));
+            }
+        }
+        Ok(results)
     }
 
     /// Waits for the shards without a timeout: a late operation must not overlap the next.

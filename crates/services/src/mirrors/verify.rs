@@ -12,7 +12,8 @@ use ottla_client::{
 use ottla_mirror::compare::compare;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::messages::fetch_request::FetchRequest;
-use ottla_protocol::types::TopicId;
+use ottla_protocol::record::BatchHeader;
+use ottla_protocol::types::{PartitionId, TopicId};
 use ottla_reports::report::{Verified, VerifyRange};
 use tokio::time::{Instant, sleep_until};
 
@@ -112,6 +113,24 @@ pub(super) async fn connect(client: &Client, partition: &TopicPartition) -> anyh
         ConnectionOptions { response_size_max: RESPONSE_SIZE_MAX, ..client.options().connection.clone() };
     Ok(Connection::connect(&client.leader(&partition.topic, partition.partition).await?.address, options)
         .await?)
+}
+
+/// Returns the header of the copy's batch at `offset`, which may be in remote storage.
+pub(super) async fn local_batch(
+    mirror: &Mirror,
+    id: PartitionId,
+    offset: Offset,
+) -> anyhow::Result<BatchHeader> {
+    let image = mirror.node.sources().image();
+    let topic = &*image.topics.by_id(id.topic_id).context("the topic was deleted")?.name;
+    let partition = TopicPartition::new(topic, id.partition);
+
+    // The client may know an earlier leader.
+    let client = mirror.node.client().await?;
+    client.refresh(&[topic], AutoCreate::Forbidden).await?;
+
+    let bytes = fetch(&connect(&client, &partition).await?, &partition, offset, 1).await?;
+    BatchHeader::parse(&bytes).ok().context("the response has no batch")
 }
 
 async fn fetch(
