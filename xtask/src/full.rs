@@ -22,14 +22,14 @@ pub const SUITES: &[Suite] = &[
         "simulator: 500 seeds of one node and 3,100 of three",
         &[
             "cargo xtask sim --seeds 0..500 --regressions",
-            "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 3000000..3003000 --regressions",
+            "cargo xtask sim --nodes 3 --plain --think-time-factor 50 --seeds 3000000..3003000 --regressions",
             "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1100",
         ],
     ),
     long(
         "sim-tiering",
         "simulator: 3,000 seeds of three nodes with tiered storage",
-        &["cargo xtask sim --nodes 3 --tiering --think-time-factor 50 --seeds 0..3000"],
+        &["cargo xtask sim --nodes 3 --plain --tiering --think-time-factor 50 --seeds 0..3000"],
     ),
     long(
         "sim-operator",
@@ -42,24 +42,29 @@ pub const SUITES: &[Suite] = &[
         &["cargo xtask sim --nodes 3 --mirror --think-time-factor 10 --seeds 0..2000"],
     ),
     long(
+        "sim-combinations",
+        "simulator: 2,000 seeds, each with its own combination of features",
+        &["cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 4000000..4002000"],
+    ),
+    long(
         "sim-load",
         "simulator: 1,500 seeds of three nodes under full load",
-        &["cargo xtask sim --nodes 3 --seeds 0..1500"],
+        &["cargo xtask sim --nodes 3 --plain --seeds 0..1500"],
     ),
     long(
         "sim-long-1",
         "simulator: the first third of 15,000 seeds of three nodes",
-        &["cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 2000000..2005000"],
+        &["cargo xtask sim --nodes 3 --plain --think-time-factor 50 --seeds 2000000..2005000"],
     ),
     long(
         "sim-long-2",
         "simulator: the second third of 15,000 seeds of three nodes",
-        &["cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 2005000..2010000"],
+        &["cargo xtask sim --nodes 3 --plain --think-time-factor 50 --seeds 2005000..2010000"],
     ),
     long(
         "sim-long-3",
         "simulator: the last third of 15,000 seeds of three nodes",
-        &["cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 2010000..2015000"],
+        &["cargo xtask sim --nodes 3 --plain --think-time-factor 50 --seeds 2010000..2015000"],
     ),
     long(
         "planted-bugs",

@@ -104,7 +104,17 @@ impl Client {
 
     /// Sends a request in the newest stable version. `timeout` is in nanoseconds.
     pub fn send<R: Request>(&mut self, machine: usize, request: &R, timeout: u64) -> PendingResponse<R> {
-        let version = R::API_KEY.max_stable_version();
+        self.send_version(machine, request, R::API_KEY.max_stable_version(), timeout)
+    }
+
+    /// Like [`Self::send`], in the given version.
+    pub fn send_version<R: Request>(
+        &mut self,
+        machine: usize,
+        request: &R,
+        version: i16,
+        timeout: u64,
+    ) -> PendingResponse<R> {
         let link = self.link(machine);
         self.next_correlation_id += 1;
         let correlation_id = self.next_correlation_id;

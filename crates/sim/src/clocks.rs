@@ -6,9 +6,10 @@ use ottla_protocol::clock::TOLERANCE_MS;
 use ottla_protocol::types::{Offset, PartitionId};
 
 use crate::history::History;
+use crate::kernel::Kernel;
 use crate::machine::VOTERS_MAX;
 use crate::process::Process;
-use crate::workload::TOPICS;
+use crate::workload::permanent_topics;
 use crate::world::World;
 
 /// Maximum error that all clocks may have at once, in milliseconds: less than half of the producer id
@@ -48,10 +49,11 @@ impl World {
 }
 
 /// Returns the log start offsets of a process's replicas of the topics whose true retention outlasts a run.
-pub(crate) fn log_starts(process: &Process) -> BTreeMap<PartitionId, Offset> {
+pub(crate) fn log_starts(sim: &Kernel, process: &Process) -> BTreeMap<PartitionId, Offset> {
+    let kept = permanent_topics(sim);
     let is_kept = |id: PartitionId| {
         let topic = process.image().topics.by_id(id.topic_id);
-        topic.is_some_and(|topic| TOPICS.iter().any(|(name, _)| *name == &*topic.name))
+        topic.is_some_and(|topic| kept.iter().any(|(name, _)| *name == &*topic.name))
     };
     let replicas = process.replica_statuses().filter(|status| is_kept(status.partition));
     replicas.map(|status| (status.partition, status.log_start_offset)).collect()

@@ -90,6 +90,10 @@ pub struct Kernel {
     pub has_scrubber: bool,
     /// Whether an operator makes mistakes.
     pub has_operator: bool,
+    /// Whether the cluster is the target of a mirror. Its topics are then copies, with their sources' names.
+    pub has_mirror: bool,
+    /// Whether the seed has drawn its features, so that it runs all of their clients that are enabled.
+    pub has_combination: bool,
     /// The optional features of the run.
     pub scenario: Scenario,
     /// The brokers that are being drained. Only the balancer avoids them: with a cordon in the metadata, a
@@ -130,11 +134,19 @@ impl Kernel {
             has_authorizer: Random::new(seed ^ AUTHORIZER_STREAM).range(0, 100) < options.authorizer_percent,
             has_scrubber: Random::new(seed ^ SCRUBBER_STREAM).range(0, 100) < 25,
             has_operator: options.has_operator,
+            has_mirror: options.has_mirror,
+            has_combination: options.draws_combination,
             scenario: Scenario::choose(seed, options),
             cordoned: RefCell::default(),
             parts: RefCell::default(),
             image: RefCell::default(),
         })
+    }
+
+    /// Returns `cluster.id`.
+    #[must_use]
+    pub const fn cluster_id(&self) -> &'static str {
+        if self.has_mirror { "simulated-cluster-0002" } else { "simulated-cluster-0001" }
     }
 
     /// Returns the virtual time in nanoseconds.

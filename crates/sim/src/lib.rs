@@ -12,6 +12,7 @@
 
 pub mod client;
 mod clocks;
+mod combination;
 mod corruption;
 pub mod event;
 mod event_queue;

@@ -40,9 +40,6 @@ const FILES_MAX: usize = 24;
 /// The log directories. Only some runs have the second.
 pub const LOG_DIRS: [&str; 2] = ["/data", "/data2"];
 
-/// `cluster.id`.
-pub(crate) const CLUSTER_ID: &str = "simulated-cluster-0001";
-
 /// Number of controllers in a cluster.
 pub const VOTERS_MAX: usize = 3;
 
@@ -267,7 +264,7 @@ impl Machine {
             // Dead-letter queues need the feature levels of Kafka 4.4.
             release_version: "4.4".parse().ok().filter(|_| self.cluster_config.formats_itself()),
             auto_format: AutoFormat::Always {
-                cluster_id: Some(CLUSTER_ID.to_owned()),
+                cluster_id: Some(sim.cluster_id().to_owned()),
                 scram_credentials: Vec::new(),
             },
         };
@@ -412,6 +409,10 @@ impl Machine {
             configs.retain(|(key, _)| tiered.iter().all(|(replaced, _)| replaced != key));
             configs.extend(tiered);
         }
+        if sim.has_mirror {
+            // A late lookup of a deleted copy would create a topic that is in the way of the next copy.
+            configs.push(("auto.create.topics.enable", text("false")));
+        }
         if sim.has_authorizer {
             configs.push(("authorizer.class.name", text(STANDARD_AUTHORIZER)));
             configs.push(("super.users", format!("User:{NODE_USER};User:{ADMIN_USER}")));
@@ -482,7 +483,7 @@ fn format_disk(index: usize, disk: &SimulatedDisk, sim: &Sim, cluster_config: Cl
         _ => InitialQuorum::Unknown,
     };
     let options = FormatOptions {
-        cluster_id: Some(CLUSTER_ID.to_owned()),
+        cluster_id: Some(sim.cluster_id().to_owned()),
         node_id: broker_id(index),
         log_dirs: log_dirs(sim).iter().map(Into::into).collect(),
         metadata_log_dir: "/data".into(),

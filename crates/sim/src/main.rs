@@ -47,6 +47,11 @@ struct Arguments {
     /// Add a second cluster with its own faults, which the first mirrors and is promoted to replace.
     #[arg(long, conflicts_with_all = ["operator", "regressions"])]
     mirror: bool,
+    /// Run the standard workload in one cluster. Otherwise, with `--nodes 3`, each seed draws its own
+    /// combination of queues, a mirror, compaction, transactions, the balancer and the operator.
+    /// `--operator`, `--mirror` and `--force` draw none either.
+    #[arg(long)]
+    plain: bool,
     /// Run one seed and print its trace.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
@@ -86,7 +91,7 @@ fn range(text: &str) -> Result<(u64, u64), String> {
 
 impl Arguments {
     const fn options(&self) -> RunOptions {
-        RunOptions {
+        let options = RunOptions {
             nodes: self.nodes,
             has_faults: !self.no_faults,
             think_time_factor: self.think_time_factor,
@@ -96,7 +101,9 @@ impl Arguments {
             has_mirror: self.mirror,
             forced_fault: self.force,
             only: self.only,
-        }
+            draws_combination: false,
+        };
+        RunOptions { draws_combination: options.may_draw_combination() && !self.plain, ..options }
     }
 }
 
@@ -125,6 +132,7 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
     std::panic::set_hook(Box::new(|_| {}));
     let mut planted = 0;
     let mut found_count = 0;
+    let options = RunOptions { draws_combination: false, ..options };
     let (bugs, options) = match options {
         RunOptions { has_mirror: true, .. } => (&Bug::MIRRORED[..], options),
         RunOptions { has_operator: true, .. } => (&Bug::OPERATED[..], options),
@@ -231,8 +239,8 @@ impl Totals {
 }
 
 /// Returns the seeds that once failed, each with its think time factor, its percentages of the authorizer
-/// and of tiered storage, and 1 for an operator or 2 for a mirror. They are the first word of each line of a
-/// file in `seeds/`.
+/// and of tiered storage, and 1 for an operator, 2 for a mirror or 3 for a drawn combination. They are the
+/// first word of each line of a file in `seeds/`.
 fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
     let file = match options.nodes {
         1 => include_str!("../seeds/regressions.txt"),
@@ -246,7 +254,12 @@ fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
         let authorizer_percent = numbers.next().unwrap_or(0);
         let tiering_percent = numbers.next().unwrap_or(0);
         let extra = numbers.next();
-        let options = RunOptions { has_operator: extra == Some(1), has_mirror: extra == Some(2), ..options };
+        let options = RunOptions {
+            has_operator: extra == Some(1),
+            has_mirror: extra == Some(2),
+            draws_combination: extra == Some(3),
+            ..options
+        };
         Some((seed, RunOptions { think_time_factor, authorizer_percent, tiering_percent, ..options }))
     })
 }

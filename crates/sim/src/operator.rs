@@ -26,7 +26,7 @@ use ottla_storage::remote::backup::{CLAIM_ID_CONFIG, Owner};
 
 use crate::event::Event;
 use crate::kernel::{MS, Phase, SECOND};
-use crate::machine::{CLUSTER_ID, Machine, VOTERS_MAX};
+use crate::machine::{Machine, VOTERS_MAX};
 use crate::network::Caller;
 use crate::world::World;
 
@@ -198,7 +198,8 @@ impl World {
         let ((number, true), Some(tiering)) = (self.operator.claim, &self.sim.tiering) else { return };
         let Some(image) = self.newest_image().filter(|_| !self.operator.has_forked_cluster()) else { return };
         let claim_id = format!("claim{number}");
-        let Some(owner) = owner_of(image).filter(|owner| owner.claim_id == claim_id) else {
+        let Some(owner) = owner_of(self.sim.cluster_id(), image).filter(|owner| owner.claim_id == claim_id)
+        else {
             let configs = vec![AlterableConfig {
                 name: CLAIM_ID_CONFIG.to_owned(),
                 value: Some(claim_id),
@@ -223,10 +224,10 @@ impl World {
 }
 
 /// Returns the cluster with this metadata as the owner of a prefix.
-fn owner_of(image: &MetadataImage) -> Option<Owner> {
+fn owner_of(cluster_id: &str, image: &MetadataImage) -> Option<Owner> {
     let configs = image.configs.get_or_empty(&ottla_metadata::image::ConfigResource::cluster_default());
     Some(Owner {
-        cluster_id: CLUSTER_ID.to_owned(),
+        cluster_id: cluster_id.to_owned(),
         metadata_topic_id: image.topics.by_name(REMOTE_LOG_METADATA)?.id.to_string(),
         claim_id: configs.get(CLAIM_ID_CONFIG).map(ToString::to_string).unwrap_or_default(),
         is_contested: false,

@@ -40,7 +40,7 @@ pub enum Clients {
     Ordered,
     /// Writers that race with conditional appends.
     Conditions,
-    /// The producer of a compacted topic, in a run with one node or with corruption.
+    /// The producer of a compacted topic, in a run with one node, with corruption or with a combination.
     Compacted,
 }
 

@@ -4,7 +4,7 @@
 use std::panic::AssertUnwindSafe;
 
 use crate::kernel::{Phase, SECOND};
-use crate::parts::Clients;
+use crate::parts::{Clients, Parts};
 use crate::workload::mirror;
 use crate::world::{Outcome, RunOptions, World};
 
@@ -14,13 +14,21 @@ const SOURCE_STREAM: u64 = 0x50c2 << 32;
 /// Runs one seed. The target has `options.nodes`. A quarter of the sources have one node, whose power loss
 /// removes records that were already fetched.
 pub fn run(options: RunOptions, seed: u64, is_verbose: bool) -> Outcome {
-    let writers = options.only.with_clients(&[Clients::Producers, Clients::Transactions, Clients::Archive]);
-    let nodes = if seed % 4 == 3 { 1 } else { 3 };
-    let source = World::new(RunOptions { nodes, only: writers, ..options }, seed ^ SOURCE_STREAM, is_verbose);
-    let target = World::new(RunOptions { only: options.only.with_clients(&[]), ..options }, seed, is_verbose);
+    let only = options.only.with_clients(&[Clients::Balancer]);
+    let target = World::new(RunOptions { only, ..options }, seed, is_verbose);
+    let source_options = RunOptions {
+        nodes: if seed % 4 == 3 { 1 } else { 3 },
+        // ACLs follow only between two clusters that have them.
+        authorizer_percent: if target.sim.has_authorizer { 100 } else { 0 },
+        has_operator: false,
+        has_mirror: false,
+        only: options.only.with_clients(&[Clients::Producers, Clients::Transactions, Clients::Archive]),
+        ..options
+    };
+    let source = World::new(source_options, seed ^ SOURCE_STREAM, is_verbose);
     source.sim.set_label("source: ");
     let mut worlds = [source, target];
-    let result = std::panic::catch_unwind(AssertUnwindSafe(|| run_both(&mut worlds)));
+    let result = std::panic::catch_unwind(AssertUnwindSafe(|| run_both(&mut worlds, options.only)));
     let [source, target] = worlds;
     let source = source.finish(seed, Ok(()));
     let mut outcome = target.finish(seed, result);
@@ -37,13 +45,13 @@ pub fn run(options: RunOptions, seed: u64, is_verbose: bool) -> Outcome {
     }
 }
 
-fn run_both(worlds: &mut [World; 2]) {
+fn run_both(worlds: &mut [World; 2], parts: Parts) {
     let [source, target] = worlds;
     // A planned promotion follows the end of the source's clients, and should meet faults too.
     let source_duration = source.sim.range(30 * SECOND, 60 * SECOND);
     source.begin(|_| source_duration);
     target.begin(|sim| source_duration + sim.range(15 * SECOND, 60 * SECOND));
-    mirror::begin(&source.context, &target.context, source_duration);
+    let mirror = mirror::begin(&source.context, &target.context, parts, source_duration);
     let mut is_over = [false; 2];
     loop {
         // The checks of the copies read the source, whose last tests take its object store down.
@@ -56,9 +64,8 @@ fn run_both(worlds: &mut [World; 2]) {
             return;
         }
         if is_over == [true; 2] {
-            let [source, target] = worlds;
-            return target
-                .compare_logs(&mirror::uncompacted_copies(&source.sim), &mut target.context.history());
+            let [_, target] = worlds;
+            return target.compare_logs(&mirror.uncompacted_topics(), &mut target.context.history());
         }
         // A task of one cluster may have started or woken one of the other.
         if worlds.iter().any(|world| world.sim.has_ready()) {

@@ -70,6 +70,8 @@ pub const CHURNED: &str = churn::NAME;
 const ARCHIVE_PARTITIONS: i32 = 3;
 /// Written after the audit, while the object store is down.
 const TAIL: &str = "tail";
+/// The name of the task that grants the workload its rights, and creates its topics.
+const SETUP_TASK: &str = "setup";
 /// The group in which the pipeline commits its offsets.
 pub const PIPELINE_GROUP: &str = "pipeline";
 
@@ -77,30 +79,37 @@ pub const PIPELINE_GROUP: &str = "pipeline";
 pub const TOPICS: [(&str, i32); 4] =
     [(EVENTS, EVENTS_PARTITIONS), (TRANSFERS, 3), (ORDERS, 2), (INVOICES, 2)];
 
-/// Returns the name and partition count of the audited topics that must keep all their records.
+/// Returns the name and partition count of the audited topics that must keep all their records. The target of
+/// a mirror has none: its topics are compared with their sources instead.
 pub fn permanent_topics(sim: &Kernel) -> Vec<(&'static str, i32)> {
+    if sim.has_mirror {
+        return Vec::new();
+    }
     TOPICS.into_iter().chain(sim.scenario.has_moves.then_some((PARCELS, PARCELS_PARTITIONS))).collect()
 }
 
 /// Returns the name and partition count of every audited topic of this run.
 pub fn audited_topics(sim: &Kernel) -> Vec<(&'static str, i32)> {
-    permanent_topics(sim)
-        .into_iter()
-        .chain(sim.tiering.as_ref().map(|_| (ARCHIVE, ARCHIVE_PARTITIONS)))
-        .collect()
+    let mut topics = permanent_topics(sim);
+    if sim.tiering.is_some() && !sim.has_mirror {
+        topics.push((ARCHIVE, ARCHIVE_PARTITIONS));
+    }
+    topics
 }
 
 /// Returns `true` if a topic is tiered at the end of a run with tiered storage.
-pub fn is_tiered(topic: &str) -> bool {
-    [ARCHIVE, PARCELS, TAIL, churn::NAME].contains(&topic)
-        || mirror::COPIES.contains(&topic)
-        || TOPICS.iter().any(|(name, _)| *name == topic)
+pub fn is_tiered(sim: &Kernel, topic: &str) -> bool {
+    if sim.has_mirror {
+        let configs = sim.image.borrow().configs.get_or_empty(&ConfigResource::topic(topic));
+        return configs.get("remote.storage.enable").is_some_and(|value| &**value == "true");
+    }
+    [ARCHIVE, PARCELS, TAIL, churn::NAME].contains(&topic) || TOPICS.iter().any(|(name, _)| *name == topic)
 }
 
 /// Returns `true` if an intact log of a topic can lack offsets: it is compacted, or it is the mirror of a
 /// topic whose records expire.
 pub fn may_have_gaps(sim: &Kernel, topic: &str) -> bool {
-    if [PROFILES, mirror::ARCHIVE_COPY].contains(&topic) {
+    if topic == PROFILES || (sim.has_mirror && mirror::EXPIRING.contains(&topic)) {
         return true;
     }
 
@@ -123,7 +132,7 @@ pub fn begin(context: &ClientContext) {
     kinds.retain(|kind| *kind != Clients::Guests || sim.has_authorizer);
     kinds.retain(|kind| !matches!(kind, Clients::Archive | Clients::Replay) || sim.tiering.is_some());
     let group_config = share_member::choose_config(&sim);
-    sim.spawn("setup", async move {
+    sim.spawn(SETUP_TASK, async move {
         if own.sim.has_authorizer {
             access::grant_workload(&own).await;
         }
@@ -144,6 +153,11 @@ pub fn begin(context: &ClientContext) {
 
 /// Reads every log, and then checks that the share group receives all remaining records.
 pub fn audit(context: &ClientContext) {
+    // The operator of the mirror has checked the copies.
+    if context.sim.has_mirror {
+        return;
+    }
+
     let own = context.clone();
     context.sim.spawn("auditor", async move {
         auditor::run(own.clone(), &audited_topics(&own.sim)).await;
@@ -214,8 +228,8 @@ fn create(name: &str, partitions: i32, configs: &[(&str, &str)]) -> CreateTopics
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() }
 }
 
-/// Draws the client kinds of a seed. It gets only one or two group types and one queue feature, because each
-/// one slows the run.
+/// Draws the client kinds of a seed. It gets only one or two group types, because each one slows the
+/// run. Without a combination, it also gets only one queue feature.
 fn choose_clients(sim: &Kernel) -> Vec<Clients> {
     const GROUPS: [Clients; 4] = [Clients::Classic, Clients::Consumer, Clients::Share, Clients::Streams];
     const QUEUES: [Clients; 3] = [Clients::Delays, Clients::Ordered, Clients::Conditions];
@@ -224,7 +238,8 @@ fn choose_clients(sim: &Kernel) -> Vec<Clients> {
     let chosen: Vec<_> = (0..group_count).map(|_| GROUPS[sim.index(GROUPS.len())]).collect();
     // The operator's mistakes can lose records, which only the audited topics account for.
     let queue = Some(QUEUES[sim.index(QUEUES.len())]).filter(|_| !sim.has_operator);
-    let is_optional = |kind: &Clients| GROUPS.contains(kind) || QUEUES.contains(kind);
+    let is_optional =
+        |kind: &Clients| GROUPS.contains(kind) || (QUEUES.contains(kind) && !sim.has_combination);
     Clients::ALL
         .into_iter()
         .filter(|kind| !is_optional(kind) || chosen.contains(kind) || queue == Some(*kind))
@@ -265,7 +280,11 @@ fn start_clients(context: &ClientContext, kind: Clients) {
         Clients::Balancer if sim.nodes() > 1 => sim.spawn("balancer", balancer::run(context.clone())),
         // With one node, workers get records before they are synced (docs/decisions/0003).
         Clients::Ordered if sim.nodes() > 1 => sim.spawn("ordered", queues::ordered::run(context.clone())),
-        Clients::Compacted if sim.nodes() == 1 || (sim.scenario.has_corruption && !sim.has_operator) => {
+        Clients::Compacted
+            if sim.has_combination
+                || sim.nodes() == 1
+                || (sim.scenario.has_corruption && !sim.has_operator) =>
+        {
             sim.spawn("compacted", compacted::run(context.clone()))
         }
         Clients::Balancer | Clients::Ordered | Clients::Compacted => {}

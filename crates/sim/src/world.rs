@@ -26,7 +26,7 @@ use crate::process::{Exit, Message, Process};
 use crate::random::Random;
 use crate::replacement::Replacement;
 use crate::tiering::TieringState;
-use crate::workload;
+use crate::{combination, workload};
 
 /// Maximum duration of the finishing and audit phases. Exceeding it is a liveness violation.
 const PHASE_TIMEOUT: u64 = 180 * SECOND;
@@ -99,6 +99,9 @@ pub struct RunOptions {
     pub has_operator: bool,
     /// Whether the cluster mirrors a second one.
     pub has_mirror: bool,
+    /// Whether the seed draws its own combination of features, including `has_operator` and `has_mirror`.
+    /// That needs three nodes.
+    pub draws_combination: bool,
     /// The kind of half of the faults, in a cluster of at least three nodes.
     pub forced_fault: Option<ClusterFault>,
     /// The enabled faults and client kinds.
@@ -115,11 +118,19 @@ impl RunOptions {
         tiering_percent: 33,
         has_operator: false,
         has_mirror: false,
+        draws_combination: false,
         forced_fault: None,
         only: Parts::ALL,
     };
     /// Three nodes, with faults.
     pub const CLUSTER: Self = Self { nodes: 3, ..Self::NODE };
+
+    /// Returns `true` if the cluster has three nodes, and no option selects a kind of run. The command line
+    /// then draws combinations by default.
+    #[must_use]
+    pub const fn may_draw_combination(self) -> bool {
+        self.nodes == VOTERS_MAX && !self.has_operator && !self.has_mirror && self.forced_fault.is_none()
+    }
 
     /// Returns the command line that runs `seed` with these options.
     #[must_use]
@@ -132,9 +143,11 @@ impl RunOptions {
             tiering_percent,
             has_operator,
             has_mirror,
+            draws_combination,
             forced_fault,
             only,
         } = self;
+        let plain = if self.may_draw_combination() && !draws_combination { " --plain" } else { "" };
         let mirror = if has_mirror { " --mirror" } else { "" };
         let operator = if has_operator { " --operator" } else { "" };
         let faults = match forced_fault {
@@ -152,15 +165,15 @@ impl RunOptions {
             percent if percent == Self::NODE.tiering_percent => String::new(),
             percent => format!(" --tiering-percent {percent}"),
         };
-        format!(
-            "cargo xtask sim --nodes {nodes} {factor}{faults}{acls}{tiering}{operator}{mirror} --seed {seed}{only}"
-        )
+        let features = format!("{acls}{tiering}{operator}{mirror}{plain}");
+        format!("cargo xtask sim --nodes {nodes} {factor}{faults}{features} --seed {seed}{only}")
     }
 }
 
 /// Runs one seed. If `is_verbose`, prints the trace.
 #[must_use]
 pub fn run(options: RunOptions, seed: u64, is_verbose: bool) -> Outcome {
+    let options = if options.draws_combination { combination::draw(options, seed) } else { options };
     if options.has_mirror {
         return crate::two_clusters::run(options, seed, is_verbose);
     }
@@ -576,10 +589,11 @@ impl World {
         let now = process.clock(sim.now(), wall);
         let new_replicas = machine.new_replicas(thread, now);
         if let Some(process) = &mut machine.process {
-            let log_starts = (machine.wall_error > COMMON_ERROR_MAX).then(|| clocks::log_starts(process));
+            let log_starts =
+                (machine.wall_error > COMMON_ERROR_MAX).then(|| clocks::log_starts(&sim, process));
             process.run(&sim, thread, now);
             if let Some(before) = log_starts {
-                let after = clocks::log_starts(process);
+                let after = clocks::log_starts(&sim, process);
                 clocks::check_retention(&before, &after, &mut self.context.history());
             }
         }

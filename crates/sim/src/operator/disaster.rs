@@ -75,8 +75,8 @@ impl World {
     /// Restores or empties two or three nodes. Returns `false` if this run has no disaster.
     pub(crate) fn begin_disaster(&mut self) -> bool {
         let sim = Rc::clone(&self.sim);
-        // The recovery expects a replica of every partition on the survivor.
-        if sim.scenario.has_moves || self.operator.backups.iter().any(Vec::is_empty) {
+        // The recovery expects a replica of every partition on the survivor, and the audited topics.
+        if sim.scenario.has_moves || sim.has_mirror || self.operator.backups.iter().any(Vec::is_empty) {
             return false;
         }
         sim.enter(Phase::Disaster);

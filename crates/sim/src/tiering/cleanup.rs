@@ -23,7 +23,7 @@ impl TieringChecker {
         self.has_only_orphans = false;
         let segments = recorded_segments(view);
         let objects = view.tiering.store.objects();
-        let replicas = view.replicas(is_tiered);
+        let replicas = view.replicas(|topic| is_tiered(view.sim, topic));
         let mut stems = Vec::new();
         for (segment, state) in segments.values().filter(|(_, state)| *state != SegmentState::DeleteFinished)
         {

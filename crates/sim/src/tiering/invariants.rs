@@ -14,11 +14,10 @@ use super::view::{Batch, Replica, View, parse};
 use crate::clocks::COMMON_ERROR_MAX;
 use crate::history::History;
 use crate::invariants::local_start;
-use crate::kernel::MS;
+use crate::kernel::{Kernel, MS};
 use crate::machine::EPOCH;
 use crate::process::Process;
-use crate::workload::mirror::ARCHIVE_COPY;
-use crate::workload::{ARCHIVE, CHURNED};
+use crate::workload::{ARCHIVE, CHURNED, mirror};
 
 /// Checker of the invariants of tiered storage, with the states that it has observed.
 #[derive(Default)]
@@ -84,7 +83,7 @@ impl TieringChecker {
         // A segment may be copied and deleted between two checks.
         let mut recent = view.tiering.store.take_deleted();
         recent.extend(objects.clone());
-        self.read_new_segments(&recent, history);
+        self.read_new_segments(view.sim, &recent, history);
         let mut replicas = view.replicas(|topic| !topic.starts_with("__"));
         replicas.retain(|replica| corrupt != Some((replica.machine, replica.partition.id)));
         self.record_archive(view, &replicas, &objects, history);
@@ -100,7 +99,7 @@ impl TieringChecker {
     }
 
     /// Records the segments that have become complete, and checks that all copies of a batch are equal.
-    fn read_new_segments(&mut self, objects: &BTreeMap<String, Bytes>, history: &mut History) {
+    fn read_new_segments(&mut self, sim: &Kernel, objects: &BTreeMap<String, Bytes>, history: &mut History) {
         for (key, bytes) in objects {
             let Some(stem) = key.strip_suffix(".log") else { continue };
             if self.offsets.contains_key(stem) || !is_complete(objects, stem) {
@@ -110,7 +109,7 @@ impl TieringChecker {
             let dir = &stem[..stem.rfind('/').map_or(0, |slash| slash + 1)];
             let copied = self.copied.entry(dir.to_owned()).or_default();
             // A mirror skips the records that its source has deleted, and a segment can begin in that gap.
-            let has_gaps = dir.starts_with(ARCHIVE_COPY);
+            let has_gaps = sim.has_mirror && mirror::EXPIRING.iter().any(|topic| dir.starts_with(topic));
             let start =
                 stem[dir.len()..].split('-').next().and_then(|start| start.parse().ok()).filter(|_| has_gaps);
             let mut offsets: Option<Range<Offset>> = start.map(|start| Offset(start)..Offset(start));
@@ -187,7 +186,7 @@ impl TieringChecker {
             }
             history.count("expirations checked", 1);
             let batches = self.written.get(id).into_iter().flat_map(BTreeMap::values);
-            let is_archive = &*partition.topic == ARCHIVE;
+            let is_archive = &*partition.topic == ARCHIVE && !view.sim.has_mirror;
             let kept = match view.tiering.config.retention {
                 Retention::Bytes(limit) if is_archive => {
                     let kept = batches.filter(|batch| batch.header.next_offset() > *start);

@@ -32,9 +32,9 @@ const MARKER: &str = "revoked";
 
 /// `PatternType.LITERAL`, and the codes of `AclPermissionType`. `ANY` matches every value of a filter.
 const LITERAL: i8 = 3;
-const DENY: i8 = 2;
-const ALLOW: i8 = 3;
-const ANY: i8 = 1;
+pub const DENY: i8 = 2;
+pub const ALLOW: i8 = 3;
+pub const ANY: i8 = 1;
 
 /// Grants the workload the rights that its clients need, and waits until every broker has them.
 pub async fn grant_workload(context: &ClientContext) {
@@ -107,7 +107,8 @@ pub async fn run(context: ClientContext) {
     client.disconnect_all();
 }
 
-fn acl(user: &str, permission: i8, operation: AclOperation, on: ResourceType, name: &str) -> AclCreation {
+/// Builds a literal ACL for any host.
+pub fn acl(user: &str, permission: i8, operation: AclOperation, on: ResourceType, name: &str) -> AclCreation {
     AclCreation {
         resource_type: on as i8,
         resource_name: name.to_owned(),
@@ -128,17 +129,22 @@ async fn create_acls(client: &mut Client, creations: Vec<AclCreation>) -> u32 {
 
 /// Deletes a user's ACLs on the vault.
 async fn delete_acls(client: &mut Client, user: &str) {
+    let request = acl_deletion(user, VAULT);
+    retry(client, &request, |response| response.filter_results.iter().all(|it| it.error_code == 0)).await;
+}
+
+/// Builds the request that deletes a user's literal ACLs on a topic.
+pub fn acl_deletion(user: &str, topic: &str) -> DeleteAclsRequest {
     let filter = DeleteAclsFilter {
         resource_type_filter: ResourceType::Topic as i8,
-        resource_name_filter: Some(VAULT.to_owned()),
+        resource_name_filter: Some(topic.to_owned()),
         pattern_type_filter: LITERAL,
         principal_filter: Some(format!("User:{user}")),
         host_filter: None,
         operation: ANY,
         permission_type: ANY,
     };
-    let request = DeleteAclsRequest { filters: vec![filter] };
-    retry(client, &request, |response| response.filter_results.iter().all(|it| it.error_code == 0)).await;
+    DeleteAclsRequest { filters: vec![filter] }
 }
 
 /// Repeats a request until it succeeds. Returns the number of attempts.

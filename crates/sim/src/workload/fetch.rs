@@ -213,6 +213,10 @@ fn read(partition: &PartitionData, from: i64, isolation: Isolation) -> Fetched {
                 found.dead_letters.push(letter);
                 continue;
             }
+            let is_tombstone = record.key.is_some() && record.value.is_none();
+            if is_tombstone {
+                continue;
+            }
             let value = value.unwrap_or_else(|| panic!("the record at {offset} was never sent"));
             let key = record.key.and_then(Value::parse);
             let leader_epoch = header.leader_epoch.0;

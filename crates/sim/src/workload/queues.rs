@@ -3,7 +3,7 @@
 pub mod conditions;
 pub mod delays;
 pub mod ordered;
-mod scheduler;
+pub mod scheduler;
 
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
@@ -37,6 +37,11 @@ impl Outgoing {
                 .map(|(name, number)| (name.to_owned(), Some(number.to_string().into())))
                 .collect(),
         }
+    }
+
+    /// Creates the record that erases a key of a compacted topic.
+    pub fn tombstone(key: u32) -> Self {
+        Self { key: Some(Value { producer: 0, number: key }.to_string().into()), ..Self::default() }
     }
 }
 

@@ -1,5 +1,6 @@
 //! The checks of a promoted partition: it is a prefix of its source, and new producers lose nothing in it.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -16,8 +17,7 @@ use ottla_protocol::types::Offset;
 use super::super::fetch::{Isolation, fetch, values};
 use super::super::queues::{Outgoing, Writer, wall_ms};
 use super::super::replay::{EARLIEST, list_offset};
-use super::host::on_source;
-use super::{LEDGER, Mirror, PREFIX, TRANSFERS};
+use super::{Mirror, TRANSFERS, ledger};
 use crate::client::Client;
 use crate::history::TopicPartition;
 use crate::kernel::{MS, SECOND};
@@ -33,32 +33,50 @@ pub enum Promise {
     Everything,
 }
 
-/// Checks one partition, by its name at the source.
-pub async fn run(mirror: Rc<Mirror>, partition: TopicPartition, promise: Promise) {
-    let copy = (format!("{PREFIX}{}", partition.0), partition.1);
-    let mut client = mirror.client(&mirror.target);
-    let fail = |rule, detail: String| mirror.target.history().fail(rule, format!("{copy:?}: {detail}"));
-    let (own_start, own) = read_all(&mut client, &copy).await;
+/// Checks that the copy of a partition keeps `promise`, and returns the copy's batches.
+pub async fn compare_with_source(
+    mirror: &Mirror,
+    client: &mut Client,
+    partition: &TopicPartition,
+    promise: Promise,
+) -> Bytes {
+    let fail = |rule, detail: String| mirror.target.history().fail(rule, format!("{partition:?}: {detail}"));
+    let (own_start, own) = read_all(client, partition).await;
     let name = partition.clone();
-    let (their_start, theirs) = on_source(&mirror, async move |client| read_all(client, &name).await).await;
+    let (their_start, theirs) = mirror.on_source(async move |client| read_all(client, &name).await).await;
+
     // The promotion has added abort markers and the reset batch.
     let start = own_start.max(their_start);
     let end = data_end(&own);
-    let compared =
-        compare(&theirs, &own, (start, end), partition.0 == LEDGER, &RecordReader::standalone(1 << 20));
+    let is_compacted = partition.0 == ledger::TOPIC;
+    let compared = compare(&theirs, &own, (start, end), is_compacted, &RecordReader::standalone(1 << 20));
     mirror.target.history().count("mirrored batches compared", compared.equal_count);
     mirror.target.history().count("mirrored batches compacted", compared.compacted_count);
     if promise != Promise::None && (compared.difference.is_some() || compared.end < end) {
         fail("a mirror is a prefix of its source", format!("{compared:?} below {end}"));
     }
-    if promise == Promise::Everything && data_end(&theirs) > end.max(start) {
-        fail(
-            "a planned promotion loses nothing",
-            format!("it ends at {end}, its source at {}", data_end(&theirs)),
-        );
+
+    if promise == Promise::Everything {
+        let their_end = data_end(&theirs);
+        if own_start > their_start || their_end > end.max(start) {
+            let detail = format!("it has {own_start}..{end}, and its source {their_start}..{their_end}");
+            fail("a planned promotion loses nothing", detail);
+        }
+        if is_compacted && let Some(key) = ledger::differing_key(&theirs, &own) {
+            fail("a compacted copy has its source's keys and values", format!("{key} differs"));
+        }
     }
-    if partition.0 == TRANSFERS && promise != Promise::None {
-        read_committed(&mirror, &mut client, &copy, &partition, end).await;
+    own
+}
+
+/// Checks the copy of a partition, and then writes to it.
+pub async fn run(mirror: Rc<Mirror>, copy: TopicPartition, promise: Promise) {
+    let mut client = mirror.client(&mirror.target);
+    let fail = |rule, detail: String| mirror.target.history().fail(rule, format!("{copy:?}: {detail}"));
+    let own = compare_with_source(&mirror, &mut client, &copy, promise).await;
+    let end = data_end(&own);
+    if copy.0 == TRANSFERS && promise != Promise::None {
+        read_committed(&mirror, &mut client, &copy, end).await;
     }
     client.disconnect_all();
     let ids = batches(&own).flatten().map(|it| *it.header()).filter(|it| it.has_producer_id());
@@ -119,13 +137,7 @@ fn data_end(bytes: &[u8]) -> Offset {
 
 /// Passes the committed records to the source's history, which fails on an aborted one. No transaction may
 /// stay open.
-async fn read_committed(
-    mirror: &Mirror,
-    client: &mut Client,
-    copy: &TopicPartition,
-    name: &TopicPartition,
-    end: Offset,
-) {
+async fn read_committed(mirror: &Mirror, client: &mut Client, copy: &TopicPartition, end: Offset) {
     let mut next = 0;
     while next < end.0 {
         match fetch(client, copy, next, Isolation::Committed).await {
@@ -133,11 +145,23 @@ async fn read_committed(
                 fetched
                     .records
                     .iter()
-                    .for_each(|read| mirror.source.history().read(name, read.offset, read.value));
+                    .for_each(|read| mirror.source.history().read(copy, read.offset, read.value));
                 next = fetched.next_offset;
             }
             _ => client.sim.sleep(200 * MS).await,
         }
+    }
+}
+
+/// Returns the offsets from the log start offset to the high watermark.
+pub async fn read_range(client: &mut Client, partition: &TopicPartition) -> Range<i64> {
+    loop {
+        if let Some(start) = list_offset(client, partition, EARLIEST).await
+            && let Some(end) = list_offset(client, partition, -1).await
+        {
+            return start..end;
+        }
+        client.sim.sleep(200 * MS).await;
     }
 }
 

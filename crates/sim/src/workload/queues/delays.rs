@@ -27,23 +27,13 @@ use crate::network::ADMIN_USER;
 const FIRST_DEFAULT_MS: i64 = DEFAULTS_MS[2];
 
 /// The earliest time at which each record may be released, and the outcome of its append.
-type Sent = Rc<RefCell<BTreeMap<Value, (i64, TransactionOutcome)>>>;
+pub type Sent = Rc<RefCell<BTreeMap<Value, (i64, TransactionOutcome)>>>;
 
 /// Runs the producers until the workload ends, and the schedulers until all records are released.
 pub async fn run(context: ClientContext) {
     let sim = context.sim.clone();
     let mut client = Client::new(&context, "reminders-auditor");
-    let default_ms = FIRST_DEFAULT_MS.to_string();
-    // The brokers' clocks may be wrong.
-    let configs = [
-        (DELAY_TARGET, TARGET),
-        (DELAY_MAX_MS, "1000000000000"),
-        (DELAY_DEFAULT_MS, &default_ms),
-        (DELAY_RETENTION_MS, "2000"),
-        ("segment.ms", "10000"),
-    ];
-    create_topic(&mut client, SOURCE, 1, &configs).await;
-    create_topic(&mut client, TARGET, TARGET_PARTITIONS, &[(DELAY_SOURCE, SOURCE)]).await;
+    create_topics(&mut client).await;
     let sent = Sent::default();
     let is_drained = Rc::new(Cell::new(false));
     let is_sending = Rc::new(Cell::new(false));
@@ -93,8 +83,23 @@ pub async fn run(context: ClientContext) {
     context.history().fail("every delayed record is released", format!("{missing:?}"));
 }
 
+/// Creates the delay topic and its target.
+pub async fn create_topics(client: &mut Client) {
+    let default_ms = FIRST_DEFAULT_MS.to_string();
+    // The brokers' clocks may be wrong.
+    let configs = [
+        (DELAY_TARGET, TARGET),
+        (DELAY_MAX_MS, "1000000000000"),
+        (DELAY_DEFAULT_MS, &default_ms),
+        (DELAY_RETENTION_MS, "2000"),
+        ("segment.ms", "10000"),
+    ];
+    create_topic(client, SOURCE, 1, &configs).await;
+    create_topic(client, TARGET, TARGET_PARTITIONS, &[(DELAY_SOURCE, SOURCE)]).await;
+}
+
 /// Sends idempotent batches, and transactions of which some are aborted.
-async fn produce(context: ClientContext, sent: Sent, is_sending: Rc<Cell<bool>>) {
+pub async fn produce(context: ClientContext, sent: Sent, is_sending: Rc<Cell<bool>>) {
     let sim = context.sim.clone();
     let partition = (SOURCE.to_owned(), 0);
     let mut writer = Writer::start(&context, "reminders".to_owned()).await;

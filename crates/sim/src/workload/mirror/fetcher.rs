@@ -2,11 +2,8 @@
 //! leaders keep calling. It also restarts at random, while its calls continue.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
-use std::future::poll_fn;
-use std::pin::pin;
+use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::task::Poll;
 use std::time::Duration;
 
 use ottla_metadata::config::{TopicConfig, mirrors};
@@ -18,63 +15,17 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::offset_commit_response::OffsetCommitResponse;
 use ottla_protocol::mirror::{MirrorAction, MirrorPosition};
 use ottla_protocol::record::reader::RecordReader;
-use ottla_protocol::time::{Monotonic, Now, Timestamp};
 
-use super::super::queues::wall_ms;
-use super::{ARCHIVE_COPY, Mirror, NAME, PREFIX, REMOTE_TASK};
+use super::tasks::{CALL_TASK, Inbox};
+use super::{EXPIRING, Mirror, NAME};
 use crate::client::{Client, CoordinatorType};
 use crate::event::Event;
-use crate::kernel::{MS, SECOND, Sim, TaskId};
+use crate::kernel::{MS, SECOND};
 use crate::machine::broker_id;
 use crate::network::RequestError;
 
 /// Maximum time to wait for a shard.
 const SHARD_TIMEOUT: u64 = 2 * SECOND;
-
-/// A queue for which one task waits.
-struct Inbox<T> {
-    sim: Sim,
-    task: TaskId,
-    items: RefCell<VecDeque<T>>,
-}
-
-impl<T> Inbox<T> {
-    /// Creates a queue for the current task.
-    fn new(sim: &Sim) -> Rc<Self> {
-        Rc::new(Self { sim: sim.clone(), task: sim.current_task(), items: RefCell::default() })
-    }
-
-    fn push(&self, item: T) {
-        self.items.borrow_mut().push_back(item);
-        self.sim.wake(self.task);
-    }
-
-    /// Waits for an item, for at most `timeout` nanoseconds.
-    async fn pop(&self, timeout: u64) -> Option<T> {
-        let mut sleep = pin!(self.sim.sleep(timeout));
-        poll_fn(|cx| match self.items.borrow_mut().pop_front() {
-            Some(item) => Poll::Ready(Some(item)),
-            None => sleep.as_mut().poll(cx).map(|()| None),
-        })
-        .await
-    }
-}
-
-/// Runs `work` as a task of the source's kernel, with a new client.
-pub async fn on_source<T: 'static>(mirror: &Mirror, work: impl AsyncFnOnce(&mut Client) -> T + 'static) -> T {
-    let inbox = Inbox::new(&mirror.target.sim);
-    let mut client = mirror.client(&mirror.source);
-    let results = Rc::clone(&inbox);
-    mirror.source.sim.spawn(REMOTE_TASK, async move {
-        results.push(work(&mut client).await);
-        client.disconnect_all();
-    });
-    loop {
-        if let Some(result) = inbox.pop(60 * SECOND).await {
-            return result;
-        }
-    }
-}
 
 /// The clients of the streams that have no fetch in flight.
 type Streams = Rc<RefCell<BTreeMap<StreamId, Client>>>;
@@ -83,7 +34,7 @@ type Streams = Rc<RefCell<BTreeMap<StreamId, Client>>>;
 pub async fn run(mirror: Rc<Mirror>, node: usize) {
     let sim = mirror.target.sim.clone();
     let defaults = TopicConfig::default();
-    let now = || Now { wall: Timestamp(wall_ms(&sim)), mono: Monotonic(sim.now()) };
+    let now = || mirror.now();
     while !mirror.is_promoted.get() {
         let mut fetcher = Fetcher::new(NAME);
         let inbox = Inbox::new(&sim);
@@ -101,9 +52,7 @@ pub async fn run(mirror: Rc<Mirror>, node: usize) {
                 update_at = sim.now() + if sim.chance(30) { 10 * SECOND } else { 500 * MS };
                 let assignments =
                     Assignment::all(&mirror.image(), broker_id(node), &defaults).into_values().flatten();
-                let renamed =
-                    assignments.map(|it| Assignment { topic: it.topic[PREFIX.len()..].into(), ..it });
-                fetcher.assign(renamed.collect());
+                fetcher.assign(assignments.collect());
                 fetcher.statuses(now()).for_each(|status| mirror.observe(status));
             }
             while let Some((ticket, call)) = fetcher.poll_call(now()) {
@@ -116,7 +65,7 @@ pub async fn run(mirror: Rc<Mirror>, node: usize) {
                     call => matches!(call, Call::Load(_) | Call::Save(_) | Call::Shard(_)),
                 };
                 let kernel = if is_local { &mirror.target.sim } else { &mirror.source.sim }.clone();
-                kernel.spawn(REMOTE_TASK, async move {
+                kernel.spawn(CALL_TASK, async move {
                     inbox.push((ticket, perform(&mirror, node, &streams, call).await))
                 });
             }
@@ -174,10 +123,15 @@ async fn perform(mirror: &Mirror, node: usize, streams: &Streams, call: Call) ->
             // Small responses leave a backlog, and long polls save events.
             request.max_bytes = request.max_bytes.min([300, 3_000, 1 << 20][client.sim.index(3)]);
             request.max_wait_ms *= 4;
-            let result = match client.was_disconnected(machine(stream.endpoint.id)) {
+            let mut result = match client.was_disconnected(machine(stream.endpoint.id)) {
                 true => Err(RequestError::Disconnected),
                 false => client.call(machine(stream.endpoint.id), &request).await.map(Reply::Fetch),
             };
+            if let (Some(starved), Ok(Reply::Fetch(response))) = (mirror.starved_topic.get(), &mut result) {
+                let topics = response.responses.iter_mut().filter(|topic| topic.topic_id == starved.0);
+                topics.flat_map(|topic| &mut topic.partitions).for_each(|data| data.records = None);
+                client.sim.sleep(100 * MS).await;
+            }
             if result.is_ok() {
                 streams.borrow_mut().insert(stream, client);
             }
@@ -210,12 +164,12 @@ async fn call_shards(
     let send = |operation: Operation| {
         let request = operation.prepare()?;
         let inbox = Inbox::new(sim);
-        // Only the source's archive loses records.
-        if let MirrorAction::DeleteBefore(start) = request.action {
-            mirror
-                .target
-                .history()
-                .delete_records(&(ARCHIVE_COPY.to_owned(), request.partition.partition), start.0);
+        if let MirrorAction::DeleteBefore(start) = request.action
+            && let Some(topic) = mirror.image().topics.by_id(request.partition.topic_id)
+            && EXPIRING.contains(&&*topic.name)
+        {
+            let partition = (topic.name.to_string(), request.partition.partition);
+            mirror.target.history().delete_records(&partition, start.0);
         }
         let results = Rc::clone(&inbox);
         sim.after(
