@@ -28,6 +28,8 @@ pub struct Assignment {
     pub attempt: i64,
     /// `ottla.mirror.skip.gap`.
     pub skips_gap: bool,
+    /// `true` for a delay topic. Its source deletes only records that are no longer pending.
+    pub is_delay_topic: bool,
     /// The configs by which the copy deletes records.
     pub cleanup: CleanupRules,
     /// The topic configs that the mirror sets instead of the source's.
@@ -69,6 +71,7 @@ impl Assignment {
                 state: config.mirror_state,
                 attempt: config.mirror_attempt,
                 skips_gap: config.mirror_skip_gap,
+                is_delay_topic: !config.delay_target.is_empty(),
                 cleanup: config.cleanup_rules(),
                 overrides: Arc::clone(overrides),
             }));

@@ -108,6 +108,7 @@ impl Host {
             state: MirrorState::Mirroring,
             attempt: 0,
             skips_gap: false,
+            is_delay_topic: false,
             is_leader: true,
             cleanup: TopicConfig::default().cleanup_rules(),
             overrides: Arc::default(),

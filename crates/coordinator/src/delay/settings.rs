@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_metadata::config::TopicConfig;
 use ottla_metadata::config::flows::FlowUser;
-use ottla_metadata::config::queues::{DELAY_ID_PREFIX, DELAY_SOURCE};
+use ottla_metadata::config::queues::{DELAY_ID_PREFIX, DELAY_PAUSED, DELAY_SOURCE};
 use ottla_metadata::image::{MetadataImage, PartitionRegistration, TopicImage};
 use ottla_protocol::record::queue_headers::DELAYED_BATCH_SIZE_MAX;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicPartition};
@@ -124,6 +124,11 @@ impl Target {
     ) -> Result<Self, String> {
         let source_name = &source.name;
         let source_config = config_of(source_name);
+        if source_config.delay_paused {
+            return Err(format!(
+                "it is paused: unless its queue has moved, run `ottla topic alter {source_name} --delete {DELAY_PAUSED}`"
+            ));
+        }
 
         let name = source_config.delay_target.trim();
         let Some(topic) = image.topics.by_name(name).filter(|topic| !topic.partitions.is_empty()) else {

@@ -239,7 +239,7 @@ impl Partition {
             let detail = format!("the source's log ends before offset {end}, where the copy ends");
             return self.fail(FailureKind::Diverged, &detail);
         }
-        if start > end && !is_new && !self.is_waived_here() {
+        if start > end && !is_new && !self.assignment.is_delay_topic && !self.is_waived_here() {
             let detail = format!(
                 "the source has deleted the offsets {end} to {} before they were copied",
                 start.0 - 1

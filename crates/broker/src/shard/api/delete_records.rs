@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
 use ottla_metadata::topic_name;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
@@ -32,6 +34,15 @@ const HIGH_WATERMARK: i64 = -1;
 /// is.
 const LOCAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The sender of a deletion.
+#[derive(Clone, Copy)]
+enum Deleter {
+    /// The synchronizer of a mirror, which deletes the released records of a delay topic's copy.
+    Mirror,
+    /// Any other client or service.
+    Other,
+}
+
 /// A DeleteRecords that waits until every live replica has raised its log start offset.
 pub(crate) struct DelayedDeleteRecords {
     origin: RequestOrigin,
@@ -48,6 +59,10 @@ pub(crate) fn handle(
     request: DeleteRecordsRequest,
     now: Now,
 ) -> Option<DeleteRecordsResponse> {
+    let is_mirror_service = origin.context.client_id.as_deref() == Some(MIRROR_CLIENT_ID)
+        && apis.cx.access(&origin.context).allows_on_cluster(AclOperation::ClusterAction);
+    let deleter = if is_mirror_service { Deleter::Mirror } else { Deleter::Other };
+
     let mut response = DeleteRecordsResponse::default();
     let mut waiting = BTreeMap::new();
     let mut needs = Vec::new();
@@ -62,7 +77,7 @@ pub(crate) fn handle(
             let id = PartitionId { topic_id: topic_id.unwrap_or_default(), partition };
             let result = topic_id
                 .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
-                .and_then(|_| delete(apis, &topic.name, id, offset, now));
+                .and_then(|_| delete(apis, &topic.name, id, offset, deleter, now));
             let mut error = result.err().unwrap_or(ErrorCode::NONE);
             let mut low_watermark = -1;
             if let Ok(log_start) = result {
@@ -152,7 +167,7 @@ pub(crate) fn delete_in_epoch(
     if apis.replicas.partition(id).is_none_or(|partition| partition.leader_epoch() != leader_epoch) {
         return Err(ErrorCode::FENCED_LEADER_EPOCH);
     }
-    delete(apis, &topic, id, offset.0, now)
+    delete(apis, &topic, id, offset.0, Deleter::Other, now)
 }
 
 /// Raises the log start offset of one partition, and returns it.
@@ -161,6 +176,7 @@ fn delete(
     topic: &str,
     id: PartitionId,
     offset: i64,
+    deleter: Deleter,
     now: Now,
 ) -> Result<Offset, ErrorCode> {
     let missing = apis.cx.missing_partition_error(id);
@@ -168,7 +184,11 @@ fn delete(
     if !partition.is_leader() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    if partition.is_mirror() {
+    let is_allowed = match deleter {
+        Deleter::Mirror => partition.is_mirror() && partition.is_delay_topic(),
+        Deleter::Other => !partition.is_mirror(),
+    };
+    if !is_allowed {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
     if topic_name::is_internal(topic) || topic == topic_name::REMOTE_LOG_METADATA {
