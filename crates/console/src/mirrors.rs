@@ -104,6 +104,9 @@ fn topic_table(params: &ListParams, mirror: &str, topics: &[&Topic]) -> Markup {
                     @for (reason, indexes) in topic.problems().iter().take(PROBLEMS_SHOWN) {
                         p { (format::plural(indexes.len(), "partition")) ": " (reason) "." }
                     }
+                    @if let Some(reason) = &topic.cleanup_hold {
+                        p { "Retention and compaction are on hold, because " (reason) "." }
+                    }
                     @if let Some(remedy) = topic.remedy(mirror) { p { (view::prose(&remedy)) } }
                 }
                 td.num { (count(topic.partition_count)) }

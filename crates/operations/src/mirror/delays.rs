@@ -47,6 +47,22 @@ impl Control<'_> {
         })
     }
 
+    /// Describes the releases that a forced promotion of the topics that match `pattern` may repeat.
+    pub async fn repeated_releases(&self, mirror: &Mirror, pattern: Option<&str>) -> Option<String> {
+        let selected = select(mirror, pattern).ok()?;
+        let links = match self.delay_links(mirror).await {
+            Ok(links) => links,
+            Err(error) => {
+                return Some(format!("it is unknown whether delayed records are repeated: {error:#}"));
+            }
+        };
+
+        let mut names: Vec<_> = links.into_iter().map(|(name, _)| name).collect();
+        names.retain(|name| selected.iter().any(|topic| topic.name == *name));
+        let text = "delay topics may repeat the source's releases since their progress last followed";
+        (!names.is_empty()).then(|| format!("{text}: {}", list_partitions(&names)))
+    }
+
     /// Returns each delay topic of `mirror` with its target.
     async fn delay_links(&self, mirror: &Mirror) -> anyhow::Result<Vec<(String, String)>> {
         let mut links = Vec::new();

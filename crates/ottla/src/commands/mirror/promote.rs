@@ -43,7 +43,11 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
         proof = Some(await_readiness(&control, &mut mirror, options).await?);
     }
 
-    let warnings = collect_warnings(&mirror, options, proof.as_ref())?;
+    let mut warnings = collect_warnings(&mirror, options, proof.as_ref())?;
+    if options.force {
+        warnings.extend(control.repeated_releases(&mirror, pattern).await);
+    }
+
     let count = counted(select(&mirror, pattern)?.len(), "topic");
     if !is_json {
         if proof.is_some() {
@@ -196,6 +200,16 @@ fn possible_losses(mirror: &Mirror, topics: &[&Topic]) -> Vec<String> {
         let failure = topic.partitions.iter().find_map(|partition| partition.failure.as_ref());
         losses.extend(failure.map(|failure| format!("{} has failed: {}", topic.name, failure.reason)));
     }
+
+    let held = topics.iter().filter(|topic| topic.cleanup_hold.is_some() || topic.status == Status::Paused);
+    let held: Vec<_> = held.map(|topic| topic.name.clone()).collect();
+    if !held.is_empty() {
+        let names = list_partitions(&held);
+        losses.push(format!(
+            "retention and compaction resume, with configs that may be outdated, in topics: {names}"
+        ));
+    }
+
     if mirror.imports_schemas || topics.iter().any(|topic| topic.name == SCHEMAS) {
         losses.push("the newest schemas may be missing; new ones get ids far above the source's".to_owned());
     }

@@ -150,9 +150,25 @@ pub(super) fn print_mirror(mirror: &Mirror, has_partitions: bool) -> std::io::Re
             ))?;
         }
     }
+    print_lines("note: ", &cleanup_holds(mirror))?;
     print_lines("problem: ", &problems(mirror))?;
     let remedies = mirror.topics.iter().filter_map(|topic| topic.remedy(&mirror.name));
     print_lines("remedy: ", &remedies.take(3).collect::<Vec<_>>())
+}
+
+/// Returns one line for each reason why copies delete nothing.
+fn cleanup_holds(mirror: &Mirror) -> Vec<String> {
+    let mut by_reason = BTreeMap::<_, Vec<_>>::new();
+    for topic in &mirror.topics {
+        if let Some(reason) = &topic.cleanup_hold {
+            by_reason.entry(reason).or_default().push(topic.name.clone());
+        }
+    }
+
+    let lines = by_reason.iter().map(|(reason, names)| {
+        format!("retention and compaction are on hold, because {reason}; topics: {}", list_partitions(names))
+    });
+    lines.take(PROBLEMS_MAX).collect()
 }
 
 fn problems(mirror: &Mirror) -> Vec<String> {
