@@ -4,7 +4,7 @@
 use ottla_client::{AclFilter, PatternType, ResourceType};
 use ottla_metadata::config::is_service_id;
 use ottla_metadata::config::mirrors::{FOLLOWED_KEYS, MirrorSettings};
-use ottla_metadata::config::queues::REDRIVE_GROUP_SUFFIX;
+use ottla_metadata::config::queues::{DELAY_PAUSED, REDRIVE_GROUP_SUFFIX};
 use ottla_metadata::inventory::{StateKind, Verdicts};
 use ottla_metadata::topic_name::SCHEMAS;
 use ottla_mirror::sync::{Cluster, Host, Side, select, topics};
@@ -72,7 +72,10 @@ async fn add_configs(
     let configs = topics::describe(Cluster::new(host, Side::Source), &names, None).await?;
 
     let keys = configs.values().flatten().flat_map(|configs| configs.others.iter().map(String::as_str));
-    let keys = keys.filter(|key| !settings.topic_configs.contains_key(*key)).collect_set();
+    let mut keys = keys.filter(|key| !settings.topic_configs.contains_key(*key)).collect_set();
+
+    // The operator pauses the source's releases for the promotion, so the copy must not get that config.
+    keys.remove(DELAY_PAUSED);
     if !keys.is_empty() {
         let keys = Vec::from_iter(keys).join(", ");
         let text =
