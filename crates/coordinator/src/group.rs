@@ -33,6 +33,7 @@ pub use interface::{
     BatchContents, Effect, GroupRequest, GroupResponse, Input, OffsetFetch, RequestContext, Requester,
     StreamsHeartbeat, TxnMarker, TxnResult,
 };
+pub use offsets::commit_condition;
 pub use rebalances::{RebalanceCause, RebalanceEvent, RebalanceHistory};
 pub use records::LoadError;
 pub use share::{ShareJob, ShareJobToken, ShareOperation};

@@ -351,7 +351,20 @@ impl Partition {
         self.source_start = Offset::ZERO;
     }
 
+    /// Records the epoch of the source's leader whose log continues the copy, or that none is known.
+    fn set_confirmed_epoch(&mut self, source_epoch: Option<LeaderEpoch>) {
+        let confirmation = source_epoch.map(|epoch| state::Confirmation {
+            source_epoch: epoch.0,
+            leader_epoch: self.assignment.leader_epoch.0,
+            attempt: self.assignment.attempt,
+        });
+        if self.stored.as_ref().is_some_and(|stored| stored.state.confirmation != confirmation) {
+            self.change_state(|state| state.confirmation = confirmation);
+        }
+    }
+
     fn drop_pending(&mut self) {
+        self.set_confirmed_epoch(None);
         self.pending = VecDeque::new();
         self.pending_size = 0;
         self.start_over();

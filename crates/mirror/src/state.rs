@@ -36,12 +36,26 @@ pub struct PartitionState {
     pub first_offset: i64,
     /// A time at which the source had no record that the log lacks now.
     pub complete_at: Option<i64>,
+    /// Set while the source's log is known to continue the copy. Only then do the offsets of groups follow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub confirmation: Option<Confirmation>,
     /// The last failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
     /// The log end offset, once the reset batch is committed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_offset: Option<i64>,
+}
+
+/// The circumstances in which a leader has compared its log with the source's. It ends with any of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Confirmation {
+    /// The leader epoch at the source.
+    pub source_epoch: i32,
+    /// The leader epoch of the copy.
+    pub leader_epoch: i32,
+    /// The topic's `ottla.mirror.attempt`.
+    pub attempt: i64,
 }
 
 /// The reason why a partition is no longer mirrored. Its records are kept.

@@ -8,6 +8,7 @@
 mod acls;
 mod cluster;
 mod delays;
+mod ends;
 mod group_configs;
 mod host;
 mod links;
@@ -24,7 +25,8 @@ use ottla_metadata::inventory::{Remark, StateKind, Verdict, Verdicts};
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::BrokerId;
 
-pub use self::cluster::{Cluster, Committed, Group, Metadata, Position, To, Topic};
+pub use self::cluster::{Cluster, Committed, Group, Metadata, Position, ShareOffset, To, Topic};
+use self::ends::Coverage;
 pub use self::host::{
     Api, Call, Host, Pending, Refusal, Reply, SchemaImport, Side, Transport, check, code_of,
 };
@@ -47,10 +49,12 @@ pub fn synchronizer(image: &MetadataImage) -> Option<BrokerId> {
 #[derive(Default)]
 pub struct Synchronizer {
     delays: delays::Awaited,
-    offsets: offsets::Written,
+    renewal: offsets::Renewal,
+    /// See [`ends::read`].
+    unconfirmed_since: Option<Monotonic>,
     /// The time of the last import of schemas, and its result.
     schemas: Option<(Monotonic, Result<SchemaImport, String>)>,
-    /// The end of the last round in which the offsets were synchronized.
+    /// The end of the last round in which the offsets of all copies were synchronized.
     synced_at: Option<i64>,
     /// The remarks of the last complete round.
     remarks: Vec<Remark>,
@@ -120,12 +124,14 @@ impl Synchronizer {
                 .unknown(StateKind::Topics, error.context("cannot synchronize the topics")),
         }
 
-        round.read_ends().await;
+        let coverage = ends::read(&mut round, &mut self.unconfirmed_since).await;
 
-        match offsets::synchronize(&mut round, &mut self.offsets).await {
+        match offsets::synchronize(&mut round, &mut self.renewal).await {
             Ok(groups) => {
-                self.synced_at = Some(round.host.now().wall.0);
-                round.report.is_complete = !has_changed;
+                if coverage == Coverage::All {
+                    self.synced_at = Some(round.host.now().wall.0);
+                }
+                round.report.is_complete = !has_changed && coverage != Coverage::Pending;
                 round.report.verdicts.compared(StateKind::GroupOffsets);
                 round.report.verdicts.compared(StateKind::ShareState);
 

@@ -97,6 +97,12 @@ pub enum Bug {
     PromotionIgnoresLogStart,
     /// A mirror continues after a failure of its source without checking that the logs still agree.
     TrustSourceLog,
+    /// A mirror keeps the offsets that it has written after the source has deleted its own.
+    KeepDeletedOffsets,
+    /// The offsets of groups follow in a copy that is paused, or not yet compared with its source.
+    FollowUnconfirmedSource,
+    /// A mirror copies only the stored start offset of a share group, which trails the acknowledgments.
+    CopyStoredShareStart,
     /// A mirror appends across a compaction gap if the copy's own `delete.retention.ms` allows that.
     TrustOwnConfigs,
     /// A copy applies retention and compaction without a cleanup lease.

@@ -21,10 +21,12 @@ mod commit;
 mod delete;
 mod expiry;
 mod fetch;
+mod mirrors;
 
 pub(super) use commit::Committer;
 pub(super) use delete::{DeletedTopics, DeletionRetry};
 pub(super) use expiry::ExpiryScan;
+pub use mirrors::commit_condition;
 
 /// Estimated bytes of the map entries of a group, a topic, a partition and a transactional commit, without
 /// their strings. The first two include the first node of the nested map.

@@ -105,7 +105,8 @@ inventory! {
     /// The start offsets of share groups, and the delivery states of their records.
     ShareState {
         name: "share state",
-        mirror: Follows("The progress of the selected groups, without delivery counts."),
+        mirror: Follows("The progress of the selected groups, with their finished jobs and delivery \
+            counts if the source reveals those."),
         promotion: Follows("A queue without lag repeats no job. After a forced promotion, jobs may run \
             again."),
         backup: Follows("Jobs that were finished since run again."),

@@ -144,6 +144,7 @@ impl Partition {
     }
 
     pub fn on_source_failed(&mut self, reason: &str, now: Now) {
+        self.set_confirmed_epoch(None);
         self.start_over();
         self.back_off(reason, now);
     }
@@ -293,6 +294,7 @@ impl Partition {
         let Step::Fetching(fetching) = &mut self.step else {
             return false;
         };
+        let source_epoch = fetching.leader.epoch;
         fetching.earlier_stable_end = fetching.stable_end;
         let end = match data.map(|data| (data, ErrorCode(data.error_code))) {
             None if fetching.has_fetched => self.source_end.map(|(end, _)| end),
@@ -323,6 +325,7 @@ impl Partition {
             {
                 self.errors = None;
             }
+            self.set_confirmed_epoch(Some(source_epoch));
             self.advance_complete_at();
             self.check_open_transaction(end);
         }

@@ -3,6 +3,7 @@
 mod acls;
 mod configs;
 mod groups;
+mod share_groups;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,9 +20,10 @@ use ottla_protocol::messages::list_offsets_request::{
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::time::Monotonic;
-use ottla_protocol::types::{BrokerId, Offset, TopicId, TopicPartition};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 
 pub use self::groups::{Committed, Group};
+pub use self::share_groups::ShareOffset;
 use super::host::{Api, Call, Host, Reply, Side, check, code_of};
 use crate::BROKERS_MAX;
 
@@ -74,6 +76,8 @@ pub struct Topic {
     pub is_internal: bool,
     /// The leader of each partition.
     pub partitions: Vec<Option<BrokerId>>,
+    /// The leader epoch of each partition.
+    pub leader_epochs: Vec<LeaderEpoch>,
 }
 
 /// An offset of a log.
@@ -138,7 +142,7 @@ impl<'a> Cluster<'a> {
         let broker = match to {
             To::Any => None,
             To::Broker(id) => Some(id),
-            To::Coordinator(group) => Some(self.coordinator(GROUP_KEY, group).await?),
+            To::Coordinator(group) => Some(self.coordinator(group).await?),
         };
         self.host.send(self.side, broker, call).await
     }
@@ -147,9 +151,12 @@ impl<'a> Cluster<'a> {
         self.host.send(self.side, broker, request.into_call()).await.map(response::<R>)
     }
 
-    async fn coordinator(self, key_type: i8, key: &str) -> anyhow::Result<BrokerId> {
-        let request =
-            FindCoordinatorRequest { key: key.to_owned(), key_type, coordinator_keys: vec![key.to_owned()] };
+    async fn coordinator(self, key: &str) -> anyhow::Result<BrokerId> {
+        let request = FindCoordinatorRequest {
+            key: key.to_owned(),
+            key_type: GROUP_KEY,
+            coordinator_keys: vec![key.to_owned()],
+        };
         let response = self.send_once(None, request).await?;
 
         // Version 4 and later return a list.
@@ -166,13 +173,22 @@ impl<'a> Cluster<'a> {
 
     /// Returns the brokers and the topics `names`, or else all topics.
     pub(super) async fn metadata_of(self, names: Option<Vec<&str>>) -> anyhow::Result<Metadata> {
+        self.metadata_from(To::Any, names).await
+    }
+
+    /// Like [`Self::metadata_of`], with the view of one broker.
+    pub(super) async fn metadata_from(
+        self,
+        to: To<'_>,
+        names: Option<Vec<&str>>,
+    ) -> anyhow::Result<Metadata> {
         let topic = |name: &str| MetadataRequestTopic { name: Some(name.to_owned()), ..Default::default() };
         let request = MetadataRequest {
             topics: names.map(|names| names.into_iter().map(topic).collect()),
             allow_auto_topic_creation: false,
             ..Default::default()
         };
-        let response = self.send_once(None, request).await?;
+        let response = response::<MetadataRequest>(self.send(to, request.into_call()).await?);
         check(response.error_code, None)?;
         let broker_count = response.brokers.len();
         ensure!((1..=BROKERS_MAX).contains(&broker_count), "the cluster reports {broker_count} brokers");
@@ -260,6 +276,12 @@ impl<'a> Cluster<'a> {
 }
 
 impl Metadata {
+    /// Returns the topic id and the leader epoch of `partition`. While they last, its log only grows.
+    pub(super) fn log_identity(&self, partition: &TopicPartition) -> Option<(TopicId, LeaderEpoch)> {
+        let topic = self.topics.get(&partition.topic)?;
+        Some((topic.id, *topic.leader_epochs.get(usize::try_from(partition.partition).ok()?)?))
+    }
+
     fn leader(&self, partition: &TopicPartition) -> Option<BrokerId> {
         let index = usize::try_from(partition.partition).ok()?;
         let leader = *self.topics.get(&partition.topic)?.partitions.get(index)?;
@@ -270,15 +292,17 @@ impl Metadata {
 impl Topic {
     fn of(topic: &MetadataResponseTopic) -> Self {
         let mut partitions = vec![None; topic.partitions.len()];
+        let mut leader_epochs = vec![LeaderEpoch::UNKNOWN; partitions.len()];
         for partition in topic.partitions.iter().filter(|partition| partition.leader_id >= 0) {
             let index = usize::try_from(partition.partition_index).unwrap_or(usize::MAX);
             if let Some(leader) = partitions.get_mut(index) {
                 *leader = Some(BrokerId(partition.leader_id));
+                leader_epochs[index] = LeaderEpoch(partition.leader_epoch);
             }
         }
 
         let name = topic.name.as_deref().unwrap_or_default().into();
-        Self { name, id: TopicId(topic.topic_id), is_internal: topic.is_internal, partitions }
+        Self { name, id: TopicId(topic.topic_id), is_internal: topic.is_internal, partitions, leader_epochs }
     }
 
     /// Returns the number of partitions.

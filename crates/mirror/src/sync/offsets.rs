@@ -1,20 +1,31 @@
-//! The offsets of the source's groups in the mirrored topics.
+//! The progress of the source's groups in the copies: committed offsets, and the state of share groups.
 //!
-//! An offset is at most the copy's high watermark, because a higher one would skip the records that are
-//! produced after a failover. It has no leader epoch, because consumers would wait for a foreign one forever.
+//! For each group, a round reads its ledger, its local progress and the source's, in that order. If the
+//! [`Plan`] has changes, it checks the source's identity again, and then performs them.
+
+mod ledger;
+mod plan;
+mod progress;
+mod share;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use anyhow::ensure;
 use futures_util::stream::{self, StreamExt};
+use ottla_coordinator::group::commit_condition;
 use ottla_metadata::config::is_service_id;
+use ottla_metadata::config::queues::REDRIVE_GROUP_SUFFIX;
 use ottla_metadata::inventory::StateKind;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
-use ottla_protocol::types::{LeaderEpoch, Offset, TopicPartition};
+use ottla_protocol::types::Offset;
 
-use super::cluster::{Cluster, Committed, Group};
+use self::ledger::Ledger;
+use self::plan::{Comparison, Plan};
+use self::progress::{ByPartition, Progress, Reading};
+use super::cluster::{Cluster, Group, To};
 use super::host::code_of;
 use super::round::{Extent, Round, select};
 
@@ -22,158 +33,270 @@ use super::round::{Extent, Round, select};
 const CONCURRENCY: usize = 16;
 /// Maximum number of groups that a report names.
 const LISTED_MAX: usize = 20;
-/// Maximum size of an offset's metadata, which is the default of `offset.metadata.max.bytes`.
-const METADATA_SIZE_MAX: usize = 4_096;
 /// Time after which unchanged offsets are committed again, so that they do not expire.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
 /// The errors of a group that has members.
-const IN_USE: [ErrorCode; 3] =
-    [ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::NON_EMPTY_GROUP, ErrorCode::REBALANCE_IN_PROGRESS];
+const IN_USE: [ErrorCode; 4] = [
+    ErrorCode::UNKNOWN_MEMBER_ID,
+    ErrorCode::NON_EMPTY_GROUP,
+    ErrorCode::REBALANCE_IN_PROGRESS,
+    ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
+];
 
-type Offsets = BTreeMap<TopicPartition, Offset>;
-
-/// The offsets that this broker has last written for each group, and the time.
+/// The time of the next renewal of the offsets.
 #[derive(Default)]
-pub(super) struct Written(BTreeMap<String, (Monotonic, Offsets)>);
+pub(super) struct Renewal(Monotonic);
 
-enum Outcome {
-    /// The group has no offset in a mirrored topic.
-    Unrelated,
-    Unchanged,
-    /// These offsets follow. The flag is set if others do not, because local consumers have moved on.
-    Written(Offsets, bool),
-    /// The local group has members.
-    InUse,
+/// A selected group that one of the clusters lists. Groups of different types are different candidates.
+struct Candidate<'a> {
+    group: &'a Group,
+    at_source: Option<&'a Group>,
+    here: Option<&'a Group>,
+}
+
+/// The result for one group.
+#[derive(Default)]
+struct Outcome {
+    /// The source's group has progress in a copy.
+    has_progress: bool,
+    /// The local group keeps progress of its own in a copy.
+    keeps_own: bool,
+    /// The local group has progress in topics that are no copies of this mirror.
+    has_other_topics: bool,
+    /// The source's group has members. Only a promotion looks for them.
+    is_active: bool,
+    /// See [`Reading::caveat`].
+    caveat: Option<&'static str>,
 }
 
 /// Returns the ids of the groups that have offsets in the mirrored topics, and in no other local ones. The
 /// source may grant rights on those.
-pub(super) async fn synchronize(round: &mut Round<'_>, written: &mut Written) -> anyhow::Result<Vec<String>> {
-    if round.settings.groups.is_empty() || round.topics.is_empty() {
+pub(super) async fn synchronize(round: &mut Round<'_>, renewal: &mut Renewal) -> anyhow::Result<Vec<String>> {
+    if round.settings.groups.is_empty() || round.ends.is_empty() {
         return Ok(Vec::new());
     }
-    let mut groups = round.source.list_groups().await?;
-    groups.retain(|group| !is_service_id(&group.id));
-    let groups = select(round.host, groups, |group| &group.id, [&round.settings.groups, ""]).await?;
-    let ends = round.ends.clone();
-    let mut previous = std::mem::take(&mut written.0);
+
+    let at_source = selected_groups(round, round.source).await?;
+    let here = selected_groups(round, round.local).await?;
+    if round.metadata.topics.get("__consumer_offsets").is_some_and(|topic| topic.partitions.contains(&None)) {
+        let text = "a group coordinator of the source is offline, so its groups are not listed";
+        round.report.verdicts.unknown(StateKind::GroupOffsets, text);
+    }
+
+    let now = round.host.now().mono;
+    let renews = round.extent == Extent::Everything || renewal.0 <= now;
+    if renews {
+        renewal.0 = now + RENEWAL_INTERVAL;
+    }
+
+    // The groups that the source lacks come first, because one of another type may need their id.
+    let candidate = |group| Candidate { group, at_source: find(&at_source, group), here: find(&here, group) };
+    let unlisted: Vec<_> = here.values().map(candidate).filter(|found| found.at_source.is_none()).collect();
+    let listed: Vec<_> = at_source.values().map(candidate).collect();
+
     let mut related = Vec::new();
-    let outcomes = stream::iter(&groups).map(async |group| {
-        let mut is_shared = false;
-        let outcome = synchronize_group(round, group, &ends, previous.get(&group.id), &mut is_shared).await;
-        let is_related = !matches!(outcome, Ok(Outcome::Unrelated) | Err(_));
-        (
-            group,
-            outcome,
-            is_shared,
-            is_related
-                && round.extent == Extent::Everything
-                && round.source.has_members(group).await.unwrap_or(true),
-        )
-    });
-    for (group, outcome, is_shared, is_active) in
-        outcomes.buffer_unordered(CONCURRENCY).collect::<Vec<_>>().await
-    {
-        let id = &group.id;
-        let mut kept = previous.remove(&group.id);
-        let list = |ids: &mut Vec<String>| ids.extend((ids.len() < LISTED_MAX).then(|| id.clone()));
-        if is_active {
-            list(&mut round.report.active_groups);
-        }
-        match outcome {
-            Ok(Outcome::Unrelated) => continue,
-            Ok(Outcome::Unchanged) => round.report.group_count += 1,
-            Ok(Outcome::Written(offsets, has_moved_on)) => {
-                kept = Some((round.host.now().mono, offsets));
-                if has_moved_on {
-                    list(&mut round.report.local_groups)
-                } else {
-                    round.report.group_count += 1
-                }
+    for candidates in [unlisted, listed] {
+        let steps = stream::iter(&candidates).map(|candidate| synchronize_group(round, candidate, renews));
+        let outcomes: Vec<_> = steps.buffered(CONCURRENCY).collect().await;
+
+        for (Candidate { group, .. }, outcome) in candidates.iter().zip(outcomes) {
+            if outcome.as_ref().is_ok_and(|outcome| outcome.has_progress && !outcome.has_other_topics) {
+                related.push(group.id.clone());
             }
-            Ok(Outcome::InUse) => list(&mut round.report.local_groups),
-            Err(error) => round.report.verdicts.unknown(
-                StateKind::GroupOffsets,
-                error.context(format!("cannot synchronize the group {id}")),
-            ),
+            report(round, group, outcome);
         }
-        written.0.extend(kept.map(|kept| (id.clone(), kept)));
-        related.extend((!is_shared).then(|| id.clone()));
     }
     Ok(related)
 }
 
-async fn synchronize_group(
-    round: &Round<'_>,
-    group: &Group,
-    ends: &Offsets,
-    written: Option<&(Monotonic, Offsets)>,
-    has_other_topics: &mut bool,
-) -> anyhow::Result<Outcome> {
-    let mut wanted = read(round.source, group).await?;
-    wanted.retain(|partition, committed| {
-        let Some(end) = ends.get(partition).filter(|_| committed.offset >= Offset::ZERO) else {
-            return false;
-        };
-        committed.offset = committed.offset.min(*end);
-        committed.leader_epoch = LeaderEpoch::UNKNOWN;
-        if committed.metadata.len() > METADATA_SIZE_MAX {
-            committed.metadata.clear();
+/// Returns the groups that match the mirror's pattern, and those with the redrive progress of such a group.
+async fn selected_groups(round: &Round<'_>, cluster: Cluster<'_>) -> anyhow::Result<BTreeMap<String, Group>> {
+    let mut groups = cluster.list_groups().await?;
+    groups.retain(|group| !is_service_id(&group.id));
+    let redrives: Vec<_> =
+        groups.iter().filter(|group| group.id.ends_with(REDRIVE_GROUP_SUFFIX)).cloned().collect();
+
+    let patterns = [&*round.settings.groups, ""];
+    let groups = select(round.host, groups, |group| &group.id, patterns).await?;
+    let redrives =
+        select(round.host, redrives, |group| group.id.trim_end_matches(REDRIVE_GROUP_SUFFIX), patterns)
+            .await?;
+    Ok(groups.into_iter().chain(redrives).map(|group| (group.id.clone(), group)).collect_map())
+}
+
+fn find<'a>(groups: &'a BTreeMap<String, Group>, group: &Group) -> Option<&'a Group> {
+    groups.get(&group.id).filter(|found| found.is_share_group == group.is_share_group)
+}
+
+fn report(round: &mut Round<'_>, group: &Group, outcome: anyhow::Result<Outcome>) {
+    let id = &group.id;
+    let report = &mut round.report;
+    let kind = if group.is_share_group {
+        StateKind::ShareState
+    } else if id.ends_with(REDRIVE_GROUP_SUFFIX) {
+        StateKind::RedriveProgress
+    } else {
+        StateKind::GroupOffsets
+    };
+    let outcome = match outcome {
+        Ok(outcome) => outcome,
+        Err(error) => {
+            return report.verdicts.unknown(kind, format!("cannot synchronize the group {id}: {error:#}"));
         }
-        true
-    });
-    if wanted.is_empty() {
-        return Ok(Outcome::Unrelated);
-    }
-    let offsets = |wanted: &BTreeMap<_, Committed>| -> Offsets {
-        wanted
-            .iter()
-            .map(|(partition, it): (&TopicPartition, _)| (partition.clone(), it.offset))
-            .collect_map()
     };
-    let local = read(round.local, group).await?;
-    let count = wanted.len();
-    *has_other_topics = local.keys().any(|partition| round.state_of(&partition.topic).is_none());
-    let is_fresh = written.is_some_and(|(at, _)| {
-        round.extent == Extent::Changes && round.host.now().mono.since(*at) < RENEWAL_INTERVAL
-    });
-    if is_fresh
-        && wanted
-            .iter()
-            .all(|(partition, it)| local.get(partition).is_some_and(|own| own.offset == it.offset))
+
+    if outcome.has_progress && !outcome.keeps_own {
+        report.group_count += 1;
+    }
+    if outcome.keeps_own && report.local_groups.len() < LISTED_MAX {
+        report.local_groups.push(id.clone());
+    }
+    if outcome.is_active && report.active_groups.len() < LISTED_MAX {
+        report.active_groups.push(id.clone());
+    }
+
+    // A caveat is normal while the source's workers run.
+    if round.extent == Extent::Everything
+        && let Some(caveat) = outcome.caveat
     {
-        return Ok(Outcome::Unchanged);
-    }
-    // A higher local offset may be the progress of consumers that have moved here and are restarting. In
-    // doubt it is lowered: that repeats records, whereas ignoring a rewind at the source would skip them.
-    let mut known = written.map(|(_, known)| known.clone()).unwrap_or_default();
-    wanted.retain(|partition, committed| {
-        local.get(partition).is_none_or(|local| {
-            let is_own =
-                local.leader_epoch.0 < 0 && known.get(partition).is_none_or(|it| *it == local.offset);
-            local.offset <= committed.offset || is_own
-        })
-    });
-    known.extend(offsets(&wanted));
-    known.retain(|partition, _| ends.contains_key(partition));
-    let outcome = Outcome::Written(known, wanted.len() < count);
-    let result = match group.is_share_group {
-        true => round.local.alter_share_offsets(&group.id, &offsets(&wanted)).await,
-        false => round.local.commit_offsets(&group.id, &wanted).await,
-    };
-    match result {
-        Err(error) if code_of(&error).is_some_and(|code| IN_USE.contains(&code)) => Ok(Outcome::InUse),
-        result => Ok(result.map(|()| outcome)?),
+        report.verdicts.unknown(kind, format!("the group {id} {caveat}"));
     }
 }
 
-/// Returns the offsets of a group in either cluster. Those of a share group are its start offsets.
-async fn read(cluster: Cluster<'_>, group: &Group) -> anyhow::Result<BTreeMap<TopicPartition, Committed>> {
-    if !group.is_share_group {
-        return cluster.offsets(&group.id).await;
+async fn synchronize_group(
+    round: &Round<'_>,
+    candidate: &Candidate<'_>,
+    renews: bool,
+) -> anyhow::Result<Outcome> {
+    let group = candidate.group;
+
+    // Most groups of a large source have nothing to do with the copies.
+    if candidate.here.is_none() && read(round, round.source, group).await?.is_empty() {
+        return Ok(Outcome::default());
     }
-    let committed =
-        |offset| Committed { offset, leader_epoch: LeaderEpoch::UNKNOWN, metadata: String::new() };
-    let offsets = cluster.share_offsets(&group.id).await?;
-    Ok(offsets.into_iter().map(|(partition, start)| (partition, committed(start))).collect_map())
+
+    // The ledger is read before the source. So of two synchronizers, the one whose reading of the source may
+    // be older than the other's write fails to update the ledger.
+    let ledger = Ledger::load(round, group).await?;
+    if candidate.at_source.is_none() && ledger.is_empty() {
+        return Ok(Outcome::default());
+    }
+
+    // A listing omits the groups that are moving, or that the user may not describe. Only the response of the
+    // group's coordinator proves that an offset is gone.
+    let local = read(round, round.local, group).await?;
+    let source = read(round, round.source, group).await?;
+    let plan =
+        Comparison { source: &source, local: &local, ledger: &ledger, ends: &round.ends, renews }.plan();
+
+    let mut outcome = Outcome {
+        has_progress: !source.progress.is_empty(),
+        keeps_own: plan.keeps_own,
+        has_other_topics: local.others.iter().any(|partition| round.state_of(&partition.topic).is_none()),
+        is_active: false,
+        caveat: source.caveat,
+    };
+    if outcome.has_progress
+        && round.extent == Extent::Everything
+        && let Some(listed) = candidate.at_source
+    {
+        outcome.is_active = round.source.has_members(listed).await?;
+    }
+    if plan.is_empty() {
+        return Ok(outcome);
+    }
+    if let Some(listed) = candidate.here
+        && round.local.has_members(listed).await?
+    {
+        return Ok(Outcome { keeps_own: true, ..outcome });
+    }
+
+    check_source(round, group, &plan).await?;
+    match perform(round, candidate, &plan, &local, &ledger).await {
+        Err(error) if code_of(&error).is_some_and(|code| IN_USE.contains(&code)) => {
+            Ok(Outcome { keeps_own: true, ..outcome })
+        }
+        Err(error) if code_of(&error) == Some(ErrorCode::GROUP_ID_NOT_FOUND) => {
+            Err(error.context("this cluster has a group of another type with that id, so delete that one"))
+        }
+        result => result.map(|()| outcome),
+    }
+}
+
+async fn read(round: &Round<'_>, cluster: Cluster<'_>, group: &Group) -> anyhow::Result<Reading> {
+    if group.is_share_group {
+        return share::read(round, cluster, &group.id).await;
+    }
+
+    let mut reading = Reading::default();
+    for (partition, committed) in cluster.offsets(&group.id).await? {
+        if round.ends.contains_key(&partition) {
+            reading.progress.insert(partition, Progress::Committed(committed));
+        } else {
+            reading.others.insert(partition);
+        }
+    }
+    Ok(reading)
+}
+
+/// Checks that the group's coordinator at the source still has the logs that were confirmed for this round.
+/// Offsets also vanish from its response when their topic is deleted, or hidden by an ACL.
+async fn check_source(round: &Round<'_>, group: &Group, plan: &Plan) -> anyhow::Result<()> {
+    let partitions = || plan.writes.keys().chain(&plan.removals);
+    let names = partitions().map(|partition| &*partition.topic).collect_set().into_iter().collect();
+    let current = round.source.metadata_from(To::Coordinator(&group.id), Some(names)).await?;
+
+    ensure!(current.cluster_id == round.metadata.cluster_id, "the source is now another cluster");
+    for partition in partitions() {
+        let is_same = current.log_identity(partition) == round.metadata.log_identity(partition);
+        ensure!(is_same, "{partition} has a new leader at the source, or is gone");
+    }
+    Ok(())
+}
+
+/// Performs `plan`. The ledger is extended first and reduced last, so it covers all that the mirror has
+/// written, wherever the round is interrupted.
+async fn perform(
+    round: &Round<'_>,
+    candidate: &Candidate<'_>,
+    plan: &Plan,
+    local: &Reading,
+    ledger: &Ledger,
+) -> anyhow::Result<()> {
+    let id = &candidate.group.id;
+    round.local.commit_offsets(&ledger.id, &ledger.entries_for(&plan.writes, &local.progress)).await?;
+
+    if candidate.group.is_share_group {
+        share::write(round, id, plan, &local.progress).await?;
+    } else {
+        round.local.delete_offsets(id, &plan.removals).await?;
+        commit(round, id, &plan.writes, &local.progress).await?;
+    }
+
+    let is_emptied =
+        plan.writes.is_empty() && plan.removals.len() == local.progress.len() && local.others.is_empty();
+    if is_emptied && candidate.at_source.is_none() {
+        round.local.delete_group(id).await?;
+    }
+
+    round.local.delete_offsets(&ledger.id, &plan.forgotten).await
+}
+
+/// Commits `writes`, on the condition that their partitions still have the offsets in `local`.
+async fn commit(
+    round: &Round<'_>,
+    group: &str,
+    writes: &ByPartition,
+    local: &ByPartition,
+) -> anyhow::Result<()> {
+    let mut offsets = BTreeMap::new();
+    let mut expected = Vec::new();
+    for (partition, progress) in writes {
+        let Progress::Committed(committed) = progress else {
+            unreachable!("a group has one kind of progress")
+        };
+        offsets.insert(partition.clone(), committed.clone());
+        expected.push(local.get(partition).map_or(Offset::UNKNOWN, Progress::offset));
+    }
+    round.local.commit_offsets_as(group, commit_condition(&expected), &offsets).await
 }

@@ -8,16 +8,16 @@ use anyhow::{Context, anyhow, ensure};
 use ottla_coordinator::pattern::{JOB_STEPS_MAX, Pattern};
 use ottla_metadata::config::mirrors::{MirrorSettings, MirrorState, SOURCE, SourceId};
 use ottla_metadata::image::{ConfigResource, MetadataImage};
-use ottla_metadata::inventory::{StateKind, Verdicts};
+use ottla_metadata::inventory::Verdicts;
 use ottla_protocol::collect::CollectTree;
-use ottla_protocol::types::{Offset, TopicPartition};
+use ottla_protocol::types::{Offset, PartitionId, TopicPartition};
 
 use super::RETRY_INTERVAL;
-use super::cluster::{Cluster, Metadata, Position, Topic};
+use super::cluster::{Cluster, Metadata, Topic};
 use super::host::{Host, Side, compute};
 use super::promotion::load_states;
 use crate::promotion;
-use crate::state::FailureKind;
+use crate::state::{FailureKind, PartitionState};
 
 /// The inputs of a round that come from the mirror's file and the node's configuration.
 #[derive(Clone, Debug)]
@@ -95,7 +95,10 @@ pub(super) struct Round<'a> {
     /// The metadata of the source.
     pub metadata: Metadata,
     /// The source's topics that are mirrored, and are still the ones that their copies were made from.
+    /// They are sorted by name.
     pub topics: Vec<Arc<Topic>>,
+    /// The stored states of their copies, each with its version.
+    pub states: BTreeMap<PartitionId, (PartitionState, i64)>,
     /// The high watermarks of the copies in which progress may be written or removed in this round.
     pub ends: BTreeMap<TopicPartition, Offset>,
     pub report: Report,
@@ -130,31 +133,10 @@ impl<'a> Round<'a> {
             local,
             metadata,
             topics,
+            states,
             ends: BTreeMap::new(),
             report: Report::default(),
         })
-    }
-
-    /// Fills [`Self::ends`]. A partition that has no leader now keeps its offsets for this round.
-    pub async fn read_ends(&mut self) {
-        let mut partitions = Vec::new();
-        for copy in self.topics.iter().filter_map(|topic| self.image.topics.by_name(&topic.name)) {
-            partitions
-                .extend(copy.partitions.keys().map(|index| TopicPartition::new(copy.name.clone(), *index)));
-        }
-
-        let mut failure = None;
-        for (partition, result) in self.local.list_offsets(&partitions, Position::End).await {
-            match result {
-                Ok(end) => self.ends.extend([(partition, end)]),
-                Err(error) => failure = Some(error),
-            }
-        }
-        if let Some(error) = failure {
-            self.report
-                .verdicts
-                .unknown(StateKind::GroupOffsets, error.context("some offsets do not follow"));
-        }
     }
 
     /// Returns the state of `topic`, if it is a copy of this mirror.

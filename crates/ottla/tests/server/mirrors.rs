@@ -5,7 +5,11 @@ mod queues;
 
 use std::fs;
 
-use ottla_client::{IsolationLevel, NewTopic, OffsetSpec, Producer, Record, TopicPartition};
+use ottla_client::{
+    AcknowledgeType, IsolationLevel, NewTopic, OffsetSpec, Producer, Record, ShareConsumer, TopicPartition,
+};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -213,6 +217,104 @@ async fn promotion_refuses_an_expired_copy_and_names_what_was_not_selected() {
         assert!(output.contains(expected), "{expected}: {output}");
     }
     assert!(!output.contains("complete"), "{output}");
+}
+
+#[tokio::test]
+async fn restarted_mirror_removes_only_the_offsets_that_it_has_written() {
+    let (source, mut copy) = start(node()).await;
+    let at = |offset| [(TopicPartition::new("orders", 0), ottla_client::Offset(offset))];
+    for group in ["deleted", "moved"] {
+        source.admin.alter_group_offsets(group, &at(1)).await.unwrap();
+    }
+    copy.wait_for("mirror status", |status| status["mirrors"][0]["sync"]["group_count"] == 2).await;
+    for group in ["moved", "trial"] {
+        copy.admin.alter_group_offsets(group, &at(2)).await.unwrap();
+    }
+
+    copy.nodes[0].stop(Signal::KILL).await;
+    source.run("group delete deleted");
+    source.run("group delete moved");
+    copy.nodes[0].start().await;
+
+    copy.prints(PROMOTE, "moved");
+    assert!(!copy.run("group list").contains("deleted"));
+    for group in ["moved", "trial"] {
+        let offsets = copy.admin.list_group_offsets(group).await.unwrap();
+        assert_eq!(offsets[&TopicPartition::new("orders", 0)].offset.0, 2);
+    }
+}
+
+#[tokio::test]
+async fn offsets_do_not_follow_in_a_paused_copy() {
+    let (source, copy) = start(node()).await;
+    copy.run("mirror pause prod");
+    source.run("consume orders --group billing --from beginning --count 2");
+
+    // The promotion runs a whole round.
+    copy.shell.fails(&format!("{PROMOTE} --wait 1s"), "paused");
+    assert!(copy.admin.list_group_offsets("billing").await.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn job_that_was_finished_out_of_order_is_not_repeated() {
+    let (source, copy) = start(node()).await;
+    source.run("group alter workers --set share.auto.offset.reset=earliest");
+    let mut worker = ShareConsumer::builder(source.admin.client(), "workers").subscribe(["orders"]);
+    let mut jobs = Vec::new();
+    eventually("the worker has all jobs", async || {
+        jobs.extend(worker.poll(std::time::Duration::from_secs(1)).await.unwrap());
+        (jobs.len() == 3).then_some(())
+    })
+    .await;
+    let results = [AcknowledgeType::Release, AcknowledgeType::Accept, AcknowledgeType::Release];
+    for (job, result) in jobs.into_iter().zip(results) {
+        worker.acknowledge(job, result);
+    }
+    worker.close().await.unwrap();
+
+    copy.run(PROMOTE);
+    assert_eq!(copy.run("consume orders --share-group workers --count 2"), "a\nc\n");
+}
+
+#[tokio::test]
+async fn late_requests_of_a_synchronizer_change_nothing() {
+    let cluster = Cluster::start([node()]).await;
+    cluster.create("orders", "--partitions 1").await;
+    let partition = TopicPartition::new("orders", 0);
+    let offsets = [(partition.clone(), ottla_client::Offset(0))];
+    cluster.admin.alter_group_offsets("billing", &offsets).await.unwrap();
+
+    let client = cluster.admin.client();
+    let topic = OffsetCommitRequestTopic {
+        name: "orders".to_owned(),
+        partitions: vec![Default::default()],
+        ..Default::default()
+    };
+    let stale = OffsetCommitRequest {
+        group_id: "billing".to_owned(),
+        member_id: "ottla-if-unchanged:0".to_owned(),
+        topics: vec![topic],
+        ..Default::default()
+    };
+    let coordinator = client.group_coordinator("billing").await.unwrap();
+    let response = client.send_up_to_version(coordinator, &stale, 9).await.unwrap();
+    assert_eq!(ErrorCode(response.topics[0].partitions[0].error_code), ErrorCode::ILLEGAL_GENERATION);
+
+    let mut options = ottla_client::ClientOptions::default();
+    options.connection.client_id = "ottla-mirror".to_owned();
+    let late = ottla_client::Client::builder(cluster.nodes[0].address())
+        .options(options)
+        .connect()
+        .await
+        .unwrap()
+        .admin();
+    let deletion = late.delete_group_offsets("billing", &[partition]).await;
+    let reset = late.alter_share_group_offsets("workers", &offsets).await;
+    for result in [deletion, reset] {
+        assert!(result.unwrap_err().to_string().contains("POLICY_VIOLATION"));
+    }
+    assert!(cluster.shell.run("group delete billing --client-id ottla-mirror", "").is_err());
+    cluster.run("group delete billing");
 }
 
 #[tokio::test]

@@ -69,8 +69,9 @@ impl GroupCoordinator {
                 })
             })
         };
-        if let Err(error) =
-            admission.and_then(|admission| self.admit_partitions(&request.group_id, &admission, entries()))
+        if let Err(error) = admission
+            .and_then(|admission| self.admit_partitions(&request.group_id, &admission, entries()))
+            .and_then(|()| self.check_commit_condition(request))
         {
             let response = GroupResponse::OffsetCommit(offset_commit_error(request, error));
             return self.shared.respond(token, response);

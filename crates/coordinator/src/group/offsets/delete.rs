@@ -46,7 +46,12 @@ impl GroupCoordinator {
         request: &OffsetDeleteRequest,
     ) {
         let group = self.groups.get_any(&request.group_id);
+        let is_late = request
+            .topics
+            .iter()
+            .any(|topic| self.is_late_mirror_write(context, &request.group_id, &topic.name));
         let rejection = match group {
+            _ if is_late => Some(ErrorCode::POLICY_VIOLATION),
             Some(Group::Classic(group)) if !group.is_empty() && !group.is_consumer() => {
                 Some(ErrorCode::NON_EMPTY_GROUP)
             }
@@ -97,6 +102,11 @@ impl GroupCoordinator {
         context: &RequestContext,
         group_ids: &[String],
     ) {
+        if group_ids.iter().any(|id| self.is_late_mirror_deletion(context, id)) {
+            let results = group_ids.iter().map(|id| delete_result(id, ErrorCode::NON_EMPTY_GROUP));
+            return self.shared.respond(token, GroupResponse::DeleteGroups(results.collect()));
+        }
+
         if !self.delete_share_states(token, context, group_ids) {
             self.delete_groups_now(token, context, group_ids, &BTreeMap::new());
         }

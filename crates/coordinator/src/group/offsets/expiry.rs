@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_metadata::config::is_service_id;
+use ottla_metadata::config::mirrors::MIRROR_ID_PREFIX;
 use ottla_metadata::config::queues::REDRIVE_GROUP_SUFFIX;
 use ottla_protocol::time::Timestamp;
 
@@ -115,8 +116,16 @@ impl GroupCoordinator {
     ) -> Option<(Vec<OffsetKey>, bool)> {
         let Some(topics) = self.offsets.groups.get(group_id) else { return Some((Vec::new(), false)) };
 
-        // Without its offsets, a delay topic would release records again, a redrive would repeat finished
-        // jobs, and a mirror could not check its source. They are deleted with the topic.
+        // A mirror needs its states and ledgers only until the promotion of their topic.
+        if group_id.starts_with(MIRROR_ID_PREFIX) {
+            let is_promoted =
+                |key: &OffsetKey| self.topics.topic(&key.topic).is_some() && !self.is_copy(&key.topic);
+            let (expired, kept): (Vec<_>, Vec<_>) = self.offsets.keys(group_id).partition(is_promoted);
+            return Some((expired, !kept.is_empty()));
+        }
+
+        // Without its offsets, a delay topic would release records again, and a redrive would repeat finished
+        // jobs. They are deleted with the topic.
         if is_service_id(group_id) || group_id.ends_with(REDRIVE_GROUP_SUFFIX) {
             return None;
         }

@@ -41,6 +41,11 @@ impl Deletions {
 }
 
 impl GroupCoordinator {
+    /// Returns `true` if the share coordinator may have state of `group`.
+    pub(in super::super) fn has_share_state(&self, group: &ShareGroup) -> bool {
+        group.state_partitions.as_deref().is_some_and(|state| !self.stored(state).is_empty())
+    }
+
     /// Starts deleting the state of the empty share groups among `group_ids`. Returns `true` if any has
     /// state; the groups are then deleted after their state.
     pub(in super::super) fn delete_share_states(

@@ -20,6 +20,7 @@ use crate::messages::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedShareTopic, ErrorCode,
 };
 
+const NO_COPY: &str = "A mirror changes only the offsets of its copies.";
 const NO_START_OFFSET: &str = "-1 is not a valid start offset. To reset the group, delete its offsets.";
 
 impl GroupCoordinator {
@@ -31,8 +32,13 @@ impl GroupCoordinator {
         request: &AlterShareGroupOffsetsRequest,
     ) {
         let group_id = request.group_id.as_str();
+        let is_late = request
+            .topics
+            .iter()
+            .any(|topic| self.is_late_mirror_write(context, group_id, &topic.topic_name));
         let is_created = !self.groups.contains::<ShareGroup>(group_id);
         let error = match self.groups.get::<ShareGroup>(group_id) {
+            _ if is_late => Some(ApiError::new(ErrorCode::POLICY_VIOLATION, NO_COPY)),
             Some(group) if !group.is_empty() => Some(non_empty()),
             None if self.groups.contains_any(group_id) => Some(no_group(group_id, true)),
             _ if self.shared.memory.is_full(if is_created { Growth::New } else { Growth::Existing }) => {
@@ -116,8 +122,13 @@ impl GroupCoordinator {
         request: &DeleteShareGroupOffsetsRequest,
     ) {
         let group_id = request.group_id.as_str();
+        let is_late = request
+            .topics
+            .iter()
+            .any(|topic| self.is_late_mirror_write(context, group_id, &topic.topic_name));
         let Self { groups, shared, topics, .. } = self;
         let error = match groups.get::<ShareGroup>(group_id) {
+            _ if is_late => Some(ApiError::new(ErrorCode::POLICY_VIOLATION, NO_COPY)),
             Some(group) if !group.is_empty() => Some(non_empty()),
             Some(_) => None,
             None => Some(groups.not_found(group_id, GROUP_TYPE)),

@@ -5,13 +5,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::alter_share_group_offsets_request::{
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
-};
+use ottla_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use ottla_protocol::messages::describe_groups_request::DescribeGroupsRequest;
-use ottla_protocol::messages::describe_share_group_offsets_request::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
-};
 use ottla_protocol::messages::list_groups_request::ListGroupsRequest;
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -121,6 +116,16 @@ impl Cluster<'_> {
         group: &str,
         offsets: &BTreeMap<TopicPartition, Committed>,
     ) -> anyhow::Result<()> {
+        self.commit_offsets_as(group, String::new(), offsets).await
+    }
+
+    /// Like [`Self::commit_offsets`], with a member id, which can be a condition.
+    pub async fn commit_offsets_as(
+        self,
+        group: &str,
+        member_id: String,
+        offsets: &BTreeMap<TopicPartition, Committed>,
+    ) -> anyhow::Result<()> {
         if offsets.is_empty() {
             return Ok(());
         }
@@ -139,6 +144,7 @@ impl Cluster<'_> {
         });
         let request = OffsetCommitRequest {
             group_id: group.to_owned(),
+            member_id,
             topics: topics.collect(),
             ..Default::default()
         };
@@ -175,56 +181,11 @@ impl Cluster<'_> {
         .await
     }
 
-    /// Returns the start offsets of a share group.
-    pub async fn share_offsets(self, group: &str) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
-        let entry = DescribeShareGroupOffsetsRequestGroup { group_id: group.to_owned(), topics: None };
-        let request = DescribeShareGroupOffsetsRequest { groups: vec![entry] };
-
+    /// Deletes a group. Errors: `NON_EMPTY_GROUP` if it has members or progress.
+    pub async fn delete_group(self, group: &str) -> anyhow::Result<()> {
+        let request = DeleteGroupsRequest { groups_names: vec![group.to_owned()] };
         self.call(To::Coordinator(group), request, |response| {
-            let described = response.groups.into_iter().next().context("the response lacks the group")?;
-            check_group(described.error_code)?;
-
-            let mut offsets = BTreeMap::new();
-            for topic in described.topics {
-                let name = Arc::<str>::from(topic.topic_name);
-                for entry in topic.partitions {
-                    check(entry.error_code, entry.error_message)?;
-                    if entry.start_offset >= 0 {
-                        let partition = TopicPartition::new(Arc::clone(&name), entry.partition_index);
-                        offsets.insert(partition, Offset(entry.start_offset));
-                    }
-                }
-            }
-            Ok(offsets)
-        })
-        .await
-    }
-
-    /// Sets the start offsets of a share group. Errors: `NON_EMPTY_GROUP` if it has members.
-    pub async fn alter_share_offsets(
-        self,
-        group: &str,
-        offsets: &BTreeMap<TopicPartition, Offset>,
-    ) -> anyhow::Result<()> {
-        if offsets.is_empty() {
-            return Ok(());
-        }
-
-        let entry = |partition: &TopicPartition| AlterShareGroupOffsetsRequestPartition {
-            partition_index: partition.partition,
-            start_offset: offsets[partition].0,
-        };
-        let partitions: Vec<_> = offsets.keys().cloned().collect();
-        let topics = by_topic(&partitions).map(|(name, partitions)| AlterShareGroupOffsetsRequestTopic {
-            topic_name: name.to_owned(),
-            partitions: partitions.iter().map(entry).collect(),
-        });
-        let request = AlterShareGroupOffsetsRequest { group_id: group.to_owned(), topics: topics.collect() };
-
-        self.call(To::Coordinator(group), request, |response| {
-            check(response.error_code, response.error_message)?;
-            let mut results = response.responses.into_iter().flat_map(|topic| topic.partitions);
-            results.try_for_each(|result| check(result.error_code, result.error_message))
+            response.results.iter().try_for_each(|result| check_group(result.error_code))
         })
         .await
     }

@@ -8,6 +8,7 @@ use ottla_coordinator::share_state::{
     Operation, PartitionState, SharePartitionKey, ShareStateRequest, ShareStateResponse, StateBatch,
     StateSummary, StateWrite,
 };
+use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
 use ottla_metadata::topic_name::SHARE_GROUP_STATE;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{
@@ -63,13 +64,27 @@ pub(crate) fn handle(
             // Each operation may copy the partition's whole state, so a request may have only one for each
             // partition.
             let is_first = seen.insert((topic_id, partition));
-            let coordinator =
-                if is_first { apis.cx.share_state_partition(&key) } else { Err(ErrorCode::INVALID_REQUEST) };
+            let coordinator = if !is_first {
+                Err(ErrorCode::INVALID_REQUEST)
+            } else if matches!(operation, Operation::Write(_))
+                && is_late_mirror(apis.cx, &origin, key.topic_id)
+            {
+                Err(ErrorCode::POLICY_VIOLATION)
+            } else {
+                apis.cx.share_state_partition(&key)
+            };
             requests.push((coordinator, ShareStateRequest { key, operation }));
         }
     }
     coordinators::send_to_share_states(apis, origin, Layout(api, layout), requests, now);
     Ok(Dispatch::Deferred)
+}
+
+/// Returns `true` if the client is a mirror, and the topic is no copy, because it has been promoted.
+fn is_late_mirror(cx: &ShardContext, origin: &RequestOrigin, topic_id: TopicId) -> bool {
+    let copies = cx.image.configs.mirror_topics();
+    origin.context.client_id.as_deref() == Some(MIRROR_CLIENT_ID)
+        && cx.image.topics.by_id(topic_id).is_some_and(|topic| !copies.contains_key(&topic.name))
 }
 
 fn read(api: ShareStateApi, body: &[u8], version: i16) -> Result<Operations, DecodeError> {

@@ -1,0 +1,177 @@
+//! The changes that make a local group follow the source's.
+//!
+//! The mirror lowers and removes only progress that its ledger lists. Any other is that of local consumers or
+//! of an operator, and is replaced only once the source has passed it.
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::collect::CollectTree;
+use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::types::{Offset, TopicPartition};
+
+use super::ledger::Ledger;
+use super::progress::{ByPartition, Progress, Reading};
+
+/// The inputs for one group.
+pub(super) struct Comparison<'a> {
+    pub source: &'a Reading,
+    pub local: &'a Reading,
+    pub ledger: &'a Ledger,
+    /// The high watermarks of the confirmed copies. They include all partitions that have progress.
+    pub ends: &'a BTreeMap<TopicPartition, Offset>,
+    /// `true` if unchanged offsets are committed again.
+    pub renews: bool,
+}
+
+/// The changes of one group. The lists are sorted.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// The partitions whose progress is removed, before the `writes`.
+    pub removals: Vec<TopicPartition>,
+    pub writes: ByPartition,
+    /// The partitions whose entries of the ledger are not needed afterwards.
+    pub forgotten: Vec<TopicPartition>,
+    /// `true` if some local progress stays, although the source has other progress or has removed its own.
+    pub keeps_own: bool,
+}
+
+impl Plan {
+    pub fn is_empty(&self) -> bool {
+        self.removals.is_empty() && self.writes.is_empty() && self.forgotten.is_empty()
+    }
+
+    /// Returns the progress of `partition` after the removals.
+    pub fn remaining<'a>(&self, local: &'a ByPartition, partition: &TopicPartition) -> Option<&'a Progress> {
+        if self.removals.binary_search(partition).is_ok() { None } else { local.get(partition) }
+    }
+}
+
+impl Comparison<'_> {
+    pub fn plan(&self) -> Plan {
+        let mut plan = Plan { removals: self.removals(), ..Plan::default() };
+
+        for (partition, progress) in &self.source.progress {
+            let wanted = progress.for_copy(self.ends[partition]);
+            let is_renewed = self.renews && matches!(wanted, Progress::Committed(_));
+            let is_own = self.is_own(partition);
+            match plan.remaining(&self.local.progress, partition) {
+                Some(local) if is_own && *local == wanted && !is_renewed => {}
+                Some(local) if !is_own && local.is_beyond(&wanted) => plan.keeps_own = true,
+                _ => drop(plan.writes.insert(partition.clone(), wanted)),
+            }
+        }
+
+        for partition in self.ledger.entries.keys().filter(|partition| self.is_gone(partition)) {
+            match plan.remaining(&self.local.progress, partition) {
+                Some(_) => plan.keeps_own = true,
+                None => plan.forgotten.push(partition.clone()),
+            }
+        }
+        plan
+    }
+
+    fn removals(&self) -> Vec<TopicPartition> {
+        let local = &self.local.progress;
+        let stale = local.keys().filter(|partition| self.is_gone(partition) && self.is_own(partition));
+        if !local.values().any(|progress| matches!(progress, Progress::Share(_))) {
+            return stale.cloned().collect();
+        }
+
+        // The state of a share group can only be deleted for a whole topic. So the mirror must be able to
+        // write the topic's other partitions again.
+        let mut topics = stale.map(|partition| &partition.topic).collect_set();
+        let foreign = local.keys().filter(|partition| !self.is_own(partition));
+        for partition in foreign.chain(&self.local.others).chain(&self.source.others) {
+            topics.remove(&partition.topic);
+        }
+        local.keys().filter(|partition| topics.contains(&partition.topic)).cloned().collect()
+    }
+
+    /// Returns `true` if the mirror has written the local progress.
+    fn is_own(&self, partition: &TopicPartition) -> bool {
+        self.local.progress.get(partition).is_some_and(|progress| self.ledger.has(partition, progress))
+    }
+
+    /// Returns `true` if the source is known to have no progress.
+    fn is_gone(&self, partition: &TopicPartition) -> bool {
+        let may_exist =
+            self.source.progress.contains_key(partition) || self.source.others.contains(partition);
+        !may_exist && !has_bug(Bug::KeepDeletedOffsets)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::types::LeaderEpoch;
+
+    use super::super::progress::Deliveries;
+    use super::*;
+    use crate::sync::cluster::Committed;
+
+    fn committed(offset: Offset) -> Progress {
+        Progress::Committed(Committed { offset, leader_epoch: LeaderEpoch::UNKNOWN, metadata: String::new() })
+    }
+
+    fn shared(start: Offset) -> Progress {
+        Progress::Share(Deliveries::at(start))
+    }
+
+    /// Describes the plan for copies that end at 8. Each text has one character for each partition: an
+    /// offset, `-` for none, or `?` for an unknown one.
+    fn plan(kind: fn(Offset) -> Progress, written: &str, local: &str, source: &str) -> String {
+        let partitions = || (0..2).map(|index| TopicPartition::new("jobs", index));
+        let read = |text: &str| {
+            let mut reading = Reading::default();
+            for (partition, character) in partitions().zip(text.chars()) {
+                if let Some(offset) = character.to_digit(10) {
+                    reading.progress.insert(partition, kind(Offset(offset.into())));
+                } else if character == '?' {
+                    reading.others.insert(partition);
+                }
+            }
+            reading
+        };
+        let mut ledger = Ledger::default();
+        ledger.entries = ledger.entries_for(&read(written).progress, &ByPartition::new());
+        let ends = partitions().map(|partition| (partition, Offset(8))).collect_map();
+
+        let plan = Comparison {
+            source: &read(source),
+            local: &read(local),
+            ledger: &ledger,
+            ends: &ends,
+            renews: false,
+        }
+        .plan();
+        let mut steps: Vec<_> = plan.removals.iter().map(|partition| format!("remove {partition}")).collect();
+        steps.extend(plan.writes.values().map(|progress| format!("write {}", progress.offset())));
+        steps.extend(plan.keeps_own.then(|| "keep".to_owned()));
+        steps.join(", ")
+    }
+
+    #[test]
+    fn mirror_lowers_and_removes_only_its_own_progress() {
+        for (written, local, source, expected) in [
+            ("-", "-", "9", "write 8"),
+            ("5", "5", "5", ""),
+            ("5", "5", "2", "write 2"),
+            ("5", "5", "-", "remove jobs-0"),
+            ("5", "5", "?", ""),
+            ("5", "6", "2", "keep"),
+            ("5", "6", "-", "keep"),
+            ("5", "6", "7", "write 7"),
+            ("-", "6", "-", ""),
+            ("-", "5", "5", "write 5"),
+        ] {
+            assert_eq!(plan(committed, written, local, source), expected, "{written} {local} {source}");
+            assert_eq!(plan(shared, written, local, source), expected, "{written} {local} {source}");
+        }
+    }
+
+    #[test]
+    fn share_state_is_removed_only_if_the_whole_topic_can_be_written_again() {
+        assert_eq!(plan(shared, "55", "55", "-5"), "remove jobs-0, remove jobs-1, write 5");
+        assert_eq!(plan(shared, "55", "56", "-5"), "keep");
+        assert_eq!(plan(shared, "55", "55", "-?"), "keep");
+    }
+}
