@@ -30,6 +30,8 @@ pub use self::proof::{Comparison, LaterStart, Ranges};
 const TOPICS_MAX: usize = 1_000;
 /// Time between two checks of the topics that are being promoted.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum time until the brokers report a change of a mirror's settings.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One mirror of a cluster.
 pub struct Control<'a> {
@@ -160,9 +162,9 @@ impl Control<'_> {
     /// and the mirror. Errors: one is being promoted.
     pub async fn delete(&self, mirror: &Mirror, pattern: Option<&str>) -> anyhow::Result<()> {
         self.deselect(mirrors::EXCLUDED_TOPICS, &mirror.selection.excluded_topics, pattern).await?;
-        // A synchronization that is in progress may still create topics.
-        sleep(10 * POLL_INTERVAL).await;
-        if let Some(mirror) = self.find().await? {
+
+        // From now on the controller refuses these copies. So a broker that has the change lists them all.
+        if let Some(mirror) = self.find_deselected(mirror, pattern).await? {
             for topic in select(&mirror, pattern)? {
                 anyhow::ensure!(topic.status != Status::Stopping, "{} is being promoted", topic.name);
                 self.cluster
@@ -174,6 +176,33 @@ impl Control<'_> {
             }
         }
         if pattern.is_none() { self.remove().await } else { Ok(()) }
+    }
+
+    /// Returns the mirror, if it still exists, once a broker reports that it excludes `pattern`, or else that
+    /// it selects no topics. `before` is the mirror before that change.
+    async fn find_deselected(
+        &self,
+        before: &Mirror,
+        pattern: Option<&str>,
+    ) -> anyhow::Result<Option<Mirror>> {
+        let excluded = pattern.map(|pattern| mirrors::either(&before.selection.excluded_topics, pattern));
+        let is_deselected = |mirror: &Mirror| match &excluded {
+            Some(excluded) => mirror.selection.excluded_topics == excluded.trim(),
+            None => mirror.selection.topics.is_empty(),
+        };
+
+        let deadline = Instant::now() + CHANGE_TIMEOUT;
+        loop {
+            let mirror = self.find().await?;
+            if mirror.as_ref().is_none_or(is_deselected) {
+                return Ok(mirror);
+            }
+            anyhow::ensure!(
+                Instant::now() < deadline,
+                "the brokers still select the topics, so none was deleted: run the command again"
+            );
+            sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Adds `pattern` to the config `key`, whose value is `known`. Without one, the mirror selects no topics.

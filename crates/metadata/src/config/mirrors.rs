@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::key_hash::murmur2;
 use ottla_protocol::types::TopicId;
 
 use super::followed::FOLLOWED;
@@ -26,8 +27,10 @@ pub const SOURCE: &str = "ottla.mirror.source";
 pub const ATTEMPT: &str = "ottla.mirror.attempt";
 /// The topic config with which that attempt may skip records.
 pub const SKIP_GAP: &str = "ottla.mirror.skip.gap";
+/// The topic config with the [`MirrorSettings::exclusions_digest`] under which the copy was created.
+pub const EXCLUSIONS: &str = "ottla.mirror.exclusions";
 /// All topic configs of a mirror topic.
-pub const TOPIC_KEYS: [&str; 6] = [ATTEMPT, FOLLOWED, NAME, SKIP_GAP, SOURCE, STATE];
+pub const TOPIC_KEYS: [&str; 7] = [ATTEMPT, EXCLUSIONS, FOLLOWED, NAME, SKIP_GAP, SOURCE, STATE];
 /// The key with which a node ends a promotion: the controller then deletes the [`TOPIC_KEYS`]. Its value is
 /// the topic's id, so that a late request cannot affect a new topic of the same name.
 pub const STOPPED: &str = "ottla.mirror.stopped";
@@ -182,6 +185,14 @@ pub struct MirrorSettings {
 }
 
 impl MirrorSettings {
+    /// Returns a digest of the excluded topics, if there are any. The controller matches no patterns, so it
+    /// compares this to refuse a copy that was selected before `ottla mirror delete --topic`.
+    #[must_use]
+    pub fn exclusions_digest(&self) -> Option<String> {
+        let pattern = self.excluded_topics.as_bytes();
+        (!pattern.is_empty()).then(|| format!("{:08x}", murmur2(pattern)))
+    }
+
     /// Returns the settings of the mirror `name`.
     #[must_use]
     pub fn of(configs: &ConfigsImage, name: &str) -> Self {

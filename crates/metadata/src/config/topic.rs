@@ -122,6 +122,7 @@ topic_config! {
     flow_user: String = internal("ottla.flow.user", String, Text(""), Any, OnResource, "the user whose rights and quota the releases of a delay topic use; set by the controller", Implemented);
     key_schema_validation: ValidationLevel = key("ottla.key.schema.validation", String, Text("none"), OneOf(&["none", "id", "payload"]), OnResource, "id = reject keys that name no registered schema of their subject; payload = also those that do not match it", Implemented);
     mirror_attempt: i64 = key("ottla.mirror.attempt", Long, Text("0"), AtLeast(0.0), OnResource, "changed by `ottla mirror resume`, so that failed partitions try again", Implemented);
+    mirror_exclusions: String = internal("ottla.mirror.exclusions", String, Text(""), Any, OnResource, "digest of the exclusions under which a mirror has created this copy; set by the nodes", Implemented);
     mirror_followed: String = internal("ottla.mirror.followed", String, Text(""), Any, OnResource, "the configs that a mirror has written, and so may change; set by the nodes", Implemented);
     /// It is empty unless this is a mirror topic.
     mirror_name: String = key("ottla.mirror.name", String, Text(""), Any, OnResource, "the mirror of which this topic is a read-only copy; set by the nodes", Implemented);

@@ -10,7 +10,7 @@ use super::configs::NewValues;
 use super::{Controller, RequestContext};
 use crate::api_error::ApiError;
 use crate::config::mirrors::{
-    FOLLOWED_KEYS, MirrorSettings, MirrorState, NAME, SOURCE, STATE, STOPPED, TOPIC_KEYS,
+    EXCLUSIONS, FOLLOWED_KEYS, MirrorSettings, MirrorState, NAME, SOURCE, STATE, STOPPED, TOPIC_KEYS,
 };
 use crate::image::{ConfigMap, ConfigResource};
 
@@ -32,7 +32,9 @@ impl Controller {
             let is_new = self.latest.topics.by_name(name).is_none();
             let is_started = |mirror| !MirrorSettings::of(&self.latest.configs, mirror).topics.is_empty();
             return match values.get(NAME).and_then(Option::as_deref) {
-                Some(mirror) if is_service && is_new && is_started(mirror) => Ok(()),
+                Some(mirror) if is_service && is_new && is_started(mirror) => {
+                    self.check_exclusions(mirror, values)
+                }
                 Some(_) => {
                     Err(violation(format!("Only a running mirror sets {NAME}: see `ottla mirror start`.")))
                 }
@@ -61,6 +63,17 @@ impl Controller {
             return Err(ApiError::new(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, reason));
         }
         Ok(())
+    }
+
+    /// Checks that a new copy was selected under the current exclusions of `mirror`.
+    fn check_exclusions(&self, mirror: &str, values: &NewValues) -> Result<(), ApiError> {
+        let current = MirrorSettings::of(&self.latest.configs, mirror).exclusions_digest();
+        if values.get(EXCLUSIONS).and_then(Option::as_deref) == current.as_deref() {
+            return Ok(());
+        }
+        Err(violation(format!(
+            "The exclusions of the mirror {mirror} have changed since it selected the topic."
+        )))
     }
 
     /// Returns the deletions that end a promotion, if `values` ask for that. Errors: the topic is not being

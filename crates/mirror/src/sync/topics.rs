@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
 use ottla_metadata::config::mirrors::{
-    FOLLOWED_KEYS, MirrorState, NAME, SOURCE, SourceId, TOPIC_KEYS, either,
+    EXCLUSIONS, FOLLOWED_KEYS, MirrorState, NAME, SOURCE, SourceId, TOPIC_KEYS, either,
 };
 use ottla_metadata::config::queues::DELAY_TARGET;
 use ottla_metadata::config::{ConfigSource, topic_def};
@@ -204,6 +204,7 @@ fn new_topic(round: &Round<'_>, topic: &Topic, mut configs: BTreeMap<String, Str
     let source = SourceId { cluster_id: round.metadata.cluster_id.clone(), topic_id: topic.id };
     configs.insert(NAME.to_owned(), round.options.name.clone());
     configs.insert(SOURCE.to_owned(), source.to_string());
+    configs.extend(round.settings.exclusions_digest().map(|digest| (EXCLUSIONS.to_owned(), digest)));
 
     let configs = configs.into_iter().map(|(name, value)| CreatableTopicConfig { name, value: Some(value) });
     CreatableTopic {
