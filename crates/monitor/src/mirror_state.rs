@@ -72,7 +72,7 @@ impl MirrorState {
             let file = format!("{}.properties", query.name);
             let Some(calls) = calls.filter(|calls| !calls.is_closed()) else {
                 return Ok(Err(format!(
-                    "the broker has no ottla.mirror.config.dir, the directory of {file}"
+                    "the broker is starting, is in safe mode, or has no ottla.mirror.config.dir for {file}"
                 )));
             };
             let (reply, result) = oneshot::channel();

@@ -129,8 +129,12 @@ async fn apply(
     image: &MetadataImage,
     running: &mut BTreeMap<String, (Rc<Mirror>, JoinSet<()>)>,
 ) {
-    let Ok(config) = node.sources().config_resolver.broker(image) else { return };
     let names = image.configs.mirrors();
+    if names.is_empty() {
+        return running.clear();
+    }
+
+    let Ok(config) = node.sources().config_resolver.broker(image) else { return };
     let mut assignments = Assignment::all(image, config.node.id, &config.topic_config);
     running.retain(|name, _| names.contains(&**name));
     for name in names {

@@ -884,7 +884,7 @@ section! {
     /// Mirrors of other clusters (docs/decisions/0064).
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct MirrorConfig from keys {
-        definitions_dir: String = key("ottla.mirror.config.dir", String, Text(""), Any, ReadOnly, "directory with one client properties file for each mirror, NAME.properties; every broker needs the same files", Implemented);
+        definitions_dir: String = key("ottla.mirror.config.dir", String, Text("mirrors"), Any, ReadOnly, "directory with one client properties file for each mirror, NAME.properties; every broker needs the same files", Implemented);
     }
 }
 
