@@ -167,7 +167,15 @@ impl Bug {
     ];
 
     /// The bugs that need a second cluster.
-    pub const MIRRORED: [Self; 2] = [Self::KeepSourceProducers, Self::TrustSourceLog];
+    pub const MIRRORED: [Self; 7] = [
+        Self::KeepSourceProducers,
+        Self::TrustSourceLog,
+        Self::KeepDeletedOffsets,
+        Self::CopyStoredShareStart,
+        Self::CheckpointAheadOfCopy,
+        Self::PromotionIgnoresLogStart,
+        Self::TrustOwnConfigs,
+    ];
 
     /// The bugs that need an operator who makes mistakes.
     pub const OPERATED: [Self; 2] = [Self::AdoptSuccessorEpoch, Self::SweepUnknownSegments];
