@@ -123,6 +123,12 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/monitoring -m compat"],
     ),
     Suite::new(
+        "combinations",
+        15,
+        "a queue that moves to another cluster and back",
+        &["pytest compat/ottla_compat/combinations -m compat"],
+    ),
+    Suite::new(
         "queues",
         15,
         "delays, order, backoff, expiry and conditions",

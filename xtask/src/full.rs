@@ -153,6 +153,11 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/tiered -m full"],
     ),
     long("metadata", "metadata logs of Kafka 4.3 and 4.4", &["pytest compat/ottla_compat/metadata -m full"]),
+    long(
+        "combinations",
+        "queues and mirrors with each other feature",
+        &["pytest compat/ottla_compat/combinations -m full"],
+    ),
     long("mirror", "mirrors of Kafka 2.4 and 2.8", &["pytest compat/ottla_compat/mirror -m full"]),
     long("schemas", "10,000 pairs of Avro schemas", &["pytest compat/ottla_compat/schemas -m full"]),
     long("acls", "ACL requests in mixed clusters", &["pytest compat/ottla_compat/acls -m full"]),

@@ -1,0 +1,1 @@
+"""Queues and mirrors, combined with the other features."""
