@@ -70,6 +70,20 @@ impl Followed<'_> {
         })
     }
 
+    /// Returns the keys with a value that the mirror has written, and that `list`, a new value of
+    /// [`FOLLOWED`], does not have.
+    #[must_use]
+    pub fn keys_missing_from(&self, list: &str) -> Vec<&str> {
+        let mut missing = Vec::new();
+        for (key, value) in self.configs {
+            let expected = entry(key, value);
+            if self.has_written(key) && !list.split(' ').any(|listed| listed == expected) {
+                missing.push(&**key);
+            }
+        }
+        missing
+    }
+
     /// Returns the changes after which those of `keys` that are set have the `wanted` values.
     #[must_use]
     pub fn plan(&self, keys: &[&str], wanted: &BTreeMap<String, String>) -> Plan {
@@ -90,6 +104,13 @@ impl Followed<'_> {
             }
             if self.has_written(key) {
                 entries.extend(old.map(|value| entry(key, value)));
+            }
+        }
+
+        // The list also keeps the written values of the keys that no longer follow.
+        for (key, value) in self.configs {
+            if !keys.contains(&&**key) && self.has_written(key) {
+                entries.push(entry(key, value));
             }
         }
 
@@ -138,6 +159,17 @@ mod tests {
         assert_eq!(follow(&mut configs, "other", &[]), ["a", "b", "c"]);
         assert_eq!(follow(&mut configs, "prod", &[]), ["a", "b"]);
         assert_eq!(configs.keys().map(|key| &**key).collect::<Vec<_>>(), ["a", "b"]);
+    }
+
+    #[test]
+    fn list_from_stale_configs_lacks_a_written_value() {
+        let mut current = ConfigMap::new();
+        let mut stale = ConfigMap::new();
+        follow(&mut current, "prod", &[("a", "1"), ("b", "2")]);
+        follow(&mut stale, "prod", &[("a", "1")]);
+
+        let followed = Followed { mirror: "prod", kind: ConfigResourceType::Group, configs: &current };
+        assert_eq!(followed.keys_missing_from(stale.get(FOLLOWED).unwrap()), ["b"]);
     }
 
     #[test]

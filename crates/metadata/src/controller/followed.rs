@@ -54,6 +54,14 @@ impl Controller {
             }
         }
 
+        // A synchronizer with a stale image does not know all that the mirror has written. Its list would
+        // turn such a value into the resource's own, which never follows again.
+        let list = values.get(FOLLOWED).and_then(Option::as_deref).unwrap_or_default();
+        if let Some(key) = followed.keys_missing_from(list).into_iter().find(|key| !values.contains_key(*key))
+        {
+            return Err(format!("The mirror {mirror} has changed {key} since this request was planned."));
+        }
+
         for key in LINK_KEYS {
             let old = followed.configs.get(key).map_or("", |old| &**old);
             let new = values.get(key).and_then(Option::as_deref).unwrap_or_default();
