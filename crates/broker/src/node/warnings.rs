@@ -95,7 +95,7 @@ pub(super) fn warn_of_other_release(requested: MetadataVersion, features: &Featu
 /// Returns the reason why `key` has no effect at the cluster's feature levels, if so.
 fn missing_feature(image: &MetadataImage, key: &str) -> Option<&'static str> {
     (key == DEAD_LETTER_TOPIC && image.features.level(SHARE_VERSION) < 2).then_some(
-        "dead-letter queues need share.version 2: run `ottla cluster upgrade --release-version 4.4`",
+        "dead-letter queues need share.version 2: run `ottla cluster upgrade --feature share.version=2`",
     )
 }
 

@@ -241,7 +241,7 @@ fn restrict(round: &Round<'_>, local: Followed<'_>, id: &str, wanted: &mut Value
     } else if image.features.level(SHARE_VERSION) < DEAD_LETTERS_LEVEL {
         let text = format!(
             "the group {id} has a dead-letter topic, which needs {SHARE_VERSION} {DEAD_LETTERS_LEVEL}: run `ottla \
-             cluster upgrade --release-version 4.4`"
+             cluster upgrade --feature share.version=2`"
         );
         remarks.push((Verdict::Differs, text));
     }

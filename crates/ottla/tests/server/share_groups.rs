@@ -234,8 +234,8 @@ async fn dead_letter_topic_is_refused_until_upgrade_and_then_receives_rejected_r
     let queue = Queue::start(1).await;
     let alter = "group alter workers -s errors.deadletterqueue.topic.name=dlq.jobs \
                  -s errors.deadletterqueue.copy.record.enable=true";
-    assert!(queue.fail(alter).await.contains("ottla cluster upgrade --release-version 4.4"));
-    queue.run("cluster upgrade --release-version 4.4").await;
+    assert!(queue.fail(alter).await.contains("ottla cluster upgrade --feature share.version=2"));
+    queue.run("cluster upgrade --feature share.version=2").await;
     queue.run("topic create dlq.jobs --config errors.deadletterqueue.group.enable=true").await;
     queue.run(alter).await;
     queue.produce(7..8).await;

@@ -279,7 +279,7 @@ pub async fn check_dead_letter_topic(client: &Client, topic: &str) -> Result<(),
     if !features.iter().any(|feature| feature.name == "share.version" && feature.level >= 2) {
         return invalid(format!(
             "{DEAD_LETTER_TOPIC} has no effect before share.version 2: first run `ottla cluster upgrade \
-             --release-version 4.4`"
+             --feature share.version=2`"
         ));
     }
     let broker_configs = broker_configs(client).await;

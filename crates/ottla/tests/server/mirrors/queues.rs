@@ -112,7 +112,7 @@ async fn configs_of_queues_follow_but_reach_no_local_topic_or_group() {
     wait_for_config(&copy, "workers", "ottla.share.ordering", "none").await;
 
     let refusal = copy.shell.run(&format!("{PROMOTE} --wait 1s"), "").unwrap_err();
-    assert!(refusal.contains("--release-version 4.4"), "{refusal}");
+    assert!(refusal.contains("--feature share.version=2"), "{refusal}");
     assert!(refusal.contains("refuses share.delivery.count.limit=9"), "{refusal}");
     copy.run(UPGRADE);
     copy.run("group alter workers --set share.delivery.count.limit=6");
