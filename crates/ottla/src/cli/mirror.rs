@@ -8,8 +8,9 @@ use super::{ByteRate, ClusterOptions, Confirmation, KeyValue, Mode, OutputOption
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The mirror NAME is defined by the client properties file NAME.properties, with the source's bootstrap.servers
-and security settings. Every broker needs it in its ottla.mirror.config.dir. The connection options of these
-commands select the cluster that has the copies, not the source.
+and security settings. Every broker needs it in its ottla.mirror.config.dir, by default ./mirrors, and reads
+it without a restart. The connection options of these commands select the cluster that has the copies, not the
+source.
 
 Examples:
   ottla mirror check prod

@@ -111,7 +111,7 @@ Examples:
 pub struct QueueCreateOptions {
     /// The topic that receives the jobs
     pub name: String,
-    /// The share group of the workers [default: NAME]
+    /// The share group of the workers; name it again to change the queue [default: NAME]
     #[arg(long, value_name = "ID")]
     pub group: Option<String>,
     /// Number of partitions [default: the broker's]
@@ -123,13 +123,13 @@ pub struct QueueCreateOptions {
     /// The topic for the jobs that have failed [default: dlq.NAME]
     #[arg(long, value_name = "TOPIC")]
     pub dead_letter_topic: Option<String>,
-    /// Also set up the delay topic NAME.later, with this delay for records without a header, or else none
+    /// Also set up the delay topic NAME.later; DURATION delays its records that have no header
     #[arg(long, value_name = "DURATION")]
     pub delay: Option<Option<Span>>,
-    /// Number of further deliveries after the first has failed [default: the broker's, usually 4]
+    /// Number of retries of a failed job; brokers usually allow 1 to 9 [default: the broker's, usually 4]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub retries: Option<u16>,
-    /// The wait before the first retry, which doubles with each; 0s retries at once [default: 2s]
+    /// The wait before the first retry; it doubles, usually up to 1m; 0s retries at once [default: 2s]
     #[arg(long, value_name = "DURATION")]
     pub backoff: Option<Span>,
     /// Deliver the records of a key one after the other

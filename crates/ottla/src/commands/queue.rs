@@ -79,7 +79,10 @@ pub(super) async fn warn_of_headers(client: &Client, topic: &str, headers: &[Key
 async fn share_groups(cluster: &Cluster, named: &[String]) -> anyhow::Result<Vec<String>> {
     let ids = queues::ids(cluster).await?;
     match named.iter().find(|id| !ids.contains(id)) {
-        Some(id) => Err(lookup::unknown("share group", id, ids)),
+        Some(id) => {
+            let error = lookup::unknown("share group", id, ids);
+            anyhow::bail!("{error}\n  `ottla queue list` shows the share groups with their topics.")
+        }
         None => Ok(ids),
     }
 }

@@ -88,6 +88,11 @@ impl Definition {
         );
         let path = std::path::absolute(Path::new(dir).join(format!("{name}.properties")))?;
         let read = || {
+            ensure!(
+                path.try_exists()?,
+                "it does not exist; create it with the source's bootstrap.servers=HOST:PORT"
+            );
+
             let values = parse_properties(&properties_text(std::fs::read(&path)?))?.into_iter().collect_map();
             let modified = |key| std::fs::metadata(values.get(key)?.trim()).and_then(|it| it.modified()).ok();
             let times = FILE_KEYS.map(modified);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{anyhow, bail};
 use ottla_metadata::inventory::{Operation, Verdicts};
 use ottla_metadata::topic_name::SCHEMAS;
 use ottla_operations::mirror::{Comparison, Control, LaterStart, select};
@@ -112,15 +112,18 @@ async fn await_readiness(
     let name = control.name;
     let pattern = options.topics.topic.as_deref();
     let later_start = if options.accept_expired { LaterStart::Accepted } else { LaterStart::Refused };
-    let lost =
-        || format!("cannot verify the source; if it is lost, run `ottla mirror promote {name} --force`");
+    let lost = |error: anyhow::Error| {
+        anyhow!(
+            "cannot verify the source: {error:#}\n  If it is lost, run `ottla mirror promote {name} --force`."
+        )
+    };
 
     let started = Instant::now();
-    let mut earlier = control.source_ranges(mirror, pattern).await.with_context(lost)?;
+    let mut earlier = control.source_ranges(mirror, pattern).await.map_err(lost)?;
     loop {
         sleep(options.quiet_time.duration()).await;
         *mirror = super::load(control.cluster, name).await?;
-        let comparison = control.compare(mirror, pattern, &earlier, later_start).await.with_context(lost)?;
+        let comparison = control.compare(mirror, pattern, &earlier, later_start).await.map_err(lost)?;
 
         control.check_links(mirror, pattern).await?;
 
@@ -129,7 +132,9 @@ async fn await_readiness(
             return Ok(comparison);
         }
         if started.elapsed() + options.quiet_time.duration() > options.wait.duration() {
-            obstacles.extend(control.advice_on_delays(mirror).await);
+            if comparison.ranges != earlier {
+                obstacles.extend(control.advice_on_delays(mirror).await);
+            }
             bail!(
                 "a promotion now could lose something, so nothing was changed\n  {}\n  Remove these causes, or wait longer \
                  with --wait. --force accepts the loss.",

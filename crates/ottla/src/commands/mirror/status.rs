@@ -87,6 +87,7 @@ async fn await_copy(cluster: &Cluster, name: &str, wait: Duration) -> anyhow::Re
             let lag = mirror.topics.iter().filter_map(|topic| topic.lag).fold(0, u64::saturating_add);
             match obstacle.filter(|_| lag == 0) {
                 Some(obstacle) => print_notice(&printable(obstacle)),
+                None if lag == 0 => print_notice("not all topics and groups are synchronized yet"),
                 None => print_notice(&format!("the copy lacks {}", format::plural(lag, "record"))),
             }
         }

@@ -56,6 +56,15 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
     topics::validate(&admin, &plans).await?;
     admin.validate_configs(&resource, &changes).await?;
 
+    // A second run that omits --group adds a group, instead of changing the first.
+    let is_new_link = own_configs.get(DEAD_LETTER_TOPIC) != Some(&dead_letter_topic);
+    if is_new_link && plans.iter().any(|plan| plan.exists && plan.name == dead_letter_topic) {
+        eprintln!(
+            "warning: {dead_letter_topic} exists, and may belong to another group than {group}\n  To change an \
+             existing queue, name its group with --group. Give a further group its own --dead-letter-topic."
+        );
+    }
+
     let is_upgraded = maybe_upgrade(&admin, options.confirmation).await?;
     if !mode.is_dry_run {
         // The group comes first. A worker that already waits for the topic would otherwise start at its end.
