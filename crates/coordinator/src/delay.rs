@@ -23,6 +23,7 @@ mod refusals;
 mod releaser;
 mod route;
 mod settings;
+mod survey;
 
 use std::collections::BTreeMap;
 
@@ -48,6 +49,7 @@ pub use releaser::Releaser;
 pub use route::Blocker;
 use route::{Route, route};
 pub use settings::{Assignment, Settings, Target};
+use survey::Copies;
 
 /// Minimum time between two checkpoints that release nothing, in milliseconds.
 const IDLE_CHECKPOINT_INTERVAL_MS: i64 = 10_000;
@@ -125,6 +127,8 @@ pub struct Scheduler {
     last_refused: Option<Rank>,
     /// The partition of the target for the next record that may go to any.
     turn: i32,
+    /// The copies that a mirror's source has made of pending records.
+    source_copies: Copies,
 }
 
 impl Scheduler {
@@ -160,6 +164,7 @@ impl Scheduler {
             held_size: 0,
             stranded: None,
             last_refused: None,
+            source_copies: Copies::default(),
         }
     }
 
@@ -307,6 +312,16 @@ impl Scheduler {
             size,
             checkpoint: self.checkpoint.clone(),
         };
+
+        for list in [&mut self.forwarded, &mut records] {
+            list.retain(|(rank, record)| {
+                !self.source_copies.contains(self.settings.partition, *rank, record)
+            });
+        }
+        if self.checkpoint.inherited.is_none() {
+            self.source_copies = Copies::default();
+        }
+
         for (rank, record) in std::mem::take(&mut self.forwarded) {
             release.forwarded.push(self.forward(rank, &record, record.refusals));
         }

@@ -1,6 +1,7 @@
 //! The durable state of a partition of a delay topic, which is stored as a group's committed offset.
 
 use std::fmt::Write;
+use std::ops::Range;
 
 use ottla_protocol::record::queue_headers::due_time;
 use ottla_protocol::record::reader::StoredRecord;
@@ -57,6 +58,9 @@ pub struct Checkpoint {
     /// The `ottla.delay.default.ms` from each offset on. A change must not alter the rank of a scanned
     /// record.
     defaults: Vec<(Offset, i64)>,
+    /// The offsets that a mirror has copied after the scanned end of its source's checkpoint. The records
+    /// before their end are *inherited*: the source may have copied them since. The first load sets that end.
+    pub(super) inherited: Option<Range<Offset>>,
 }
 
 impl Default for Checkpoint {
@@ -69,6 +73,7 @@ impl Default for Checkpoint {
             released: Rank { due: Timestamp::NONE, offset: Offset::UNKNOWN },
             earlier_ranks: Vec::new(),
             defaults: Vec::new(),
+            inherited: None,
         }
     }
 }
@@ -110,6 +115,13 @@ impl Checkpoint {
         let (head, earlier) = metadata.strip_prefix(&format!("{VERSION} {topic_id}"))?.split_once(';')?;
         let numbers =
             |text: &str| -> Option<Vec<i64>> { text.split_whitespace().map(|it| it.parse().ok()).collect() };
+        let (earlier, inherited) = earlier.split_once(';').unwrap_or((earlier, ""));
+        let inherited = match numbers(inherited)?[..] {
+            [] => None,
+            [first, end] => Some(Offset(first)..Offset(end)),
+            _ => return None,
+        };
+
         let head = numbers(head)?;
         let earlier = numbers(earlier)?;
         let [own_start, scanned_end, due, offset, defaults @ ..] = &head[..] else { return None };
@@ -125,6 +137,7 @@ impl Checkpoint {
             released: rank(*due, *offset),
             earlier_ranks: earlier.chunks_exact(3).map(|it| (Offset(it[0]), rank(it[1], it[2]))).collect(),
             defaults: defaults.chunks_exact(2).map(|pair| (Offset(pair[0]), pair[1])).collect(),
+            inherited,
         })
     }
 
@@ -140,7 +153,22 @@ impl Checkpoint {
         for (end, Rank { due, offset }) in &self.earlier_ranks {
             let _ = write!(text, " {end} {due} {offset}");
         }
+        if let Some(Range { start, end }) = &self.inherited {
+            let _ = write!(text, "; {start} {end}");
+        }
         text
+    }
+
+    /// Makes the first scheduler of a promoted copy look for what the source has released after this
+    /// checkpoint.
+    pub fn inherit(&mut self) {
+        let first = self.inherited.as_ref().map_or(self.scanned_end, |earlier| earlier.start);
+        self.inherited = Some(first..Offset(i64::MAX));
+    }
+
+    /// Reverses [`Self::inherit`], so that all pending records are released.
+    pub fn disinherit(&mut self) {
+        self.inherited = None;
     }
 
     /// Returns the end of the offsets about which the checkpoint decides.
@@ -203,6 +231,7 @@ impl Checkpoint {
         self.start = start;
         self.scanned_end = scanned_end;
         self.leader_epoch = leader_epoch;
+        self.inherited.take_if(|inherited| inherited.end <= start);
         self.earlier_ranks.retain(|(end, rank)| *end > start && *rank > self.released);
         let passed = self.defaults.partition_point(|(from, _)| *from <= start);
         self.defaults.drain(..passed.saturating_sub(1));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_protocol::clock::CheckedTime;
 use ottla_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderEpochRequest;
 use ottla_protocol::messages::offset_for_leader_epoch_response::OffsetForLeaderEpochResponse;
-use ottla_protocol::time::Monotonic;
+use ottla_protocol::time::{Monotonic, Timestamp};
 use ottla_protocol::types::Offset;
 
 use super::{Backlog, RecordCopy, Settings, StoredOffset};
@@ -30,6 +30,23 @@ pub enum Effect {
         /// The size to ask for, in bytes.
         size: usize,
     },
+    /// Looks up the first offset of the target with a timestamp of at least `since`. Result:
+    /// [`Input::Searched`], or [`Input::ReadFailed`].
+    SearchTarget {
+        /// The target's partition.
+        partition: i32,
+        /// The time, which is not negative.
+        since: Timestamp,
+    },
+    /// Like [`Self::Read`], for the target.
+    ReadTarget {
+        /// The target's partition.
+        partition: i32,
+        /// The first offset.
+        offset: Offset,
+        /// The size to ask for, in bytes.
+        size: usize,
+    },
     /// Writes and commits a transaction with the last producer. Result: [`Input::Committed`].
     Commit(Transaction),
     /// Deletes the records before this offset, unless the topic id or the leader epoch has changed. Result:
@@ -48,7 +65,9 @@ pub enum Input {
     Loaded(Result<Option<StoredOffset>, String>),
     /// The result of [`Effect::Locate`].
     Located(Result<OffsetForLeaderEpochResponse, String>),
-    /// The error of [`Effect::Read`].
+    /// The result of [`Effect::SearchTarget`]: `None` if all records are older.
+    Searched(Option<Offset>),
+    /// The error of a read or a search.
     ReadFailed(String),
     /// The result of [`Effect::Commit`]. After an error, the transaction may be committed all the same.
     Committed(Result<(), String>),

@@ -1,5 +1,7 @@
 //! A delayed record in memory, and its copies.
 
+use std::hash::{DefaultHasher, Hasher};
+
 use bytes::Bytes;
 use ottla_protocol::record::queue_headers::{self, DELAY_FORWARDED};
 use ottla_protocol::record::reader::{HEADER_OVERHEAD, StoredRecord};
@@ -27,6 +29,11 @@ pub struct RecordCopy {
     /// The names and values of the headers.
     pub headers: Vec<(String, Option<Bytes>)>,
 }
+
+/// The hashes of a record's origin and of its contents, which all its copies share. A producer can forge the
+/// origin, but with the same contents too, its record is as good as a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Identity([u64; 2]);
 
 /// A record that is not released yet.
 #[derive(Debug)]
@@ -80,17 +87,25 @@ impl PendingRecord {
     }
 
     pub fn key(&self) -> Option<&[u8]> {
-        let (origin_length, rest) = self.fields.split_first_chunk()?;
-        let after_origin = match u32::from_le_bytes(*origin_length) {
-            NULL => rest,
-            length => &rest[length as usize..],
-        };
+        let (_, contents) = split_field(&self.fields);
+        split_field(contents).0
+    }
 
-        let (key_length, rest) = after_origin.split_first_chunk()?;
-        match u32::from_le_bytes(*key_length) {
-            NULL => None,
-            length => Some(&rest[..length as usize]),
+    /// Returns the identity of the record at `position` in the delay topic.
+    pub fn identity(&self, position: (i32, Offset)) -> Identity {
+        match split_field(&self.fields).0 {
+            Some(origin) => self.identity_with(origin),
+            None => self.identity_with(origin_at(position).as_bytes()),
         }
+    }
+
+    pub fn identity_with(&self, origin: &[u8]) -> Identity {
+        let (_, contents) = split_field(&self.fields);
+        Identity([origin, contents].map(|bytes| {
+            let mut hasher = DefaultHasher::new();
+            hasher.write(bytes);
+            hasher.finish()
+        }))
     }
 
     /// Returns a copy with the header `origin_name`. Its value is `position`, unless the record was
@@ -109,8 +124,21 @@ impl PendingRecord {
         while let Some(name) = next().flatten() {
             headers.push((String::from_utf8_lossy(&name).into_owned(), next().flatten()));
         }
-        let origin = origin.unwrap_or_else(|| format!("{}:{}", position.0, position.1).into());
+        let origin = origin.unwrap_or_else(|| origin_at(position).into());
         headers.push((origin_name.to_owned(), Some(origin)));
         RecordCopy { due, key, value, headers }
+    }
+}
+
+fn origin_at((partition, offset): (i32, Offset)) -> String {
+    format!("{partition}:{offset}")
+}
+
+/// Returns the first of `fields`, and the others.
+fn split_field(fields: &[u8]) -> (Option<&[u8]>, &[u8]) {
+    let (length, rest) = fields.split_first_chunk().expect("a record has an origin, a key and a value");
+    match u32::from_le_bytes(*length) {
+        NULL => (None, rest),
+        length => (Some(&rest[..length as usize]), &rest[length as usize..]),
     }
 }

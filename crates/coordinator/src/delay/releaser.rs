@@ -8,6 +8,8 @@
 //!
 //! One pass is an *attempt*. The fence precedes the load, so that no former leader can commit a later
 //! checkpoint. Only a checkpoint that is known to be committed allows a deletion.
+//!
+//! If a mirror has written the checkpoint, a survey precedes the first commit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +27,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::deletions::Deletions;
 use super::effects::{Conditions, Effect, Input, LogRange, ProducerLimits, Status, Transaction, Write};
+use super::survey::Survey;
 use super::{Assignment, Backlog, Checkpoint, Release, Scheduler, Settings, StoredOffset, UnreadableBatch};
 
 /// Time after a failure until the next attempt.
@@ -36,6 +39,9 @@ const READ_BACKOFF: Duration = Duration::from_millis(500);
 const HOLD_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum time between two polls. The wall clock may jump meanwhile.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// Duration of a series of failures from which a survey skips a partition of the target. A repeated release
+/// is better than none.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The state machine that releases the records of one [`Assignment`].
 #[derive(Debug)]
@@ -49,7 +55,9 @@ pub struct Releaser {
     log_start: Offset,
     /// The limits of the last producer.
     limits: ProducerLimits,
-    /// The offset of the read in flight.
+    /// The last known stable end.
+    stable_end: Offset,
+    /// The offset of the read in flight. It is unknown for the effects of a survey.
     read: Option<Offset>,
     read_not_before: Monotonic,
     /// The transaction in flight.
@@ -71,6 +79,7 @@ enum Stage {
     Fencing,
     Loading,
     Locating(Checkpoint),
+    Surveying(Box<Scheduler>, Box<Survey>),
     Running(Box<Scheduler>),
 }
 
@@ -91,6 +100,7 @@ impl Releaser {
             stage: Stage::BackingOff(Monotonic(0)),
             queued: None,
             log_start: Offset::ZERO,
+            stable_end: Offset::ZERO,
             limits: ProducerLimits::of(&settings),
             read: None,
             read_not_before: Monotonic(0),
@@ -125,7 +135,7 @@ impl Releaser {
     /// Applies the current settings.
     pub fn set_settings(&mut self, settings: &Settings, now: Timestamp) {
         self.settings.clone_from(settings);
-        if let Stage::Running(scheduler) = &mut self.stage {
+        if let Stage::Surveying(scheduler, _) | Stage::Running(scheduler) = &mut self.stage {
             scheduler.set_settings(settings.clone(), now);
         }
     }
@@ -155,6 +165,7 @@ impl Releaser {
     pub fn poll_effect(&mut self, conditions: &Conditions) -> Option<Effect> {
         if let Some(range) = conditions.range {
             self.log_start = range.start;
+            self.stable_end = range.stable_end;
         }
         if let Some(before) = self.deletions.poll(self.log_start, conditions.mono) {
             return Some(Effect::Delete(before));
@@ -170,6 +181,7 @@ impl Releaser {
             }
             Stage::AwaitingRecords => self.maybe_fence(conditions.range?),
             Stage::Opening | Stage::Fencing | Stage::Loading | Stage::Locating(_) => self.queued.take(),
+            Stage::Surveying(..) => self.poll_survey(conditions),
             Stage::Running(_) => self.poll_scheduler(conditions).unwrap_or_else(|error| {
                 self.fail(error, conditions.mono);
                 None
@@ -204,6 +216,12 @@ impl Releaser {
             Input::Fenced(result) => result.map(|()| self.on_fenced()),
             Input::Loaded(result) => result.and_then(|stored| self.on_loaded(stored.as_ref())),
             Input::Located(result) => result.and_then(|response| self.on_located(&response)),
+            Input::Searched(first) => {
+                self.read.take().expect("a search is in flight");
+                let Stage::Surveying(_, survey) = &mut self.stage else { panic!("only a survey searches") };
+                survey.on_searched(first);
+                Ok(())
+            }
             Input::ReadFailed(error) => {
                 self.read.take().expect("a read is in flight");
                 Err(error)
@@ -234,6 +252,11 @@ impl Releaser {
         now: Now,
     ) -> Option<UnreadableBatch> {
         let offset = self.read.take().expect("a read is in flight");
+        if matches!(self.stage, Stage::Surveying(..)) {
+            self.on_survey_read(data, reader, now.mono);
+            return None;
+        }
+
         let Stage::Running(scheduler) = &mut self.stage else { return None };
         if let Err(error) = check(data.error_code, "read the delay topic") {
             self.fail(error, now.mono);
@@ -331,10 +354,49 @@ impl Releaser {
         Ok(())
     }
 
-    fn start_scheduler(&mut self, checkpoint: Checkpoint, epoch_end: Offset) {
-        let scheduler = Scheduler::new(checkpoint, self.log_start, epoch_end, self.settings.clone());
+    fn start_scheduler(&mut self, mut checkpoint: Checkpoint, epoch_end: Offset) {
+        if let Some(inherited) = &mut checkpoint.inherited {
+            inherited.end = inherited.end.min(self.stable_end);
+        }
+
+        let scheduler =
+            Box::new(Scheduler::new(checkpoint, self.log_start, epoch_end, self.settings.clone()));
         self.deletions.committed_start = scheduler.first_needed();
-        self.stage = Stage::Running(Box::new(scheduler));
+        self.stage = match Survey::new(&scheduler.checkpoint, &self.settings) {
+            Some(survey) => Stage::Surveying(scheduler, Box::new(survey)),
+            None => Stage::Running(scheduler),
+        };
+    }
+
+    fn poll_survey(&mut self, conditions: &Conditions) -> Option<Effect> {
+        let Stage::Surveying(_, survey) = &self.stage else { return None };
+        if self.read.is_some() || conditions.mono < self.read_not_before {
+            return None;
+        }
+        if let Some(effect) = survey.next_effect(self.settings.block_size) {
+            self.read = Some(Offset::UNKNOWN);
+            return Some(effect);
+        }
+
+        if let Stage::Surveying(mut scheduler, survey) = std::mem::replace(&mut self.stage, Stage::Opening) {
+            scheduler.source_copies = survey.copies;
+            self.stage = Stage::Running(scheduler);
+        }
+        self.poll_effect(conditions)
+    }
+
+    fn on_survey_read(&mut self, data: &PartitionData, reader: &RecordReader, now: Monotonic) {
+        const WHAT: &str = "read the records that the mirror has copied";
+        let Stage::Surveying(_, survey) = &mut self.stage else { return };
+
+        let has_read = check(data.error_code, WHAT)
+            .and_then(|()| survey.on_read(data, reader).map_err(|error| format!("cannot {WHAT}: {error}")));
+        match has_read {
+            Ok(true) => {}
+            Ok(false) if survey.is_in_target() => self.fail(format!("cannot {WHAT} now"), now),
+            Ok(false) => self.read_not_before = now + READ_BACKOFF,
+            Err(error) => self.fail(error, now),
+        }
     }
 
     /// Returns the next commit or read, or else updates the status. Errors: a new attempt is needed.
@@ -415,8 +477,18 @@ impl Releaser {
         }
     }
 
-    /// Ends the attempt.
+    /// Ends the attempt, unless only a read of the target has failed.
     fn fail(&mut self, error: String, now: Monotonic) {
+        if let Stage::Surveying(_, survey) = &mut self.stage
+            && survey.is_in_target()
+        {
+            if self.status.failure.as_ref().is_some_and(|(since, _)| now.since(*since) >= SURVEY_TIMEOUT) {
+                survey.end_partition();
+            }
+            self.read_not_before = now + READ_BACKOFF;
+            return self.status.fail(error, now);
+        }
+
         self.retry_count = if self.status.failure.is_some() { self.retry_count.saturating_add(1) } else { 0 };
         self.status.is_throttled = false;
         self.status.fail(error, now);

@@ -20,6 +20,7 @@ use ottla_metadata::config::mirrors::{MirrorState, STATE};
 use ottla_metadata::config::queues::{DELAY_ID_PREFIX, DELAY_PAUSED};
 use ottla_metadata::image::{ConfigResourceType, TopicImage};
 use ottla_metadata::inventory::{StateKind, Verdict};
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -52,6 +53,8 @@ pub(super) struct DelayLink {
     pub target: String,
     /// `ottla.delay.paused` at the source.
     pub is_paused: bool,
+    /// `true` if the target has no other delay topic, whose releases could be taken for those of this one.
+    pub is_sole_source: bool,
 }
 
 /// The snapshot that each delay topic's copies have not reached yet. A mirror that always lags never reaches
@@ -128,19 +131,31 @@ async fn follow(
         return Ok(is_promotion.then_some((Verdict::Unknown, text)));
     };
 
-    let stored = round.local.offsets(&pair.group).await?;
+    let mut stored = round.local.offsets(&pair.group).await?;
     let starts = list(round.source, &[pair.source], Position::Start).await?;
     if let Err(error) = pair.delete_released(&stored, &starts).await {
         tracing::debug!(topic, %error, "failed to delete released records of a copy; retrying");
     }
 
-    let checkpoints = pair.read_checkpoints(&starts).await?;
+    let mut checkpoints = pair.read_checkpoints(&starts).await?;
+    let mark = if link.is_sole_source { Checkpoint::inherit } else { Checkpoint::disinherit };
+    checkpoints.values_mut().for_each(mark);
+
     let is_unchanged = checkpoints.iter().all(|(partition, checkpoint)| {
         stored.get(partition).is_some_and(|own| own.metadata == checkpoint.metadata(pair.copy.id))
     });
     if is_unchanged && !is_promotion {
         *awaited = None;
         return Ok(None);
+    }
+
+    // A forced promotion needs the mark even if the copies never reach a snapshot.
+    let mut initial = Checkpoint::default();
+    mark(&mut initial);
+    let missing = starts.keys().filter(|partition| !stored.contains_key(*partition));
+    let missing = missing.map(|partition| (partition.clone(), initial.clone())).collect_map();
+    if !missing.is_empty() {
+        stored.extend(pair.commit(&missing).await?);
     }
 
     let newest = pair.snapshot(checkpoints, stored).await?;
@@ -253,12 +268,12 @@ impl<'a> Pair<'a> {
         }
 
         if newest.is_within(&stable_ends) || has_bug(Bug::CheckpointAheadOfCopy) {
-            self.commit(&newest).await?;
+            self.commit(&newest.checkpoints).await?;
             return Ok(None);
         }
         match earlier.filter(|earlier| earlier.precedes(&newest)) {
             Some(earlier) if earlier.is_within(&stable_ends) => {
-                let replaced = self.commit(&earlier).await?;
+                let replaced = self.commit(&earlier.checkpoints).await?;
                 Ok(Some(Snapshot { replaced, ..newest }))
             }
             Some(earlier) => Ok(Some(earlier)),
@@ -266,10 +281,10 @@ impl<'a> Pair<'a> {
         }
     }
 
-    /// Commits the checkpoints of a snapshot that the copies have reached, and returns them as stored.
-    async fn commit(&self, snapshot: &Snapshot) -> anyhow::Result<Stored> {
+    /// Commits checkpoints that the copies have reached, and returns them as stored.
+    async fn commit(&self, checkpoints: &Checkpoints) -> anyhow::Result<Stored> {
         let mut offsets = Stored::new();
-        for (partition, checkpoint) in &snapshot.checkpoints {
+        for (partition, checkpoint) in checkpoints {
             let committed = Committed {
                 offset: checkpoint.start,
                 leader_epoch: self.last_epoch(partition.partition).await?,

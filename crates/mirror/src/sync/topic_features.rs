@@ -3,6 +3,8 @@
 //! They are written apart from the configs of retention, so that a refusal of either does not hold up the
 //! other, and after the creation of the topics, because a link needs both its ends.
 
+use std::collections::BTreeMap;
+
 use ottla_metadata::config::flows::FLOW_USER;
 use ottla_metadata::config::followed::Followed;
 use ottla_metadata::config::mirrors::MirrorState;
@@ -50,10 +52,12 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<Vec<Del
         round.source.describe_configs(ConfigResourceType::Topic, &names, Some(&requested)).await?;
 
     let mut delay_links = Vec::new();
+    let mut sources_by_target = BTreeMap::new();
     for (name, entries) in described {
         match entries {
             Ok(entries) => {
                 let wanted = links::set_values(entries, ConfigSource::Topic, &round.options.principals);
+                sources_by_target.extend(wanted.get(DELAY_SOURCE).map(|list| (name.clone(), list.clone())));
                 delay_links.extend(follow(round, name, wanted).await);
             }
             // The synchronization of the topics has reported the missing right.
@@ -64,6 +68,11 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<Vec<Del
                 round.report.verdicts.unknown(StateKind::TopicConfigs, text);
             }
         }
+    }
+
+    for link in &mut delay_links {
+        let sources = sources_by_target.get(&link.target);
+        link.is_sole_source = sources.is_some_and(|list| topic_names(list).all(|name| name == link.topic));
     }
     Ok(delay_links)
 }
@@ -97,7 +106,7 @@ async fn follow(round: &mut Round<'_>, name: String, mut wanted: Values) -> Opti
     }
 
     let is_paused = wanted.get(DELAY_PAUSED).is_some_and(|value| value == "true");
-    Some(DelayLink { topic: name, target: wanted.remove(DELAY_TARGET)?, is_paused })
+    Some(DelayLink { topic: name, target: wanted.remove(DELAY_TARGET)?, is_paused, is_sole_source: false })
 }
 
 /// Removes the links to topics outside the mirror from the `wanted` values of the topic `name`.

@@ -182,6 +182,16 @@ impl Host {
                 Ok(read) => return read,
                 Err(error) => Input::ReadFailed(text(error)),
             },
+            Effect::SearchTarget { partition, since } => match self.search_target(partition, since).await {
+                Ok(first) => Input::Searched(first),
+                Err(error) => Input::ReadFailed(text(error)),
+            },
+            Effect::ReadTarget { partition, offset, size } => {
+                match self.fetch_target(partition, offset, size).await {
+                    Ok(read) => return read,
+                    Err(error) => Input::ReadFailed(text(error)),
+                }
+            }
             Effect::Commit(transaction) => Input::Committed(self.commit(transaction).await.map_err(text)),
             Effect::Delete(before) => {
                 self.delete(before).await;
@@ -236,6 +246,29 @@ impl Host {
 
         // The response to a client that exceeds its quota has no partition.
         Ok(Completion::Read(Box::new(fetched.unwrap_or_default()), turn))
+    }
+
+    async fn search_target(&self, partition: i32, since: Timestamp) -> anyhow::Result<Option<Offset>> {
+        let partition = TopicPartition::new(Arc::clone(&self.assignment.target), partition);
+        let admin = self.clients.writes.admin();
+        let listing =
+            admin.list_offset(&partition, OffsetSpec::AtTimestamp(since), IsolationLevel::ReadCommitted);
+        Ok(listing.await?.offset)
+    }
+
+    async fn fetch_target(&self, partition: i32, offset: Offset, size: usize) -> anyhow::Result<Completion> {
+        let turn = Arc::clone(&self.clients.read_turns).acquire_owned().await?;
+
+        let image = self.monitor.sources.image();
+        let target = image.topics.by_name(&self.assignment.target).context("the target was deleted")?;
+        let state = target.partitions.get(&partition).filter(|state| state.has_leader());
+        let leader = state.context("a partition of the target has no leader")?.leader;
+
+        let fetch = TopicFetch::new(&target.name, target.id)
+            .partition(partition, offset, i32::try_from(size).unwrap_or(i32::MAX))
+            .isolation(IsolationLevel::ReadCommitted);
+        let fetched = self.clients.writes.fetch_partition(leader, fetch).await?;
+        Ok(Completion::Read(Box::new(fetched.context("the response lacks the target")?), turn))
     }
 
     /// Passes a response to the releaser, and returns that unless the runtime stops. Compressed or large

@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
-use ottla_coordinator::delay::{Assignment, Conditions, Effect, Input, LogRange, Releaser, StoredOffset};
+use ottla_coordinator::delay::{
+    Assignment, Checkpoint, Conditions, Effect, Input, LogRange, Releaser, StoredOffset,
+};
 use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::record::queue_headers::{DELAY_FORWARDED, DELAY_ORIGIN};
+use ottla_protocol::record::{BatchBuilder, BatchOptions, RecordHeader};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicPartition};
 
@@ -12,6 +16,11 @@ use super::{SETTINGS, TOPIC_ID, large_batch, reader};
 struct Host {
     releaser: Releaser,
     range: LogRange,
+    /// The batches of the delay topic, and the response to a read of the target.
+    log: Vec<u8>,
+    target: Result<PartitionData, String>,
+    /// The values that were written to the target.
+    released: Vec<u8>,
     stored: Option<StoredOffset>,
     /// The response to a commit. The transaction is committed in either case.
     commit_result: Result<(), String>,
@@ -31,6 +40,9 @@ impl Host {
         Self {
             releaser: Releaser::new(assignment, SETTINGS),
             range: LogRange { start: Offset(0), stable_end: Offset(1) },
+            log: large_batch(1, 0),
+            target: Err("offline".to_owned()),
+            released: Vec::new(),
             stored: None,
             commit_result: Ok(()),
             is_quota_exceeded: false,
@@ -60,11 +72,22 @@ impl Host {
             Effect::Load => ("load", Input::Loaded(Ok(self.stored.clone()))),
             Effect::Locate(_) => panic!("the batch has no leader epoch"),
             Effect::Read { .. } => {
-                let data = PartitionData { records: Some(large_batch(1, 0).into()), ..Default::default() };
+                let data = PartitionData { records: Some(self.log.clone().into()), ..Default::default() };
                 self.releaser.on_read(&data, &reader(), now);
                 return "read";
             }
+            Effect::SearchTarget { .. } => ("search", Input::Searched(Some(Offset(0)))),
+            Effect::ReadTarget { .. } => match &self.target {
+                Ok(data) => {
+                    self.releaser.on_read(data, &reader(), now);
+                    return "target";
+                }
+                Err(error) => ("target", Input::ReadFailed(error.clone())),
+            },
             Effect::Commit(transaction) => {
+                for (_, copy) in &transaction.writes[1].copies {
+                    self.released.extend_from_slice(copy.value.as_deref().unwrap());
+                }
                 self.stored = Some(transaction.offset);
                 ("commit", Input::Committed(self.commit_result.clone()))
             }
@@ -107,4 +130,42 @@ fn unreadable_checkpoint_allows_no_release_and_no_deletion() {
     let mut host = Host { stored: Some(reset), ..Host::new() };
     assert_eq!([0, 100].map(|second| host.run(second)), ["open fence load"; 2]);
     assert!(host.releaser.status().has_unreadable_checkpoint);
+}
+
+fn promoted() -> Host {
+    let mut checkpoint = Checkpoint::default();
+    checkpoint.inherit();
+    Host { stored: Some(checkpoint.to_stored(TOPIC_ID)), ..Host::new() }
+}
+
+/// Returns a batch of values, each with its header `origin_name` unless that is empty.
+fn batch(origin_name: &str, records: &[(&str, &str)]) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    for (value, origin) in records {
+        let header = RecordHeader { key: origin_name.as_bytes(), value: Some(origin.as_bytes()) };
+        let headers = (!origin.is_empty()).then_some(header);
+        builder.append(Timestamp(0), None, Some(value.as_bytes()), headers.as_slice()).unwrap();
+    }
+    builder.build()
+}
+
+#[test]
+fn promoted_copy_repeats_no_copy_of_its_source_and_ignores_forged_origins() {
+    let mut host = promoted();
+    host.log = batch(DELAY_FORWARDED, &[("a", ""), ("b", ""), ("c", ""), ("d", ""), ("d", "3:3")]);
+    host.range.stable_end = Offset(5);
+    let target = batch(DELAY_ORIGIN, &[("a", "2:0"), ("b", "3:1"), ("forged", "3:2")]);
+    host.target =
+        Ok(PartitionData { records: Some(target.into()), last_stable_offset: 3, ..Default::default() });
+
+    assert_eq!(host.run(0), "open fence load read search target read commit");
+    assert_eq!(host.released, b"acd");
+    assert!(host.stored.unwrap().metadata.ends_with(';'), "the next leader needs no survey");
+}
+
+#[test]
+fn unreadable_target_delays_a_promoted_copy_only_for_a_while() {
+    let mut host = promoted();
+    assert_eq!(host.run(0), "open fence load read search target");
+    assert_eq!([29, 30, 31].map(|second| host.run(second)), ["target", "target", "read commit"]);
 }

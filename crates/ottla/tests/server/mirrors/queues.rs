@@ -87,6 +87,26 @@ async fn forced_promotion_releases_the_job_that_the_copy_of_the_target_lacks() {
 }
 
 #[tokio::test]
+async fn forced_promotion_repeats_no_release_that_the_copy_of_the_target_has() {
+    let (mut source, copy) = start_with_released_job().await;
+    source.run("topic alter jobs.later --set ottla.delay.paused=true");
+    source.shell.prints("queue list --json", "", "ottla.delay.paused").await;
+    source.shell.run("produce jobs.later", "seen\n").unwrap();
+    copy.shell.prints(DELAYED, "", "seen").await;
+
+    // The checkpoint of a paused copy does not follow.
+    copy.run("mirror pause prod --topic jobs.later");
+    source.run("topic alter jobs.later --delete ottla.delay.paused");
+    copy.shell.prints(JOBS, "", "seen").await;
+
+    source.nodes[0].stop(Signal::KILL).await;
+    copy.run("mirror promote prod --force --yes");
+    copy.shell.run("produce jobs.later", "new\n").unwrap();
+    copy.shell.prints(JOBS, "", "new").await;
+    assert_eq!(copy.run(JOBS), "done\nseen\nnew\n");
+}
+
+#[tokio::test]
 async fn configs_of_queues_follow_but_reach_no_local_topic_or_group() {
     const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
     let (source, copy) = start(node().set("group.share.max.delivery.count.limit", "6")).await;

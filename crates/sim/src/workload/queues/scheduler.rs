@@ -253,6 +253,21 @@ impl Host {
                 }
                 Err(error) => Input::ReadFailed(error.name().to_owned()),
             },
+            // A failed lookup only makes the releaser repeat some of the source's releases.
+            Effect::SearchTarget { partition, since } => {
+                let partition = (self.assignment.target.to_string(), partition);
+                Input::Searched(list_offset(&mut self.client, &partition, since.0).await.map(Offset))
+            }
+            Effect::ReadTarget { partition, offset, .. } => {
+                match self.fetch_target(partition, offset).await {
+                    Some(data) => {
+                        let now = self.now();
+                        self.releaser.on_read(&data, &RecordReader::standalone(DELAYED_BATCH_SIZE_MAX), now);
+                        return;
+                    }
+                    None => Input::ReadFailed("cannot read the target".to_owned()),
+                }
+            }
             Effect::Commit(transaction) => {
                 Input::Committed(self.commit(transaction).await.map_err(|error| error.name().to_owned()))
             }
@@ -306,6 +321,13 @@ impl Host {
             Err(_) => self.range = None,
         }
         fetched
+    }
+
+    async fn fetch_target(&mut self, index: i32, offset: Offset) -> Option<PartitionData> {
+        let partition = (self.assignment.target.to_string(), index);
+        let (topic_id, node) = self.client.leader(&partition.0, index).await;
+        let source = Source { topic_id, node, leader_epoch: self.client.leader_epoch(topic_id, index) };
+        fetch_batches(&mut self.client, &partition, source, offset.0, Isolation::Committed).await.ok()?
     }
 
     async fn commit(&mut self, Transaction { offset, writes }: Transaction) -> Result<(), ErrorCode> {
