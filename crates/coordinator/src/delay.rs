@@ -41,6 +41,7 @@ use checkpoint::Rank;
 pub use checkpoint::{Checkpoint, StoredOffset, UnreadableCheckpoint};
 use committed::visit_committed;
 pub use committed::{Stranded, UnreadableBatch};
+pub use deletions::deletion_fence;
 pub use effects::{Conditions, Effect, Input, LogRange, ProducerLimits, Status, Transaction, Write};
 use record::PendingRecord;
 pub use record::RecordCopy;

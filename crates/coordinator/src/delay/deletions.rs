@@ -2,11 +2,21 @@
 
 use std::time::Duration;
 
+use ottla_protocol::key_hash::murmur2;
 use ottla_protocol::time::Monotonic;
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{Offset, TopicId};
 
 /// Minimum time between two deletions.
 const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Returns the `timeout_ms` with which a mirror must delete records of its copy `topic_id`.
+///
+/// DeleteRecords has no topic id, and a late request must not hit a new copy of the same name. Every negative
+/// timeout means not to wait, so its other bits can carry a hash of the id.
+#[must_use]
+pub fn deletion_fence(topic_id: TopicId) -> i32 {
+    i32::from_be_bytes(murmur2(&topic_id.0.0).to_be_bytes()) | i32::MIN
+}
 
 /// The deletions of one partition in one leader epoch. They outlast a failed release, because the log stays
 /// the same.

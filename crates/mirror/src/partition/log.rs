@@ -56,11 +56,9 @@ impl Partition {
         }
         let mut batches = Bytes::new();
         let is_poll_due = self.next_describe().is_some_and(|at| at <= now.mono);
-        let start = self.first_offset().max(if settings.follows_log_start {
-            self.source_start
-        } else {
-            Offset::ZERO
-        });
+        // Only the synchronizer knows whether the target's copy has the releases of a delay topic's records.
+        let follows_log_start = settings.follows_log_start && !self.assignment.is_delay_topic;
+        let start = self.first_offset().max(if follows_log_start { self.source_start } else { Offset::ZERO });
         let (running, action) = match self.position {
             None => (Running::Describe, MirrorAction::Describe),
             _ if self.must_stop() => (Running::Other, is_poll_due.then_some(MirrorAction::Stop)?),

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::stream::{self, StreamExt};
-use ottla_coordinator::delay::Checkpoint;
+use ottla_coordinator::delay::{Checkpoint, deletion_fence};
 use ottla_metadata::config::mirrors::{MirrorState, STATE};
 use ottla_metadata::config::queues::{DELAY_ID_PREFIX, DELAY_PAUSED};
 use ottla_metadata::image::{ConfigResourceType, TopicImage};
@@ -30,6 +30,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
 use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
+use ottla_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
@@ -42,6 +43,11 @@ const KIND: StateKind = StateKind::DelayCheckpoints;
 const CONCURRENCY: usize = 16;
 /// Time that the copies get in one round to reach the source's ends.
 const CATCH_UP_TIME: Duration = Duration::from_millis(100);
+/// The age up to which a copy keeps records that its source has deleted, unless the mirror sets
+/// `retention.ms`.
+const RETENTION_MS: i64 = 7 * 24 * 3_600_000;
+/// The timestamp with which ListOffsets returns the end of a log.
+const LATEST: i64 = -1;
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
 type Checkpoints = BTreeMap<TopicPartition, Checkpoint>;
@@ -324,8 +330,17 @@ impl<'a> Pair<'a> {
 
     /// Returns the last leader epoch of the copy's log. With it, a later leader notices a truncation.
     async fn last_epoch(&self, partition_index: i32) -> anyhow::Result<LeaderEpoch> {
-        let latest = ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };
-        let topic = ListOffsetsTopic { name: self.copy.name.to_string(), partitions: vec![latest] };
+        Ok(LeaderEpoch(self.search(partition_index, LATEST).await?.leader_epoch))
+    }
+
+    /// Returns the copy's first record from `timestamp` on. Its offset is negative if there is none.
+    async fn search(
+        &self,
+        partition_index: i32,
+        timestamp: i64,
+    ) -> anyhow::Result<ListOffsetsPartitionResponse> {
+        let entry = ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
+        let topic = ListOffsetsTopic { name: self.copy.name.to_string(), partitions: vec![entry] };
         let request = ListOffsetsRequest {
             replica_id: -1,
             isolation_level: 0,
@@ -334,13 +349,31 @@ impl<'a> Pair<'a> {
         };
 
         let response = self.round.local.call(self.leader(partition_index)?, request, Ok).await?;
-        let found = response.topics.first().and_then(|topic| topic.partitions.first());
+        let found = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
         let found = found.context("the response lacks the partition")?;
-        check(found.error_code, None).map(|()| LeaderEpoch(found.leader_epoch))
+        check(found.error_code, None).map(|()| found)
     }
 
-    /// Deletes the records that the source has deleted and that precede the `stored` checkpoints. A delay
-    /// topic has no retention, so its copy would otherwise grow forever.
+    /// Returns the first offset that the copy keeps even if its source has deleted it.
+    async fn first_retained(&self, partition: i32) -> anyhow::Result<Offset> {
+        let none = Offset(i64::MAX);
+        if self.round.options.follows_log_start {
+            return Ok(none);
+        }
+
+        let own = self.round.settings.topic_configs.get("retention.ms");
+        let retention_ms = own.map_or(Ok(RETENTION_MS), |text| text.trim().parse::<i64>())?;
+        if retention_ms < 0 {
+            return Ok(Offset::ZERO);
+        }
+
+        let since = self.round.host.now().wall.0.saturating_sub(retention_ms).max(0);
+        let found = self.search(partition, since).await?;
+        Ok(if found.offset < 0 { none } else { Offset(found.offset) })
+    }
+
+    /// Applies the copy's retention to the records that the source has deleted and that precede the `stored`
+    /// checkpoints. The broker applies none to a delay topic, so the copy would otherwise grow forever.
     async fn delete_released(&self, stored: &Stored, source_starts: &Offsets) -> anyhow::Result<()> {
         for (partition, start) in list(self.round.local, &[self.source], Position::Start).await? {
             let (Some(checkpoint), Some(source_start)) =
@@ -354,10 +387,16 @@ impl<'a> Pair<'a> {
                 continue;
             }
 
+            let before = before.min(self.first_retained(partition.partition).await?);
+            if before <= start {
+                continue;
+            }
+
             let entry = DeleteRecordsPartition { partition_index: partition.partition, offset: before.0 };
             let topic = DeleteRecordsTopic { name: partition.topic.to_string(), partitions: vec![entry] };
             // The round does not wait for the followers. The next one sees whether the start has moved.
-            let request = DeleteRecordsRequest { topics: vec![topic], timeout_ms: 0 };
+            let request =
+                DeleteRecordsRequest { topics: vec![topic], timeout_ms: deletion_fence(self.copy.id) };
             self.round.local.call(self.leader(partition.partition)?, request, Ok).await?;
         }
         Ok(())

@@ -32,6 +32,8 @@ pub struct Options {
     pub refresh_interval: Duration,
     /// `mirror.partitions.max`.
     pub partition_count_max: usize,
+    /// `mirror.follow.log.start`.
+    pub follows_log_start: bool,
     /// `mirror.principal.map`.
     pub principals: BTreeMap<String, String>,
     /// `true` if `mirror.schema.registry.url` is set.

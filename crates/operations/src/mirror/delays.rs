@@ -65,7 +65,7 @@ impl Control<'_> {
     }
 
     /// Returns each delay topic of `mirror` with its target.
-    async fn delay_links(&self, mirror: &Mirror) -> anyhow::Result<Vec<(String, String)>> {
+    pub(super) async fn delay_links(&self, mirror: &Mirror) -> anyhow::Result<Vec<(String, String)>> {
         let mut links = Vec::new();
         for topics in mirror.topics.chunks(TOPICS_MAX) {
             let resources = topics.iter().map(|topic| DescribeConfigsResource {

@@ -72,7 +72,13 @@ impl Control<'_> {
         let ranges = self.source_ranges(mirror, pattern).await?;
 
         // Retention may run at any time, so the copies' starts are the last reading.
-        let starts = self.copy_starts(&ranges).await;
+        let mut starts = self.copy_starts(&ranges).await;
+
+        // The checkpoint of a delay topic covers the records that only its copy still has.
+        let delay_links = self.delay_links(mirror).await.unwrap_or_default().into_iter().collect_map();
+        for (id, start) in starts.iter_mut().filter(|(id, _)| delay_links.contains_key(&*id.topic)) {
+            *start = ranges[id].start.max(*start);
+        }
 
         let mut verdicts = verdicts_of(&sync);
         let topics = select(mirror, pattern)?;

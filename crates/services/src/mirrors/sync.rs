@@ -72,6 +72,7 @@ fn options(mirror: &Mirror) -> anyhow::Result<Options> {
         registry_group: sources.config.registry.group_id.clone(),
         refresh_interval: definition.refresh_interval,
         partition_count_max: definition.partition_count_max,
+        follows_log_start: definition.follows_log_start,
         principals: definition.principals.clone(),
         imports_schemas: definition.registry.is_some(),
     })

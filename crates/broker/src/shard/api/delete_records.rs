@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_coordinator::delay::deletion_fence;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
 use ottla_metadata::topic_name;
@@ -38,7 +39,7 @@ const LOCAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy)]
 enum Deleter {
     /// The synchronizer of a mirror, which deletes the released records of a delay topic's copy.
-    Mirror,
+    Mirror { fence: i32 },
     /// Any other client or service.
     Other,
 }
@@ -61,7 +62,8 @@ pub(crate) fn handle(
 ) -> Option<DeleteRecordsResponse> {
     let is_mirror_service = origin.context.client_id.as_deref() == Some(MIRROR_CLIENT_ID)
         && apis.cx.access(&origin.context).allows_on_cluster(AclOperation::ClusterAction);
-    let deleter = if is_mirror_service { Deleter::Mirror } else { Deleter::Other };
+    let deleter =
+        if is_mirror_service { Deleter::Mirror { fence: request.timeout_ms } } else { Deleter::Other };
 
     let mut response = DeleteRecordsResponse::default();
     let mut waiting = BTreeMap::new();
@@ -185,7 +187,9 @@ fn delete(
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     let is_allowed = match deleter {
-        Deleter::Mirror => partition.is_mirror() && partition.is_delay_topic(),
+        Deleter::Mirror { fence } => {
+            fence == deletion_fence(id.topic_id) && partition.is_mirror() && partition.is_delay_topic()
+        }
         Deleter::Other => !partition.is_mirror(),
     };
     if !is_allowed {

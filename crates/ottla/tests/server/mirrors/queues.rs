@@ -17,16 +17,16 @@ fn small(node: Server) -> Server {
 }
 
 /// Returns a source, and a cluster that has its file.
-async fn start(copy: Server) -> (Cluster, Cluster) {
+async fn start(copy: Server, properties: &str) -> (Cluster, Cluster) {
     let source = Cluster::start([small(node())]).await;
-    let properties = format!("bootstrap.servers={}", source.nodes[0].address());
+    let properties = format!("bootstrap.servers={}\n{properties}", source.nodes[0].address());
     let copy = Cluster::start([with_mirror(small(copy), &properties)]).await;
     (source, copy)
 }
 
 /// Returns a source and its mirror, after both have deleted the released record `done` from `jobs.later`.
 async fn start_with_released_job() -> (Cluster, Cluster) {
-    let (source, copy) = start(node()).await;
+    let (source, copy) = start(node(), "mirror.follow.log.start=true").await;
     source.run("queue delay jobs");
     source.shell.run("produce jobs.later", "done\n").unwrap();
     copy.run("mirror start prod --topic .* --config retention.ms=3600000");
@@ -107,9 +107,27 @@ async fn forced_promotion_repeats_no_release_that_the_copy_of_the_target_has() {
 }
 
 #[tokio::test]
+async fn job_that_the_source_has_canceled_stays_in_the_copy_but_is_not_released() {
+    let (source, copy) = start(node(), "").await;
+    source.run("queue delay jobs");
+    source.run("topic alter jobs.later --set ottla.delay.paused=true");
+    source.shell.prints("queue list --json", "", "ottla.delay.paused").await;
+    source.shell.run("produce jobs.later", "canceled\npending\n").unwrap();
+    copy.run("mirror start prod --topic .*");
+    copy.shell.prints(DELAYED, "", "pending").await;
+
+    source.run("topic delete-records jobs.later --before-offset 1 --yes");
+    copy.run("mirror promote prod --quiet-time 1s --dry-run");
+    assert!(!copy.run(PROMOTE).contains("the source has deleted"));
+    copy.shell.prints(JOBS, "", "pending").await;
+    assert_eq!(copy.run(JOBS), "pending\n");
+    assert_eq!(copy.run(DELAYED), "canceled\npending\n");
+}
+
+#[tokio::test]
 async fn configs_of_queues_follow_but_reach_no_local_topic_or_group() {
     const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
-    let (source, copy) = start(node().set("group.share.max.delivery.count.limit", "6")).await;
+    let (source, copy) = start(node().set("group.share.max.delivery.count.limit", "6"), "").await;
     copy.create("dlq.own", "-c errors.deadletterqueue.group.enable=true").await;
     copy.shell.run("produce dlq.own", "x\n").unwrap();
     copy.run("consume dlq.own --group local --from beginning --count 1");

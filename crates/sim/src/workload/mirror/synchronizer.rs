@@ -78,6 +78,7 @@ fn options(mirror: &Mirror) -> Options {
         registry_group: "schema-registry".to_owned(),
         refresh_interval: REFRESH_INTERVAL,
         partition_count_max: 100,
+        follows_log_start: true,
         principals: BTreeMap::new(),
         imports_schemas: false,
     }
