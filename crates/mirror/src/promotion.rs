@@ -9,7 +9,10 @@ use ottla_metadata::image::{ConfigResource, ConfigResourceType, MetadataImage, T
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use ottla_protocol::types::PartitionId;
+use ottla_protocol::record::legacy::AnyHeader;
+use ottla_protocol::record::queue_headers::DELAY_ORIGIN;
+use ottla_protocol::record::reader::{RecordReader, complete_batches};
+use ottla_protocol::types::{Offset, PartitionId};
 
 pub use self::readiness::{CopyState, LaterStart, PartitionEvidence, SourceRange, judge};
 use crate::state::PartitionState;
@@ -58,4 +61,56 @@ pub fn end_request(
     });
     let resources: Vec<_> = resources.collect();
     (!resources.is_empty()).then_some(IncrementalAlterConfigsRequest { resources, validate_only: false })
+}
+
+/// Returns the end of the first of `batches` that are releases of delayed records or transaction markers, or
+/// `None` if there are none. It stops once it has decompressed as much as `reader` allows for one batch.
+#[must_use]
+pub fn end_of_releases(batches: &[u8], reader: &RecordReader) -> Option<Offset> {
+    let mut end = None;
+    let mut decompressed_size = 0;
+    for (header, batch) in complete_batches(batches) {
+        let mut is_release =
+            matches!(&header, AnyHeader::Current(header) if header.attributes.is_transactional());
+        let visited = reader.visit(batch, &mut |record| {
+            is_release &= record.headers.last().is_some_and(|last| last.key == DELAY_ORIGIN.as_bytes());
+        });
+        match visited {
+            Ok(size) if is_release && decompressed_size < reader.size_max() => decompressed_size += size,
+            _ => break,
+        }
+        end = Some(header.next_offset());
+    }
+    end
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::record::{BatchBuilder, BatchOptions, RecordHeader};
+    use ottla_protocol::time::Timestamp;
+    use ottla_protocol::types::{ProducerEpoch, ProducerId};
+
+    use super::*;
+
+    #[test]
+    fn release_is_transactional_and_has_an_origin() {
+        let end = |is_transactional, key: &str| {
+            let options = BatchOptions {
+                is_transactional,
+                producer_id: ProducerId(1),
+                producer_epoch: ProducerEpoch(0),
+                base_sequence: 0,
+                ..Default::default()
+            };
+            let mut builder = BatchBuilder::new(options);
+            builder
+                .append(Timestamp(0), None, None, &[RecordHeader { key: key.as_bytes(), value: None }])
+                .unwrap();
+            end_of_releases(&builder.build(), &RecordReader::standalone(1_000))
+        };
+
+        assert_eq!(end(true, DELAY_ORIGIN), Some(Offset(1)));
+        assert_eq!(end(false, DELAY_ORIGIN), None);
+        assert_eq!(end(true, "trace"), None);
+    }
 }

@@ -180,6 +180,9 @@ async fn serve(
         SourceTask::Synchronize => {
             SourceReply::Synchronized(sync::synchronize(&mirror, Extent::Everything).await)
         }
+        SourceTask::CheckReleases(range) => {
+            SourceReply::HasOnlyReleases(verify::has_only_releases(&mirror, &range).await?)
+        }
         SourceTask::Verify(range) => SourceReply::Verified(verify::verify(&mirror, &range).await?),
     })
 }

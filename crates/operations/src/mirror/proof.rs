@@ -1,6 +1,7 @@
 //! The readings of both clusters from which a planned promotion is judged (docs/decisions/0076).
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use anyhow::{Context, bail, ensure};
 use ottla_client::{IsolationLevel, Offset, OffsetSpec, TopicPartition};
@@ -11,7 +12,7 @@ use ottla_mirror::promotion::{self, CopyState, PartitionEvidence, SourceRange};
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::list_partitions;
 use ottla_reports::mirrors::{Mirror, Status, Topic};
-use ottla_reports::report::{MirrorSync, SourceReply, SourceTask, StateVerdict};
+use ottla_reports::report::{MirrorSync, SourceReply, SourceTask, StateVerdict, VerifyRange};
 
 use super::{Control, TOPICS_MAX, UNEXPECTED, select};
 
@@ -109,7 +110,8 @@ impl Control<'_> {
         Ok(Comparison { ranges, verdicts })
     }
 
-    /// Checks after a promotion that the source still ends where the comparison of `mirror` found it.
+    /// Checks after a promotion that the source still ends where the comparison of `mirror` found it, apart
+    /// from releases of delayed records, which the promoted delay topics make too.
     ///
     /// Errors: it does not, or that is unknown.
     pub async fn check_late_writes(
@@ -122,15 +124,43 @@ impl Control<'_> {
         let ranges =
             reading.context("it is unknown whether a producer has written to the source since the check")?;
 
-        let moved =
-            ranges.iter().filter(|(id, now)| compared.get(id).is_none_or(|before| before.end != now.end));
-        let moved: Vec<_> = moved.map(|(id, _)| id.to_string()).collect();
+        let links = self.delay_links(mirror).await.unwrap_or_default();
+        let targets = links.into_iter().map(|(_, target)| target).collect_set();
+
+        let mut moved = Vec::new();
+        for (id, now) in &ranges {
+            let is_quiet = match compared.get(id) {
+                Some(before) if before.end < now.end && targets.contains(&*id.topic) => {
+                    self.has_only_releases(mirror, id, before.end..now.end).await.unwrap_or(false)
+                }
+                before => before.is_some_and(|before| before.end == now.end),
+            };
+            if !is_quiet {
+                moved.push(id.to_string());
+            }
+        }
         ensure!(
             moved.is_empty(),
             "a producer has written to the source since the check, which the copy may lack: {}",
             list_partitions(&moved)
         );
         Ok(())
+    }
+
+    async fn has_only_releases(
+        &self,
+        mirror: &Mirror,
+        id: &TopicPartition,
+        offsets: Range<Offset>,
+    ) -> anyhow::Result<bool> {
+        let range = VerifyRange {
+            topic: id.topic.to_string(),
+            partition: id.partition,
+            offset: offsets.start.0,
+            end: Some(offsets.end.0),
+        };
+        let reply = self.ask(self.broker(Some(mirror)).await?, SourceTask::CheckReleases(range)).await?;
+        Ok(reply == SourceReply::HasOnlyReleases(true))
     }
 
     /// Returns the log start offsets of those copies of the source's partitions whose leaders respond.

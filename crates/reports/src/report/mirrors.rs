@@ -228,6 +228,8 @@ pub enum SourceTask {
     Synchronize,
     /// Compare a part of a partition.
     Verify(VerifyRange),
+    /// Check that a part of a partition has only releases of delayed records.
+    CheckReleases(VerifyRange),
 }
 
 /// The result of the [`SourceTask`] in the same position.
@@ -240,6 +242,7 @@ pub enum SourceReply {
     Ends(Vec<PartitionEnd>),
     Synchronized(MirrorSync),
     Verified(Verified),
+    HasOnlyReleases(bool),
 }
 
 /// The findings of `ottla mirror check`.

@@ -10,6 +10,7 @@ use ottla_client::{
     TopicFetch, TopicPartition,
 };
 use ottla_mirror::compare::compare;
+use ottla_mirror::promotion::end_of_releases;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::record::BatchHeader;
@@ -98,6 +99,25 @@ pub(super) async fn verify(mirror: &Mirror, range: &VerifyRange) -> anyhow::Resu
         }
     }
     Ok(result)
+}
+
+/// Returns `true` if the source has only releases of delayed records in `range`.
+pub(super) async fn has_only_releases(mirror: &Mirror, range: &VerifyRange) -> anyhow::Result<bool> {
+    let partition = TopicPartition::new(&*range.topic, range.partition);
+    let connection = connect(&mirror.source_with_topics().await?, &partition).await?;
+    let end = Offset(range.end.context("the range has no end")?);
+
+    let mut offset = Offset(range.offset);
+    while offset < end {
+        let batches = fetch(&connection, &partition, offset, FETCH_SIZE).await?;
+        let tenant = Tenant::Topic(range.topic.as_str().into());
+        let reader = mirror.node.sources().budgets.record_reader(&tenant, DECOMPRESSED_SIZE_MAX);
+        match tokio::task::spawn_blocking(move || end_of_releases(&batches, &reader)).await? {
+            Some(next) if next > offset => offset = next,
+            _ => return Ok(false),
+        }
+    }
+    Ok(true)
 }
 
 async fn bounds(client: &Client, partition: &TopicPartition) -> anyhow::Result<(Offset, Offset)> {
