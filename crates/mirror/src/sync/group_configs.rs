@@ -180,11 +180,20 @@ async fn follow(round: &Round<'_>, id: &str, mut wanted: Values) -> anyhow::Resu
 
     let configs = round.host.image().configs.get_or_empty(&ConfigResource::group(id));
     let local = view(round, &configs);
+    if let Some(topic) = exposed_topic(round, local, id).await? {
+        write(round, id, configs, &Values::new()).await?;
+        let text = format!(
+            "the configs of the group {id} no longer follow, because it reads the local topic {topic}"
+        );
+        return Ok(vec![(Verdict::StaysBehind, text)]);
+    }
+
     let is_only_local = wanted.is_empty() && !configs.contains_key(FOLLOWED);
     let mut remarks = restrict(round, local, id, &mut wanted);
     let plan = local.plan(&keys(), &wanted);
     let warnings = links::warnings(round, &format!("the group {id}"), &wanted, &plan.kept_keys);
     remarks.extend(warnings.into_iter().map(|text| (Verdict::StaysBehind, text)));
+    remarks.extend(unused_link(round, local, id).await?.map(|text| (Verdict::StaysBehind, text)));
     if plan.changes.is_empty() && remarks.is_empty() {
         return Ok(remarks);
     }
@@ -227,17 +236,20 @@ fn restrict(round: &Round<'_>, local: Followed<'_>, id: &str, wanted: &mut Value
 
     let Some(topic) = wanted.get(DEAD_LETTER_TOPIC).cloned() else { return remarks };
     if !links::may_link(&image, local, DEAD_LETTER_TOPIC, &topic) {
-        let text = format!(
-            "the group {id} gets no {DEAD_LETTER_TOPIC}, because {topic} is not mirrored, so it will keep no failed \
-             or expired records: mirror that topic too"
-        );
-        remarks.push((Verdict::StaysBehind, text));
         wanted.remove(DEAD_LETTER_TOPIC);
         wanted.remove(FLOW_USER);
-        // An expired record must still not be delivered.
-        if let Some(treatment) = wanted.get_mut(SHARE_EXPIRED).filter(|value| *value == "dead-letter") {
-            "drop".clone_into(treatment);
+
+        // That treatment needs the link. Only the operator may decide to drop such records instead.
+        let mut consequence = "drop failed records";
+        if wanted.get(SHARE_EXPIRED).is_some_and(|value| value.trim() == "dead-letter") {
+            wanted.remove(SHARE_EXPIRED);
+            consequence = "drop failed records, and deliver expired ones";
         }
+        let text = format!(
+            "the group {id} gets no {DEAD_LETTER_TOPIC}, because {topic} is not mirrored, so it will {consequence}: \
+             mirror that topic too, or give the group configs of its own"
+        );
+        remarks.push((Verdict::StaysBehind, text));
     } else if image.features.level(SHARE_VERSION) < DEAD_LETTERS_LEVEL {
         let text = format!(
             "the group {id} has a dead-letter topic, which needs {SHARE_VERSION} {DEAD_LETTERS_LEVEL}: run `ottla \
@@ -261,6 +273,50 @@ async fn other_use(round: &Round<'_>, id: &str, configs: &ConfigMap) -> anyhow::
     let topics = topics_of(round.local, id).await?;
     let own = topics.iter().find(|topic| round.state_of(topic).is_none());
     Ok(own.map(|topic| format!("also reads {topic} here, which is no copy")))
+}
+
+/// Returns a topic of this cluster that the group `id` has begun to read under configs which the source has
+/// chosen, and which copy or drop records.
+async fn exposed_topic(round: &Round<'_>, local: Followed<'_>, id: &str) -> anyhow::Result<Option<Arc<str>>> {
+    let settings = &round.settings;
+    if settings.topics.is_empty()
+        || !(local.has_written(DEAD_LETTER_TOPIC) || local.has_written(SHARE_EXPIRED))
+    {
+        return Ok(None);
+    }
+
+    let mut topics = Vec::from_iter(topics_of(round.local, id).await?);
+    topics.retain(|topic| round.state_of(topic).is_none() && round.image.topics.by_name(topic).is_some());
+    if topics.is_empty() {
+        return Ok(None);
+    }
+
+    // A queue that has moved must keep its configs. It stays selected if its promotion was interrupted.
+    let topics = select(round.host, topics, |name| name, [".*", &settings.promoted_topics]).await?;
+    let selected =
+        select(round.host, topics.clone(), |name| name, [&settings.topics, &settings.excluded_topics])
+            .await?;
+    Ok(topics
+        .into_iter()
+        .find(|topic| !selected.contains(topic) || !round.metadata.topics.contains_key(topic)))
+}
+
+/// Returns a promotion's warning about a link on a group id that a reader of a local topic may yet choose.
+async fn unused_link(round: &Round<'_>, local: Followed<'_>, id: &str) -> anyhow::Result<Option<String>> {
+    let Some(topic) = local.configs.get(DEAD_LETTER_TOPIC) else { return Ok(None) };
+    if round.extent != Extent::Everything || !local.has_written(DEAD_LETTER_TOPIC) {
+        return Ok(None);
+    }
+
+    let is_local = |name: &str| !name.starts_with('_') && round.state_of(name).is_none();
+    let has_local_topics = round.image.topics.iter().any(|topic| is_local(&topic.name));
+    let is_exposed = has_local_topics && topics_of(round.local, id).await?.is_empty();
+    Ok(is_exposed.then(|| {
+        format!(
+            "the group {id} has read no copy, and will write the dead letters of any topic to {topic}, as \
+             its source has chosen"
+        )
+    }))
 }
 
 /// Returns the topics in which the group `id` has offsets, whatever its type is.

@@ -52,7 +52,8 @@ pub(super) fn warnings(
     let mut warnings = Vec::new();
     if !kept_keys.is_empty() {
         warnings.push(format!(
-            "{subject} has configs of its own here, and differs from the source in {}: delete its own, so that \
+            "{subject} has configs of its own here, and differs from the source in {}: if they are outdated, as \
+             after a failback, remove them with `--delete` of `ottla group alter` or `ottla topic alter`, so that \
              the source's follow",
             kept_keys.join(", ")
         ));

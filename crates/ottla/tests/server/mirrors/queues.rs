@@ -137,7 +137,10 @@ async fn configs_of_queues_follow_but_reach_no_local_topic_or_group() {
     for topic in ["dlq.jobs", "dlq.own"] {
         source.create(topic, "-c errors.deadletterqueue.group.enable=true").await;
     }
-    source.run(&format!("group alter thief --set {DEAD_LETTERS}=dlq.own"));
+    source.run(&format!(
+        "group alter thief --set {DEAD_LETTERS}=dlq.own --set ottla.share.expired=dead-letter"
+    ));
+    source.run(&format!("group alter unused --set {DEAD_LETTERS}=dlq.jobs"));
     source.run(&format!("group alter local --set {DEAD_LETTERS}=dlq.jobs"));
     source.run(&format!(
         "group alter workers --set {DEAD_LETTERS}=dlq.jobs --set ottla.share.ordering=key --set \
@@ -149,6 +152,11 @@ async fn configs_of_queues_follow_but_reach_no_local_topic_or_group() {
     source.run("group alter workers --delete ottla.share.ordering");
     wait_for_config(&copy, "workers", "ottla.share.ordering", "none").await;
 
+    wait_for_config(&copy, "thief", "ottla.share.expired", "deliver").await;
+    wait_for_config(&copy, "unused", DEAD_LETTERS, "dlq.jobs").await;
+    copy.run("consume dlq.own --group unused --from beginning --count 1");
+    wait_for_config(&copy, "unused", DEAD_LETTERS, "").await;
+
     let refusal = copy.shell.run(&format!("{PROMOTE} --wait 1s"), "").unwrap_err();
     assert!(refusal.contains("--feature share.version=2"), "{refusal}");
     assert!(refusal.contains("refuses share.delivery.count.limit=9"), "{refusal}");
@@ -157,7 +165,12 @@ async fn configs_of_queues_follow_but_reach_no_local_topic_or_group() {
     copy.run(CAUGHT_UP);
 
     let output = copy.run(PROMOTE);
-    for warning in ["dlq.own is not mirrored", "also reads dlq.own", "workers has configs of its own"] {
+    for warning in [
+        "dlq.own is not mirrored",
+        "also reads dlq.own",
+        "workers has configs of its own",
+        "workers has read no copy",
+    ] {
         assert!(output.contains(warning), "{output}");
     }
     for (group, topic) in [("workers", "dlq.jobs"), ("thief", ""), ("local", "")] {
