@@ -155,6 +155,12 @@ impl Audit {
         if code != ErrorCode::NONE {
             return Err(format!("a fetch has failed with {}", code.name()));
         }
+        if data.is_none() && response.throttle_time_ms > 0 {
+            // A broker responds in this way to a client over its quota, and delays the next request.
+            self.fetched_size = 0;
+            return Ok(());
+        }
+
         let data = data.ok_or("a response lacks the partition")?;
         let bytes = data.records.clone().unwrap_or_default();
 

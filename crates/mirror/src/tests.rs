@@ -226,6 +226,10 @@ impl Host {
             Call::Fetch { request, .. } => Reply::Fetch(read(&self.source, &self.tail, &request)),
             Call::Configs(_) => Reply::Configs(self.describe_configs()),
             Call::Audit(mut audit) => {
+                // Each step first exceeds a quota.
+                let throttled = fetch::FetchResponse { throttle_time_ms: 1, ..Default::default() };
+                audit.on_response(&throttled, &RecordReader::standalone(1 << 20)).unwrap();
+
                 let step = audit.request();
                 let log = if step.stream.is_some() { &self.source } else { &self.copy };
                 audit
