@@ -20,6 +20,8 @@ use ottla_protocol::budget::Tenant;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
+use ottla_protocol::messages::describe_configs_request::DescribeConfigsRequest;
+use ottla_protocol::messages::describe_configs_response::DescribeConfigsResponse;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::fetch_response::FetchResponse;
 use ottla_protocol::mirror::{MirrorPosition, MirrorRequest};
@@ -47,6 +49,8 @@ struct Host<'a> {
     streams: RefCell<BTreeMap<StreamId, Connection>>,
     /// The idle connections for the other requests to a broker.
     idle: RefCell<BTreeMap<Option<Endpoint>, Connection>>,
+    /// The connection for the source's configs, while it is idle.
+    configs: RefCell<Option<Connection>>,
     /// The brokers of the last Metadata response. All bootstrap addresses may be gone by now.
     brokers: RefCell<Vec<Address>>,
     attempt_count: std::cell::Cell<usize>,
@@ -59,6 +63,7 @@ pub(super) async fn run(mirror: Rc<Mirror>) {
         mirror: &mirror,
         streams: RefCell::default(),
         idle: RefCell::default(),
+        configs: RefCell::default(),
         brokers: RefCell::default(),
         attempt_count: Default::default(),
         jobs: Semaphore::new(JOBS_MAX),
@@ -94,6 +99,7 @@ pub(super) async fn run(mirror: Rc<Mirror>) {
                 // The partitions must check the source that the file names now.
                 host.streams.borrow_mut().clear();
                 host.idle.borrow_mut().clear();
+                host.configs.replace(None);
                 host.brokers.borrow_mut().clear();
                 fetcher.start_over();
             }
@@ -159,7 +165,7 @@ impl Host<'_> {
                 self.brokers.replace(addresses.collect());
                 Reply::Metadata(response)
             }),
-            Call::Configs(request) => self.call_source(None, &request).await.map(Reply::Configs),
+            Call::Configs(request) => self.read_configs(&request).await.map(Reply::Configs),
             Call::Audit(audit) => self.audit(audit).await.map(Reply::Audit),
             Call::EpochEnds(broker, request) => {
                 self.call_source(Some(broker), &request).await.map(Reply::EpochEnds)
@@ -191,17 +197,39 @@ impl Host<'_> {
             (None, Some(broker)) => {
                 Connection::connect(&address(broker), definition.options.connection.clone()).await?
             }
-            (None, None) => {
-                let addresses = [&definition.addresses[..], &self.brokers.borrow()].concat();
-                let index = self.attempt_count.replace(self.attempt_count.get() + 1) % addresses.len();
-                Connection::connect(&addresses[index], definition.options.connection.clone()).await?
-            }
+            (None, None) => self.connect_to_any().await?,
         };
         let response = connection.send(request).await?;
         let mut idle = self.idle.borrow_mut();
         // A broker that is cut off from its cluster would return the same stale metadata forever.
         if broker.is_some() && idle.len() < CHECKS_MAX && self.mirror.definition()? == definition {
             idle.insert(broker, connection);
+        }
+        Ok(response)
+    }
+
+    /// Connects to the next of the source's addresses.
+    async fn connect_to_any(&self) -> anyhow::Result<Connection> {
+        let definition = self.mirror.definition()?;
+        let addresses = [&definition.addresses[..], &self.brokers.borrow()].concat();
+        let index = self.attempt_count.replace(self.attempt_count.get() + 1) % addresses.len();
+        Ok(Connection::connect(&addresses[index], definition.options.connection.clone()).await?)
+    }
+
+    /// Stays with a broker that responds, because each attempt at a dead address ends the cleanup leases.
+    async fn read_configs(
+        &self,
+        request: &DescribeConfigsRequest,
+    ) -> anyhow::Result<DescribeConfigsResponse> {
+        let definition = self.mirror.definition()?;
+        let connection = match self.configs.take().filter(|connection| !connection.is_closed()) {
+            Some(connection) => connection,
+            None => self.connect_to_any().await?,
+        };
+
+        let response = connection.send(request).await?;
+        if self.mirror.definition()? == definition {
+            self.configs.replace(Some(connection));
         }
         Ok(response)
     }
