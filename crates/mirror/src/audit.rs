@@ -1,4 +1,4 @@
-//! The audit of a compaction gap: the comparison of keys that precedes an append across such a gap.
+//! The audit of a compaction gap: the comparison of keys before and after the appends across such gaps.
 //!
 //! The source's cleaner may have removed a tombstone or a marker that the copy never got. The source's
 //! configs cannot exclude that, because they may have been lowered and raised again while the mirror did not
@@ -43,7 +43,7 @@ const STREAM_INDEX: u8 = u8::MAX;
 pub struct Audit {
     assignment: Assignment,
     leader: Leader,
-    /// The offsets of the copy that are compared. They end at its log end offset.
+    /// The offsets of the copy that are compared. They end at its high watermark.
     offsets: Range<Offset>,
     copy: Cursor,
     source: Cursor,
@@ -52,6 +52,8 @@ pub struct Audit {
     pub(crate) fetched_size: usize,
     /// The result, once the audit has ended.
     pub(crate) verdict: Option<Result<(), Fault>>,
+    /// Identifies the set of unexplained records, once all scans have ended.
+    pub(crate) digest: Option<u64>,
 }
 
 /// The fetch of one step of an [`Audit`].
@@ -97,6 +99,7 @@ impl Audit {
             offsets,
             fetched_size: 0,
             verdict: None,
+            digest: None,
         }
     }
 
@@ -223,6 +226,7 @@ impl Audit {
     /// Gives the verdict, or scans the logs again for the keys that did not fit into memory.
     fn end_scan(&mut self) {
         self.verdict = self.keys.end_scan();
+        self.digest = self.verdict.is_some().then_some(self.keys.digest);
         self.copy = Cursor::new(self.offsets.clone());
         self.source = Cursor::new(self.offsets.clone());
     }

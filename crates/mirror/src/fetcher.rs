@@ -263,8 +263,8 @@ impl Fetcher {
                 }
                 None => {}
             }
-            if partition.needs_audit(now.mono) {
-                self.audits.waiting.insert(id);
+            if let Some(need) = partition.audit_need(now.mono) {
+                self.audits.waiting.insert((need, id));
             }
             if let Some(at) = partition.take_timer(now.mono) {
                 self.timers.insert((at, id));

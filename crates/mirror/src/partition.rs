@@ -23,7 +23,8 @@ use ottla_protocol::record::BatchHeader;
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
-use self::compaction::Reading;
+pub(crate) use self::compaction::AuditNeed;
+use self::compaction::{AuditErrors, Reading};
 use self::log::Running;
 use self::source::Step;
 pub(crate) use self::source::{Fault, Leader, Lookup, SourceNeed};
@@ -57,7 +58,7 @@ pub struct PartitionStatus {
     pub source_end: Option<Offset>,
     /// The last time at which the source had no record that the copy lacks.
     pub complete_at: Option<Timestamp>,
-    /// `true` if the source responds, and has no record that is not appended.
+    /// `true` if the source responds, has no record that is not appended, and no audit is due.
     pub is_caught_up: bool,
     /// `true` if the copy has an open transaction.
     pub has_open_transaction: bool,
@@ -125,6 +126,7 @@ pub(crate) struct Partition {
     reading: Option<Reading>,
     /// The source's leader epoch in which compaction gaps need no further audit.
     audited_epoch: Option<LeaderEpoch>,
+    audit_errors: Option<AuditErrors>,
     /// The number of errors since the last progress, the time of the first, and the last one.
     errors: Option<(u32, Monotonic, String)>,
     retry_at: Monotonic,
@@ -157,6 +159,7 @@ impl Partition {
             complete_at: None,
             reading: None,
             audited_epoch: None,
+            audit_errors: None,
             errors: None,
             retry_at: Monotonic(0),
             timer_at: Monotonic(0),
@@ -190,6 +193,7 @@ impl Partition {
             self.missing_since = None;
             self.reading = None;
             self.audited_epoch = None;
+            self.audit_errors = None;
         }
         self.assignment = assignment;
     }
@@ -205,10 +209,11 @@ impl Partition {
             source_end,
             complete_at: self.complete_at,
             is_caught_up: matches!(&self.step, Step::Fetching(it) if it.has_fetched)
+                && !self.has_unaudited_gap()
                 && self.position.zip(source_end).is_some_and(|(position, end)| position.log_end >= end),
             has_open_transaction: self.position.is_some_and(|it| it.first_open_offset.is_some()),
             failure: self.failure().cloned(),
-            error: error.map(|(.., reason)| reason.clone()),
+            error: error.map(|(.., reason)| reason.clone()).or_else(|| self.lasting_audit_error()),
         }
     }
 
@@ -409,7 +414,8 @@ impl Partition {
         let age = self.complete_at.map_or(0, |at| at.0.saturating_sub(state.complete_at.unwrap_or(0)));
         // An unverifiable log stays so until it has a new batch.
         let is_over = |it: &Failure| it.kind != FailureKind::Unverifiable || it.offset < end.0;
-        if caught_up_at.is_some() && self.is_active() && state.failure.as_ref().is_some_and(is_over) {
+        let is_complete = caught_up_at.is_some() && !state.has_unaudited_gap;
+        if is_complete && self.is_active() && state.failure.as_ref().is_some_and(is_over) {
             self.change_state(|state| state.failure = None);
         } else if age > age_max.clamp(MARK_INTERVAL_MS, COMPLETE_AT_AGE_MAX_MS) {
             self.change_state(|_| {});

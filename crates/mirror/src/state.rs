@@ -39,6 +39,12 @@ pub struct PartitionState {
     /// Set while the source's log is known to continue the copy. Only then do the offsets of groups follow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub confirmation: Option<Confirmation>,
+    /// Set before an append across a compaction gap, until an audit has compared the result.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_unaudited_gap: bool,
+    /// The digest of the records that the source has deleted, and that the operator has chosen to keep.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accepted_digest: Option<u64>,
     /// The last failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,

@@ -152,15 +152,19 @@ impl Host {
     fn run(&mut self) -> (i64, Option<FailureKind>) {
         self.fetcher.start_over();
         for _ in 0..100 {
-            let calls: Vec<_> = std::iter::from_fn(|| self.fetcher.poll_call(self.now)).collect();
-            self.advance(TICK);
-            for (ticket, call) in calls {
-                let reply = self.reply(call);
-                self.fetcher.on_result(ticket, Ok(reply), self.now);
-            }
+            self.tick();
         }
         let status = self.fetcher.statuses(self.now).next();
         (end_of(&self.copy), status.and_then(|status| status.failure).map(|failure| failure.kind))
+    }
+
+    fn tick(&mut self) {
+        let calls: Vec<_> = std::iter::from_fn(|| self.fetcher.poll_call(self.now)).collect();
+        self.advance(TICK);
+        for (ticket, call) in calls {
+            let reply = self.reply(call);
+            self.fetcher.on_result(ticket, Ok(reply), self.now);
+        }
     }
 
     fn reply(&mut self, call: Call) -> Reply {

@@ -39,6 +39,8 @@ pub(super) struct Keys {
     emptied: BTreeSet<ProducerId>,
     /// The worst unexplained record of the earlier scans.
     worst: Option<(Removal, Offset)>,
+    /// The wrapping sum of the hashes and offsets of the unexplained records of the finished scans.
+    pub digest: u64,
 }
 
 /// A removal by the source's cleaner. A missed marker is worse, because the operator cannot accept it.
@@ -72,6 +74,7 @@ impl Keys {
             write_count: 0,
             emptied: BTreeSet::new(),
             worst: None,
+            digest: 0,
         }
     }
 
@@ -87,10 +90,14 @@ impl Keys {
             return Some(Err(Removal::Marker.fault(self.transactions[producer].first_offset)));
         }
 
+        for (hash, offset) in self.unexplained.keys() {
+            self.digest = self.digest.wrapping_add(*hash).wrapping_add_signed(offset.0);
+        }
+
         let found = self.unexplained.iter().map(|((_, offset), removal)| (*removal, *offset));
         let worst = found.chain(self.worst).min();
         if let Some(first_hash) = self.last_hash.checked_add(1) {
-            *self = Self { first_hash, worst, ..Self::new(self.offsets.clone()) };
+            *self = Self { first_hash, worst, digest: self.digest, ..Self::new(self.offsets.clone()) };
             return None;
         }
         Some(worst.map_or(Ok(()), |(removal, offset)| Err(removal.fault(offset))))

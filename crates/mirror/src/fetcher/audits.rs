@@ -9,11 +9,12 @@ use ottla_protocol::types::PartitionId;
 use super::call::{Call, StreamId};
 use super::{Fetcher, Kind};
 use crate::audit::Audit;
+use crate::partition::AuditNeed;
 
 #[derive(Debug, Default)]
 pub(super) struct Audits {
-    /// The partitions that may need one.
-    pub waiting: BTreeSet<PartitionId>,
+    /// The partitions that may need one, the most urgent first.
+    pub waiting: BTreeSet<(AuditNeed, PartitionId)>,
     /// The stream of the running audit.
     pub stream: Option<StreamId>,
     /// The running audit between two steps, with the pass of its partition.
@@ -40,9 +41,9 @@ impl Fetcher {
     }
 
     fn begin_audit(&mut self, now: Now) -> Option<(Box<Audit>, u64)> {
-        while let Some(id) = self.audits.waiting.pop_first() {
+        while let Some((need, id)) = self.audits.waiting.pop_first() {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
-            if !partition.needs_audit(now.mono) {
+            if partition.audit_need(now.mono) != Some(need) {
                 continue;
             }
 
@@ -59,7 +60,9 @@ impl Fetcher {
 
         let members = vec![(audit.assignment().id, pass)];
         match audit.verdict.take() {
-            Some(verdict) => self.each_pass(members, |partition| partition.on_audited(verdict.clone())),
+            Some(verdict) => {
+                self.each_pass(members, |partition| partition.on_audited(verdict.clone(), audit.digest))
+            }
             None => self.audits.idle = Some((audit, pass)),
         }
     }

@@ -3,6 +3,10 @@
 //! A copy that is more than the source's `delete.retention.ms` behind fails. Any other needs an [`Audit`]
 //! first. One audit covers all gaps until the copy has caught up, provided that it keeps reading the same
 //! replica of the source, and keeps seeing the same `delete.retention.ms` there.
+//!
+//! A tombstone can still expire between that audit and its fetch, under a value that the mirror never read.
+//! So a *closing audit* follows once the copy has caught up. The partition keeps fetching meanwhile, because
+//! it would otherwise fall behind the cleaner again.
 
 use std::time::Duration;
 
@@ -10,13 +14,33 @@ use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::LeaderEpoch;
 
-use super::source::Step;
+use super::source::{Fetching, Step};
 use super::{Fault, Partition};
 use crate::audit::Audit;
-use crate::state::FailureKind;
+use crate::state::{FailureKind, bounded};
 
 /// Time after a reading of the source's configs from which they are unknown again.
 const READING_AGE_MAX: Duration = Duration::from_secs(30);
+/// Minimum time between a failed call of an audit and the next closing audit.
+const CLOSING_BACKOFF: Duration = Duration::from_secs(3);
+/// Number of audits in a row that end with an error before that is reported.
+const REPORTED_ERRORS_MIN: u32 = 3;
+
+/// The audit that a partition needs, in the order of urgency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum AuditNeed {
+    /// The partition fetches nothing until the verdict.
+    Blocking,
+    Closing,
+}
+
+/// The errors of audits since the last verdict. A successful fetch does not end this series.
+#[derive(Debug)]
+pub(super) struct AuditErrors {
+    count: u32,
+    retry_at: Monotonic,
+    last_reason: String,
+}
 
 /// One reading of the source's configs.
 #[derive(Clone, Copy, Debug)]
@@ -57,45 +81,106 @@ impl Partition {
         }
     }
 
-    /// Returns `true` if the partition waits for an audit, and all its records can be read for one.
-    pub fn needs_audit(&self, now: Monotonic) -> bool {
-        matches!(self.step, Step::Auditing(_))
-            && self.is_settled()
-            && self.position.is_some_and(|position| position.committed_end >= position.log_end)
-            && self.fresh_reading(now).is_some()
+    /// Returns the audit that is due, if all its records can be read.
+    pub fn audit_need(&self, now: Monotonic) -> Option<AuditNeed> {
+        let position = self.position?;
+        match &self.step {
+            Step::Auditing(_) => {
+                let is_committed = self.is_settled() && position.committed_end >= position.log_end;
+                (is_committed && self.fresh_reading(now).is_some()).then_some(AuditNeed::Blocking)
+            }
+            Step::Fetching(fetching) if self.has_unaudited_gap() => {
+                let is_committed = position.committed_end >= fetching.reached_end?;
+                let is_due = self.audit_errors.as_ref().is_none_or(|errors| errors.retry_at <= now);
+                (is_committed && is_due).then_some(AuditNeed::Closing)
+            }
+            _ => None,
+        }
     }
 
-    /// Returns the audit that the partition [needs](Self::needs_audit). If both logs have no offset in
+    /// Returns the audit that the partition [needs](Self::audit_need). If both logs have no offset in
     /// common, the partition continues without one.
     pub fn begin_audit(&mut self) -> Option<Audit> {
-        let (Step::Auditing(leader), Some(position)) = (&self.step, self.position) else { return None };
+        let position = self.position?;
+        let (Step::Auditing(leader) | Step::Fetching(Fetching { leader, .. })) = &self.step else {
+            return None;
+        };
 
-        let offsets = position.log_start.max(self.source_start)..position.log_end;
+        let offsets = position.log_start.max(self.source_start)..position.committed_end;
         if offsets.is_empty() {
-            self.on_audited(Ok(()));
+            self.on_audited(Ok(()), None);
             return None;
         }
         Some(Audit::new(self.assignment.clone(), leader.clone(), offsets))
     }
 
-    pub fn on_audited(&mut self, verdict: Result<(), Fault>) {
-        let Step::Auditing(leader) = &self.step else { return };
-
-        // An operator can accept a deleted key, but not an aborted record that would be committed.
-        if let Err((kind, detail)) = verdict
-            && (kind != FailureKind::Tombstones || self.waived_failure().is_none())
-        {
-            return self.fail(kind, &detail);
+    /// Handles the verdict of an audit of this pass, and its [`Audit::digest`].
+    pub fn on_audited(&mut self, verdict: Result<(), Fault>, digest: Option<u64>) {
+        self.audit_errors = None;
+        match verdict {
+            Ok(()) => {}
+            // An operator can accept a deleted key, but not an aborted record that would be committed.
+            Err((FailureKind::Tombstones, _)) if self.is_accepted(digest) => {
+                self.change_state(|state| state.accepted_digest = digest);
+            }
+            // The copy may have got the tombstone during a closing audit, so a blocking one decides.
+            Err(_) if matches!(self.step, Step::Fetching(_)) => return self.await_audit(),
+            Err((kind, detail)) => return self.fail(kind, &detail),
         }
 
-        self.audited_epoch = Some(leader.epoch);
-        self.start_over();
+        if self.has_unaudited_gap() {
+            self.change_state(|state| state.has_unaudited_gap = false);
+        }
+        if let Step::Auditing(leader) = &self.step {
+            self.audited_epoch = Some(leader.epoch);
+            self.start_over();
+        }
+    }
+
+    /// Returns `true` if the operator accepts any deleted keys now, or has accepted exactly these before.
+    fn is_accepted(&self, digest: Option<u64>) -> bool {
+        let accepted = self.stored.as_ref().and_then(|stored| stored.state.accepted_digest);
+        self.waived_failure().is_some() || (digest.is_some() && digest == accepted)
     }
 
     pub fn on_audit_failed(&mut self, reason: &str, now: Now) {
+        let reason = bounded(&format!("cannot compare the keys with the compacted source: {reason}"));
         // Retention may have raised the log start offset since the shard has reported it.
         self.position = None;
-        self.on_source_failed(&format!("cannot compare the keys with the compacted source: {reason}"), now);
+        self.on_source_failed(&reason, now);
+
+        let count = self.audit_errors.as_ref().map_or(1, |errors| errors.count.saturating_add(1));
+        self.audit_errors =
+            Some(AuditErrors { count, retry_at: now.mono + CLOSING_BACKOFF, last_reason: reason });
+    }
+
+    pub(super) fn lasting_audit_error(&self) -> Option<String> {
+        let errors = self.audit_errors.as_ref()?;
+        (self.has_unaudited_gap() && errors.count >= REPORTED_ERRORS_MIN).then(|| errors.last_reason.clone())
+    }
+
+    /// Stops fetching until a blocking audit has ended.
+    pub(super) fn await_audit(&mut self) {
+        let Step::Fetching(fetching) = &self.step else { return };
+        let leader = fetching.leader.clone();
+        let source_start = self.source_start;
+
+        // A new pass drops a running closing audit, whose verdict would not cover the whole log.
+        self.start_over();
+        self.source_start = source_start;
+        self.step = Step::Auditing(leader);
+    }
+
+    /// Records that a pending chunk crosses a gap. Its append waits until the next leader would know that.
+    pub(super) fn require_closing_audit(&mut self) {
+        if !self.has_unaudited_gap() && !has_bug(Bug::TrustOwnConfigs) {
+            self.change_state(|state| state.has_unaudited_gap = true);
+            self.await_save();
+        }
+    }
+
+    pub(super) fn has_unaudited_gap(&self) -> bool {
+        self.stored.as_ref().is_some_and(|stored| stored.state.has_unaudited_gap)
     }
 
     /// Returns the rule for a gap in a response from the source's leader of `epoch`.

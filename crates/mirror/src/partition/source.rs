@@ -66,16 +66,18 @@ pub(super) enum Step {
     CheckingEpoch(Leader, bool),
     FindingStart(Leader, bool),
     Fetching(Fetching),
-    /// A response had a compaction gap. The next pass begins after its audit.
+    /// The partition waits for a blocking audit. The next pass begins after it.
     Auditing(Leader),
 }
 
 #[derive(Debug)]
 pub(super) struct Fetching {
-    leader: Leader,
+    pub leader: Leader,
     is_in_stream: bool,
     /// The end of the batches that were fetched.
     offset: Offset,
+    /// The first high watermark of the source that this pass has reached.
+    pub reached_end: Option<Offset>,
     /// The log's last batch, until the source has returned its own batch at that offset.
     overlap: Option<BatchHeader>,
     /// Set until the first batch after a skipped gap.
@@ -279,6 +281,7 @@ impl Partition {
             leader,
             is_in_stream: false,
             offset: end.max(start),
+            reached_end: None,
             overlap,
             skips_gap: start > end,
             has_fetched: false,
@@ -354,6 +357,9 @@ impl Partition {
             self.pending.push_back(Chunk { skips_gap: std::mem::take(&mut fetching.skips_gap), ..chunk });
         };
         let first_offset = fetching.offset;
+        // An audit compares only records of earlier responses, from the log start offset of the source on.
+        let has_common_offsets = !is_first && !fetching.skips_gap;
+        let mut has_crossed_gap = false;
         loop {
             // The source's log can start inside a batch.
             let spans_start =
@@ -365,9 +371,12 @@ impl Partition {
             };
             match take_chunk(&mut bytes, expected) {
                 Ok(Some(chunk)) if chunk.is_compacted => match gap_rule {
-                    GapRule::Append => push(fetching, chunk),
+                    GapRule::Append => {
+                        has_crossed_gap = true;
+                        push(fetching, chunk);
+                    }
                     GapRule::Audit => {
-                        self.step = Step::Auditing(fetching.leader.clone());
+                        self.await_audit();
                         return Ok(());
                     }
                     GapRule::Fail(age_ms) => {
@@ -394,6 +403,12 @@ impl Partition {
         // A later gap would be new, so the last audit does not cover it.
         if fetching.offset >= Offset(data.high_watermark) {
             self.audited_epoch = None;
+        }
+        if fetching.offset == Offset(data.high_watermark) {
+            fetching.reached_end.get_or_insert(fetching.offset);
+        }
+        if has_crossed_gap && has_common_offsets {
+            self.require_closing_audit();
         }
         Ok(())
     }

@@ -104,6 +104,53 @@ fn operator_can_accept_a_missed_tombstone_but_not_a_missed_marker() {
 }
 
 #[test]
+fn closing_audit_finds_a_tombstone_that_expires_while_the_copy_catches_up() {
+    let is_caught_up = |host: &Host| host.fetcher.statuses(host.now).all(|status| status.is_caught_up);
+
+    for (tombstone, failure) in [("-a", None), (".", Some(Tombstones))] {
+        let mut host = Host::with_copy_of(log("a b"));
+        host.source = log(". b . c d e f g h i j k l -a m");
+        for _ in 0..100 {
+            if end_of(&host.copy) > 2 {
+                host.source = log(&format!(". b . c d e f g h i j k l {tombstone} m"));
+            }
+            if end_of(&host.copy) < 15 {
+                host.tick();
+            }
+        }
+        assert!(!is_caught_up(&host), "a planned promotion must wait");
+
+        host.fetcher = Fetcher::new("prod");
+        host.reassign(|_| {});
+        assert_eq!(host.run(), (15, failure));
+
+        host.reassign(|assignment| {
+            assignment.attempt += 1;
+            assignment.skips_gap = true;
+        });
+        assert_eq!(host.run(), (15, None));
+        assert!(is_caught_up(&host));
+    }
+}
+
+#[test]
+fn accepted_key_passes_later_audits_but_another_does_not() {
+    let mut host = Host::with_copy_of(log("a b"));
+    host.source = log(". b . c");
+    assert_eq!(host.run(), (2, Some(Tombstones)));
+    host.reassign(|assignment| {
+        assignment.attempt += 1;
+        assignment.skips_gap = true;
+    });
+    assert_eq!(host.run(), (4, None));
+
+    host.source = log(". b . . . c");
+    assert_eq!(host.run(), (6, None));
+    host.source = log(". . . . . . . c");
+    assert_eq!(host.run(), (6, Some(Tombstones)));
+}
+
+#[test]
 fn audit_finds_each_deleted_key_among_more_than_fit_into_memory() {
     let keys = "a b c d e f g h i j k l m n o p q r";
     let after = format!("{}{keys} z", ". ".repeat(19));
