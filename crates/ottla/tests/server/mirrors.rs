@@ -129,6 +129,44 @@ async fn copy_deletes_nothing_under_a_config_that_it_has_failed_to_update() {
 }
 
 #[tokio::test]
+async fn copy_on_hold_neither_compacts_nor_expires_remote_segments() {
+    let bucket = tempfile::tempdir().unwrap();
+    let eager = node()
+        .set("ottla.remote.storage.url", &format!("file://{}", bucket.path().display()))
+        .set("ottla.remote.upload.delay.max.ms", "1000")
+        .set("remote.log.manager.task.interval.ms", "200")
+        .set("rlmm.config.remote.log.metadata.topic.num.partitions", "3")
+        .set("log.cleaner.backoff.ms", "100");
+    let (source, copy) = start(eager).await;
+    copy.run("mirror start prod --config remote.storage.enable=true --config max.compaction.lag.ms=500");
+
+    for prefix in ["held", "free"] {
+        source.create(&format!("{prefix}-clicks"), "--partitions 1 -c retention.ms=1").await;
+        source.create(&format!("{prefix}-users"), "--partitions 1 -c cleanup.policy=compact").await;
+    }
+    copy.shell.prints("topic list", "", "free-users").await;
+
+    // The new lag conflicts with the override, so these copies keep their configs.
+    for topic in ["held-clicks", "held-users"] {
+        source.run(&format!(
+            "topic alter {topic} --set retention.ms=-1 --set min.compaction.lag.ms=2000 --yes"
+        ));
+    }
+    copy.wait_for("diagnose", |json| json.to_string().contains("compaction to 2 topics")).await;
+
+    for topic in ["held-clicks", "held-users", "free-clicks", "free-users"] {
+        source.shell.run(&format!("produce {topic} --key k"), "a\nb\n").unwrap();
+    }
+    let has = |topic: &str, values: &str| {
+        copy.shell.run(&format!("consume {topic} --from beginning"), "").is_ok_and(|output| output == values)
+    };
+    let is_cleaned = async || (has("free-users", "b\n") && has("free-clicks", "")).then_some(());
+    eventually("the copies with a lease delete their records", is_cleaned).await;
+    assert!(has("held-clicks", "a\nb\n"));
+    assert!(has("held-users", "a\nb\n"));
+}
+
+#[tokio::test]
 async fn mistakes_at_the_source_delete_nothing_in_the_copy() {
     let (source, copy) = start(node()).await;
     copy.run("mirror pause prod");
