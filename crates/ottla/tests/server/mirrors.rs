@@ -167,6 +167,31 @@ async fn copy_on_hold_neither_compacts_nor_expires_remote_segments() {
 }
 
 #[tokio::test]
+async fn copy_that_has_missed_a_tombstone_is_not_equal() {
+    let source = Cluster::start([node().set("log.cleaner.backoff.ms", "100")]).await;
+    let configs = "-c cleanup.policy=compact -c max.compaction.lag.ms=1 -c delete.retention.ms=0";
+    source.create("users", &format!("--partitions 1 {configs}")).await;
+    source.shell.run("produce users --key alice", "secret\n").unwrap();
+    let properties = format!("bootstrap.servers={}", source.nodes[0].address());
+    let copy = Cluster::start([with_mirror(node(), &properties)]).await;
+    copy.run("mirror start prod --topic users");
+    copy.run(CAUGHT_UP);
+
+    copy.run("mirror pause prod");
+    copy.wait_for("mirror status", |json| json.to_string().contains(r#""is_caught_up":false"#)).await;
+    source.shell.run("produce users --key alice --null NULL", "NULL\n").unwrap();
+    let is_erased = async || {
+        source.shell.run("produce users --key bob", "b\n").unwrap();
+        (!source.run("consume users --from beginning --json").contains("alice")).then_some(())
+    };
+    eventually("the source removes the tombstone", is_erased).await;
+
+    copy.run("mirror resume prod");
+    wait_for_finding(&copy, "mirror_failed").await;
+    copy.shell.fails("mirror verify prod", "the partition has failed");
+}
+
+#[tokio::test]
 async fn mistakes_at_the_source_delete_nothing_in_the_copy() {
     let (source, copy) = start(node()).await;
     copy.run("mirror pause prod");

@@ -52,7 +52,7 @@ pub(super) async fn run(cluster: &Cluster, options: &MirrorTopics, is_json: bool
     let concurrency = if mirror.bytes_per_second.is_some() { 1 } else { CONCURRENCY };
     let mut verifying =
         std::pin::pin!(stream::iter(&ranges).map(verify).buffered(concurrency).collect::<Vec<_>>());
-    let results = loop {
+    let mut results = loop {
         tokio::select! {
             results = &mut verifying => break results,
             () = sleep(NOTICE_INTERVAL) => {
@@ -60,6 +60,19 @@ pub(super) async fn run(cluster: &Cluster, options: &MirrorTopics, is_json: bool
             }
         }
     };
+
+    // Only an audit can tell a missed tombstone from compaction, and its result is the partition's failure.
+    for (range, verified) in ranges.iter().zip(&mut results).filter(|(_, it)| it.compacted_count > 0) {
+        let topic = topics.iter().find(|topic| topic.name == range.topic);
+        let partition =
+            topic.and_then(|topic| topic.partitions.iter().find(|it| it.partition == range.partition));
+        if let Some(failure) = partition.and_then(|partition| partition.failure.as_ref()) {
+            verified
+                .difference
+                .get_or_insert_with(|| format!("the partition has failed: {}", failure.reason));
+        }
+    }
+
     let results: Vec<_> = ranges.iter().zip(&results).collect();
     if is_json {
         let rows = results
