@@ -3,6 +3,7 @@
 mod assignor;
 pub(crate) mod chunk;
 mod fetch;
+mod lock;
 mod membership;
 #[cfg(test)]
 mod membership_tests;
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 
 pub use self::chunk::BatchFault;
 use self::fetch::{Event, Fetcher};
+pub use self::lock::GroupLock;
 pub use self::membership::GroupOptions;
 pub use self::options::{ConsumerBuilder, ConsumerOptions, OffsetReset};
 use ottla_protocol::types::TopicPartition;

@@ -81,8 +81,8 @@ pub use connection::{
     Connection, ConnectionOptions, Impersonation, InFlight, InFlightFrame, OneWay, Pipeline, connect_stream,
 };
 pub use consumer::{
-    BatchFault, ConsumeError, Consumer, ConsumerBuilder, ConsumerOptions, GroupOptions, OffsetReset,
-    StartOffset,
+    BatchFault, ConsumeError, Consumer, ConsumerBuilder, ConsumerOptions, GroupLock, GroupOptions,
+    OffsetReset, StartOffset,
 };
 pub use dial::connect_tcp;
 pub use error::{

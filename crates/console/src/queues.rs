@@ -214,7 +214,8 @@ async fn redrive(
 
     // It stops well before the timeout, which would cancel it without a commit of its progress.
     let deadline = Some(Instant::now() + REDRIVE_TIMEOUT / 2);
-    let options = RedriveOptions { count_max: REDRIVE_COUNT_MAX, may_skip: false, deadline };
+    let options =
+        RedriveOptions { count_max: REDRIVE_COUNT_MAX, may_skip: false, is_by_key: false, deadline };
     let redrive = async {
         let _turn = REDRIVES.acquire().await;
         open_dead_letters(&client, &id).await?.redrive(options, &mut |_| {}).await

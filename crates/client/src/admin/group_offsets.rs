@@ -15,10 +15,8 @@ use super::by_leader::by_topic;
 use super::{Admin, CommittedOffset, EachResult};
 use crate::BoxFuture;
 use crate::error::{ApiError, Error};
+use crate::producer::GroupMetadata;
 use ottla_protocol::types::LeaderEpoch;
-
-/// The generation id of a commit that does not come from a group member.
-const NO_GENERATION: i32 = -1;
 
 impl Admin {
     /// Sets the group's committed offsets, creating the group if necessary. The group must be empty;
@@ -41,7 +39,17 @@ impl Admin {
         group: &'a str,
         offsets: &'a [(TopicPartition, CommittedOffset)],
     ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, Error>> {
+        Box::pin(async move { self.commit_as(&GroupMetadata::of_group(group), offsets).await })
+    }
+
+    /// Commits offsets in the name of `member`.
+    pub(crate) fn commit_as<'a>(
+        &'a self,
+        member: &'a GroupMetadata,
+        offsets: &'a [(TopicPartition, CommittedOffset)],
+    ) -> BoxFuture<'a, Result<EachResult<TopicPartition, ()>, Error>> {
         Box::pin(async move {
+            let group = member.group_id.as_str();
             let partition = |(partition_index, it): (i32, &CommittedOffset)| OffsetCommitRequestPartition {
                 partition_index,
                 committed_offset: it.offset.0,
@@ -55,7 +63,8 @@ impl Admin {
             };
             let request = OffsetCommitRequest {
                 group_id: group.to_owned(),
-                generation_id_or_member_epoch: NO_GENERATION,
+                generation_id_or_member_epoch: member.generation_id,
+                member_id: member.member_id.clone(),
                 topics: by_topic(offsets).into_iter().map(topic).collect(),
                 ..Default::default()
             };

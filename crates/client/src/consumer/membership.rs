@@ -43,7 +43,7 @@ use crate::producer::GroupMetadata;
 
 /// Name of the only assignor that this client supports. All members must agree on it.
 const PROTOCOL: &str = "range";
-const PROTOCOL_TYPE: &str = "consumer";
+pub(super) const PROTOCOL_TYPE: &str = "consumer";
 /// Version in which subscriptions and assignments are encoded. Clients of any version can read it.
 const EMBEDDED_VERSION: i16 = 1;
 
@@ -574,7 +574,7 @@ impl Membership {
 }
 
 /// Encodes a consumer protocol message for embedding in a group request: a version followed by the message.
-fn embed<M: Message>(message: &M) -> Bytes {
+pub(super) fn embed<M: Message>(message: &M) -> Bytes {
     let mut writer = Writer::new();
     writer.i16(EMBEDDED_VERSION);
     message.encode(&mut writer, EMBEDDED_VERSION);

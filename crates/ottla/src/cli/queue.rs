@@ -93,6 +93,10 @@ Examples:
         /// Give up the dead letters that cannot be sent back, instead of stopping at the first
         #[arg(long)]
         skip: bool,
+        /// Send a record to the partition that Java's producer now selects for its key, as is needed after
+        /// partitions were added [default: its former partition]
+        #[arg(long)]
+        by_key: bool,
         /// With ACLs: send the copy of a record that its topic does not have, although any producer to the
         /// dead-letter topic could have forged it
         #[arg(long)]

@@ -34,7 +34,7 @@ pub async fn run(args: QueueArgs) -> anyhow::Result<ExitCode> {
         QueueCommand::List { groups } => list(&client, groups, is_json).await,
         QueueCommand::Delay(options) => delay(&client, options, is_json).await,
         QueueCommand::DeadLetters { group, count } => dead_letters(&client, &group, count, is_json).await,
-        QueueCommand::Redrive { group, count, skip, trust_copies, trust_offsets, confirmation } => {
+        QueueCommand::Redrive { group, count, skip, by_key, trust_copies, trust_offsets, confirmation } => {
             let mut reader = open(&client, &group).await?;
             if trust_copies {
                 reader.trust_copies();
@@ -42,7 +42,10 @@ pub async fn run(args: QueueArgs) -> anyhow::Result<ExitCode> {
             if trust_offsets {
                 reader.trust_offsets();
             }
-            redrive(reader, &group, count, skip, confirmation, is_json).await
+            let count_max = reader.count().min(count.unwrap_or(u64::MAX));
+            let options =
+                queues::RedriveOptions { count_max, may_skip: skip, is_by_key: by_key, deadline: None };
+            redrive(reader, &group, options, confirmation, is_json).await
         }
     };
     super::close(&client).await;
@@ -266,13 +269,12 @@ fn letter_json(it: &DeadLetter) -> Value {
 async fn redrive(
     reader: DeadLetters,
     group: &str,
-    count: Option<u64>,
-    may_skip: bool,
+    options: queues::RedriveOptions,
     confirmation: Confirmation,
     is_json: bool,
 ) -> anyhow::Result<()> {
     let mode = confirmation.mode;
-    let total = reader.count().min(count.unwrap_or(u64::MAX));
+    let total = options.count_max;
     let mut done = queues::Redriven { sent: total, skipped: 0 };
     if total > 0 && !mode.is_dry_run {
         let records = counted(total, "record");
@@ -284,7 +286,6 @@ async fn redrive(
                 eprintln!("{} of {total} records sent back", done.sent);
             }
         };
-        let options = queues::RedriveOptions { count_max: total, may_skip, deadline: None };
         done = reader.redrive(options, &mut progress).await?;
     }
     if is_json {

@@ -1,7 +1,13 @@
 //! The queue features through the command line and the console, and their limits for other users.
 
-use ottla_client::{Acks, Compression, Header, Offset, ProduceError, Producer, Record, TopicPartition};
-use ottla_protocol::record::reader::HEADER_COUNT_MAX;
+use ottla_client::{
+    Acks, CommittedOffset, Compression, GroupLock, Header, Headers, Offset, ProduceError, Producer, Record,
+    Timestamp, TopicPartition, partition_for_key,
+};
+use ottla_protocol::record::dead_letter;
+use ottla_protocol::record::reader::{HEADER_COUNT_MAX, StoredRecord};
+use ottla_protocol::types::LeaderEpoch;
+use ottla_reports::queues::{DeadLetters, RedriveOptions};
 use ottla_reports::report::GroupQuery;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -16,6 +22,7 @@ const WORK: &str = "consume jobs --share-group workers --count 1";
 async fn start() -> Cluster {
     let node =
         node().set("ottla.monitor.interval.ms", "200").set("transaction.state.log.num.partitions", "2");
+    let node = node.set("group.initial.rebalance.delay.ms", "0");
     let cluster = Cluster::start([node.set("share.coordinator.state.topic.num.partitions", "2")]).await;
     cluster.run("cluster upgrade --release-version 4.4");
     cluster
@@ -267,6 +274,64 @@ async fn redrive_stops_at_a_rejected_record_and_never_sends_another_one() {
     cluster.create("jobs", "--partitions 1").await;
     cluster.shell.run("produce jobs", &"other\n".repeat(6)).unwrap();
     cluster.shell.fails("queue redrive workers --trust-offsets", "it is deleted");
+}
+
+/// Returns a cluster in which the jobs `a`, `b` and `c`, which are also their keys, are dead.
+async fn start_with_dead_letters() -> Cluster {
+    let cluster = start().await;
+    cluster.run("queue create jobs --group workers --partitions 1");
+    cluster.shell.run("produce jobs -K :", "a:a\nb:b\nc:c\n").unwrap();
+    cluster.run("consume jobs --share-group workers --count 3 --reject");
+    cluster.wait_for("queue dead-letters workers", |letters| letters.as_array().unwrap().len() == 3).await;
+    cluster
+}
+
+#[tokio::test]
+async fn concurrent_redrives_send_each_record_once_to_the_partition_of_its_key() {
+    let cluster = start_with_dead_letters().await;
+    cluster.run("topic alter jobs --partitions 5 --yes");
+
+    let client = cluster.admin.client();
+    let first = DeadLetters::open(client, "workers").await.unwrap();
+    let second = DeadLetters::open(client, "workers").await.unwrap();
+    let options = RedriveOptions { count_max: 3, may_skip: false, is_by_key: true, deadline: None };
+    let run = async |letters: DeadLetters| letters.redrive(options, &mut |_| {}).await.unwrap().sent;
+    let sent = tokio::join!(Box::pin(run(first)), Box::pin(run(second)));
+    assert_eq!(sent.0 + sent.1, 3);
+
+    let stored = cluster.run("consume jobs --format {key}{partition}");
+    for key in ["a", "b", "c"] {
+        assert!(stored.contains(&format!("{key}{}", partition_for_key(key.as_bytes(), 5))), "{stored}");
+    }
+}
+
+#[tokio::test]
+async fn redrive_repeats_the_batch_of_a_killed_one_only_if_it_has_not_arrived() {
+    let cluster = start_with_dead_letters().await;
+    let client = cluster.admin.client();
+    let timestamp = Timestamp(ottla_reports::format::now() + 1_000);
+
+    for (offset, job, has_arrived) in [(Offset(0), "a", false), (Offset(1), "b", true)] {
+        let field = Some(job.as_bytes());
+        let headers = Headers::default();
+        let record = StoredRecord { offset, timestamp, key: field, value: field, headers: headers.iter() };
+        let intent =
+            format!("redrive1 {} jobs 0 {} {}", offset.next(), timestamp.0, dead_letter::checksum(&record));
+        let committed =
+            CommittedOffset { offset, leader_epoch: LeaderEpoch::UNKNOWN, metadata: Some(intent) };
+
+        let lock = GroupLock::try_acquire(client, "workers.redrive").await.unwrap().unwrap();
+        assert!(GroupLock::try_acquire(client, "workers.redrive").await.unwrap().is_none());
+        lock.commit(&[(TopicPartition::new("dlq.jobs", 0), committed)]).await.unwrap();
+        if has_arrived {
+            let sent = Record { timestamp: Some(timestamp), ..Record::new("jobs").key(job).value(job) };
+            produce_compressed(&cluster, vec![sent]).await.unwrap();
+        }
+        lock.release().await;
+
+        cluster.prints("queue redrive workers --count 1", "sent 1 record back");
+    }
+    assert_eq!(cluster.run("consume jobs"), "a\nb\nc\n".repeat(2));
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 //!
 //! Nothing is deleted. The consumer group `GROUP.redrive` has the offsets up to which they were sent back.
 
+mod intent;
 mod letter;
 mod range_reader;
 mod redrive;

@@ -2,29 +2,35 @@
 //!
 //! The progress is one offset for each partition of the dead-letter topic, so the records that were sent must
 //! be a prefix of it. Therefore only one batch is in flight, which the broker takes or rejects as a whole.
+//! Its [`Intent`] is committed first, under a lock that excludes other redrives.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::{
-    Compression, Error, Header, Offset, ProduceError, Producer, ProducerOptions, Record, TopicPartition,
+    AutoCreate, CommittedOffset, Compression, Error, GroupLock, Header, Offset, ProduceError, Producer,
+    ProducerOptions, Record, Timestamp, TopicPartition, partition_for_key,
 };
 use ottla_metadata::config::mirrors;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::dead_letter::{ends_with_record, names_origin};
-use tokio::time::Instant;
+use ottla_protocol::types::LeaderEpoch;
+use tokio::time::{Instant, sleep};
 
+use super::intent::{self, Intent};
 use super::range_reader::size_of_copy;
-use super::{DeadLetter, DeadLetterError, DeadLetters, progress_group};
+use super::{DeadLetter, DeadLetterError, DeadLetters, progress_group, ranges};
+use crate::format;
 
 /// Maximum number of dead letters that are read at once.
 const PAGE_LENGTH: usize = 500;
 /// Maximum [`size_of_copy`] of several records in one batch.
 const BATCH_SIZE_MAX: usize = 256 << 10;
-/// Time after which the progress within a page is committed. It limits the repeats after a kill.
-const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum time to wait for another redrive. The lock of one that was killed ends before that.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(20);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The options of [`DeadLetters::redrive`].
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +39,8 @@ pub struct RedriveOptions {
     pub count_max: u64,
     /// `true` to give up the dead letters that cannot be sent back, instead of stopping at the first.
     pub may_skip: bool,
+    /// `true` to send a record with a key to the partition of that key, instead of its former one.
+    pub is_by_key: bool,
     /// The time after which no further batch is sent.
     pub deadline: Option<Instant>,
 }
@@ -50,19 +58,70 @@ pub struct Redriven {
 impl DeadLetters {
     /// Appends the records of dead letters to their partitions again, without their expiry. `progress` is
     /// called after each page. A repetition sends a record twice only if the outcome of its batch was
-    /// unknown, or if the progress could not be committed.
+    /// unknown, and the batch is not found in its partition.
     ///
     /// Errors: a dead letter cannot be sent back, and may not be skipped. It then stays the first of the
-    /// remaining. One from a topic on which the user has no right is always skipped.
+    /// remaining. One from a topic on which the user has no right is always skipped. Or another redrive of
+    /// the group does not end in time.
     pub async fn redrive(
         self,
         options: RedriveOptions,
         progress: &mut (dyn FnMut(Redriven) + Send),
     ) -> Result<Redriven, DeadLetterError> {
         self.check_not_mirrored().await?;
-        let mut redrive = Redrive::new(self, options).await?;
 
-        // A user who may not commit the progress finds out before anything is sent.
+        let lock = self.lock().await?;
+        let result = Box::pin(self.redrive_locked(&lock, options, progress)).await;
+        lock.release().await;
+        result
+    }
+
+    async fn lock(&self) -> Result<GroupLock, DeadLetterError> {
+        let group = progress_group(&self.group);
+        let started_at = Instant::now();
+        while started_at.elapsed() < LOCK_TIMEOUT {
+            if let Some(lock) = GroupLock::try_acquire(&self.client, &group).await? {
+                return Ok(lock);
+            }
+            sleep(LOCK_RETRY_INTERVAL).await;
+        }
+        Err(DeadLetterError::Transfer(format!(
+            "another redrive is running: try again once `ottla group describe {group}` shows no member"
+        )))
+    }
+
+    /// Loads the progress again, which another redrive may have changed before the lock was acquired.
+    async fn reload_progress(&mut self) -> Result<(), DeadLetterError> {
+        let stored = ranges(&self.client, &self.topic).await?;
+        let offsets = self.client.admin().list_group_offsets(&progress_group(&self.group)).await?;
+        for (partition, committed) in offsets {
+            let Some(range) = stored.get(&partition) else { continue };
+
+            let mut position = committed.offset;
+            if let Some(intent) = committed.metadata.as_deref().and_then(Intent::parse)
+                && intent.has_arrived(self).await?
+            {
+                position = intent.end;
+            }
+
+            if let Some(unread) = self.unread.get_mut(&partition) {
+                unread.start = position.clamp(range.start, range.end);
+                unread.end = unread.end.max(unread.start);
+            }
+        }
+        Ok(())
+    }
+
+    async fn redrive_locked(
+        mut self,
+        lock: &GroupLock,
+        options: RedriveOptions,
+        progress: &mut (dyn FnMut(Redriven) + Send),
+    ) -> Result<Redriven, DeadLetterError> {
+        self.reload_progress().await?;
+        let mut redrive = Redrive::new(self, lock, options).await?;
+
+        // The batch of an intent may have been the last, so that no later commit follows.
         redrive.commit().await?;
 
         let result = redrive.run(progress).await;
@@ -86,11 +145,13 @@ impl DeadLetters {
 }
 
 /// The state of one redrive.
-struct Redrive {
+struct Redrive<'a> {
     letters: DeadLetters,
+    lock: &'a GroupLock,
     options: RedriveOptions,
-    /// The topics that the group reads. A forged dead letter must not make this user write to any other.
-    topics: BTreeSet<Arc<str>>,
+    /// The topics that the group reads, with their numbers of partitions. A forged dead letter must not make
+    /// this user write to any other.
+    topics: BTreeMap<Arc<str>, i32>,
     plain: Producer,
     /// The producer for a record that fits into its topic only with compression.
     compressing: Producer,
@@ -101,12 +162,21 @@ struct Redrive {
     first_passed: BTreeMap<i32, Offset>,
     passed_count: u64,
     done: Redriven,
-    committed_at: Instant,
+    /// The batch whose outcome is unknown, with its partition of the dead-letter topic.
+    intent: Option<(i32, Intent)>,
+    /// The timestamp of the last batch.
+    timestamp: Timestamp,
+    /// The offsets that this redrive has committed.
+    committed: BTreeMap<TopicPartition, CommittedOffset>,
 }
 
-impl Redrive {
-    async fn new(letters: DeadLetters, options: RedriveOptions) -> Result<Self, Error> {
+impl<'a> Redrive<'a> {
+    async fn new(letters: DeadLetters, lock: &'a GroupLock, options: RedriveOptions) -> Result<Self, Error> {
         let read = letters.client.admin().list_complete_share_group_offsets(&letters.group).await?;
+        let names: Vec<&str> =
+            read.keys().map(|partition| &*partition.topic).collect_set().into_iter().collect();
+        let cluster = letters.client.refresh(&names, AutoCreate::Forbidden).await?;
+        let topics = names.iter().filter_map(|&name| cluster.topics.get(name));
 
         // Only a flush ends a batch: neither its size nor its age does.
         let start_producer = |compression| {
@@ -124,14 +194,17 @@ impl Redrive {
 
         Ok(Self {
             options,
-            topics: read.into_keys().map(|partition| partition.topic).collect_set(),
+            lock,
+            topics: topics.map(|topic| (Arc::clone(&topic.name), topic.partition_count())).collect_map(),
             plain: start_producer(Compression::None),
             compressing: start_producer(Compression::Zstd),
             positions: first_unread(&letters),
             first_passed: BTreeMap::new(),
             passed_count: 0,
             done: Redriven::default(),
-            committed_at: Instant::now(),
+            intent: None,
+            timestamp: Timestamp::NONE,
+            committed: BTreeMap::new(),
             letters,
         })
     }
@@ -160,9 +233,6 @@ impl Redrive {
             if self.options.deadline.is_some_and(|deadline| deadline < Instant::now()) {
                 return Err(self.failure(&"the time is up; repeat the redrive to continue"));
             }
-            if self.committed_at.elapsed() > COMMIT_INTERVAL {
-                self.commit().await?;
-            }
 
             let length = self.batch_length(page).min(length_max);
             if length <= 1 {
@@ -172,7 +242,7 @@ impl Redrive {
             }
 
             let (batch, rest) = page.split_at(length);
-            match self.produce(&self.plain, batch).await {
+            match self.send(batch, Compression::None).await? {
                 Ok(()) => {
                     self.mark_sent(batch);
                     page = rest;
@@ -190,10 +260,16 @@ impl Redrive {
 
     /// Returns the number of the first `letters` whose records can be sent in one batch.
     fn batch_length(&self, letters: &[DeadLetter]) -> usize {
+        let first = &letters[0];
+        let target = self.target_of(first);
+
         let mut size = 0;
         let fits = |letter: &&DeadLetter| {
             size += letter.contents().map_or(0, size_of_copy);
-            size <= BATCH_SIZE_MAX && letter.source == letters[0].source && self.obstacle(letter).is_none()
+            size <= BATCH_SIZE_MAX
+                && letter.letter.partition == first.letter.partition
+                && self.target_of(letter) == target
+                && self.obstacle(letter).is_none()
         };
         letters.iter().take_while(fits).count()
     }
@@ -209,9 +285,9 @@ impl Redrive {
         }
 
         let batch = std::slice::from_ref(letter);
-        let mut result = self.produce(&self.plain, batch).await;
+        let mut result = self.send(batch, Compression::None).await?;
         if result.as_ref().is_err_and(|error| Rejection::of(error) == Some(Rejection::TooLarge)) {
-            result = self.produce(&self.compressing, batch).await;
+            result = self.send(batch, Compression::Zstd).await?;
         }
         let Err(error) = result else {
             self.mark_sent(batch);
@@ -229,27 +305,52 @@ impl Redrive {
         }
     }
 
-    /// Appends the records of `letters`, which have the same source, as one batch.
-    async fn produce(&self, producer: &Producer, letters: &[DeadLetter]) -> Result<(), ProduceError> {
-        let source = &letters[0].source;
-        let topic = self.letters.client.topic(&source.topic).await;
-        let topic = topic.map_err(|error| ProduceError::Metadata(Box::new(error)))?;
+    /// Returns the partition for the record of `letter`.
+    fn target_of(&self, letter: &DeadLetter) -> TopicPartition {
+        let source = &letter.source;
+        let count = self.topics.get(&source.topic).map_or(1, |count| (*count).max(1));
 
-        // A topic that was created again may have fewer partitions. A single record then goes by its key.
-        // Several could end up in different batches, so they keep the partition, and the producer rejects
-        // them.
-        let has_partition = (0..topic.partition_count()).contains(&source.partition);
-        let partition = (has_partition || letters.len() > 1).then_some(source.partition);
+        // A topic that was created again may have fewer partitions.
+        let is_by_key = self.options.is_by_key || source.partition >= count;
+        let partition = match letter.contents().and_then(|record| record.key.as_deref()) {
+            Some(key) if is_by_key => partition_for_key(key, count),
+            _ => source.partition.rem_euclid(count),
+        };
+        TopicPartition::new(Arc::clone(&source.topic), partition)
+    }
 
-        let mut deliveries = Vec::new();
-        for record in letters.iter().filter_map(record_of) {
-            deliveries.push(producer.send(Record { partition, ..record }).await?);
+    /// Commits the intent of a batch of [`Self::batch_length`], appends its records, and returns the outcome.
+    ///
+    /// Errors: the intent could not be committed, and nothing was sent.
+    async fn send(
+        &mut self,
+        letters: &[DeadLetter],
+        compression: Compression,
+    ) -> Result<Result<(), ProduceError>, DeadLetterError> {
+        // Otherwise an equal record of the last batch would count as the arrival of this one.
+        let last_timestamp = self.timestamp;
+        self.timestamp = Timestamp(format::now());
+        while self.timestamp == last_timestamp {
+            sleep(Duration::from_millis(1)).await;
+            self.timestamp = Timestamp(format::now());
         }
-        producer.flush().await;
-        for delivery in deliveries {
-            delivery.await?;
+
+        let timestamp = self.timestamp;
+        let target = self.target_of(&letters[0]);
+        let records: Vec<_> =
+            letters.iter().filter_map(|letter| record_of(letter, &target, timestamp)).collect();
+        let checksum = intent::checksum(timestamp, records[0].key.as_deref(), records[0].value.as_deref());
+        let last = &letters[letters.len() - 1].letter;
+        self.intent = Some((last.partition, Intent { end: last.offset.next(), target, timestamp, checksum }));
+        self.commit().await?;
+
+        let producer = if compression == Compression::None { &self.plain } else { &self.compressing };
+        let outcome = produce(producer, records).await;
+        let is_unknown = outcome.as_ref().is_err_and(|error| Rejection::of(error).is_none());
+        if !is_unknown {
+            self.intent = None;
         }
-        Ok(())
+        Ok(outcome)
     }
 
     /// Returns the reason why `letter` has no record that may be sent, if so.
@@ -267,7 +368,7 @@ impl Redrive {
                 "it is deleted or not readable, and any producer to the dead-letter topic could have forged its \
                  copy (the command sends that with --trust-copies)"
             }
-            Some(_) if letter.is_foreign || !self.topics.contains(&letter.source.topic) => {
+            Some(_) if letter.is_foreign || !self.topics.contains_key(&letter.source.topic) => {
                 "the group has no position in that topic"
             }
             Some(_) => return None,
@@ -311,18 +412,49 @@ impl Redrive {
         DeadLetterError::Transfer(format!("stopped after {} records: {cause}", self.done.sent))
     }
 
-    async fn commit(&mut self) -> Result<(), Error> {
-        let DeadLetters { client, group, topic, .. } = &self.letters;
-        let mut offsets = Vec::new();
-        for (partition, position) in &self.positions {
-            let offset = self.first_passed.get(partition).unwrap_or(position);
-            offsets.push((TopicPartition::new(topic.as_str(), *partition), *offset));
+    /// Commits the positions and the intent, as far as they have changed.
+    async fn commit(&mut self) -> Result<(), DeadLetterError> {
+        let mut changed = Vec::new();
+        for (index, position) in &self.positions {
+            let intent = self.intent.as_ref().filter(|(partition, _)| partition == index);
+            let offset = CommittedOffset {
+                offset: *self.first_passed.get(index).unwrap_or(position),
+                leader_epoch: LeaderEpoch::UNKNOWN,
+                metadata: intent.map(|(_, intent)| intent.to_metadata()),
+            };
+
+            let partition = TopicPartition::new(self.letters.topic.as_str(), *index);
+            if self.committed.get(&partition) != Some(&offset) {
+                changed.push((partition, offset));
+            }
+        }
+        if changed.is_empty() {
+            return Ok(());
         }
 
-        let results = client.admin().alter_group_offsets(&progress_group(group), &offsets).await?;
-        self.committed_at = Instant::now();
-        results.into_iter().try_for_each(|(_, result)| result)
+        match self.lock.commit(&changed).await {
+            Err(error) if error.code() == Some(ErrorCode::UNKNOWN_MEMBER_ID) => {
+                return Err(self.failure(&"the session has expired; repeat the redrive to continue"));
+            }
+            result => result?,
+        }
+        self.committed.extend(changed);
+        Ok(())
     }
+}
+
+/// Appends `records`, which have the same partition, as one batch.
+async fn produce(producer: &Producer, records: Vec<Record>) -> Result<(), ProduceError> {
+    let mut deliveries = Vec::new();
+    for record in records {
+        deliveries.push(producer.send(record).await?);
+    }
+
+    producer.flush().await;
+    for delivery in deliveries {
+        delivery.await?;
+    }
+    Ok(())
 }
 
 /// The reason why a batch was not written, and would not be by a retry.
@@ -338,7 +470,6 @@ impl Rejection {
     fn of(error: &ProduceError) -> Option<Self> {
         match error {
             ProduceError::TooLarge { .. } => Some(Self::TooLarge),
-            ProduceError::UnknownPartition { .. } => Some(Self::Invalid),
             ProduceError::Rejected(error) => match error.code {
                 ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => Some(Self::TooLarge),
                 ErrorCode::INVALID_RECORD => Some(Self::Invalid),
@@ -354,16 +485,18 @@ fn first_unread(letters: &DeadLetters) -> BTreeMap<i32, Offset> {
     letters.unread.iter().map(|(partition, range)| (partition.partition, range.start)).collect_map()
 }
 
-/// Returns the record to send for `letter`, without a partition.
-fn record_of(letter: &DeadLetter) -> Option<Record> {
+/// Returns the record to send for `letter`.
+fn record_of(letter: &DeadLetter, target: &TopicPartition, timestamp: Timestamp) -> Option<Record> {
     let contents = letter.contents()?;
     let is_copy = letter.original.is_none();
     let is_omitted = |name: &[u8]| ends_with_record(name) || (is_copy && names_origin(name));
 
     Some(Record {
+        topic: Arc::clone(&target.topic),
+        partition: Some(target.partition),
+        timestamp: Some(timestamp),
         key: contents.key.clone(),
         value: contents.value.clone(),
         headers: contents.headers.iter().filter(|header| !is_omitted(header.key)).map(Header::from).collect(),
-        ..Record::new(Arc::clone(&letter.source.topic))
     })
 }
