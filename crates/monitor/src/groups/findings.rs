@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use ottla_coordinator::group::MemberLabel;
 use ottla_metadata::config::is_service_id;
+use ottla_metadata::config::queues::REDRIVE_GROUP_SUFFIX;
 use ottla_metadata::config::validate::is_true;
 use ottla_metadata::image::ConfigResource;
 use ottla_reports::format;
@@ -101,15 +102,21 @@ impl Groups {
 
 impl<'a> GroupView<'a> {
     fn findings(&self) -> impl Iterator<Item = Finding> + use<> {
-        let findings = [
-            progress::stalled(self),
-            progress::uncommitted(self),
-            progress::inactive(self),
-            progress::slow(self),
-            rebalance_loop::find(self),
-            retention::at_risk(self),
-            retention::lost(self),
-        ];
+        let mut findings = Vec::new();
+
+        // The group of a redrive has a member only during a run, and lags in between. Its deletion, which is
+        // the remedy for an inactive group, would make the next run repeat finished jobs.
+        if !self.group.id.ends_with(REDRIVE_GROUP_SUFFIX) {
+            findings.extend([
+                progress::stalled(self),
+                progress::uncommitted(self),
+                progress::inactive(self),
+                progress::slow(self),
+                rebalance_loop::find(self),
+            ]);
+        }
+
+        findings.extend([retention::at_risk(self), retention::lost(self)]);
         findings.into_iter().flatten()
     }
 

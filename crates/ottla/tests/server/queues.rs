@@ -454,6 +454,7 @@ async fn start_with_eve(rights: &[&str]) -> (Server, Shell, Shell) {
         .0
         .set("ottla.monitor.interval.ms", "200")
         .set("transaction.state.log.num.partitions", "1")
+        .set("group.initial.rebalance.delay.ms", "0")
         .set("share.coordinator.state.topic.num.partitions", "1");
     node.start().await;
 

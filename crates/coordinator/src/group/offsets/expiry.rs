@@ -9,6 +9,8 @@ use std::sync::Arc;
 use ottla_metadata::config::is_service_id;
 use ottla_metadata::config::mirrors::MIRROR_ID_PREFIX;
 use ottla_metadata::config::queues::REDRIVE_GROUP_SUFFIX;
+use ottla_metadata::config::validate::is_true;
+use ottla_metadata::image::ConfigResource;
 use ottla_protocol::time::Timestamp;
 
 use super::super::classic::ExpiryClock;
@@ -124,9 +126,8 @@ impl GroupCoordinator {
             return Some((expired, !kept.is_empty()));
         }
 
-        // Without its offsets, a delay topic would release records again, and a redrive would repeat finished
-        // jobs. They are deleted with the topic.
-        if is_service_id(group_id) || group_id.ends_with(REDRIVE_GROUP_SUFFIX) {
+        // Without its offsets, a delay topic would release records again. They are deleted with the topic.
+        if is_service_id(group_id) {
             return None;
         }
 
@@ -134,6 +135,12 @@ impl GroupCoordinator {
         let mut expired = Vec::new();
         let mut keeps_any = false;
         for (topic, slots) in topics {
+            // Without them, a redrive would repeat finished jobs.
+            if self.is_redrive_progress(group_id, topic) {
+                keeps_any = true;
+                continue;
+            }
+
             let is_subscribed =
                 self.groups.get_any(group_id).is_some_and(|group| group.is_subscribed_to(topic));
             for (&partition, slot) in slots {
@@ -150,6 +157,17 @@ impl GroupCoordinator {
             }
         }
         Some((expired, keeps_any))
+    }
+
+    /// Returns `true` if the offsets of a group in `topic` show which dead letters were sent back. One of the
+    /// link's two configs is enough, because the letters stay when the other is removed.
+    fn is_redrive_progress(&self, group_id: &str, topic: &str) -> bool {
+        let Some(share_group) = group_id.strip_suffix(REDRIVE_GROUP_SUFFIX) else { return false };
+
+        let configs = &self.topics.image().configs;
+        let of_topic = configs.get_or_empty(&ConfigResource::topic(topic));
+        configs.dead_letter_topic(share_group) == Some(topic)
+            || of_topic.get("errors.deadletterqueue.group.enable").is_some_and(|value| is_true(value))
     }
 
     fn is_expired(&self, offset: &CommittedOffset, clock: ExpiryClock) -> bool {

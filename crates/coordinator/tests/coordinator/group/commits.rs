@@ -277,12 +277,14 @@ fn simple_group_offsets_expire_by_commit_time() {
 }
 
 #[test]
-fn progress_of_a_redrive_does_not_expire() {
+fn progress_of_a_redrive_is_kept_only_in_a_dead_letter_topic() {
     check(
         r"
         config retention=7d check=10m
+        group-config g dead-letters=t   =>
         commit t-0=1 group=g.redrive    => writes g.redrive t-0=1; commit t-0=1: ok
-        after 8d                        =>
+        commit t-0=1 group=h.redrive    => writes h.redrive t-0=1; commit t-0=1: ok
+        after 8d                        => writes h.redrive t-0 gone; writes h.redrive gone
     ",
     );
 }

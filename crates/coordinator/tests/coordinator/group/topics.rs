@@ -90,6 +90,7 @@ impl Topics {
         let records = configs.iter().map(|(key, value)| {
             let name = match *key {
                 "session" => "consumer.session.timeout.ms",
+                "dead-letters" => "errors.deadletterqueue.topic.name",
                 "standby" => "streams.num.standby.replicas",
                 "interval" => "consumer.assignment.interval.ms",
                 _ => panic!("config: {key}"),

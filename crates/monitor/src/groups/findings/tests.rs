@@ -190,6 +190,13 @@ fn group_without_members_is_a_notice_only_while_its_lag_grows() {
 }
 
 #[test]
+fn progress_of_a_redrive_is_not_an_inactive_group() {
+    let mut simulation = Simulation::new(1, 0);
+    simulation.group.id = "workers.redrive".into();
+    assert_eq!(simulation.run(100, |sample, _| (0, sample)), NONE);
+}
+
+#[test]
 fn lag_is_unknown_if_only_partitions_without_an_offset_have_records() {
     let mut simulation = Simulation::new(2, 1);
     simulation.run(1, |_, index| (-1, 70 * i64::from(index)));
