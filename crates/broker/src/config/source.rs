@@ -150,6 +150,12 @@ impl EffectiveTopicConfig {
     /// before it writes.
     pub(crate) fn for_delay_copies(&self) -> Self {
         let mut config = self.clone();
+
+        // Without an authorizer, any producer can use the transactional id of a release.
+        if self.topic.delay_target.is_empty() && self.topic.delay_source.is_empty() {
+            return config;
+        }
+
         config.schemas = None;
         config.rules.timestamp_before_max = None;
         config.rules.timestamp_after_max = None;

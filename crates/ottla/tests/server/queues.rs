@@ -618,6 +618,19 @@ async fn stricter_configs_neither_block_nor_repeat_the_copies_of_accepted_record
 }
 
 #[tokio::test]
+async fn transactional_id_of_a_release_exempts_no_unlinked_topic() {
+    let cluster = start().await;
+    cluster.create("orders", "-c ottla.value.schema.validation=id").await;
+
+    let builder = Producer::builder(cluster.admin.client());
+    let mut producer = builder.start_transactional("__ottla.delay.forged-0", TIMEOUT).await.unwrap();
+    let mut transaction = producer.begin().await.unwrap();
+    let delivery = transaction.send(Record::new("orders").value("junk")).await.unwrap();
+    let error = delivery.await.unwrap_err();
+    assert!(error.to_string().contains("INVALID_RECORD"), "{error}");
+}
+
+#[tokio::test]
 async fn stranded_record_is_reported_until_it_is_deleted() {
     let cluster = start().await;
     cluster.create("jobs", "-c ottla.delay.source=later").await;
