@@ -127,6 +127,9 @@ pub struct QueueCreateOptions {
     /// The topic for the jobs that have failed [default: dlq.NAME]
     #[arg(long, value_name = "TOPIC")]
     pub dead_letter_topic: Option<String>,
+    /// Delete the jobs after this time, whether or not they are done [default: never, for a new topic]
+    #[arg(long, value_name = "DURATION")]
+    pub retention: Option<Span>,
     /// Also set up the delay topic NAME.later; DURATION delays its records that have no header
     #[arg(long, value_name = "DURATION")]
     pub delay: Option<Option<Span>>,

@@ -350,7 +350,8 @@ async fn dropped_records_are_counted_after_their_workers_have_left() {
 
 #[tokio::test]
 async fn created_queue_loses_no_job_and_warns_of_added_partitions() {
-    let cluster = Cluster::start([node().set("share.coordinator.state.topic.num.partitions", "1")]).await;
+    let node = node().set("log.retention.bytes", "1000000").set("group.initial.rebalance.delay.ms", "0");
+    let cluster = Cluster::start([node.set("share.coordinator.state.topic.num.partitions", "1")]).await;
     let create = "queue create jobs --group workers --partitions 1 --ordered --delay --backoff 0s --retries";
     cluster.shell.fails(&format!("{create} 1"), "Add --yes");
     cluster.shell.fails(&format!("{create} 99 --yes"), "share.delivery.count.limit");
@@ -359,6 +360,10 @@ async fn created_queue_loses_no_job_and_warns_of_added_partitions() {
     let created = cluster.json(&format!("{create} 1 --yes"));
     assert_eq!(created["created"], json!(["jobs", "dlq.jobs", "jobs.later"]));
     assert_eq!(created["is_upgraded"], true);
+    for key in ["retention.ms", "retention.bytes"] {
+        let values = cluster.admin.describe_topic_config(&["jobs", "dlq.jobs"], key).await.unwrap();
+        assert_eq!(values.into_values().collect::<Vec<_>>(), ["-1", "-1"], "{key}");
+    }
     cluster.shell.run("produce jobs -H trace=7", "flaky\n").unwrap();
     let counts = |list: &Value| json!(["ready", "dead", "dropped"].map(|name| &list["queues"][0][name]));
     cluster.wait_for("queue list", |list| counts(list) == json!([1, 0, 0])).await;

@@ -90,7 +90,7 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
         if is_upgraded {
             writeln!(out, "{} {SHARE_VERSION} to {SHARE_LEVEL}", mode.select("upgraded", "would upgrade"))?;
         }
-        for topic in created {
+        for topic in &created {
             writeln!(out, "{} topic {topic}", mode.select("created", "would create"))?;
         }
         let reads = mode.select("reads", "would read");
@@ -98,6 +98,11 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
         if let Some(source) = delay_topic {
             let appear = mode.select("appear", "would appear");
             writeln!(out, "the records of {source} {appear} in {name} when they are due")?;
+        }
+        if created.contains(&name.as_str()) && options.retention.is_none() {
+            writeln!(out, "{name} keeps all jobs, also finished ones; --retention sets a limit")?;
+        } else {
+            writeln!(out, "any retention of {name} also deletes jobs that are not done")?;
         }
     }
     mode.finish();
@@ -157,11 +162,14 @@ async fn plan_topics(
     }
     jobs.partitions = partitions;
     jobs.replication_factor = replication_factor;
+    keep_records(&mut jobs);
+    if let Some(Span(retention_ms)) = options.retention {
+        jobs.set("retention.ms", &retention_ms.to_string());
+    }
 
     let mut dead = jobs.find_similar(admin, dead_letter_topic).await?;
     dead.set("errors.deadletterqueue.group.enable", "true");
-    dead.set_if_new("cleanup.policy", "delete");
-    dead.set_if_new("retention.ms", "-1");
+    keep_records(&mut dead);
     dead.set_if_new("max.message.bytes", &DEAD_LETTER_SIZE_MAX.to_string());
 
     let Some(delay_topic) = delay_topic else { return Ok(vec![jobs, dead]) };
@@ -170,6 +178,13 @@ async fn plan_topics(
         later.set(DELAY_DEFAULT_MS, &default_ms.to_string());
     }
     Ok(vec![jobs, dead, later])
+}
+
+/// Turns off the broker's default cleanup for a new topic, because it would delete jobs that are not done.
+fn keep_records(plan: &mut TopicPlan) {
+    plan.set_if_new("cleanup.policy", "delete");
+    plan.set_if_new("retention.ms", "-1");
+    plan.set_if_new("retention.bytes", "-1");
 }
 
 fn group_changes(
