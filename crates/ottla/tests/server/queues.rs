@@ -352,7 +352,8 @@ async fn dropped_records_are_counted_after_their_workers_have_left() {
 async fn created_queue_loses_no_job_and_warns_of_added_partitions() {
     let node = node().set("log.retention.bytes", "1000000").set("group.initial.rebalance.delay.ms", "0");
     let cluster = Cluster::start([node.set("share.coordinator.state.topic.num.partitions", "1")]).await;
-    let create = "queue create jobs --group workers --partitions 1 --ordered --delay --backoff 0s --retries";
+    let create =
+        "queue create jobs --group workers --partitions 1 --ordered --delay 30d --backoff 0s --retries";
     cluster.shell.fails(&format!("{create} 1"), "Add --yes");
     cluster.shell.fails(&format!("{create} 99 --yes"), "share.delivery.count.limit");
     assert!(!cluster.run("topic list").contains("jobs"));

@@ -9,7 +9,9 @@ use ottla_client::{
     Admin, AutoCreate, Client, ConfigChange, ConfigResource, Error, IsolationLevel, OffsetSpec,
     TopicPartition, UpgradeType,
 };
-use ottla_metadata::config::queues::{BACKOFF_MODE, DELAY_DEFAULT_MS, SHARE_EXPIRED, SHARE_ORDERING};
+use ottla_metadata::config::queues::{
+    BACKOFF_MODE, DELAY_DEFAULT_MS, DELAY_MAX_MS, SHARE_EXPIRED, SHARE_ORDERING,
+};
 use ottla_metadata::config::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 use ottla_metadata::features::SHARE_VERSION;
 use ottla_protocol::collect::CollectTree;
@@ -35,6 +37,8 @@ const GROUP_DEFAULTS: [(&str, &str); 4] = [
 ];
 /// The `max.message.bytes` of a new dead-letter topic. A copy is larger than its record, and not compressed.
 const DEAD_LETTER_SIZE_MAX: usize = 16 << 20;
+/// The default of `ottla.delay.max.ms`.
+const DEFAULT_DELAY_MAX_MS: i64 = 7 * 86_400_000;
 /// Maximum number of attempts to use a new topic that a broker does not know yet, and the time between them.
 const ATTEMPTS_MAX: usize = 100;
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -176,6 +180,12 @@ async fn plan_topics(
     let mut later = jobs.add_delay_topic(admin, delay_topic).await?;
     if let Some(Span(default_ms)) = options.delay.flatten() {
         later.set(DELAY_DEFAULT_MS, &default_ms.to_string());
+
+        // The limit needs a margin, because a delay counts from a timestamp of the producer's clock.
+        let max_ms = default_ms.saturating_mul(2);
+        if max_ms > DEFAULT_DELAY_MAX_MS {
+            later.set_if_new(DELAY_MAX_MS, &max_ms.to_string());
+        }
     }
     Ok(vec![jobs, dead, later])
 }
