@@ -141,9 +141,13 @@ impl Control<'_> {
         Ok(())
     }
 
-    /// Synchronizes topics, offsets, ACLs and schemas now, on the broker `node`.
-    pub async fn synchronize(&self, node: BrokerId) -> anyhow::Result<MirrorSync> {
-        match self.ask(node, SourceTask::Synchronize).await? {
+    /// Synchronizes topics, offsets, ACLs and schemas now, on the broker `node`. `pattern` limits the topics.
+    pub async fn synchronize(&self, node: BrokerId, pattern: Option<&str>) -> anyhow::Result<MirrorSync> {
+        let task = match pattern {
+            Some(pattern) => SourceTask::SynchronizeTopics(pattern.to_owned()),
+            None => SourceTask::Synchronize,
+        };
+        match self.ask(node, task).await? {
             SourceReply::Synchronized(sync) => Ok(sync),
             _ => bail!(UNEXPECTED),
         }

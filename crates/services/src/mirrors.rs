@@ -26,7 +26,7 @@ use ottla_metadata::config::mirrors::{MIRROR_CLIENT_ID, MirrorSettings, validate
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::inventory::StateKind;
 use ottla_mirror::Assignment;
-use ottla_mirror::sync::{Extent, Synchronizer, describe, synchronizer};
+use ottla_mirror::sync::{Synchronizer, describe, synchronizer};
 use ottla_monitor::{Monitor, Route, Sources};
 use ottla_protocol::messages::Request;
 use ottla_reports::report::{MirrorProgress, SourceQuery, SourceReply, SourceTask};
@@ -177,8 +177,9 @@ async fn serve(
         SourceTask::Reach => check::reach(&mirror).await.map(|()| SourceReply::Reached)?,
         SourceTask::Check(selection) => SourceReply::Checked(check::check(&mirror, &selection).await?),
         SourceTask::Ends(topics) => SourceReply::Ends(check::ends(&mirror, &topics).await?),
-        SourceTask::Synchronize => {
-            SourceReply::Synchronized(sync::synchronize(&mirror, Extent::Everything).await)
+        SourceTask::Synchronize => SourceReply::Synchronized(sync::synchronize(&mirror, None).await),
+        SourceTask::SynchronizeTopics(scope) => {
+            SourceReply::Synchronized(sync::synchronize(&mirror, Some(scope)).await)
         }
         SourceTask::CheckReleases(range) => {
             SourceReply::HasOnlyReleases(verify::has_only_releases(&mirror, &range).await?)

@@ -41,7 +41,7 @@ pub(super) async fn read(round: &mut Round<'_>, unconfirmed_since: &mut Option<M
     let mut confirmed = Vec::new();
     let mut unconfirmed = None;
     let mut halted = None;
-    for name in round.image.configs.mirror_topics().keys() {
+    for name in &round.copies {
         let Some(MirrorState::Mirroring | MirrorState::Paused) = round.state_of(name) else { continue };
         let Some(copy) = round.image.topics.by_name(name) else { continue };
         for index in copy.partitions.keys() {
@@ -64,7 +64,6 @@ pub(super) async fn read(round: &mut Round<'_>, unconfirmed_since: &mut Option<M
         }
     }
 
-    // Its records keep a halted copy from a planned promotion. It must not hold up that of other topics.
     if round.extent == Extent::Everything
         && let Some(partition) = &halted
     {

@@ -151,7 +151,8 @@ async fn list(round: &mut Round<'_>) -> anyhow::Result<Option<BTreeSet<String>>>
     Ok(Some(round.source.list_groups().await?.into_iter().map(|group| group.id).collect_set()))
 }
 
-/// Reports the groups whose configs the source hides. Only those of a share group decide about records.
+/// Reports the groups whose configs the source hides. Only those of a share group that reads a copy
+/// decide about its records.
 async fn report_denied(round: &mut Round<'_>, denied: &BTreeSet<String>) -> anyhow::Result<()> {
     if denied.is_empty() {
         return Ok(());
@@ -164,7 +165,7 @@ async fn report_denied(round: &mut Round<'_>, denied: &BTreeSet<String>) -> anyh
         let text = format!(
             "the configs of the group {id} do not follow: the source's user needs DescribeConfigs on it"
         );
-        if share_groups.contains(id) {
+        if share_groups.contains(id) && !topics_of(round.source, id).await?.is_disjoint(&round.copies) {
             round.report.verdicts.unknown(KIND, text);
         } else if round.extent == Extent::Everything {
             round.report.verdicts.stays_behind(KIND, text);
@@ -205,7 +206,7 @@ async fn follow(round: &Round<'_>, id: &str, mut wanted: Values) -> anyhow::Resu
         let may_have_moved = wanted.is_empty() && !round.settings.promoted_topics.is_empty();
         !is_only_local && !may_have_moved
     } else {
-        source_topics.iter().any(|topic| round.state_of(topic).is_some())
+        !source_topics.is_disjoint(&round.copies)
     };
     if !is_related {
         return Ok(Remarks::new());

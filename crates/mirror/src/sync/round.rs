@@ -1,6 +1,6 @@
 //! One round of a synchronization: its inputs, the check of its source, and its report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,6 +38,8 @@ pub struct Options {
     pub principals: BTreeMap<String, String>,
     /// `true` if `mirror.schema.registry.url` is set.
     pub imports_schemas: bool,
+    /// The pattern of `ottla mirror promote --topic`. The round ignores the topics that do not match it.
+    pub scope: Option<String>,
 }
 
 /// The work of a round.
@@ -96,8 +98,9 @@ pub(super) struct Round<'a> {
     pub local: Cluster<'a>,
     /// The metadata of the source.
     pub metadata: Metadata,
-    /// The source's topics that are mirrored, and are still the ones that their copies were made from.
-    /// They are sorted by name.
+    /// The mirror's copies that match [`Options::scope`].
+    pub copies: BTreeSet<Arc<str>>,
+    /// Their topics at the source, if those are still the ones that they were made from, sorted by name.
     pub topics: Vec<Arc<Topic>>,
     /// The stored states of their copies, each with its version.
     pub states: BTreeMap<PartitionId, (PartitionState, i64)>,
@@ -112,7 +115,16 @@ impl<'a> Round<'a> {
         let local = Cluster::new(host, Side::Local);
         let metadata = source.metadata().await.context("cannot reach the source")?;
         let image = host.image();
+
+        let mut names: Vec<Arc<str>> = image.configs.mirror_topics().keys().cloned().collect();
+        names.retain(|name| image.configs.is_copy_of(&options.name, name));
+        if let Some(scope) = &options.scope {
+            names = select(host, names, |name| name, [scope, ""]).await?;
+        }
+        let names = names.into_iter().collect_set();
+
         let mut topics = mirrored_topics(&image, &metadata, options)?;
+        topics.retain(|topic| names.contains(&topic.name));
 
         // Without topic ids, only the partitions notice that their topic was recreated.
         let copies: Vec<_> =
@@ -134,6 +146,7 @@ impl<'a> Round<'a> {
             source,
             local,
             metadata,
+            copies: names,
             topics,
             states,
             ends: BTreeMap::new(),

@@ -107,6 +107,9 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
     let excluded = either(&round.settings.excluded_topics, &round.settings.promoted_topics);
     let mut others = matching(round.host, &round.metadata, [&round.settings.topics, &excluded]).await?;
     others.retain(|topic| round.state_of(&topic.name).is_none());
+    if let Some(scope) = &round.options.scope {
+        others = select(round.host, others, |topic| &topic.name, [scope, ""]).await?;
+    }
     let limit = round.options.partition_count_max;
     anyhow::ensure!(
         others.len() <= limit,

@@ -69,7 +69,7 @@ impl Control<'_> {
         earlier: &Ranges,
         later_start: LaterStart,
     ) -> anyhow::Result<Comparison> {
-        let sync = self.synchronize(self.broker(Some(mirror)).await?).await?;
+        let sync = self.synchronize(self.broker(Some(mirror)).await?, pattern).await?;
         let ranges = self.source_ranges(mirror, pattern).await?;
 
         // Retention may run at any time, so the copies' starts are the last reading.

@@ -226,6 +226,7 @@ async fn promotion_is_refused_while_something_would_stay_behind() {
     copy.wait_for("mirror status", |it| it["mirrors"][0]["sync"]["obstacle_count"] == 2).await;
     copy.shell.fails("mirror status prod --wait 1s", "this cluster has one of that name");
     copy.shell.fails(&format!("{PROMOTE} --wait 1s"), "`ottla mirror delete prod --topic jobs.later`");
+    copy.prints("mirror promote prod --topic orders --dry-run --quiet-time 1s", "would promote 1 topic");
     copy.run("mirror start prod --exclude jobs|taken");
     copy.run("mirror delete prod --topic jobs.later --yes");
     copy.prints("mirror promote prod --dry-run --quiet-time 1s", "would promote 1 topic");

@@ -214,7 +214,7 @@ pub struct SourceQuery {
     pub task: SourceTask,
 }
 
-/// The work of a [`SourceQuery`]. Only `Synchronize` changes anything.
+/// The work of a [`SourceQuery`]. Only a synchronization changes anything.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SourceTask {
@@ -226,13 +226,15 @@ pub enum SourceTask {
     Ends(Vec<String>),
     /// Run a synchronization now.
     Synchronize,
+    /// Run one for the topics that match this pattern.
+    SynchronizeTopics(String),
     /// Compare a part of a partition.
     Verify(VerifyRange),
     /// Check that a part of a partition has only releases of delayed records.
     CheckReleases(VerifyRange),
 }
 
-/// The result of the [`SourceTask`] in the same position.
+/// The result of a [`SourceTask`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "the tasks describe them")]

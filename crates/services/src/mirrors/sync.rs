@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use ottla_metadata::inventory::StateKind;
-use ottla_mirror::sync::{Extent, Options, RETRY_INTERVAL, Report};
+use ottla_mirror::sync::{Extent, Options, RETRY_INTERVAL, Report, Synchronizer};
 use ottla_reports::report::{MirrorSync, StateVerdict};
 use tokio::time::timeout;
 
@@ -16,7 +16,7 @@ pub(super) async fn run(mirror: Rc<Mirror>) {
         let refresh_interval =
             mirror.definition().map_or(RETRY_INTERVAL, |definition| definition.refresh_interval);
         let interval = if mirror.node.is_synchronizer() && !settings.borrow_and_update().topics.is_empty() {
-            run_round(&mirror, Extent::Changes).await.next_interval(refresh_interval)
+            run_round(&mirror, Extent::Changes, None).await.next_interval(refresh_interval)
         } else {
             mirror.report(|progress| progress.sync = None);
             refresh_interval.min(RETRY_INTERVAL)
@@ -26,8 +26,8 @@ pub(super) async fn run(mirror: Rc<Mirror>) {
 }
 
 /// Runs one round for an operator, and adds what the mirror's settings leave behind.
-pub(super) async fn synchronize(mirror: &Mirror, extent: Extent) -> MirrorSync {
-    let mut report = run_round(mirror, extent).await;
+pub(super) async fn synchronize(mirror: &Mirror, scope: Option<String>) -> MirrorSync {
+    let mut report = run_round(mirror, Extent::Everything, scope).await;
 
     let settings = mirror.settings.borrow().clone();
     if report.is_complete
@@ -39,18 +39,22 @@ pub(super) async fn synchronize(mirror: &Mirror, extent: Extent) -> MirrorSync {
 }
 
 /// Runs one round, and reports it.
-async fn run_round(mirror: &Mirror, extent: Extent) -> Report {
-    let mut synchronizer = mirror.synchronizer.lock().await;
+async fn run_round(mirror: &Mirror, extent: Extent, scope: Option<String>) -> Report {
+    // A round for some topics must replace neither the memory nor the status of the whole mirror.
+    let is_whole = scope.is_none();
+    let mut lasting = mirror.synchronizer.lock().await;
+    let mut temporary = Synchronizer::default();
+    let synchronizer = if is_whole { &mut *lasting } else { &mut temporary };
 
     // A round would create the topics, and overwrite the offsets, that a restore is about to bring back.
     let hold = mirror.node.sources().budgets.service_hold.check_creation();
-    let report = match (hold, options(mirror)) {
+    let report = match (hold, options(mirror, scope)) {
         (Err(reason), _) => synchronizer.failed(&reason.into()),
         (Ok(()), Ok(options)) => synchronizer.synchronize(&ClientHost::new(mirror), &options, extent).await,
         (Ok(()), Err(error)) => synchronizer.failed(&error.context("cannot reach the source")),
     };
 
-    if mirror.node.is_synchronizer() {
+    if is_whole && mirror.node.is_synchronizer() {
         let sync = convert(report.clone());
         mirror.report(|progress| {
             let was_healthy = progress.sync.as_ref().is_none_or(|known| known.problems.is_empty());
@@ -63,7 +67,7 @@ async fn run_round(mirror: &Mirror, extent: Extent) -> Report {
     report
 }
 
-fn options(mirror: &Mirror) -> anyhow::Result<Options> {
+fn options(mirror: &Mirror, scope: Option<String>) -> anyhow::Result<Options> {
     let definition = mirror.definition()?;
     let sources = mirror.node.sources();
     Ok(Options {
@@ -75,6 +79,7 @@ fn options(mirror: &Mirror) -> anyhow::Result<Options> {
         follows_log_start: definition.follows_log_start,
         principals: definition.principals.clone(),
         imports_schemas: definition.registry.is_some(),
+        scope,
     })
 }
 

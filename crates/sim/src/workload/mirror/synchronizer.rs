@@ -81,6 +81,7 @@ fn options(mirror: &Mirror) -> Options {
         follows_log_start: true,
         principals: BTreeMap::new(),
         imports_schemas: false,
+        scope: None,
     }
 }
 
