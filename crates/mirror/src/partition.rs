@@ -293,6 +293,20 @@ impl Partition {
         failure.filter(|it| self.assignment.skips_gap && it.kind.is_skippable())
     }
 
+    /// Records a waived failure for the promotion. The next append waits until that is saved.
+    fn note_skipped_failure(&mut self) {
+        let Some(&Failure { kind, offset, .. }) = self.waived_failure() else { return };
+        if self.stored.as_ref().is_some_and(|stored| stored.state.skipped.contains(&(kind, offset))) {
+            return;
+        }
+
+        self.change_state(|state| {
+            state.skipped.retain(|(known, _)| *known != kind);
+            state.skipped.push((kind, offset));
+        });
+        self.await_save();
+    }
+
     /// Returns `true` unless the partition is paused, stopping or failed, or its state is unknown.
     pub fn is_active(&self) -> bool {
         self.assignment.state == MirrorState::Mirroring && self.stored.is_some() && self.failure().is_none()

@@ -48,6 +48,9 @@ pub struct PartitionState {
     /// The last failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
+    /// The kinds of the failures that an operator has skipped, each with the offset of its last one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<(FailureKind, i64)>,
     /// The log end offset, once the reset batch is committed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_offset: Option<i64>,

@@ -12,6 +12,7 @@ mod ends;
 mod group_configs;
 mod host;
 mod links;
+mod losses;
 mod offsets;
 mod promotion;
 mod round;
@@ -152,6 +153,10 @@ impl Synchronizer {
         }
 
         self.synchronize_queues(&mut round).await;
+
+        if round.extent == Extent::Everything {
+            losses::report_skipped(&mut round);
+        }
 
         if round.options.imports_schemas {
             self.import_schemas(&mut round).await;

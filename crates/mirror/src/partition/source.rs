@@ -276,6 +276,7 @@ impl Partition {
             }
             return self.fail(kind, &detail);
         }
+        self.note_skipped_failure();
         self.source_start = start;
         self.step = Step::Fetching(Fetching {
             leader,

@@ -9,14 +9,16 @@ use anyhow::ensure;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_metadata::authorizer::is_reserved_topic;
+use ottla_metadata::config::is_service_id;
 use ottla_metadata::config::mirrors::{CREATED_ACLS, group_id};
 use ottla_metadata::image::ConfigResourceType;
+use ottla_metadata::inventory::StateKind;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::create_acls_request::AclCreation as Acl;
 use sha2::{Digest, Sha256};
 
 use super::host::compute;
-use super::round::Round;
+use super::round::{Extent, Round};
 
 /// Maximum number of ACLs of a mirror. Their fingerprints must fit one config value.
 const ACLS_MAX: usize = 3_500;
@@ -41,6 +43,10 @@ pub(super) async fn synchronize(round: &mut Round<'_>, groups: &[String]) -> any
     let groups = groups.iter().chain(own_groups).filter(|id| *id != "*").map(|id| (GROUP, id.clone()));
     let topics = round.topics.iter().map(|topic| (TOPIC, topic.name.to_string()));
     let resources: Vec<_> = topics.chain(groups).collect();
+    if round.extent == Extent::Everything {
+        report_other_groups(round, &theirs, &resources);
+    }
+
     let principals = round.options.principals.clone();
     ensure!(theirs.len().saturating_mul(resources.len()) <= MATCHES_MAX, "the source has too many");
     let registry_group = round.options.registry_group.clone();
@@ -88,6 +94,22 @@ pub(super) async fn synchronize(round: &mut Round<'_>, groups: &[String]) -> any
     round.local.delete_acls(with(&revoked, DENY)).await?;
     round.report.acl_count = Some(wanted_prints.len());
     Ok(())
+}
+
+/// Names the groups that have ACLs at the source, and are not among the `resources` whose ACLs follow.
+fn report_other_groups(round: &mut Round<'_>, theirs: &[Acl], resources: &[(i8, String)]) {
+    let followed = resources.iter().filter(|(kind, _)| *kind == GROUP).map(|(_, id)| id).collect_set();
+    let named =
+        theirs.iter().filter(|acl| acl.resource_type == GROUP && acl.resource_pattern_type == LITERAL);
+    let mut ids = named.map(|acl| &acl.resource_name).collect_set();
+    ids.retain(|id| *id != "*" && !is_service_id(id) && !followed.contains(id));
+    if ids.is_empty() {
+        return;
+    }
+
+    let ids: Vec<_> = ids.into_iter().map(String::as_str).collect();
+    let text = "ACLs do not follow for groups that have no offsets in the copies, or read other topics here";
+    round.report.verdicts.stays_behind(StateKind::Acls, format!("{text}: {}", ids.join(", ")));
 }
 
 fn applies(acl: &Acl, (kind, name): &(i8, String)) -> bool {

@@ -204,6 +204,7 @@ async fn mistakes_at_the_source_delete_nothing_in_the_copy() {
     copy.run(remedy.split("`ottla ").nth(1).unwrap().split('`').next().unwrap());
     copy.shell.prints("consume orders --from beginning", "", "a\nb\nc\ne\n").await;
     copy.wait_for("diagnose", |json| !json.to_string().contains("mirror_failed")).await;
+    copy.prints("mirror promote prod --dry-run --quiet-time 1s", "--skip-gap was used at offset 3");
 
     source.run("topic delete orders --yes");
     source.create("orders", "--partitions 3 -c retention.ms=1").await;
@@ -496,6 +497,8 @@ async fn acls_follow_only_for_the_copies_and_credentials_stay_in_the_file() {
     })
     .await;
     at_copy.prints("acl list", "", "local").await;
+    at_source.run("acl add old --group monthly --operation read", "").unwrap();
+    at_copy.prints("mirror promote prod --dry-run --quiet-time 1s", "", "other topics here: monthly").await;
 
     let wrong = properties.replace("password=\"", "password=\"hunter2");
     assert_ne!(wrong, properties);
