@@ -156,6 +156,9 @@ impl Synchronizer {
 
         if round.extent == Extent::Everything {
             losses::report_skipped(&mut round);
+            if let Err(error) = losses::report_expired(&mut round).await {
+                round.report.verdicts.unknown(StateKind::LogStartOffsets, error);
+            }
         }
 
         if round.options.imports_schemas {

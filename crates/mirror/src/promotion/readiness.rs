@@ -41,6 +41,15 @@ pub enum CopyState {
     },
 }
 
+/// Records that a copy has deleted, and that are beyond the retention of its source too.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Expiry {
+    /// Their end.
+    pub end: Offset,
+    /// A group of the source that has not read them all.
+    pub unread_by: Option<String>,
+}
+
 /// The readings of one partition that the source or the copy has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionEvidence {
@@ -52,6 +61,8 @@ pub struct PartitionEvidence {
     pub source: Option<SourceRange>,
     /// The copy. Its end must be read before the synchronization, which limits the groups' offsets to it.
     pub copy: CopyState,
+    /// The expired records that the synchronization has found.
+    pub expiry: Option<Expiry>,
 }
 
 /// The operator's decision on copies that have deleted records which their source still has.
@@ -73,7 +84,7 @@ pub fn judge(partitions: &[PartitionEvidence], mut verdicts: Verdicts, later_sta
         let mut mismatches = Vec::from_iter(compare_ends(partition));
         match (partition.source, partition.copy) {
             (Some(source), CopyState::Copying { start, .. }) => {
-                mismatches.extend(compare_starts(source.start, start))
+                mismatches.extend(compare_starts(source.start, start, partition.expiry.as_ref()))
             }
             _ => are_starts_known = false,
         }
@@ -82,6 +93,10 @@ pub fn judge(partitions: &[PartitionEvidence], mut verdicts: Verdicts, later_sta
             let label = match offsets {
                 Some((start, end)) => format!("{} (offsets {start} to {})", partition.name, end.0 - 1),
                 None => partition.name.clone(),
+            };
+            let label = match partition.expiry.as_ref().and_then(|expiry| expiry.unread_by.as_ref()) {
+                Some(group) if cause == Cause::StartsLater => format!("{label} for the group {group:.40}"),
+                _ => label,
             };
             by_cause.entry(cause).or_default().push(label);
         }
@@ -109,6 +124,7 @@ enum Cause {
     Ahead,
     Unconfirmed,
     StartsLater,
+    Expired,
     StartsEarlier,
 }
 
@@ -151,9 +167,11 @@ fn compare_ends(partition: &PartitionEvidence) -> Option<Mismatch> {
     }
 }
 
-fn compare_starts(source: Offset, copy: Offset) -> Option<Mismatch> {
+fn compare_starts(source: Offset, copy: Offset, expiry: Option<&Expiry>) -> Option<Mismatch> {
     if copy > source && !has_bug(Bug::PromotionIgnoresLogStart) {
-        Some(Mismatch { cause: Cause::StartsLater, offsets: Some((source, copy)) })
+        let is_unneeded = expiry.is_some_and(|expiry| copy <= expiry.end && expiry.unread_by.is_none());
+        let cause = if is_unneeded { Cause::Expired } else { Cause::StartsLater };
+        Some(Mismatch { cause, offsets: Some((source, copy)) })
     } else if copy < source {
         Some(Mismatch { cause: Cause::StartsEarlier, offsets: Some((copy, source)) })
     } else {
@@ -181,6 +199,10 @@ fn add_remark(verdicts: &mut Verdicts, cause: Cause, partitions: &str, later_sta
                 LaterStart::Accepted => verdicts.stays_behind(LogStartOffsets, loss),
             }
         }
+        Cause::Expired => verdicts.stays_behind(
+            LogStartOffsets,
+            text("the copy has deleted expired records sooner than the source"),
+        ),
         // No record is lost, and a copy outlives its source's deletions on purpose.
         Cause::StartsEarlier => {
             let surplus =
@@ -209,7 +231,13 @@ mod tests {
     fn partition(start: i64, end: i64) -> PartitionEvidence {
         let copy =
             CopyState::Copying { start: Offset(start), committed_end: Offset(end), is_confirmed: true };
-        PartitionEvidence { name: "orders-0".to_owned(), earlier: Some(SOURCE), source: Some(SOURCE), copy }
+        PartitionEvidence {
+            name: "orders-0".to_owned(),
+            earlier: Some(SOURCE),
+            source: Some(SOURCE),
+            copy,
+            expiry: None,
+        }
     }
 
     /// Checks the verdicts on records and log start offsets, with a second partition that agrees.
@@ -226,6 +254,16 @@ mod tests {
         check(partition(9, 20), LaterStart::Refused, [Agrees, StaysBehind]);
         check(partition(10, 19), LaterStart::Refused, [Differs, Agrees]);
         check(partition(10, 21), LaterStart::Refused, [Differs, Agrees]);
+    }
+
+    #[test]
+    fn records_that_the_source_has_expired_are_an_obstacle_only_if_a_group_needs_them() {
+        for (end, group, verdict) in
+            [(15, None, StaysBehind), (14, None, Differs), (15, Some("slow"), Differs)]
+        {
+            let expiry = Some(Expiry { end: Offset(end), unread_by: group.map(str::to_owned) });
+            check(PartitionEvidence { expiry, ..partition(15, 20) }, LaterStart::Refused, [Agrees, verdict]);
+        }
     }
 
     #[test]

@@ -13,13 +13,14 @@ use anyhow::{Context, anyhow, ensure};
 use futures_util::future::join_all;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
-use ottla_protocol::time::Monotonic;
+use ottla_protocol::time::{Monotonic, Timestamp};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 
 pub use self::groups::{Committed, Group};
@@ -89,6 +90,8 @@ pub enum Position {
     End,
     /// The last stable offset.
     StableEnd,
+    /// The first record whose timestamp is at least this one, or [`Offset::UNKNOWN`] if there is none.
+    Since(Timestamp),
 }
 
 type Listed = BTreeMap<TopicPartition, anyhow::Result<Offset>>;
@@ -222,6 +225,29 @@ impl<'a> Cluster<'a> {
         listed
     }
 
+    /// Returns the size in bytes on its leader's disk of each of the sorted `partitions` that has a leader.
+    pub(super) async fn sizes(
+        self,
+        partitions: &[TopicPartition],
+    ) -> anyhow::Result<BTreeMap<TopicPartition, i64>> {
+        let mut sizes = BTreeMap::new();
+        for (leader, led) in self.by_leader(partitions).await {
+            let topics = by_topic(&led).map(|(name, partitions)| DescribableLogDirTopic {
+                topic: name.to_owned(),
+                partitions: partitions.iter().map(|partition| partition.partition).collect(),
+            });
+            let request = DescribeLogDirsRequest { topics: Some(topics.collect()) };
+            let dirs = self.call(To::Broker(leader), request, Ok).await?.results;
+
+            for topic in dirs.into_iter().flat_map(|dir| dir.topics) {
+                for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
+                    sizes.insert(TopicPartition::new(&*topic.name, log.partition_index), log.partition_size);
+                }
+            }
+        }
+        Ok(sizes)
+    }
+
     /// Groups those of the sorted `partitions` whose leader is known.
     async fn by_leader(self, partitions: &[TopicPartition]) -> BTreeMap<BrokerId, Vec<TopicPartition>> {
         let names = by_topic(partitions).map(|(name, _)| name).collect();
@@ -245,7 +271,11 @@ impl<'a> Cluster<'a> {
     ) -> Listed {
         let entry = |partition: &TopicPartition| ListOffsetsPartition {
             partition_index: partition.partition,
-            timestamp: if position == Position::Start { -2 } else { -1 },
+            timestamp: match position {
+                Position::Start => -2,
+                Position::End | Position::StableEnd => -1,
+                Position::Since(time) => time.0.max(0),
+            },
             ..Default::default()
         };
         let topics = by_topic(partitions).map(|(name, partitions)| ListOffsetsTopic {
@@ -264,7 +294,8 @@ impl<'a> Cluster<'a> {
             let name = Arc::<str>::from(topic.name);
             for entry in topic.partitions {
                 let partition = TopicPartition::new(Arc::clone(&name), entry.partition_index);
-                let is_valid = entry.error_code != 0 || entry.offset >= 0;
+                let is_valid =
+                    entry.error_code != 0 || entry.offset >= 0 || matches!(position, Position::Since(_));
                 if is_valid && partitions.binary_search(&partition).is_ok() {
                     let result = check(entry.error_code, None).with_context(|| partition.to_string());
                     listed.insert(partition, result.map(|()| Offset(entry.offset)));

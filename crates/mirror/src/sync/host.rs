@@ -129,6 +129,7 @@ calls! {
     CreateTopics(create_topics_request::CreateTopicsRequest),
     CreatePartitions(create_partitions_request::CreatePartitionsRequest),
     ListOffsets(list_offsets_request::ListOffsetsRequest),
+    DescribeLogDirs(describe_log_dirs_request::DescribeLogDirsRequest),
     ListGroups(list_groups_request::ListGroupsRequest),
     DescribeGroups(describe_groups_request::DescribeGroupsRequest),
     OffsetFetch(offset_fetch_request::OffsetFetchRequest),

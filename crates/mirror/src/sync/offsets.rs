@@ -20,7 +20,7 @@ use ottla_metadata::inventory::StateKind;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{Offset, TopicPartition};
 
 use self::ledger::Ledger;
 use self::plan::{Comparison, Plan};
@@ -57,8 +57,8 @@ struct Candidate<'a> {
 /// The result for one group.
 #[derive(Default)]
 struct Outcome {
-    /// The source's group has progress in a copy.
-    has_progress: bool,
+    /// The first offset that the source's group needs, in each copy in which it has progress.
+    offsets: Vec<(TopicPartition, Offset)>,
     /// The local group keeps progress of its own in a copy.
     keeps_own: bool,
     /// The local group has progress in topics that are no copies of this mirror.
@@ -100,7 +100,8 @@ pub(super) async fn synchronize(round: &mut Round<'_>, renewal: &mut Renewal) ->
         let outcomes: Vec<_> = steps.buffered(CONCURRENCY).collect().await;
 
         for (Candidate { group, .. }, outcome) in candidates.iter().zip(outcomes) {
-            if outcome.as_ref().is_ok_and(|outcome| outcome.has_progress && !outcome.has_other_topics) {
+            if outcome.as_ref().is_ok_and(|outcome| !outcome.offsets.is_empty() && !outcome.has_other_topics)
+            {
                 related.push(group.id.clone());
             }
             report(round, group, outcome);
@@ -145,7 +146,7 @@ fn report(round: &mut Round<'_>, group: &Group, outcome: anyhow::Result<Outcome>
         }
     };
 
-    if outcome.has_progress && !outcome.keeps_own {
+    if !outcome.offsets.is_empty() && !outcome.keeps_own {
         report.group_count += 1;
     }
     if outcome.keeps_own && report.local_groups.len() < LISTED_MAX {
@@ -153,6 +154,12 @@ fn report(round: &mut Round<'_>, group: &Group, outcome: anyhow::Result<Outcome>
     }
     if outcome.is_active && report.active_groups.len() < LISTED_MAX {
         report.active_groups.push(id.clone());
+    }
+
+    for (partition, offset) in outcome.offsets {
+        if round.slowest_groups.get(&partition).is_none_or(|(lowest, _)| offset < *lowest) {
+            round.slowest_groups.insert(partition, (offset, id.clone()));
+        }
     }
 
     // A caveat is normal while the source's workers run.
@@ -190,13 +197,13 @@ async fn synchronize_group(
         Comparison { source: &source, local: &local, ledger: &ledger, ends: &round.ends, renews }.plan();
 
     let mut outcome = Outcome {
-        has_progress: !source.progress.is_empty(),
+        offsets: source.progress.iter().map(|(id, progress)| (id.clone(), progress.offset())).collect(),
         keeps_own: plan.keeps_own,
         has_other_topics: local.others.iter().any(|partition| round.state_of(&partition.topic).is_none()),
         is_active: false,
         caveat: source.caveat,
     };
-    if outcome.has_progress
+    if !outcome.offsets.is_empty()
         && round.extent == Extent::Everything
         && let Some(listed) = candidate.at_source
     {

@@ -16,7 +16,7 @@ use super::RETRY_INTERVAL;
 use super::cluster::{Cluster, Metadata, Topic};
 use super::host::{Host, Side, compute};
 use super::promotion::load_states;
-use crate::promotion;
+use crate::promotion::{self, Expiry};
 use crate::state::{FailureKind, PartitionState};
 
 /// The inputs of a round that come from the mirror's file and the node's configuration.
@@ -68,6 +68,8 @@ pub struct Report {
     pub acl_count: Option<usize>,
     /// Number of the versions in the registry that the mirror's file names.
     pub schema_count: Option<usize>,
+    /// The expired records that the source still has, and a copy does not. Only a promotion looks for them.
+    pub expiries: BTreeMap<TopicPartition, Expiry>,
     /// The verdict on each kind of state, apart from records and log start offsets.
     pub verdicts: Verdicts,
 }
@@ -106,6 +108,8 @@ pub(super) struct Round<'a> {
     pub states: BTreeMap<PartitionId, (PartitionState, i64)>,
     /// The high watermarks of the copies in which progress may be written or removed in this round.
     pub ends: BTreeMap<TopicPartition, Offset>,
+    /// The lowest offset of a selected group in each of those partitions at the source, with the group's id.
+    pub slowest_groups: BTreeMap<TopicPartition, (Offset, String)>,
     pub report: Report,
 }
 
@@ -150,6 +154,7 @@ impl<'a> Round<'a> {
             topics,
             states,
             ends: BTreeMap::new(),
+            slowest_groups: BTreeMap::new(),
             report: Report::default(),
         })
     }

@@ -8,7 +8,7 @@ use ottla_client::{IsolationLevel, Offset, OffsetSpec, TopicPartition};
 use ottla_metadata::inventory::{StateKind, Verdicts};
 use ottla_metadata::topic_name::SCHEMAS;
 pub use ottla_mirror::promotion::LaterStart;
-use ottla_mirror::promotion::{self, CopyState, PartitionEvidence, SourceRange};
+use ottla_mirror::promotion::{self, CopyState, Expiry, PartitionEvidence, SourceRange};
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::list_partitions;
 use ottla_reports::mirrors::{Mirror, Status, Topic};
@@ -90,6 +90,12 @@ impl Control<'_> {
             verdicts.stays_behind(StateKind::SchemaSettings, &text);
         }
 
+        let mut expiries = BTreeMap::new();
+        for found in &sync.expiries {
+            let expiry = Expiry { end: Offset(found.end), unread_by: found.unread_by.clone() };
+            expiries.insert(TopicPartition::new(&*found.topic, found.partition), expiry);
+        }
+
         let mut partitions = Vec::new();
         for topic in topics.into_iter().filter(|topic| topic.status != Status::Stopping) {
             // Either side may have more partitions than the other.
@@ -100,6 +106,7 @@ impl Control<'_> {
                 earlier: earlier.get(&id).copied(),
                 source: ranges.get(&id).copied(),
                 copy: copy_state(topic, id.partition, starts.get(&id).copied()),
+                expiry: expiries.remove(&id),
             }));
         }
 

@@ -285,6 +285,32 @@ async fn promotion_refuses_an_expired_copy_and_names_what_was_not_selected() {
 }
 
 #[tokio::test]
+async fn equal_retention_holds_up_a_promotion_only_for_a_group_that_is_behind() {
+    let source = Cluster::start([node().set("log.initial.task.delay.ms", "3600000")]).await;
+    for (topic, config) in [("aged", "retention.ms=1"), ("full", "retention.bytes=0")] {
+        source.create(topic, &format!("--partitions 1 -c {config}")).await;
+        source.shell.run(&format!("produce {topic}"), "a\nb\n").unwrap();
+    }
+    let at = |offset| [(TopicPartition::new("aged", 0), ottla_client::Offset(offset))];
+    source.admin.alter_group_offsets("slow", &at(1)).await.unwrap();
+
+    let eager = node().set("log.retention.check.interval.ms", "100").set("log.initial.task.delay.ms", "0");
+    let properties = format!("bootstrap.servers={}", source.nodes[0].address());
+    let copy = Cluster::start([with_mirror(eager, &properties)]).await;
+    copy.run("mirror start prod --topic .*");
+    copy.run(CAUGHT_UP);
+    for topic in ["aged", "full"] {
+        let line = format!("consume {topic} --from beginning");
+        eventually("the copy has expired", async || copy.shell.run(&line, "").ok().filter(String::is_empty))
+            .await;
+    }
+
+    copy.shell.fails(&format!("{PROMOTE} --wait 1s"), "aged-0 (offsets 0 to 1) for the group slow;");
+    source.admin.alter_group_offsets("slow", &at(2)).await.unwrap();
+    copy.prints(PROMOTE, "sooner than the source: aged-0 (offsets 0 to 1), full-0");
+}
+
+#[tokio::test]
 async fn restarted_mirror_removes_only_the_offsets_that_it_has_written() {
     let (source, mut copy) = start(node()).await;
     let at = |offset| [(TopicPartition::new("orders", 0), ottla_client::Offset(offset))];

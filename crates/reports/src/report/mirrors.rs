@@ -136,6 +136,22 @@ pub struct MirrorSync {
     /// The verdict on each kind of state. Only a promotion compares records and log start offsets.
     #[serde(default)]
     pub verdicts: Vec<StateVerdict>,
+    /// The expired records that the source still has, and a copy does not. Only a promotion looks for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub expiries: Vec<PartitionExpiry>,
+}
+
+/// Records that a copy has deleted, and that are beyond the retention of its source too.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PartitionExpiry {
+    /// The topic.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The end of the records.
+    pub end: i64,
+    /// A group of the source that has not read them all.
+    pub unread_by: Option<String>,
 }
 
 /// The verdict on one row of the inventory.

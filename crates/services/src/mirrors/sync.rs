@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use ottla_metadata::inventory::StateKind;
 use ottla_mirror::sync::{Extent, Options, RETRY_INTERVAL, Report, Synchronizer};
-use ottla_reports::report::{MirrorSync, StateVerdict};
+use ottla_reports::report::{MirrorSync, PartitionExpiry, StateVerdict};
 use tokio::time::timeout;
 
 use super::host::ClientHost;
@@ -90,6 +90,12 @@ fn convert(report: Report) -> MirrorSync {
     let obstacle_count = problems.len();
     problems.extend(report.verdicts.warnings());
 
+    let expiries = report.expiries.into_iter().map(|(id, expiry)| PartitionExpiry {
+        topic: id.topic.to_string(),
+        partition: id.partition,
+        end: expiry.end.0,
+        unread_by: expiry.unread_by,
+    });
     MirrorSync {
         synced_at: report.synced_at,
         is_complete: report.is_complete,
@@ -101,5 +107,6 @@ fn convert(report: Report) -> MirrorSync {
         problems,
         obstacle_count,
         verdicts: StateVerdict::encode(&report.verdicts),
+        expiries: expiries.collect(),
     }
 }

@@ -240,6 +240,8 @@ impl Operator {
                 earlier: Some(earlier[index]),
                 source: Some(later[index]),
                 copy,
+                // The checks expect all records of the source, so this operator gives up none.
+                expiry: None,
             });
         }
         let verdicts = promotion::judge(&evidence, round.verdicts, LaterStart::Refused);
