@@ -31,6 +31,7 @@ use self::ends::Coverage;
 pub use self::host::{
     Api, Call, Host, Pending, Refusal, Reply, SchemaImport, Side, Transport, check, code_of,
 };
+pub use self::offsets::changed_groups;
 pub use self::promotion::end_promotions;
 use self::round::Round;
 pub use self::round::{Extent, Options, Report, describe, select};

@@ -184,6 +184,9 @@ async fn serve(
         SourceTask::CheckReleases(range) => {
             SourceReply::HasOnlyReleases(verify::has_only_releases(&mirror, &range).await?)
         }
+        SourceTask::CompareGroups { pattern, ends } => {
+            SourceReply::ChangedGroups(sync::compare_groups(&mirror, pattern, ends).await?)
+        }
         SourceTask::Verify(range) => SourceReply::Verified(verify::verify(&mirror, &range).await?),
     })
 }

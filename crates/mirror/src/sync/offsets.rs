@@ -3,6 +3,7 @@
 //! For each group, a round reads its ledger, its local progress and the source's, in that order. If the
 //! [`Plan`] has changes, it checks the source's identity again, and then performs them.
 
+mod late;
 mod ledger;
 mod plan;
 mod progress;
@@ -22,10 +23,11 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{Offset, TopicPartition};
 
+pub use self::late::changed_groups;
 use self::ledger::Ledger;
 use self::plan::{Comparison, Plan};
 use self::progress::{ByPartition, Progress, Reading};
-use super::cluster::{Cluster, Group, To};
+use super::cluster::{Cluster, Group, Position, To};
 use super::host::code_of;
 use super::round::{Extent, Round, select};
 
@@ -218,6 +220,7 @@ async fn synchronize_group(
         return Ok(Outcome { keeps_own: true, ..outcome });
     }
 
+    check_ends(round, &plan, &local.progress).await?;
     check_source(round, group, &plan).await?;
     match perform(round, candidate, &plan, &local, &ledger).await {
         Err(error) if code_of(&error).is_some_and(|code| IN_USE.contains(&code)) => {
@@ -244,6 +247,20 @@ async fn read(round: &Round<'_>, cluster: Cluster<'_>, group: &Group) -> anyhow:
         }
     }
     Ok(reading)
+}
+
+/// Checks that `plan` cuts no progress to an outdated end. While this round was stalled, another synchronizer
+/// may have followed the source beyond its ends. Only a copy that was truncated needs such a cut.
+async fn check_ends(round: &Round<'_>, plan: &Plan, local: &ByPartition) -> anyhow::Result<()> {
+    let mut cut: Vec<_> = plan.writes.keys().cloned().collect();
+    cut.retain(|partition| {
+        local.get(partition).is_some_and(|progress| progress.end() > round.ends[partition])
+    });
+
+    for (partition, end) in round.local.list_offsets(&cut, Position::End).await {
+        ensure!(local[&partition].end() > end?, "a later synchronization has passed this one in {partition}");
+    }
+    Ok(())
 }
 
 /// Checks that the group's coordinator at the source still has the logs that were confirmed for this round.

@@ -170,6 +170,27 @@ impl Control<'_> {
         Ok(reply == SourceReply::HasOnlyReleases(true))
     }
 
+    /// Checks after a promotion that the groups still have the source's progress in the `compared` partitions.
+    ///
+    /// Errors: some do not, or that is unknown.
+    pub async fn check_late_progress(&self, mirror: &Mirror, compared: &Ranges) -> anyhow::Result<()> {
+        let mut ends = BTreeMap::<_, Vec<_>>::new();
+        for (id, range) in compared {
+            ends.entry(id.topic.to_string()).or_default().push(range.end.0);
+        }
+
+        let task = SourceTask::CompareGroups { pattern: mirror.selection.groups.clone(), ends };
+        let asking = self.ask(self.broker(Some(mirror)).await?, task).await;
+        let reply = asking.context("it is unknown whether groups have moved since the check")?;
+        let SourceReply::ChangedGroups(ids) = reply else { bail!(UNEXPECTED) };
+        ensure!(
+            ids.is_empty(),
+            "groups have moved since the check, so set their offsets with `ottla group reset` before they start: {}",
+            list_partitions(&ids)
+        );
+        Ok(())
+    }
+
     /// Returns the log start offsets of those copies of the source's partitions whose leaders respond.
     async fn copy_starts(&self, source: &Ranges) -> BTreeMap<TopicPartition, Offset> {
         let partitions: Vec<_> = source.keys().map(|id| (id.clone(), OffsetSpec::Earliest)).collect();

@@ -363,7 +363,8 @@ async fn job_that_was_finished_out_of_order_is_not_repeated() {
     }
     worker.close().await.unwrap();
 
-    copy.run(PROMOTE);
+    let output = copy.run(PROMOTE);
+    assert!(!output.contains("since the check"), "{output}");
     assert_eq!(copy.run("consume orders --share-group workers --count 2"), "a\nc\n");
 }
 

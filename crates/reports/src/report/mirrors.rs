@@ -244,6 +244,13 @@ pub enum SourceTask {
     Synchronize,
     /// Run one for the topics that match this pattern.
     SynchronizeTopics(String),
+    /// List the groups whose progress in promoted partitions is not the source's.
+    CompareGroups {
+        /// The pattern of the groups.
+        pattern: String,
+        /// The source's end of each partition, by topic.
+        ends: std::collections::BTreeMap<String, Vec<i64>>,
+    },
     /// Compare a part of a partition.
     Verify(VerifyRange),
     /// Check that a part of a partition has only releases of delayed records.
@@ -259,6 +266,7 @@ pub enum SourceReply {
     Checked(SourceCheck),
     Ends(Vec<PartitionEnd>),
     Synchronized(MirrorSync),
+    ChangedGroups(Vec<String>),
     Verified(Verified),
     HasOnlyReleases(bool),
 }

@@ -1,9 +1,12 @@
 //! The task that runs the rounds of `ottla_mirror::sync`, and reports them.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use ottla_metadata::inventory::StateKind;
-use ottla_mirror::sync::{Extent, Options, RETRY_INTERVAL, Report, Synchronizer};
+use ottla_mirror::sync::{Extent, Options, RETRY_INTERVAL, Report, Synchronizer, changed_groups};
+use ottla_protocol::types::{Offset, TopicPartition};
 use ottla_reports::report::{MirrorSync, PartitionExpiry, StateVerdict};
 use tokio::time::timeout;
 
@@ -36,6 +39,22 @@ pub(super) async fn synchronize(mirror: &Mirror, scope: Option<String>) -> Mirro
         report.verdicts.unknown(StateKind::Topics, error.context("cannot list what stays behind"));
     }
     convert(report)
+}
+
+/// Returns the [`changed_groups`] of the promoted topics, which have these `ends` at the source.
+pub(super) async fn compare_groups(
+    mirror: &Mirror,
+    pattern: String,
+    ends: BTreeMap<String, Vec<i64>>,
+) -> anyhow::Result<Vec<String>> {
+    let mut by_partition = BTreeMap::new();
+    for (topic, ends) in ends {
+        let topic = Arc::<str>::from(topic);
+        for (index, end) in (0..).zip(ends) {
+            by_partition.insert(TopicPartition::new(Arc::clone(&topic), index), Offset(end.max(0)));
+        }
+    }
+    changed_groups(&ClientHost::new(mirror), &options(mirror, None)?, pattern, by_partition).await
 }
 
 /// Runs one round, and reports it.

@@ -40,6 +40,14 @@ impl Plan {
         self.removals.is_empty() && self.writes.is_empty() && self.forgotten.is_empty()
     }
 
+    /// Returns `true` if a group with the progress `local` would get other records afterwards.
+    pub fn moves(&self, local: &ByPartition) -> bool {
+        let differs = |(partition, wanted): (&TopicPartition, &Progress)| {
+            local.get(partition).is_none_or(|own| own.is_beyond(wanted) || wanted.is_beyond(own))
+        };
+        !self.removals.is_empty() || self.writes.iter().any(differs)
+    }
+
     /// Returns the progress of `partition` after the removals.
     pub fn remaining<'a>(&self, local: &'a ByPartition, partition: &TopicPartition) -> Option<&'a Progress> {
         if self.removals.binary_search(partition).is_ok() { None } else { local.get(partition) }
@@ -165,6 +173,16 @@ mod tests {
         ] {
             assert_eq!(plan(committed, written, local, source), expected, "{written} {local} {source}");
             assert_eq!(plan(shared, written, local, source), expected, "{written} {local} {source}");
+        }
+    }
+
+    #[test]
+    fn write_of_the_same_progress_moves_no_group() {
+        for kind in [committed, shared] {
+            let at = |offset| ByPartition::from([(TopicPartition::new("jobs", 0), kind(Offset(offset)))]);
+            let plan = Plan { writes: at(5), ..Plan::default() };
+            let moves = [ByPartition::new(), at(4), at(5), at(6)].map(|local| plan.moves(&local));
+            assert_eq!(moves, [true, true, false, true]);
         }
     }
 

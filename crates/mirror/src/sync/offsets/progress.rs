@@ -51,6 +51,16 @@ impl Progress {
         }
     }
 
+    /// Returns the end of the records that the group has received.
+    pub fn end(&self) -> Offset {
+        match self {
+            Self::Committed(committed) => committed.offset,
+            Self::Share(Deliveries { start, batches }) => {
+                batches.last().map_or(*start, |batch| batch.last_offset.next())
+            }
+        }
+    }
+
     /// Returns the source's progress for a copy whose high watermark is `end`. Progress beyond that would
     /// skip the records that are produced after a failover.
     pub fn for_copy(&self, end: Offset) -> Self {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use ottla_metadata::inventory::{Operation, Verdicts};
+use ottla_metadata::inventory::{Operation, StateKind, Verdicts};
 use ottla_metadata::topic_name::SCHEMAS;
 use ottla_operations::mirror::{Comparison, Control, LaterStart, select};
 use ottla_reports::Cluster;
@@ -65,7 +65,7 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
         proof = Some(await_readiness(&control, &mut mirror, options).await?);
     }
 
-    let final_warnings =
+    let mut final_warnings =
         if proof.is_some() { collect_warnings(&mirror, options, proof.as_ref())? } else { warnings.clone() };
     let mut errors = Vec::new();
     if !confirmation.mode.is_dry_run {
@@ -75,6 +75,14 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
             && let Err(error) = control.check_late_writes(&mirror, pattern, &proof.ranges).await
         {
             errors.push(format!("{error:#}"));
+        }
+
+        // This is no error, because a group that still consumes from the source is no obstacle either.
+        if let Some(proof) = &mut proof
+            && let Err(error) = control.check_late_progress(&mirror, &proof.ranges).await
+        {
+            proof.verdicts.stays_behind(StateKind::GroupOffsets, &error);
+            final_warnings.push(format!("{error:#}"));
         }
     }
 
