@@ -64,6 +64,7 @@ impl Comparison<'_> {
             let is_own = self.is_own(partition);
             match plan.remaining(&self.local.progress, partition) {
                 Some(local) if is_own && *local == wanted && !is_renewed => {}
+                Some(local) if is_own && self.fits_estimate(partition, local) => {}
                 Some(local) if !is_own && local.is_beyond(&wanted) => plan.keeps_own = true,
                 _ => drop(plan.writes.insert(partition.clone(), wanted)),
             }
@@ -93,6 +94,13 @@ impl Comparison<'_> {
             topics.remove(&partition.topic);
         }
         local.keys().filter(|partition| topics.contains(&partition.topic)).cloned().collect()
+    }
+
+    /// Returns `true` if the source's progress is an estimate, and may be `local`. A stored start offset trails
+    /// the finished jobs, so a new job after a lag of 0 would otherwise look like a rewind.
+    fn fits_estimate(&self, partition: &TopicPartition, local: &Progress) -> bool {
+        let Some(start_max) = self.source.starts_max.get(partition) else { return false };
+        (self.source.progress[partition].offset()..=*start_max).contains(&local.offset())
     }
 
     /// Returns `true` if the mirror has written the local progress.
@@ -125,7 +133,7 @@ mod tests {
     }
 
     /// Describes the plan for copies that end at 8. Each text has one character for each partition: an
-    /// offset, `-` for none, or `?` for an unknown one.
+    /// offset, `-` for none, `?` for an unknown one, or `~` for an estimate of 2 to 5.
     fn plan(kind: fn(Offset) -> Progress, written: &str, local: &str, source: &str) -> String {
         let partitions = || (0..2).map(|index| TopicPartition::new("jobs", index));
         let read = |text: &str| {
@@ -133,6 +141,9 @@ mod tests {
             for (partition, character) in partitions().zip(text.chars()) {
                 if let Some(offset) = character.to_digit(10) {
                     reading.progress.insert(partition, kind(Offset(offset.into())));
+                } else if character == '~' {
+                    reading.starts_max.insert(partition.clone(), Offset(5));
+                    reading.progress.insert(partition, kind(Offset(2)));
                 } else if character == '?' {
                     reading.others.insert(partition);
                 }
@@ -165,6 +176,9 @@ mod tests {
             ("5", "5", "2", "write 2"),
             ("5", "5", "-", "remove jobs-0"),
             ("5", "5", "?", ""),
+            ("5", "5", "~", ""),
+            ("6", "6", "~", "write 2"),
+            ("1", "1", "~", "write 2"),
             ("5", "6", "2", "keep"),
             ("5", "6", "-", "keep"),
             ("5", "6", "7", "write 7"),

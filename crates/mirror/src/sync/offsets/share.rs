@@ -51,6 +51,7 @@ pub(super) async fn read(round: &Round<'_>, cluster: Cluster<'_>, group: &str) -
                 let end = round.ends[&partition];
                 if !is_estimate_exact(offset, end) {
                     reading.caveat = Some(ESTIMATED);
+                    reading.starts_max.extend(offset.lag.map(|lag| (partition.clone(), Offset(end.0 - lag))));
                 }
                 let Some(start) = estimated_start(offset, end) else {
                     reading.others.insert(partition);
