@@ -224,10 +224,7 @@ impl ShareStateCoordinator {
     /// It starts at the first incomplete record. Returns `None` unless the coordinator is active.
     #[must_use]
     pub fn summary(&self, key: &SharePartitionKey) -> Option<StateSummary> {
-        let state = self.states.get(key);
-        let mut summary = summary(state);
-        summary.skip_complete(state.into_iter().flat_map(|state| state.batches.iter().copied()));
-        (self.phase == Phase::Active).then_some(summary)
+        (self.phase == Phase::Active).then(|| progress(self.states.get(key)))
     }
 
     /// Returns the next effect that the host must perform, if any.
@@ -326,6 +323,10 @@ impl ShareStateCoordinator {
             Operation::ReadSummary => {
                 self.check_exists(key)?;
                 Ok((None, ShareStateResponse::Summary(summary(state))))
+            }
+            Operation::ReadProgress => {
+                self.check_exists(key)?;
+                Ok((None, ShareStateResponse::Summary(progress(state))))
             }
             Operation::Delete => {
                 self.check_exists(key)?;
@@ -610,6 +611,13 @@ fn summary(state: Option<&Arc<ShareState>>) -> StateSummary {
             delivery_complete_count: -1,
         },
     }
+}
+
+/// Returns the summary that starts at the first incomplete record.
+fn progress(state: Option<&Arc<ShareState>>) -> StateSummary {
+    let mut summary = summary(state);
+    summary.skip_complete(state.into_iter().flat_map(|state| state.batches.iter().copied()));
+    summary
 }
 
 fn millis(ms: i32) -> Duration {

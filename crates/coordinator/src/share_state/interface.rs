@@ -86,8 +86,15 @@ pub enum Operation {
     Write(StateWrite),
     /// Reads the state without its batches.
     ReadSummary,
+    /// Reads the summary after [`StateSummary::skip_complete`]. Kafka returns the plain summary.
+    ReadProgress,
     /// Deletes the state.
     Delete,
+}
+
+impl Operation {
+    /// The leader epoch that marks a [`Self::ReadProgress`] in ReadShareGroupStateSummary. Kafka ignores it.
+    pub const PROGRESS_EPOCH: i32 = -2;
 }
 
 /// The response to an [`Operation`].

@@ -170,7 +170,7 @@ impl Control<'_> {
         Ok(reply == SourceReply::HasOnlyReleases(true))
     }
 
-    /// Checks after a promotion that the groups still have the source's progress in the `compared` partitions.
+    /// Checks after a promotion that the groups have the source's progress in the `compared` partitions.
     ///
     /// Errors: some do not, or that is unknown.
     pub async fn check_late_progress(&self, mirror: &Mirror, compared: &Ranges) -> anyhow::Result<()> {

@@ -369,6 +369,19 @@ async fn job_that_was_finished_out_of_order_is_not_repeated() {
 }
 
 #[tokio::test]
+async fn source_tells_a_mirror_the_first_unfinished_job() {
+    let source = Cluster::start([node()]).await;
+    source.create("jobs", "--partitions 1").await;
+    source.shell.run("produce jobs", "a\nb\nc\n").unwrap();
+    source.run("consume jobs --share-group workers --from beginning --count 3");
+    source.shell.run("produce jobs", "d\n").unwrap();
+
+    let output = source.run("group describe workers --client-id ottla-mirror");
+    let row = output.lines().find(|line| line.starts_with("jobs")).unwrap();
+    assert_eq!(row.split_whitespace().take(5).collect::<Vec<_>>(), ["jobs", "0", "3", "4", "1"]);
+}
+
+#[tokio::test]
 async fn late_requests_of_a_synchronizer_change_nothing() {
     let cluster = Cluster::start([node()]).await;
     cluster.create("orders", "--partitions 1").await;

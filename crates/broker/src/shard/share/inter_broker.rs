@@ -77,6 +77,13 @@ pub(super) fn encode_request(requests: &[&ShareStateRequest]) -> PeerBody {
                 ..Default::default()
             }
         ),
+        Operation::ReadProgress => build_request!(
+            summary::{ReadShareGroupStateSummaryRequest, ReadStateSummaryData},
+            Operation::ReadProgress => summary::PartitionData {
+                leader_epoch: Operation::PROGRESS_EPOCH,
+                ..Default::default()
+            }
+        ),
         Operation::Delete => build_request!(
             delete::{DeleteShareGroupStateRequest, DeleteStateData},
             Operation::Delete => delete::PartitionData::default()

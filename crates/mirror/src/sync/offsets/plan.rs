@@ -96,8 +96,8 @@ impl Comparison<'_> {
         local.keys().filter(|partition| topics.contains(&partition.topic)).cloned().collect()
     }
 
-    /// Returns `true` if the source's progress is an estimate, and may be `local`. A stored start offset trails
-    /// the finished jobs, so a new job after a lag of 0 would otherwise look like a rewind.
+    /// Returns `true` if the source's progress is an estimate, and may be `local`. A stored start offset
+    /// trails the finished jobs, so a new job after a lag of 0 would otherwise look like a rewind.
     fn fits_estimate(&self, partition: &TopicPartition, local: &Progress) -> bool {
         let Some(start_max) = self.source.starts_max.get(partition) else { return false };
         (self.source.progress[partition].offset()..=*start_max).contains(&local.offset())

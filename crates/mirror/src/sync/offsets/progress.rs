@@ -25,7 +25,7 @@ pub(super) struct Reading {
     pub progress: ByPartition,
     /// The other partitions in which the group has progress, or may have.
     pub others: BTreeSet<TopicPartition>,
-    /// The highest start offset that the lag allows, in each partition whose `progress` is only a lower bound.
+    /// The highest start offset that the lag allows, in each partition whose `progress` is an estimate.
     pub starts_max: BTreeMap<TopicPartition, Offset>,
     /// The reason why `progress` may lack finished work, as a clause that follows the group's name.
     pub caveat: Option<&'static str>,

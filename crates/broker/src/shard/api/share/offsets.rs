@@ -10,6 +10,7 @@ use ottla_coordinator::group::{GroupRequest, GroupResponse};
 use ottla_coordinator::share_state::{
     Operation, SharePartitionKey, ShareStateRequest, ShareStateResponse, StateSummary,
 };
+use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestTopic,
@@ -188,6 +189,12 @@ pub(crate) fn listed(
 
 fn read_summaries(apis: &mut Apis<'_>, waiter: DelayedOperationId) {
     let Some(DelayedOperation::ShareOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
+
+    // As in Kafka, clients see the stored start offset, which precedes the jobs that were finished last. The
+    // copy of a mirror would repeat those.
+    let is_mirror = delayed.origin.context.client_id.as_deref() == Some(MIRROR_CLIENT_ID);
+    let operation = if is_mirror { Operation::ReadProgress } else { Operation::ReadSummary };
+
     let mut requests = Vec::new();
     for group in &delayed.groups {
         let id: std::sync::Arc<str> = group.id.as_str().into();
@@ -198,7 +205,7 @@ fn read_summaries(apis: &mut Apis<'_>, waiter: DelayedOperationId) {
                     topic_id: TopicId(topic.id),
                     partition: partition.index,
                 },
-                operation: Operation::ReadSummary,
+                operation: operation.clone(),
             }));
         }
     }

@@ -123,7 +123,11 @@ fn read(api: ShareStateApi, body: &[u8], version: i16) -> Result<Operations, Dec
         }
         ShareStateApi::ReadShareGroupStateSummary => {
             operations!(summary_request::ReadShareGroupStateSummaryRequest, |partition| {
-                Operation::ReadSummary
+                if partition.leader_epoch == Operation::PROGRESS_EPOCH {
+                    Operation::ReadProgress
+                } else {
+                    Operation::ReadSummary
+                }
             })
         }
     })
