@@ -257,6 +257,9 @@ fn restrict(round: &Round<'_>, local: Followed<'_>, id: &str, wanted: &mut Value
              cluster upgrade --feature share.version=2`"
         );
         remarks.push((Verdict::Differs, text));
+    } else if round.state_of(&topic).is_some() && !round.copies.contains(topic.as_str()) {
+        let text = format!("the group {id} can write no dead letters until {topic} is promoted too");
+        remarks.push((Verdict::StaysBehind, text));
     }
     remarks
 }

@@ -116,6 +116,11 @@ async fn delete(
         true => print_json(&json!({ "deleted": names }))?,
         false => print(&format!("{} {subject}\n", confirmation.mode.select("deleted", "would delete")))?,
     }
+    if !is_json {
+        print(
+            &"note: any group configs, ACLs and imported schemas that have followed stay in this cluster\n",
+        )?;
+    }
     confirmation.mode.finish();
     Ok(true)
 }

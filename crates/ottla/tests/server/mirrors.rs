@@ -231,7 +231,7 @@ async fn promotion_is_refused_while_something_would_stay_behind() {
     copy.run("mirror start prod --exclude jobs|taken");
     copy.run("mirror delete prod --topic jobs.later --yes");
     copy.prints("mirror promote prod --dry-run --quiet-time 1s", "would promote 1 topic");
-    copy.run("mirror delete prod --yes");
+    copy.prints("mirror delete prod --yes", "stay in this cluster");
     copy.wait_for("mirror status", |it| it["mirrors"] == json!([])).await;
     assert_eq!(column(&copy.json("topic list"), "topic"), json!(["taken"]));
 
