@@ -89,8 +89,19 @@ pub fn needs(request: &Request) -> Needs {
 #[must_use]
 pub fn decide(state: &State, request: &Request, caller: &Caller<'_>, workers: &Workers) -> Decision {
     let target = Target::parse(&request.path);
-    let mut call = Call { state, caller, target: &target, body: &request.body, workers, records: Vec::new() };
+    let mut call = Call {
+        state,
+        caller,
+        target: &target,
+        body: &request.body,
+        workers,
+        records: Vec::new(),
+        skips_ids: state.is_just_promoted(),
+    };
     let reply = call.route(&request.method);
+    if call.skips_ids && !call.records.is_empty() {
+        call.skip_ids();
+    }
 
     match check_replayable(&call.records).and(reply) {
         Ok(Reply::Json(value)) => {
@@ -198,6 +209,8 @@ struct Call<'a> {
     body: &'a str,
     workers: &'a Workers,
     records: Vec<Record>,
+    /// `true` if a write must also skip the ids that a mirror's source may have assigned.
+    skips_ids: bool,
 }
 
 impl<'a> Call<'a> {
@@ -215,6 +228,7 @@ impl<'a> Call<'a> {
                 json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "ottla" })
             }
             ("GET", ["ottla", "settings"]) => return self.list_settings().map(Reply::Text),
+            ("POST", ["ottla", "skip-ids"]) => self.skip_lost_ids()?,
             (_, ["ottla", "mirrors", name]) => self.route_import(method, name)?,
             ("GET", ["contexts"]) => self.list_contexts(),
             ("GET", ["schemas"]) => return self.list_schemas().map(Reply::Text),

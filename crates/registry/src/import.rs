@@ -35,6 +35,9 @@ pub struct Import {
     pub generation: u32,
     /// `true` while the registry assigns no ids, because the source may assign them next.
     pub is_active: bool,
+    /// `true` if an operator has overridden that with the mode READWRITE, which has skipped [`ID_GAP`] ids.
+    #[serde(default)]
+    pub was_suspended: bool,
 }
 
 impl Import {

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::filter::lookup;
 use crate::framing::{Guid, SchemaId};
-use crate::import::Import;
+use crate::import::{ID_GAP, Import};
 use crate::record::{
     Key, RECORD_VALUE_COUNT_MAX, Record, Reference, Schema, Setting, Version, memory_of_value,
 };
@@ -39,6 +39,8 @@ pub struct State {
     referrers: OrdSet<(VersionKey, VersionKey)>,
     /// By context. They never decrease.
     highest_ids: OrdMap<Arc<str>, i32>,
+    /// `true` if the topic ends with its promotion, so the source may have assigned further ids.
+    is_just_promoted: bool,
     settings: OrdMap<(Setting, Arc<str>), StoredSetting>,
     /// By the name of the mirror.
     imports: OrdMap<Arc<str>, Import>,
@@ -81,6 +83,8 @@ impl State {
     ///
     /// Errors: the record is skipped.
     pub fn replay(&mut self, key_bytes: &[u8], value: Option<&[u8]>, user: &str) -> Result<(), ReplayError> {
+        self.is_just_promoted = false;
+
         let result = self.replay_bounded(key_bytes, value, user);
         if result.is_err()
             && let Some((context, id)) = value.and_then(|value| skipped_id(key_bytes, value))
@@ -89,6 +93,12 @@ impl State {
             self.raise_highest_id(&context, id);
         }
         result
+    }
+
+    /// Applies the batch that ends a mirror's copy of the topic. From then on [`ID_GAP`] ids count as
+    /// assigned. The next write stores that, unless it states that the copy is complete.
+    pub fn replay_promotion(&mut self) {
+        self.is_just_promoted = true;
     }
 
     fn replay_bounded(
@@ -291,7 +301,25 @@ impl State {
         pairs.map(|(_, referrer)| &self.versions[referrer])
     }
 
+    pub(crate) const fn is_just_promoted(&self) -> bool {
+        self.is_just_promoted
+    }
+
+    /// Returns the highest id that may be in use.
     pub(crate) fn highest_id(&self, context: &str) -> i32 {
+        if self.is_just_promoted {
+            self.highest_id_with_gap(context)
+        } else {
+            self.highest_stored_id(context)
+        }
+    }
+
+    /// Returns the highest id that may be in use if the topic lacks the newest schemas.
+    pub(crate) fn highest_id_with_gap(&self, context: &str) -> i32 {
+        self.highest_stored_id(context).saturating_add(ID_GAP)
+    }
+
+    fn highest_stored_id(&self, context: &str) -> i32 {
         self.highest_ids.get(context).copied().unwrap_or(0)
     }
 

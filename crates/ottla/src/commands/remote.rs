@@ -5,8 +5,11 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use ottla_client::{Client, ConfigResource};
+use ottla_metadata::topic_name::SCHEMAS;
 use ottla_operations::remote::{Relation, RemoteAdmin, UnknownPartition, UnknownSegment};
 use ottla_protocol::collect::CollectTree;
+use ottla_registry::{Registry, RequestPath};
+use ottla_reports::Cluster;
 use ottla_reports::format::counted;
 use ottla_server::remote_storage::Cancellation;
 use serde_json::{Value, json};
@@ -52,6 +55,23 @@ async fn url_of_brokers(client: &Client) -> anyhow::Result<String> {
     let configs = client.admin().describe_configs(&ConfigResource::Broker(broker.id)).await?;
     let url = configs.into_iter().find(|it| it.name == "ottla.remote.storage.url").and_then(|it| it.value);
     url.context("tiered storage is not enabled: the brokers have no ottla.remote.storage.url\n  If they use the configs of a plug-in, add --config FILE.")
+}
+
+/// Keeps the registry from assigning the ids again that it has assigned since the backup. Adopted records may
+/// have them, and would be decoded with other schemas.
+async fn skip_lost_schema_ids(client: &Client) {
+    if client.topic(SCHEMAS).await.is_err() {
+        return;
+    }
+
+    let registry = Registry::of_cluster(&Cluster::new(client.clone()));
+    let path = RequestPath::new(&["ottla", "skip-ids"]);
+    if let Err(error) = registry.call::<Value>("POST", &path, &Value::Null).await {
+        eprintln!(
+            "warning: new schemas may get ids that adopted records have, until you send `POST {path}` to Ottla's \
+             registry: {error}"
+        );
+    }
 }
 
 struct Remote<'a> {
@@ -101,6 +121,9 @@ impl Remote<'_> {
                 eprintln!(
                     "if producers use transactions, check for hanging ones with `ottla txn find-hanging --older-than 0`"
                 );
+                eprintln!(
+                    "delayed records that were pending in the backup are released again, also if these segments have them"
+                );
             }
         }
         self.finish(
@@ -140,7 +163,8 @@ impl Remote<'_> {
         if count > 0 {
             eprintln!(
                 "warning: this cluster does not know {} in the remote storage, so it is older than the last writer. They \
-                 are kept; `ottla remote list` shows them. Adopt them before producers use their offsets again.",
+                 are kept; `ottla remote list` shows them. Adopt them first: after the claim, delay topics, dead \
+                 letters and mirrors use their offsets again, as producers do.",
                 counted(count, "segment")
             );
         }
@@ -149,6 +173,7 @@ impl Remote<'_> {
         if !confirmation.mode.is_dry_run {
             self.admin.claim()?;
             self.bars.clear();
+            self.admin.runtime.block_on(skip_lost_schema_ids(self.admin.client));
         }
         if self.is_json {
             let previous = owner.map(|owner| owner.cluster_id);

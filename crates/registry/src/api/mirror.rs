@@ -11,7 +11,7 @@ use ottla_metadata::config::mirrors::validate_name;
 use serde_json::{Value, json};
 
 use super::{ApiError, Call, Code, is_importable};
-use crate::import::{Change, ID_GAP, Import, ListedSetting, ListedVersion};
+use crate::import::{Change, Import, ListedSetting, ListedVersion};
 use crate::record::{Key, OWNER_FIELD, Schema, Setting, Version};
 use crate::workers::Form;
 use crate::{Entry, subject};
@@ -43,8 +43,29 @@ impl Call<'_> {
     pub(super) fn suspend_imports(&mut self) {
         let state = self.state;
         for (name, import) in state.active_imports() {
-            self.store_import(name, Import { is_active: false, ..import });
+            // A tool that keeps setting the mode must not use up the ids.
+            self.skips_ids |= !import.was_suspended;
+            self.store_import(name, Import { is_active: false, was_suspended: true, ..import });
         }
+    }
+
+    /// Skips the ids that this registry may have assigned after the backup that it runs on.
+    pub(super) fn skip_lost_ids(&mut self) -> Result<Value, ApiError> {
+        self.caller.check_cluster(AclOperation::AlterConfigs)?;
+        self.skip_ids();
+        Ok(json!({}))
+    }
+
+    /// Adds the records that skip [`ID_GAP`](crate::import::ID_GAP) ids in each context.
+    pub(super) fn skip_ids(&mut self) {
+        // The request's own records come last, because they may have a higher id under the same key.
+        let own = std::mem::take(&mut self.records);
+
+        let state = self.state;
+        for context in state.contexts() {
+            self.store_highest_id(context, state.highest_id_with_gap(context));
+        }
+        self.records.extend(own);
     }
 
     fn apply_change(&mut self, name: &str, import: Import) -> Result<(), ApiError> {
@@ -75,13 +96,11 @@ impl Call<'_> {
 
     fn end_import(&mut self, name: &str, import: Import) {
         let state = self.state;
-        self.store_import(name, Import { generation: import.generation.wrapping_add(1), is_active: false });
-
-        if !self.target.is_set("complete") {
-            for context in state.contexts() {
-                self.store_highest_id(context, state.highest_id(context).saturating_add(ID_GAP));
-            }
-        }
+        self.store_import(
+            name,
+            Import { generation: import.generation.wrapping_add(1), ..Import::default() },
+        );
+        self.skips_ids = !self.target.is_set("complete");
 
         // The mirrors of earlier versions have stored this mode instead of an `Import`.
         if state.setting(Setting::Mode, "").is_some_and(|stored| stored["mode"] == "IMPORT") {

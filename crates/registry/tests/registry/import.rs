@@ -1,5 +1,6 @@
 //! A mirror's import: its plans, applied to a registry.
 
+use ottla_metadata::authorizer::ResourceType;
 use ottla_metadata::inventory::Verdict;
 use ottla_registry::Entry;
 use ottla_registry::api::ApiError;
@@ -174,4 +175,47 @@ fn later_mirror_with_the_same_name_owns_nothing_of_a_promoted_one() {
 
     assert_eq!(import(&mut Registry::new(), &mut copy), Verdict::Agrees);
     assert_eq!(copy.call("GET /subjects"), json!(["orders-value"]));
+}
+
+#[test]
+fn promoted_topic_skips_ids_unless_its_first_write_calls_it_complete() {
+    for (first_request, next_id) in [
+        ("GET /subjects", 2 + ID_GAP),
+        ("DELETE /subjects/orders-value", 2 + ID_GAP),
+        ("DELETE /ottla/mirrors/prod", 2 + ID_GAP),
+        ("DELETE /ottla/mirrors/prod?complete=true", 2),
+    ] {
+        let mut copy = Registry::new();
+        copy.register("orders-value", &record("a"));
+        copy.state.replay_promotion();
+
+        copy.call(first_request);
+        assert_eq!(copy.register("own-value", &record("y")), next_id, "{first_request}");
+        assert_eq!(copy.after_compaction().register("next-value", &record("z")), next_id + 1);
+    }
+}
+
+#[test]
+fn overriding_the_mode_of_an_import_skips_ids_once() {
+    let (mut source, mut copy) = mirrored();
+    for (name, id) in [("y", 2 + ID_GAP), ("z", 3 + ID_GAP)] {
+        copy.send("PUT /mode", &json!({ "mode": "READWRITE" }));
+        assert_eq!(copy.register(name, &record(name)), id);
+        import(&mut source, &mut copy);
+    }
+}
+
+#[test]
+fn only_an_operator_skips_ids() {
+    let mut registry = Registry::new();
+    let mut tenant = Registry { rights: |_, kind, _| kind == ResourceType::Topic, ..Registry::new() };
+    for line in
+        ["POST /ottla/skip-ids", "DELETE /ottla/mirrors/prod", "POST /ottla/mirrors/prod?generation=0"]
+    {
+        tenant.send(line, &json!({ "reserve": { ".": 7 } }));
+    }
+    registry.call("POST /ottla/skip-ids");
+
+    assert_eq!(tenant.register("own-value", &record("a")), 1);
+    assert_eq!(registry.register("own-value", &record("a")), 1 + ID_GAP);
 }

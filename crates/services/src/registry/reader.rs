@@ -12,6 +12,7 @@ use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::record::BatchView;
+use ottla_protocol::record::control::may_reset_producers;
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::record::reader::{RecordReader, StoredRecord, complete_batches};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
@@ -281,6 +282,11 @@ impl Replay {
             if let AnyHeader::Current(header) = &header {
                 BatchView::first_of(batch).ok().and_then(|it| it.verify_crc().ok()).ok_or_else(corrupt)?;
                 epoch = header.leader_epoch;
+
+                // The header decides, because compaction may have emptied the batch.
+                if may_reset_producers(header) {
+                    self.snapshot.state.replay_promotion();
+                }
             }
 
             let visited = reader.visit(batch, &mut |record| self.apply_record(record));

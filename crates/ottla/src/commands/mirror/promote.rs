@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::print_lines;
-use super::schemas::{Ending, end_import, skip_unseen_ids};
+use super::schemas::{Ending, end_copy, end_import, mode_warning};
 use crate::cli::PromoteOptions;
 use crate::commands::explain::print_notice;
 use crate::commands::output::{print, print_json};
@@ -83,6 +83,11 @@ pub(super) async fn run(cluster: &Cluster, options: &PromoteOptions, is_json: bo
         {
             proof.verdicts.stays_behind(StateKind::GroupOffsets, &error);
             final_warnings.push(format!("{error:#}"));
+        }
+
+        let has_ended_import = mirror.imports_schemas && pattern.is_none();
+        if has_ended_import || select(&mirror, pattern)?.iter().any(|topic| topic.name == SCHEMAS) {
+            final_warnings.extend(mode_warning(cluster).await);
         }
     }
 
@@ -248,11 +253,18 @@ async fn promote(
     errors: &mut Vec<String>,
 ) -> anyhow::Result<()> {
     control.begin_promotion(mirror, pattern).await?;
-    let left = control.await_promotion(&select(mirror, pattern)?, PROMOTION_TIMEOUT).await?;
-    if ending == Ending::Unchecked && select(mirror, pattern)?.iter().any(|topic| topic.name == SCHEMAS) {
-        skip_unseen_ids(control.cluster, mirror).await;
+    let waited = control.await_promotion(&select(mirror, pattern)?, PROMOTION_TIMEOUT).await;
+
+    // The nodes complete a promotion that has timed out, but they do not end the import.
+    if select(mirror, pattern)?.iter().any(|topic| topic.name == SCHEMAS) {
+        end_copy(control.cluster, mirror, ending).await;
+    } else if pattern.is_none() {
+        errors.extend(
+            end_import(control.cluster, mirror, ending).await.err().map(|error| format!("{error:#}")),
+        );
     }
 
+    let left = waited?;
     if pattern.is_some() {
         return Ok(());
     }
@@ -266,6 +278,5 @@ async fn promote(
         }
         None => control.remove().await?,
     }
-    errors.extend(end_import(control.cluster, mirror, ending).await.err().map(|error| format!("{error:#}")));
     Ok(())
 }

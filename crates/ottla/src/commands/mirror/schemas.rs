@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use ottla_registry::import::import_path;
+use ottla_registry::import::{import_path, setting_path};
+use ottla_registry::record::Setting;
 use ottla_registry::{Registry, RegistryError, RequestPath};
 use ottla_reports::Cluster;
 use ottla_reports::mirrors::Mirror;
@@ -25,25 +26,36 @@ pub(super) enum Ending {
 
 /// Lets the registry assign ids again, if `mirror` has imported schemas.
 pub(super) async fn end_import(cluster: &Cluster, mirror: &Mirror, ending: Ending) -> anyhow::Result<()> {
+    // The registry's URL may have been removed from the mirror's file. Nothing was compared in that case.
+    let path = import_path(&mirror.name);
     if !mirror.imports_schemas {
-        return Ok(());
+        let import = Registry::of_cluster(cluster).get::<Value>(&path).await;
+        if !import.is_ok_and(|import| import["isActive"] == true) {
+            return Ok(());
+        }
     }
 
-    let path = import_path(&mirror.name).with("complete", ending == Ending::Complete);
+    let path = path.with("complete", mirror.imports_schemas && ending == Ending::Complete);
     let result = delete(cluster, &path).await;
     result.with_context(|| format!("the registry accepts no new schemas until you send it `DELETE {path}`"))
 }
 
-/// Skips the ids that a promoted copy of `_schemas` may lack. Another registry may serve that topic, so a
-/// failure is only a warning.
-pub(super) async fn skip_unseen_ids(cluster: &Cluster, mirror: &Mirror) {
-    let path = import_path(&mirror.name);
-    if let Err(error) = delete(cluster, &path).await {
-        eprintln!(
-            "warning: new schemas may get the source's newest ids, until you send `DELETE {path}` to Ottla's \
-             registry: {error}"
-        );
-    }
+/// Tells the registry whether its promoted copy of `_schemas` is complete.
+pub(super) async fn end_copy(cluster: &Cluster, mirror: &Mirror, ending: Ending) {
+    let path = import_path(&mirror.name).with("complete", ending == Ending::Complete);
+
+    // Another registry may serve the topic. Ottla's skips ids by itself if this request is lost.
+    drop(delete(cluster, &path).await);
+}
+
+/// Returns a warning if the registry has got a mode from its source in which it assigns no ids.
+pub(super) async fn mode_warning(cluster: &Cluster) -> Option<String> {
+    let setting = Registry::of_cluster(cluster).get::<Value>(&setting_path(Setting::Mode, "")).await.ok()?;
+    let mode = setting["mode"].as_str().filter(|mode| *mode != "READWRITE")?;
+    Some(format!(
+        "the schema registry has the mode {mode}, and accepts no new schemas until you send it `PUT /mode` with \
+         {{\"mode\": \"READWRITE\"}}"
+    ))
 }
 
 async fn delete(cluster: &Cluster, path: &RequestPath) -> Result<(), RegistryError> {
