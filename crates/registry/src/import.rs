@@ -13,6 +13,7 @@ mod plan;
 
 use std::collections::BTreeMap;
 
+use ottla_protocol::record::checksum::crc32c;
 use ottla_security::http::RequestPath;
 use ottla_security::json;
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,8 @@ pub struct Import {
     /// `true` if an operator has overridden that with the mode READWRITE, which has skipped [`ID_GAP`] ids.
     #[serde(default)]
     pub was_suspended: bool,
+    /// The [identity](identity_of) of the source's registry, once it has reported one.
+    pub source: Option<u32>,
 }
 
 impl Import {
@@ -46,11 +49,25 @@ impl Import {
     pub fn owner(self, name: &str) -> String {
         format!("{name}/{}", self.generation)
     }
+
+    /// Returns `true` if a registry with this [identity](identity_of) may be the one that was imported so
+    /// far. Another one would confirm the absence of every version.
+    #[must_use]
+    pub fn is_from(self, identity: Option<u32>) -> bool {
+        self.source.is_none() || self.source == identity
+    }
+}
+
+/// Returns a checksum of the cluster id in a registry's response to `GET /v1/metadata/id`, if it has one.
+#[must_use]
+pub fn identity_of(response: &Value) -> Option<u32> {
+    let cluster_id = response["scope"]["clusters"]["kafka-cluster"].as_str()?;
+    Some(crc32c(cluster_id.as_bytes()))
 }
 
 /// Returns the path of the import of the mirror `name`. `GET` returns its [`Import`], `POST` with the
-/// parameter `generation` applies a [`Change`], and `DELETE` ends it. Without `complete=true`, the end skips
-/// [`ID_GAP`] ids.
+/// parameters `generation` and `source` applies a [`Change`], and `DELETE` ends it. Without `complete=true`,
+/// the end skips [`ID_GAP`] ids.
 #[must_use]
 pub fn import_path(name: &str) -> RequestPath {
     RequestPath::new(&["ottla", "mirrors", name])
@@ -160,13 +177,18 @@ impl Change {
     /// Returns `true` if the source's `response` to [`Self::confirmation`] allows this change.
     #[must_use]
     pub fn is_confirmed_by(&self, response: &Result<Value, ApiError>) -> bool {
+        // A subject that has become an alias returns the versions of another one.
+        let is_alias =
+            |subject: &str, found: &Value| found["subject"].as_str().is_some_and(|other| other != subject);
+
         match (self, response) {
             (_, Err(error)) => is_absence(error),
-            (Self::Retire { id, .. }, Ok(found)) => {
-                found["id"].as_i64().is_some_and(|new| new != i64::from(*id))
+            (Self::Store(version, _), Ok(found)) => is_alias(&version.entry.subject, found),
+            (Self::Retire { subject, id, .. }, Ok(found)) => {
+                is_alias(subject, found) || found["id"].as_i64().is_some_and(|new| new != i64::from(*id))
             }
             (Self::Set(setting), Ok(found)) => plan::followed(setting.kind, &setting.scope, found).is_null(),
-            (Self::Reserve(_) | Self::Store(..), Ok(_)) => false,
+            (Self::Reserve(_), Ok(_)) => false,
         }
     }
 

@@ -76,8 +76,10 @@ impl Call<'_> {
             return Err(Code::NotPermitted.error("The import has ended"));
         }
 
-        if !import.is_active {
-            self.store_import(name, Import { is_active: true, ..import });
+        let source = self.target.parameter("source").and_then(|text| text.parse::<u32>().ok());
+        let active = Import { is_active: true, source: import.source.or(source), ..import };
+        if active != import {
+            self.store_import(name, active);
         }
 
         let owner = Arc::<str>::from(import.owner(name));

@@ -4,7 +4,7 @@ use ottla_metadata::authorizer::ResourceType;
 use ottla_metadata::inventory::Verdict;
 use ottla_registry::Entry;
 use ottla_registry::api::ApiError;
-use ottla_registry::import::{Change, Contents, ID_GAP, Import, ListedVersion, Plan};
+use ottla_registry::import::{Change, Contents, ID_GAP, Import, ListedVersion, Plan, identity_of};
 use serde_json::{Value, json};
 
 use super::{Registry, record};
@@ -218,4 +218,38 @@ fn only_an_operator_skips_ids() {
 
     assert_eq!(tenant.register("own-value", &record("a")), 1);
     assert_eq!(registry.register("own-value", &record("a")), 1 + ID_GAP);
+}
+
+#[test]
+fn import_remembers_its_source_until_it_ends() {
+    let (mut source, mut copy) = mirrored();
+    let identity = identity_of(&source.call("GET /v1/metadata/id"));
+    let other = identity_of(&json!({ "scope": { "clusters": { "kafka-cluster": "other" } } }));
+    let accepted = |copy: &mut Registry| {
+        let import: Import = serde_json::from_value(copy.call("GET /ottla/mirrors/prod")).unwrap();
+        [identity, other, None].map(|identity| import.is_from(identity))
+    };
+
+    let line = format!("POST /ottla/mirrors/prod?generation=0&source={}", identity.unwrap());
+    copy.send(&line, &json!({ "reserve": {} }));
+    assert_eq!(accepted(&mut copy.after_compaction()), [true, false, false]);
+
+    copy.call("DELETE /ottla/mirrors/prod");
+    assert_eq!(accepted(&mut copy), [true; 3]);
+}
+
+#[test]
+fn deletion_follows_although_the_subject_has_become_an_alias() {
+    for is_permanent in [false, true] {
+        let (mut source, mut copy) = mirrored();
+        source.register("sales-value", &record("a"));
+        source.call("DELETE /subjects/orders-value");
+        if is_permanent {
+            purge(&mut source, "orders-value");
+        }
+        source.send("PUT /config/orders-value", &json!({ "alias": "sales-value" }));
+
+        assert_eq!(import(&mut source, &mut copy), Verdict::Agrees);
+        assert_eq!(copy.call("GET /subjects"), json!(["sales-value"]));
+    }
 }

@@ -11,7 +11,7 @@ use ottla_metadata::topic_name::SCHEMAS;
 use ottla_mirror::sync::SchemaImport;
 use ottla_protocol::collect::CollectTree;
 use ottla_registry::import::{
-    Change, Contents, Import, ListedSetting, ListedVersion, Plan, import_path, setting_path,
+    Change, Contents, Import, ListedSetting, ListedVersion, Plan, identity_of, import_path, setting_path,
 };
 use ottla_registry::record::Setting;
 use ottla_registry::{Entry, Registry, RegistryError, RequestPath, subject};
@@ -42,7 +42,7 @@ pub(super) async fn import(mirror: &Mirror, source: &Registry) -> anyhow::Result
     );
 
     // Records are copied even while the source's registry is down, so their ids must be protected first.
-    let path = import_path(&mirror.name).with("generation", import.generation);
+    let mut path = import_path(&mirror.name).with("generation", import.generation);
     if !import.is_active {
         local.call::<Value>("POST", &path, &json!(Change::Reserve(BTreeMap::new()))).await?;
     }
@@ -50,6 +50,19 @@ pub(super) async fn import(mirror: &Mirror, source: &Registry) -> anyhow::Result
     let ours = read(&local, &["deleted", "owners"]).await?;
     let mut theirs = read(source, &["deleted"]).await?;
     theirs.highest_ids = read_highest_ids(source, &theirs).await?;
+
+    // Not every registry has this request.
+    let metadata = source.get::<Value>(&RequestPath::new(&["v1", "metadata", "id"])).await;
+    let identity = metadata.ok().as_ref().and_then(identity_of);
+    ensure!(
+        import.is_from(identity),
+        "the registry at mirror.schema.registry.url no longer reports the same cluster id. If it has moved, send \
+         `DELETE {}` to Ottla's registry",
+        import_path(&mirror.name)
+    );
+    if let Some(identity) = identity {
+        path = path.with("source", identity);
+    }
 
     let version_count = theirs.versions.len();
     let owner = import.owner(&mirror.name);
