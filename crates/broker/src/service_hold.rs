@@ -46,7 +46,7 @@ impl HoldReason {
         }
 
         let is_recovered = has_recovery_between(confirmed_at.unwrap_or(Offset::ZERO), metadata_offset);
-        (origin.is_copy() || is_recovered).then_some(Self::Backup)
+        (origin.is_unconfirmed_copy() || is_recovered).then_some(Self::Backup)
     }
 }
 

@@ -57,4 +57,11 @@ impl DirectoryOrigin {
     pub const fn is_copy(self) -> bool {
         self.has_restored_files || self.has_foreign_tokens
     }
+
+    /// Returns `true` for a copy in which the bucket has not confirmed the broker yet.
+    #[must_use]
+    pub const fn is_unconfirmed_copy(self) -> bool {
+        // A restored checkpoint can stay unchanged long after the confirmation has replaced the tokens.
+        if self.confirmed_at.is_some() { self.has_foreign_tokens } else { self.is_copy() }
+    }
 }

@@ -21,7 +21,7 @@ const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(500);
 /// Lets a node in single-node mode create `topics` before it is ready, unless a restore may bring them back.
 /// In that case [`create`] waits for the end of the restore.
 pub(super) fn schedule(booted: &mut Booted, config: &BrokerConfig, topics: &[CreatableTopic]) {
-    if !config.remote_storage.is_restore_enabled && !booted.origin.is_copy() {
+    if !config.remote_storage.is_restore_enabled && !booted.origin.is_unconfirmed_copy() {
         booted.node.set_optional_topics(topics);
     }
 }

@@ -141,11 +141,14 @@ fn signs_of_a_backup_survive_a_restart_until_the_broker_is_confirmed() {
     assert!(matches!(Process::start(&store, &disk, 1, 11).renew(), Renewal::Unconfirmed(_)));
 
     let restarted = Process::start(&SimulatedStore::new(2), &disk, 1, 12);
-    assert!(restarted.origin.is_copy());
+    assert!(restarted.origin.is_unconfirmed_copy());
     assert_eq!(restarted.origin.confirmed_at(), Some(Offset(10)));
 
     assert_eq!(restarted.renew(), Renewal::Confirmed);
-    let origin = DirectoryOrigin::detect(&disk, Path::new(DIR));
+    let mut origin = DirectoryOrigin::detect(&disk, Path::new(DIR));
     assert!(!origin.is_copy());
     assert_eq!(origin.confirmed_at(), Some(Offset(12)));
+
+    origin.has_restored_files = true;
+    assert!(!origin.is_unconfirmed_copy());
 }
