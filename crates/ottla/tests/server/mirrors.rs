@@ -469,7 +469,9 @@ async fn schemas_keep_their_ids_through_the_topic_and_through_the_url() {
         format!("bootstrap.servers={}\nmirror.schema.registry.url={url}", source.nodes[0].address());
     let importer = Cluster::start([with_mirror(with_registry(node()), &properties)]).await;
     importer.run("mirror start prod --topic orders");
-    for copy in [copy, importer] {
+    let both = Cluster::start([with_mirror(with_registry(node()), &properties)]).await;
+    both.run("mirror start prod --topic .*");
+    for copy in [copy, importer, both] {
         copy.shell.prints("consume orders --from beginning", "", r#"{"id":7}"#).await;
         assert!(copy.shell.run("schema register own - --type avro", r#""long""#).is_err());
         copy.run(PROMOTE);

@@ -36,10 +36,9 @@ pub(super) async fn import(mirror: &Mirror, source: &Registry) -> anyhow::Result
     // A promotion changes the settings before the generation, so they are read in the opposite order.
     let image = mirror.node.sources().image();
     ensure!(!MirrorSettings::of(&image.configs, &mirror.name).topics.is_empty(), "the mirror is promoted");
-    ensure!(
-        !image.configs.mirror_topics().contains_key(SCHEMAS),
-        "{SCHEMAS} is mirrored too: remove mirror.schema.registry.url"
-    );
+    if image.configs.mirror_topics().contains_key(SCHEMAS) {
+        return compare(&local, source, import.owner(&mirror.name)).await;
+    }
 
     // Records are copied even while the source's registry is down, so their ids must be protected first.
     let mut path = import_path(&mirror.name).with("generation", import.generation);
@@ -86,6 +85,25 @@ pub(super) async fn import(mirror: &Mirror, source: &Registry) -> anyhow::Result
         if let Err(error) = unless_unavailable(local.call("POST", &path, &json!(change)).await)? {
             verdicts.differs(kind, format!("cannot import {item}: {error}"));
         }
+    }
+    Ok(SchemaImport { version_count, verdicts })
+}
+
+/// Only compares the registries. A pattern such as `.*` has selected `_schemas`, which is read-only.
+async fn compare(local: &Registry, source: &Registry, owner: String) -> anyhow::Result<SchemaImport> {
+    let theirs = read(source, &["deleted"]).await?;
+    let ours = read(local, &["deleted"]).await?;
+
+    let version_count = theirs.versions.len();
+    let Plan { changes, mut verdicts } =
+        tokio::task::spawn_blocking(move || Plan::new(&owner, &theirs, &ours)).await?;
+
+    if let Some(change) = changes.iter().find(|change| !matches!(change, Change::Reserve(_))) {
+        let text = format!(
+            "the copy of {SCHEMAS} lacks {}; if that lasts, delete that copy, or remove mirror.schema.registry.url",
+            change.item()
+        );
+        verdicts.differs(StateKind::Schemas, text);
     }
     Ok(SchemaImport { version_count, verdicts })
 }
