@@ -5,18 +5,15 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use ottla_client::{Client, ConfigResource};
-use ottla_metadata::topic_name::SCHEMAS;
 use ottla_operations::remote::{Relation, RemoteAdmin, UnknownPartition, UnknownSegment};
 use ottla_protocol::collect::CollectTree;
-use ottla_registry::{Registry, RequestPath};
-use ottla_reports::Cluster;
 use ottla_reports::format::counted;
 use ottla_server::remote_storage::Cancellation;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
 use super::output::{align_right, bytes, print_json, print_table, table};
-use super::restore::{ProgressBars, now, open_storage};
+use super::restore::{ProgressBars, now, open_storage, skip_lost_schema_ids};
 use crate::cli::{Confirmation, RemoteArgs, RemoteCommand};
 use crate::commands::terminal;
 
@@ -55,23 +52,6 @@ async fn url_of_brokers(client: &Client) -> anyhow::Result<String> {
     let configs = client.admin().describe_configs(&ConfigResource::Broker(broker.id)).await?;
     let url = configs.into_iter().find(|it| it.name == "ottla.remote.storage.url").and_then(|it| it.value);
     url.context("tiered storage is not enabled: the brokers have no ottla.remote.storage.url\n  If they use the configs of a plug-in, add --config FILE.")
-}
-
-/// Keeps the registry from assigning the ids again that it has assigned since the backup. Adopted records may
-/// have them, and would be decoded with other schemas.
-async fn skip_lost_schema_ids(client: &Client) {
-    if client.topic(SCHEMAS).await.is_err() {
-        return;
-    }
-
-    let registry = Registry::of_cluster(&Cluster::new(client.clone()));
-    let path = RequestPath::new(&["ottla", "skip-ids"]);
-    if let Err(error) = registry.call::<Value>("POST", &path, &Value::Null).await {
-        eprintln!(
-            "warning: new schemas may get ids that adopted records have, until you send `POST {path}` to Ottla's \
-             registry: {error}"
-        );
-    }
 }
 
 struct Remote<'a> {

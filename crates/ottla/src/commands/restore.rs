@@ -11,12 +11,17 @@ use anyhow::{Context, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use ottla_client::Client;
 use ottla_config::{Environment, Options};
+use ottla_metadata::topic_name::SCHEMAS;
 use ottla_operations::restore::{Plan, Progress, Restore, Selection};
 use ottla_protocol::time::Timestamp;
+use ottla_registry::api::Code;
+use ottla_registry::{Registry, RequestPath};
+use ottla_reports::Cluster;
 use ottla_reports::format::{counted, duration};
 use ottla_server::load_configuration;
 use ottla_server::remote_storage::{self, Cancellation};
 use ottla_storage::remote::RemoteStorage;
+use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use crate::cli::{Mode, RestoreOptions};
@@ -109,7 +114,32 @@ fn restore(
     let printed_count = plan.warnings.len();
     let result = restore.run(&mut plan, now, &ProgressBars::default());
     plan.warnings[printed_count..].iter().for_each(|warning| eprintln!("warning: {warning}"));
-    result.map(|()| plan)
+    result?;
+
+    runtime.block_on(skip_lost_schema_ids(client));
+    Ok(plan)
+}
+
+/// Keeps the registry from assigning the ids of lost schemas again. Records from the bucket may have them,
+/// and would be decoded with other schemas.
+pub(super) async fn skip_lost_schema_ids(client: &Client) {
+    if client.topic(SCHEMAS).await.is_err() {
+        return;
+    }
+
+    let registry = Registry::of_cluster(&Cluster::new(client.clone()));
+    let path = RequestPath::new(&["ottla", "skip-ids"]);
+    match registry.call::<Value>("POST", &path, &Value::Null).await {
+        Ok(_) => {
+            eprintln!("new schemas get ids far above those of lost ones, which you can import with their ids")
+        }
+        // A mirror or another registry writes the topic.
+        Err(error) if error.code == Code::NotPermitted as u32 => {}
+        Err(error) => eprintln!(
+            "warning: new schemas may get ids that restored records have, until you send `POST {path}` to Ottla's \
+             registry: {error}"
+        ),
+    }
 }
 
 /// A bar or a spinner for the current step, on a terminal. Dropping it clears the line.
