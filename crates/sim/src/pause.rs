@@ -50,6 +50,11 @@ impl World {
         // Only producers append to this topic: it has no transaction markers.
         let Some(topic) = image.topics.by_name(EVENTS) else { return };
 
+        // In a standby, the mirror appends. It acknowledges nothing, and copies discarded records again.
+        if process.image().configs.mirror_topics().contains_key(EVENTS) {
+            return;
+        }
+
         // A fence shows that the lease has ended, unless the broker has requested it or has a twin.
         let is_fenced = image.cluster.broker(broker_id(index)).is_some_and(|broker| broker.fenced);
         let has_lost_lease = is_fenced && !process.is_stopping && self.operator.twin.is_none();
