@@ -126,7 +126,8 @@ async fn list(cluster: &Cluster, params: &ListParams) -> Result<Listing, HttpErr
         let message = format!("at most {SORTED_COUNT_MAX} queues can be sorted by this column; use a filter");
         return Err(HttpError::bad_request(message));
     }
-    let mut page = within(COORDINATOR_TIMEOUT, queues::load(cluster, &ids)).await?;
+    let reader = record_reader(DEAD_LETTERS_SIZE_MAX);
+    let mut page = within(COORDINATOR_TIMEOUT, queues::load(cluster, &ids, reader)).await?;
     if !is_by_id {
         page.queues = page::queue_columns().select(params, page.queues)?.items;
     }
@@ -146,7 +147,9 @@ async fn check_share_group(cluster: &Cluster, id: &str) -> Result<(), HttpError>
 
 async fn load(cluster: &Cluster, id: String) -> Result<Detail, HttpError> {
     check_share_group(cluster, &id).await?;
-    let mut loaded = within(COORDINATOR_TIMEOUT, queues::load(cluster, std::slice::from_ref(&id))).await?;
+    let reader = record_reader(DEAD_LETTERS_SIZE_MAX);
+    let mut loaded =
+        within(COORDINATOR_TIMEOUT, queues::load(cluster, std::slice::from_ref(&id), reader)).await?;
     let mut queue = loaded.queues.pop().unwrap_or_default();
     let mut dead_letters = Vec::new();
     if queue.dead_letter_topic.is_some() && queue.dead != Some(0) {

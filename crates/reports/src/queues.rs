@@ -7,18 +7,23 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use ottla_client::{
-    ConfigResource, Error, IsolationLevel, Offset, OffsetSpec, ShareGroupOffset, TopicPartition,
+    Admin, Client, ConfigResource, Error, IsolationLevel, Offset, OffsetSpec, RecordReader, ShareGroupOffset,
+    TopicPartition,
 };
-use ottla_metadata::config::DEAD_LETTER_TOPIC;
-use ottla_metadata::config::queues::{BACKOFF_MODE, SHARE_EXPIRED, SHARE_ORDERING};
+use ottla_metadata::config::queues::{
+    BACKOFF_MODE, DELAY_SOURCE, SHARE_EXPIRED, SHARE_ORDERING, topic_names,
+};
+use ottla_metadata::config::{DEAD_LETTER_TOPIC, mirrors};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use serde::Serialize;
+use tokio::time::timeout;
 
 pub use self::dead_letters::{
     DeadLetter, DeadLetterError, DeadLetters, RedriveOptions, Redriven, check_dead_letter_topic,
     dead_letter_prefix,
 };
+use self::dead_letters::{EXACT_COUNT_MAX, EXACT_COUNT_TIMEOUT};
 pub use self::moved_keys::moved_key_warnings;
 use crate::report::{DelayReport, GroupQuery, InFlightReport, PartitionLag, QueuesQuery};
 use crate::{Cluster, QueryError, Unavailable};
@@ -89,7 +94,8 @@ pub async fn ids(cluster: &Cluster) -> Result<Vec<String>, Error> {
 }
 
 /// Loads the share groups `ids`, and all delay topics. A group that cannot be described has a problem.
-pub async fn load(cluster: &Cluster, ids: &[String]) -> Result<Queues, QueryError> {
+/// `reader` decodes dead letters, to count them.
+pub async fn load(cluster: &Cluster, ids: &[String], reader: RecordReader) -> Result<Queues, QueryError> {
     let reports = cluster.query_all(&QueuesQuery { groups: ids.to_vec() }).await?;
     let is_complete = reports.unavailable.is_empty();
     let (in_flight, delays): (Vec<_>, Vec<_>) =
@@ -108,7 +114,38 @@ pub async fn load(cluster: &Cluster, ids: &[String]) -> Result<Queues, QueryErro
         };
         queues.extend(join_all(page.iter().map(load)).await);
     }
+
+    // After a timeout, the remaining queues keep their counts of offsets.
+    let correction = Box::pin(subtract_markers(cluster.client(), &mut queues, reader));
+    let _ = timeout(EXACT_COUNT_TIMEOUT, correction).await;
     Ok(Queues { queues, delay_topics, unavailable: reports.unavailable })
+}
+
+/// Subtracts the offsets without a record from [`Queue::dead`]. One topic at a time bounds the memory.
+async fn subtract_markers(client: &Client, queues: &mut [Queue], reader: RecordReader) {
+    for queue in queues {
+        if let Some(topic) = &queue.dead_letter_topic
+            && let Some(dead @ 1..=EXACT_COUNT_MAX) = queue.dead
+            && let Ok(letters) = DeadLetters::of_topic(client, &queue.group, topic).await
+        {
+            let letters = letters.with_reader(reader.clone());
+            let marker_count = letters.count() - letters.record_count().await;
+            queue.dead = Some(dead.saturating_sub(marker_count));
+        }
+    }
+}
+
+/// Returns `true` if a delay topic of one of `targets` is a mirror's copy, whose records no broker counts.
+async fn has_mirrored_delay_topic(admin: &Admin, targets: &[String]) -> Result<bool, Error> {
+    let targets: Vec<&str> = targets.iter().map(String::as_str).collect();
+    let lists = admin.describe_topic_config(&targets, DELAY_SOURCE).await?;
+    let sources: Vec<&str> = lists.values().map(String::as_str).flat_map(topic_names).collect();
+    if sources.is_empty() {
+        return Ok(false);
+    }
+
+    let names = admin.describe_topic_config(&sources, mirrors::NAME).await?;
+    Ok(names.values().any(|name| !name.is_empty()))
 }
 
 fn delay_topics(mut partitions: Vec<DelayReport>, is_complete: bool) -> Vec<DelayTopic> {
@@ -184,6 +221,9 @@ impl Queue {
         let failure = in_flight.into_iter().flatten().find_map(|it| it.dead_letter_error.as_ref());
         self.problems.extend(failure.map(|error| format!("cannot write to the dead-letter topic: {error}")));
         self.topics = topics.into_iter().collect();
+        if has_mirrored_delay_topic(&admin, &self.topics).await.unwrap_or(true) {
+            self.delayed = None;
+        }
         self.oldest_seconds = if lag == Some(0) { Some(0.0) } else { report.summary.lag_seconds };
         let configs = match admin.describe_configs(&ConfigResource::Group(self.group.clone())).await {
             Err(error) if error.code() == Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => return Ok(()),

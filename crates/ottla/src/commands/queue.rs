@@ -6,7 +6,7 @@ mod topics;
 use std::io::Write;
 use std::process::ExitCode;
 
-use ottla_client::{Client, ConsumerRecord};
+use ottla_client::{Client, ConsumerRecord, RecordReader};
 use ottla_metadata::config::queues::{CONDITIONAL_APPEND, DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_TARGET};
 use ottla_protocol::record::queue_headers::{
     DELAY_MS, DELIVER_AT, EXPECTED_OFFSET, EXPIRES_AT, KEY_UNCHANGED_SINCE,
@@ -24,6 +24,8 @@ use crate::cli::{Confirmation, DelayOptions, KeyValue, QueueArgs, QueueCommand};
 
 /// Maximum number of characters of a key or value in a table.
 const PREVIEW_LENGTH: usize = 40;
+/// Maximum size in bytes of a batch of dead letters that is decompressed for a count.
+const COUNTED_BATCH_SIZE_MAX: usize = 16 << 20;
 
 /// Runs `ottla queue`.
 pub async fn run(args: QueueArgs) -> anyhow::Result<ExitCode> {
@@ -42,7 +44,7 @@ pub async fn run(args: QueueArgs) -> anyhow::Result<ExitCode> {
             if trust_offsets {
                 reader.trust_offsets();
             }
-            let count_max = reader.count().min(count.unwrap_or(u64::MAX));
+            let count_max = reader.record_count().await.min(count.unwrap_or(u64::MAX));
             let options =
                 queues::RedriveOptions { count_max, may_skip: skip, is_by_key: by_key, deadline: None };
             redrive(reader, &group, options, confirmation, is_json).await
@@ -93,7 +95,8 @@ async fn share_groups(cluster: &Cluster, named: &[String]) -> anyhow::Result<Vec
 async fn list(client: &Client, named: Vec<String>, is_json: bool) -> anyhow::Result<()> {
     let cluster = Cluster::new(client.clone());
     let all = share_groups(&cluster, &named).await?;
-    let mut loaded = queues::load(&cluster, if named.is_empty() { &all } else { &named }).await?;
+    let reader = RecordReader::standalone(COUNTED_BATCH_SIZE_MAX);
+    let mut loaded = queues::load(&cluster, if named.is_empty() { &all } else { &named }, reader).await?;
     let Queues { queues, delay_topics, .. } = &mut loaded;
     delay_topics
         .retain(|it| named.is_empty() || queues.iter().any(|queue| queue.topics.contains(&it.target)));
@@ -205,7 +208,8 @@ async fn open(client: &Client, group: &str) -> anyhow::Result<DeadLetters> {
 async fn dead_letters(client: &Client, group: &str, count: usize, is_json: bool) -> anyhow::Result<()> {
     let mut reader = open(client, group).await?;
     let letters = reader.read(count).await?;
-    let is_truncated = letters.len() < count && reader.count() > 0;
+    let unread_count = reader.record_count().await;
+    let is_truncated = letters.len() < count && unread_count > 0;
     if is_truncated {
         eprintln!("note: the records are large, so only the first {} are shown", letters.len());
     }
@@ -236,11 +240,11 @@ async fn dead_letters(client: &Client, group: &str, count: usize, is_json: bool)
     }
     align_right(&mut table, &[2, 3]);
     print_table(&table)?;
-    if reader.count() > 0 && !is_truncated {
+    if unread_count > 0 && !is_truncated {
         eprintln!(
             "note: {} has {}; raise --count to see them",
             reader.topic,
-            counted(reader.count(), "more record")
+            counted(unread_count, "more record")
         );
     }
     Ok(())

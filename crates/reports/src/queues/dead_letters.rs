@@ -9,6 +9,7 @@ mod redrive;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::time::Duration;
 
 use ottla_client::{
     AutoCreate, Client, ConfigEntry, ConfigResource, ConsumeError, Error, IsolationLevel, Offset, OffsetSpec,
@@ -19,6 +20,7 @@ use ottla_metadata::config::flows::FLOW_USER;
 use ottla_metadata::config::queues::REDRIVE_GROUP_SUFFIX;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::TopicId;
+use tokio::time::timeout;
 
 pub use self::letter::DeadLetter;
 use self::letter::Identity;
@@ -33,6 +35,10 @@ const TOPIC_ENABLE: &str = "errors.deadletterqueue.group.enable";
 const SIZE_MAX: usize = 128 << 20;
 /// Maximum distance between two offsets that are read without a seek.
 const SKIP_MAX: i64 = 2_000;
+/// Maximum number of offsets that are read for an exact count.
+pub(super) const EXACT_COUNT_MAX: u64 = 1_000;
+/// Maximum time to read them.
+pub(super) const EXACT_COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason why dead letters cannot be configured, read or sent back.
 #[derive(Debug, thiserror::Error)]
@@ -124,6 +130,39 @@ impl DeadLetters {
     #[must_use]
     pub fn count(&self) -> u64 {
         self.unread.values().map(|range| (range.end.0 - range.start.0).unsigned_abs()).sum()
+    }
+
+    /// Returns [`Self::count`] without the offsets that have no record, such as the marker of a promotion.
+    /// Only a read shows those, so they stay included if the offsets are many, or cannot be read in time.
+    pub async fn record_count(&self) -> u64 {
+        let offset_count = self.count();
+        if offset_count > EXACT_COUNT_MAX {
+            return offset_count;
+        }
+
+        match timeout(EXACT_COUNT_TIMEOUT, Box::pin(self.read_record_count())).await {
+            Ok(Ok(record_count)) => record_count.min(offset_count),
+            Ok(Err(_)) | Err(_) => offset_count,
+        }
+    }
+
+    async fn read_record_count(&self) -> Result<u64, DeadLetterError> {
+        let mut count = 0_u64;
+        let mut add = |found: Found| {
+            count += match found {
+                Found::Record(_) => 1,
+                Found::TooLarge(offsets) => offsets.end.0.abs_diff(offsets.start.0),
+            };
+            true
+        };
+
+        for (partition, range) in &self.unread {
+            // A shared consumer would first wait for its long poll at the end of the previous partition.
+            let mut records = RangeReader::new(&self.client, &self.reader);
+            records.read(partition, range.clone(), &mut add).await?;
+            records.close().await;
+        }
+        Ok(count)
     }
 
     /// Returns the next dead letters with their original records: `count_max`, unless fewer remain, or they

@@ -109,12 +109,19 @@ async fn forced_promotion_repeats_no_release_that_the_copy_of_the_target_has() {
 #[tokio::test]
 async fn job_that_the_source_has_canceled_stays_in_the_copy_but_is_not_released() {
     let (source, copy) = start(node(), "").await;
-    source.run("queue delay jobs");
+    source.run("queue create jobs --delay --yes");
+    source.shell.run("produce dlq.jobs", "dead\n").unwrap();
+    copy.run(UPGRADE);
     source.run("topic alter jobs.later --set ottla.delay.paused=true");
     source.shell.prints("queue list --json", "", "ottla.delay.paused").await;
     source.shell.run("produce jobs.later", "canceled\npending\n").unwrap();
     copy.run("mirror start prod --topic .*");
     copy.shell.prints(DELAYED, "", "pending").await;
+    copy.wait_for("queue list", |list| {
+        let queue = &list["queues"][0];
+        queue["dead"] == 1 && queue["delayed"].is_null()
+    })
+    .await;
 
     source.run("topic delete-records jobs.later --before-offset 1 --yes");
     copy.run("mirror promote prod --quiet-time 1s --dry-run");
@@ -122,6 +129,10 @@ async fn job_that_the_source_has_canceled_stays_in_the_copy_but_is_not_released(
     copy.shell.prints(JOBS, "", "pending").await;
     assert_eq!(copy.run(JOBS), "pending\n");
     assert_eq!(copy.run(DELAYED), "canceled\npending\n");
+
+    // The marker of the promotion is no dead letter.
+    copy.wait_for("queue list", |list| list["queues"][0]["dead"] == 1).await;
+    copy.shell.prints("queue redrive jobs --dry-run", "", "up to 1 record back").await;
 }
 
 #[tokio::test]
