@@ -20,8 +20,8 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 pub use self::dead_letters::{
-    DeadLetter, DeadLetterError, DeadLetters, RedriveOptions, Redriven, check_dead_letter_topic,
-    dead_letter_prefix,
+    DeadLetter, DeadLetterError, DeadLetters, RedriveOptions, Redriven, broker_configs,
+    check_dead_letter_topic, dead_letter_prefix,
 };
 use self::dead_letters::{EXACT_COUNT_MAX, EXACT_COUNT_TIMEOUT};
 pub use self::moved_keys::moved_key_warnings;

@@ -356,6 +356,8 @@ async fn created_queue_loses_no_job_and_warns_of_added_partitions() {
         "queue create jobs --group workers --partitions 1 --ordered --delay 30d --backoff 0s --retries";
     cluster.shell.fails(&format!("{create} 1"), "Add --yes");
     cluster.shell.fails(&format!("{create} 99 --yes"), "share.delivery.count.limit");
+    cluster.shell.fails(&format!("{create} 10 --yes"), "--retries 9 or less");
+    cluster.prints(&format!("{create} 9 --dry-run"), "share.delivery.count.limit = 10");
     assert!(!cluster.run("topic list").contains("jobs"));
 
     let created = cluster.json(&format!("{create} 1 --yes"));
@@ -386,6 +388,7 @@ async fn created_queue_loses_no_job_and_warns_of_added_partitions() {
     for warning in ["in group workers", "pending delayed records", "a condition does not see"] {
         cluster.prints("topic alter jobs --partitions 2 --dry-run", warning);
     }
+    cluster.prints("topic alter jobs --partitions 2 --dry-run", "topic alter jobs.later --partitions 2");
 }
 
 #[tokio::test]

@@ -359,7 +359,7 @@ pub async fn dead_letter_prefix(client: &Client) -> String {
 }
 
 /// Returns the configs of any broker, or none if they cannot be described.
-async fn broker_configs(client: &Client) -> Vec<ConfigEntry> {
+pub async fn broker_configs(client: &Client) -> Vec<ConfigEntry> {
     let broker = client.cluster().brokers.keys().next().copied().map(ConfigResource::Broker);
     match broker {
         Some(broker) => client.admin().describe_configs(&broker).await.unwrap_or_default(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use ottla_client::{
     Admin, AutoCreate, Client, ConfigChange, ConfigResource, Error, IsolationLevel, OffsetSpec,
     TopicPartition, UpgradeType,
@@ -16,7 +16,7 @@ use ottla_metadata::config::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 use ottla_metadata::features::SHARE_VERSION;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
-use ottla_reports::queues::dead_letter_prefix;
+use ottla_reports::queues::{broker_configs, dead_letter_prefix};
 use serde_json::json;
 
 use super::topics::{self, TopicPlan};
@@ -27,6 +27,7 @@ use crate::commands::terminal;
 
 /// The level of `share.version` that has dead letters.
 const SHARE_LEVEL: i16 = 2;
+const DELIVERY_LIMIT_MAX: &str = "group.share.max.delivery.count.limit";
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 /// The configs that a group gets unless it has its own values.
 const GROUP_DEFAULTS: [(&str, &str); 4] = [
@@ -55,10 +56,13 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
     let dead_letter_topic = dead_letter_topic(client, options, &own_configs).await?;
     let delay_topic = options.delay.is_some().then(|| format!("{name}.later"));
     let plans = plan_topics(&admin, options, &dead_letter_topic, delay_topic.as_deref()).await?;
-    let changes = group_changes(options, &dead_letter_topic, &own_configs);
+    let configs = group_configs(options, &dead_letter_topic, &own_configs);
+    let changes: Vec<_> = configs.iter().map(|(key, value)| ConfigChange::set(*key, value)).collect();
 
     topics::validate(&admin, &plans).await?;
-    admin.validate_configs(&resource, &changes).await?;
+    if let Err(error) = admin.validate_configs(&resource, &changes).await {
+        return Err(explain_retry_limit(client, error).await);
+    }
 
     // A second run that omits --group adds a group, instead of changing the first.
     let is_new_link = own_configs.get(DEAD_LETTER_TOPIC) != Some(&dead_letter_topic);
@@ -86,6 +90,7 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
             "group": group,
             "dead_letter_topic": dead_letter_topic,
             "delay_topic": delay_topic,
+            "group_configs": configs,
             "created": created,
             "is_upgraded": is_upgraded,
         }))?;
@@ -99,6 +104,9 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
         }
         let reads = mode.select("reads", "would read");
         writeln!(out, "share group {group} {reads} {name}, with its dead letters in {dead_letter_topic}")?;
+        for (key, value) in &configs {
+            writeln!(out, "  {key} = {value}")?;
+        }
         if let Some(source) = delay_topic {
             let appear = mode.select("appear", "would appear");
             writeln!(out, "the records of {source} {appear} in {name} when they are due")?;
@@ -111,6 +119,19 @@ pub(super) async fn run(client: &Client, options: &QueueCreateOptions, is_json: 
     }
     mode.finish();
     Ok(())
+}
+
+/// Adds the highest valid `--retries` to an error about that limit, if the user may describe the brokers.
+async fn explain_retry_limit(client: &Client, error: Error) -> anyhow::Error {
+    if !error.to_string().contains(DELIVERY_LIMIT_MAX) {
+        return error.into();
+    }
+
+    let config = broker_configs(client).await.into_iter().find(|config| config.name == DELIVERY_LIMIT_MAX);
+    match config.and_then(|config| config.value?.parse::<u32>().ok()?.checked_sub(1)) {
+        Some(max) => anyhow!("{error}\n  Use --retries {max} or less, or raise that config of the brokers."),
+        None => error.into(),
+    }
 }
 
 async fn check_group_type(admin: &Admin, id: &str) -> anyhow::Result<()> {
@@ -197,11 +218,11 @@ fn keep_records(plan: &mut TopicPlan) {
     plan.set_if_new("retention.bytes", "-1");
 }
 
-fn group_changes(
+fn group_configs(
     options: &QueueCreateOptions,
     dead_letter_topic: &str,
     own_configs: &BTreeMap<String, String>,
-) -> Vec<ConfigChange> {
+) -> BTreeMap<&'static str, String> {
     let defaults = GROUP_DEFAULTS.into_iter().filter(|(key, _)| !own_configs.contains_key(*key));
     let mut values = defaults.map(|(key, value)| (key, value.to_owned())).collect_map();
 
@@ -226,7 +247,7 @@ fn group_changes(
         values.insert(SHARE_EXPIRED, action.clone());
     }
 
-    values.into_iter().map(|(key, value)| ConfigChange::set(key, value)).collect()
+    values
 }
 
 /// Raises `share.version` if it has no dead letters. Returns `true` in that case, also in a dry run.

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
 use ottla_client::{ConfigChange, ConfigResource};
+use ottla_metadata::config::queues::{DELAY_SOURCE, topic_names};
 use ottla_metadata::topic_name;
 use ottla_reports::format::config_in_units;
 use ottla_reports::health::MIN_ISR;
@@ -46,6 +47,7 @@ impl Topics {
             for warning in moved_key_warnings(&self.admin, topic).await {
                 writeln!(terminal::stderr(), "warning: {warning}")?;
             }
+            self.suggest_growing_delay_topics(topic, total).await?;
         }
         let confirmation = Confirmation { mode, is_confirmed: *is_confirmed };
         confirmation.confirm_configs(&changes)?;
@@ -94,6 +96,23 @@ impl Topics {
         }
         mode.finish();
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// Prints a note for each visible delay topic of `target` that has fewer than `total` partitions.
+    async fn suggest_growing_delay_topics(&self, target: &str, total: i32) -> anyhow::Result<()> {
+        let lists = self.admin.describe_topic_config(&[target], DELAY_SOURCE).await.unwrap_or_default();
+        let Some(list) = lists.get(target) else { return Ok(()) };
+
+        for source in topic_names(list) {
+            let found = lookup::topic(self.admin.client(), source).await;
+            if found.is_ok_and(|topic| topic.partition_count() < total) {
+                writeln!(
+                    terminal::stderr(),
+                    "note: grow its delay topic too, with `ottla topic alter {source} --partitions {total}`"
+                )?;
+            }
+        }
+        Ok(())
     }
 
     /// Rejects a factor that the controller would raise again (docs/decisions/0030).
