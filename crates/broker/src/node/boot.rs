@@ -14,6 +14,7 @@ mod identity;
 mod interrupted_moves;
 pub(super) mod journal;
 mod previous_incarnation;
+mod restored;
 mod version_check;
 
 use std::collections::BTreeMap;

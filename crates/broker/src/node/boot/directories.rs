@@ -27,6 +27,7 @@ use ottla_storage::partition_metadata::{self, PartitionMetadata};
 
 use super::identity::{forget, forget_absent, forget_deleted, lower_recovery_points, repair_topic_id};
 use super::journal::read_journal;
+use super::restored::incarnation_origin;
 use super::version_check::{check_compatibility, reject_tiered_replicas};
 use super::{AutoFormat, BootError, NodeSetup};
 use crate::log_event::report_stray;
@@ -44,6 +45,8 @@ pub(in crate::node) struct Directory {
     /// `true` if the directory is in `log.dirs`.
     pub(in crate::node) holds_replicas: bool,
     pub(in crate::node) origin: DirectoryOrigin,
+    /// The same, without a restore that preceded the previous incarnation.
+    pub(super) incarnation_origin: DirectoryOrigin,
 }
 
 /// The node's log directories.
@@ -117,7 +120,8 @@ pub(in crate::node) fn open_directories(
         if origin.is_copy() {
             tracing::info!(path = %dir.path().display(), "log directory is a copy, or was restored from one");
         }
-        online.push(Directory { index, dir, directory_id, holds_replicas, origin });
+        let incarnation_origin = incarnation_origin(&**disk, dir.path(), origin);
+        online.push(Directory { index, dir, directory_id, holds_replicas, origin, incarnation_origin });
     }
     if !online.iter().any(|directory| directory.holds_replicas) {
         return Err(BootError::NoLogDirs(config.node.log_dirs.clone()));
@@ -426,7 +430,8 @@ pub(in crate::node) fn take_inventory(
     let journal = Journal::new(Arc::clone(dir.disk()), dir.path(), file_size, journaled);
 
     let has_logs = !replicas.is_empty() || !copies.is_empty();
-    let previous = ottla_storage::incarnation::read_if_intact(&**dir.disk(), dir.path(), directory.origin);
+    let previous =
+        ottla_storage::incarnation::read_if_intact(&**dir.disk(), dir.path(), directory.incarnation_origin);
     let was_only_killed = previous.is_some_and(|previous| !previous.may_have_lost_writes);
     let booted = BootedLogDir {
         index: directory.index,

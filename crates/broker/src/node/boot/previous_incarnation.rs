@@ -28,8 +28,9 @@ impl PreviousIncarnation {
         log_dirs: impl Iterator<Item = &'a Directory>,
         clean_shutdown_epoch: Option<i64>,
     ) -> Self {
-        let incarnations: Option<Vec<_>> =
-            log_dirs.map(|found| incarnation::read_if_intact(disk, found.dir.path(), found.origin)).collect();
+        let incarnations: Option<Vec<_>> = log_dirs
+            .map(|found| incarnation::read_if_intact(disk, found.dir.path(), found.incarnation_origin))
+            .collect();
         let has_all_writes =
             incarnations.as_ref().is_some_and(|files| files.iter().all(|file| !file.may_have_lost_writes));
         let incarnations = incarnations.unwrap_or_default();
