@@ -50,6 +50,7 @@ pub fn synchronizer(image: &MetadataImage) -> Option<BrokerId> {
 /// The synchronizer of one mirror, with the memory of its earlier rounds.
 #[derive(Default)]
 pub struct Synchronizer {
+    acls: acls::Unused,
     delays: delays::Awaited,
     renewal: offsets::Renewal,
     /// See [`ends::read`].
@@ -138,7 +139,7 @@ impl Synchronizer {
                 round.report.verdicts.compared(StateKind::ShareState);
 
                 if round.settings.has_acls
-                    && let Err(error) = acls::synchronize(&mut round, &groups).await
+                    && let Err(error) = acls::synchronize(&mut round, &mut self.acls, &groups).await
                 {
                     round
                         .report

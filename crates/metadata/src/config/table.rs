@@ -324,7 +324,7 @@ pub(super) static GROUP_CONFIGS: [ConfigDef; 43] = [
     key("errors.deadletterqueue.copy.record.enable", Boolean, Text("false"), Any, OnResource, "copy the key and value of a record into its dead letter", Implemented),
     key("errors.deadletterqueue.topic.name", String, Text(""), Any, OnResource, "dead-letter topic of a share group; needs share.version 2", Implemented),
     internal("ottla.flow.user", String, Text(""), Any, OnResource, "the user whose rights and quota the dead letters use; set by the controller", Implemented),
-    key("ottla.mirror.acls.created", String, Text(""), Any, OnResource, "for the group of a mirror: fingerprints of the ACLs that it has created; set by the nodes", Implemented),
+    key("ottla.mirror.acls.created", List, Text(""), ListOf(AllowEmpty, &[]), OnResource, "for the group of a mirror: fingerprints of the ACLs that it has created; set by the nodes", Implemented),
     key("ottla.mirror.acls.enable", Boolean, Text("false"), Any, OnResource, "for the group of a mirror: copy the source's ACLs on its topics and groups", Implemented),
     key("ottla.mirror.bytes.per.second", Long, Text("0"), AtLeast(0.0), OnResource, "for the group of a mirror: maximum rate at which each broker fetches; 0 = unlimited", Implemented),
     internal("ottla.mirror.followed", String, Text(""), Any, OnResource, "the configs that a mirror has written, and so may change; set by the nodes", Implemented),

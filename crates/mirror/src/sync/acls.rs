@@ -3,7 +3,8 @@
 //! Each is copied as a literal ACL of those names. A prefix or a wildcard would let the source grant rights
 //! on topics that it has nothing to do with.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anyhow::ensure;
 use base64::Engine;
@@ -11,10 +12,10 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_metadata::authorizer::is_reserved_topic;
 use ottla_metadata::config::is_service_id;
 use ottla_metadata::config::mirrors::{CREATED_ACLS, group_id};
-use ottla_metadata::image::ConfigResourceType;
 use ottla_metadata::inventory::StateKind;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::messages::create_acls_request::AclCreation as Acl;
+use ottla_protocol::time::Monotonic;
 use sha2::{Digest, Sha256};
 
 use super::host::compute;
@@ -33,7 +34,30 @@ const PREFIXED: i8 = 4;
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 
-pub(super) async fn synchronize(round: &mut Round<'_>, groups: &[String]) -> anyhow::Result<()> {
+/// Time for which the mirror still owns an ACL that seems to be gone. A broker's list of ACLs may be stale,
+/// and a request to create one may arrive late. An ACL without its fingerprint would never be revoked.
+const OWNERSHIP_GRACE: Duration = Duration::from_secs(300);
+
+/// The stored fingerprints that belong to no followed ACL, and the time since which that holds.
+#[derive(Default)]
+pub(super) struct Unused(BTreeMap<String, Monotonic>);
+
+impl Unused {
+    /// Replaces the fingerprints with `unused`, and returns those whose grace has passed.
+    fn update<'a>(&mut self, unused: impl Iterator<Item = &'a String>, now: Monotonic) -> Vec<String> {
+        let since = |fingerprint: &String| self.0.get(fingerprint).copied().unwrap_or(now);
+        self.0 = unused.map(|fingerprint| (fingerprint.clone(), since(fingerprint))).collect_map();
+
+        let expired = self.0.iter().filter(|(_, since)| **since + OWNERSHIP_GRACE <= now);
+        expired.map(|(fingerprint, _)| fingerprint.clone()).collect()
+    }
+}
+
+pub(super) async fn synchronize(
+    round: &mut Round<'_>,
+    unused: &mut Unused,
+    groups: &[String],
+) -> anyhow::Result<()> {
     let theirs = round.source.acls().await?;
     let local = round.local.acls().await?;
     let created = round.settings.created_acls.clone();
@@ -73,17 +97,14 @@ pub(super) async fn synchronize(round: &mut Round<'_>, groups: &[String]) -> any
     };
     let (revoked, kept): (Vec<&Acl>, Vec<&Acl>) = own.into_iter().partition(is_revoked);
     let new: Vec<_> = wanted.iter().filter(|acl| !local_prints.contains(&fingerprint(acl))).collect();
+
     // The ACLs of a promoted topic are the operator's.
     let is_followed = |acl: &&Acl| acl.resource_type != TOPIC || round.state_of(&acl.resource_name).is_some();
-    let recorded =
-        fingerprints(kept.into_iter().filter(is_followed).chain(new.iter().chain(&revoked).copied()));
-    if recorded != created {
-        let change = (CREATED_ACLS.to_owned(), Some(recorded.into_iter().collect::<Vec<_>>().join(",")));
-        round
-            .local
-            .alter_configs(ConfigResourceType::Group, &group_id(&round.options.name), vec![change])
-            .await?;
-    }
+    let used = fingerprints(kept.into_iter().filter(is_followed).chain(new.iter().chain(&revoked).copied()));
+    let removed = unused.update(created.difference(&used), round.host.now().mono);
+    let added = Vec::from_iter(fingerprints(new.iter().copied()));
+    round.local.alter_group_list(&group_id(&round.options.name), CREATED_ACLS, &removed, &added).await?;
+
     // No step in between allows more than the source did before or does now.
     let with = |acls: &[&Acl], permission| -> Vec<Acl> {
         acls.iter().filter(|acl| acl.permission_type == permission).map(|acl| (*acl).clone()).collect()

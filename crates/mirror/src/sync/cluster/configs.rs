@@ -19,6 +19,8 @@ const SIZE_MAX: usize = 256 << 20;
 /// The operations of IncrementalAlterConfigs.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
 
 impl Cluster<'_> {
     /// Returns the configs or the error of each of `names`. With `keys`, only those are requested.
@@ -75,11 +77,36 @@ impl Cluster<'_> {
             config_operation: if value.is_some() { SET } else { DELETE },
             value,
         });
-        let resource = AlterConfigsResource {
-            resource_type: kind.id(),
-            resource_name: name.to_owned(),
-            configs: configs.collect(),
-        };
+        self.alter(kind, name, configs.collect()).await
+    }
+
+    /// Removes and then adds items of the list config `key` of a group. The other items stay, also those that
+    /// this node has not seen yet.
+    pub async fn alter_group_list(
+        self,
+        group: &str,
+        key: &str,
+        removed: &[String],
+        added: &[String],
+    ) -> anyhow::Result<()> {
+        for (config_operation, items) in [(SUBTRACT, removed), (APPEND, added)] {
+            if !items.is_empty() {
+                let config =
+                    AlterableConfig { name: key.to_owned(), config_operation, value: Some(items.join(",")) };
+                self.alter(ConfigResourceType::Group, group, vec![config]).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn alter(
+        self,
+        kind: ConfigResourceType,
+        name: &str,
+        configs: Vec<AlterableConfig>,
+    ) -> anyhow::Result<()> {
+        let resource =
+            AlterConfigsResource { resource_type: kind.id(), resource_name: name.to_owned(), configs };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
         self.call(To::Any, request, |response| {
             response
