@@ -3,6 +3,7 @@
 use ottla_coordinator::group::{self, GroupRequest};
 use ottla_coordinator::share_state::ShareStateRequest;
 use ottla_coordinator::transaction::TransactionRequest;
+use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
@@ -143,8 +144,11 @@ fn group_context(cx: &ShardContext, context: &RequestContext) -> group::RequestC
             | ApiKey::StreamsGroupHeartbeat
             | ApiKey::ShareGroupHeartbeat
     );
+
+    // The coordinator also rejects the late requests of a mirror by their client id.
+    let is_needed = |client_id: &&str| stores_client_id || *client_id == MIRROR_CLIENT_ID;
     group::RequestContext {
-        client_id: context.client_id.as_deref().filter(|_| stores_client_id).unwrap_or_default().to_owned(),
+        client_id: context.client_id.as_deref().filter(is_needed).unwrap_or_default().to_owned(),
         client_host: format!("/{}", context.client_address),
         api_version: context.api_version,
         requester: (stores_client_id
