@@ -51,6 +51,11 @@ pub(crate) fn first_header(bytes: &[u8]) -> Result<Option<BatchHeader>, String> 
     match AnyHeader::parse(bytes) {
         Ok(AnyHeader::Current(header)) if header.size_bytes > bytes.len() => Ok(None),
         Ok(AnyHeader::Current(header))
+            if header.record_count > header.last_offset_delta.saturating_add(1) =>
+        {
+            Err(format!("the batch at offset {} has more records than offsets", header.base_offset))
+        }
+        Ok(AnyHeader::Current(header))
             if (Offset::ZERO..OFFSET_MAX).contains(&header.base_offset) && header.last_offset_delta >= 0 =>
         {
             Ok(Some(header))
