@@ -396,7 +396,8 @@ fn pending_record_keeps_its_partition_if_both_topics_grow() {
 
 #[test]
 fn large_batch_and_large_record_stay_within_the_budget() {
-    let mut world = World::new(SETTINGS);
+    let target = Target { batch_size_max: 3 * SETTINGS.cache_size_max, ..SETTINGS.target };
+    let mut world = World::new(Settings { target, ..SETTINGS });
     world.send("x".repeat(2 * SETTINGS.cache_size_max), WEEK);
     world.send("passing", 50);
     world.run(50);

@@ -453,8 +453,9 @@ async fn delay_topic_gives_no_access_that_acls_deny() {
     eve.fails("group delete __ottla.delay.jobs.later --yes", "GROUP_AUTHORIZATION_FAILED");
 
     // A mirror reads the progress with the right to read the records.
-    eve.prints("group describe __ottla.delay.jobs.later", "", "jobs.later").await;
-    eve.fails("group describe __ottla.delay.secret", "GROUP_AUTHORIZATION_FAILED");
+    let export = "--all-topics --to-current --export --dry-run";
+    eve.prints(&format!("group reset __ottla.delay.jobs.later {export}"), "", "jobs.later").await;
+    eve.fails(&format!("group reset __ottla.delay.secret {export}"), "GROUP_AUTHORIZATION_FAILED");
 }
 
 /// Starts a secure node. Returns it with the shells of a super user and of `eve`, who gets `rights`.

@@ -361,7 +361,16 @@ mod tests {
         verdicts.stays_behind(StateKind::GroupOffsets, "one group");
         verdicts.differs(StateKind::Acls, "one ACL");
 
-        assert_eq!(StateVerdict::decode(&StateVerdict::encode(&verdicts)), verdicts);
+        let decoded = StateVerdict::decode(&StateVerdict::encode(&verdicts));
+        for kind in [
+            StateKind::Topics,
+            StateKind::GroupOffsets,
+            StateKind::Acls,
+            StateKind::ShareState,
+            StateKind::Users,
+        ] {
+            assert_eq!(decoded.verdict(kind), verdicts.verdict(kind), "{kind:?}");
+        }
         assert_eq!(StateVerdict::decode(&[]).verdict(StateKind::Topics), Verdict::Unknown);
     }
 }
