@@ -52,10 +52,7 @@ const CORE: &str = "protocol storage replication metadata coordinator";
 const SEPARATE: &[(&str, &str)] = &[
     ("client reports registry mirror balancer console operations", "broker"),
     ("broker sim", "client"),
-    (
-        "services",
-        "protocol metadata coordinator balancer broker mirror security client reports monitor registry",
-    ),
+    ("services", "console"),
     ("config", "migration object_store zookeeper-client"),
 ];
 
