@@ -45,7 +45,7 @@ pub struct Options {
 /// The work of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent {
-    /// What has changed at the source, or is due.
+    /// The state that has changed at the source, or whose renewal is due.
     Changes,
     /// All, for a promotion.
     Everything,

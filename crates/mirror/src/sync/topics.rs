@@ -11,7 +11,6 @@ use ottla_metadata::config::queues::DELAY_TARGET;
 use ottla_metadata::config::{ConfigSource, topic_def};
 use ottla_metadata::image::{self, ConfigResourceType};
 use ottla_metadata::inventory::StateKind;
-use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use ottla_protocol::messages::create_topics_request::{
@@ -79,7 +78,8 @@ fn source_configs(entries: Vec<DescribeConfigsResourceResult>) -> SourceConfigs 
         if TOPIC_KEYS.contains(&&*entry.name) || super::topic_features::KEYS.contains(&&*entry.name) {
             continue;
         }
-        let def = topic_def(&entry.name).filter(|_| FOLLOWED_KEYS.contains(&&*entry.name));
+        let is_followed = FOLLOWED_KEYS.contains(&&*entry.name);
+        let def = if is_followed { topic_def(&entry.name) } else { None };
         match entry.value.filter(|value| value.len() < 64 && def.is_some_and(|def| def.parse(value).is_ok()))
         {
             Some(value) => drop(configs.followed.insert(entry.name, value)),
@@ -185,8 +185,11 @@ fn wanted_configs(
                 anyhow!("the configs of {name} do not follow, so its copy may grow without limit: the source's user \
                      needs DescribeConfigs"),
             );
-            let unknown = UNKNOWN_CONFIGS.into_iter().filter(|_| is_new);
-            unknown.map(|(key, value)| (key.to_owned(), value.to_owned())).collect_map()
+            if is_new {
+                BTreeMap::from(UNKNOWN_CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())))
+            } else {
+                BTreeMap::new()
+            }
         }
         Err(code) => bail!("the source responds with {}", code.name()),
     };
