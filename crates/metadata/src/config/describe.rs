@@ -15,6 +15,7 @@ use ottla_protocol::types::BrokerId;
 
 use super::definition::{ConfigDef, UpdateMode};
 use super::flows::FLOW_USER;
+use super::followed::LINK_SCOPE;
 use super::layers::topic_synonyms;
 use super::table::{BROKER_SYNONYMS, GROUP_SYNONYMS};
 use super::{
@@ -87,7 +88,8 @@ pub fn resource(
             // The controller sets these topic configs. MirrorMaker would copy them to a cluster that rejects
             // them, and tools that reconcile configs would delete them.
             let is_topic = request.resource_type == ConfigResourceType::Topic.id();
-            let is_hidden = |name: &str| is_topic && [PINNED_PARTITIONS, FLOW_USER].contains(&name);
+            let is_hidden =
+                |name: &str| is_topic && [PINNED_PARTITIONS, FLOW_USER, LINK_SCOPE].contains(&name);
             let is_requested = |name: &String| requested.map_or(!is_hidden(name), |keys| keys.contains(name));
             let shown = entries.into_iter().filter(|entry| is_requested(&entry.name));
             result.configs = shown.map(|entry| entry.into_result(options)).collect();

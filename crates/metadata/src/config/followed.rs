@@ -13,6 +13,9 @@ use crate::image::{ConfigMap, ConfigResourceType};
 
 /// The topic and group config that lists the followed values: `MIRROR KEY:HASH KEY:HASH ...`.
 pub const FOLLOWED: &str = "ottla.mirror.followed";
+/// The config with the name of a mirror that limits a dead-letter link. On a group, that mirror has written
+/// the link, which applies only to its topics. On a topic, the topic was a copy of that mirror.
+pub const LINK_SCOPE: &str = "ottla.mirror.link.scope";
 /// Maximum number of groups whose configs follow one mirror. One batch of the metadata log releases them all.
 pub const GROUPS_MAX: usize = 5_000;
 

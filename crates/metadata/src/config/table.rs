@@ -329,6 +329,7 @@ pub(super) static GROUP_CONFIGS: [ConfigDef; 43] = [
     key("ottla.mirror.bytes.per.second", Long, Text("0"), AtLeast(0.0), OnResource, "for the group of a mirror: maximum rate at which each broker fetches; 0 = unlimited", Implemented),
     internal("ottla.mirror.followed", String, Text(""), Any, OnResource, "the configs that a mirror has written, and so may change; set by the nodes", Implemented),
     key("ottla.mirror.groups", String, Text(".*"), Any, OnResource, "for the group of a mirror: pattern of the groups whose offsets follow", Implemented),
+    internal("ottla.mirror.link.scope", String, Text(""), Any, OnResource, "the mirror that has named the dead-letter topic, which serves only its topics; set by the nodes", Implemented),
     key("ottla.mirror.replication.factor", Int, Text("0"), Between(0.0, 32767.0), OnResource, "for the group of a mirror: replicas of its new topics; 0 = the cluster's default", Implemented),
     key("ottla.mirror.topic.configs", String, Text(""), Any, OnResource, "for the group of a mirror: configs of its topics that replace the source's, as KEY=VALUE;KEY=VALUE", Implemented),
     key("ottla.mirror.topics", String, Text(""), Any, OnResource, "for the group of a mirror: pattern of the topics to copy; set by `ottla mirror start`", Implemented),

@@ -124,6 +124,7 @@ topic_config! {
     mirror_attempt: i64 = key("ottla.mirror.attempt", Long, Text("0"), AtLeast(0.0), OnResource, "changed by `ottla mirror resume`, so that failed partitions try again", Implemented);
     mirror_exclusions: String = internal("ottla.mirror.exclusions", String, Text(""), Any, OnResource, "digest of the exclusions under which a mirror has created this copy; set by the nodes", Implemented);
     mirror_followed: String = internal("ottla.mirror.followed", String, Text(""), Any, OnResource, "the configs that a mirror has written, and so may change; set by the nodes", Implemented);
+    mirror_link_scope: String = internal("ottla.mirror.link.scope", String, Text(""), Any, OnResource, "the mirror whose dead-letter links apply to this promoted topic; set by the nodes", Implemented);
     /// It is empty unless this is a mirror topic.
     mirror_name: String = key("ottla.mirror.name", String, Text(""), Any, OnResource, "the mirror of which this topic is a read-only copy; set by the nodes", Implemented);
     mirror_skip_gap: bool = key("ottla.mirror.skip.gap", Boolean, Text("false"), Any, OnResource, "set by `ottla mirror resume --skip-gap`: failed partitions continue without the records that their source no longer has", Implemented);

@@ -23,10 +23,11 @@ use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::types::BrokerId;
 
+use super::followed::update_link_scope;
 use super::{Controller, Outcome, RequestContext};
 use crate::api_error::{ApiError, code_and_message};
 use crate::config::flows::{self, FLOW_USER};
-use crate::config::followed::FOLLOWED;
+use crate::config::followed::{FOLLOWED, LINK_SCOPE};
 use crate::config::{ConfigLayers, describe, mirrors, queues, validate};
 use crate::features::MetadataVersion;
 use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
@@ -193,8 +194,8 @@ impl Controller {
         let changes = changes_of(request)?;
         let existing = self.latest.configs.get_or_empty(&resource);
         let values = new_values(&resource, &changes, &existing)?;
-        if let Some(deletions) = self.end_promotion(&resource, &existing, &values, context)? {
-            return Ok(to_records(&resource, deletions));
+        if let Some(ending) = self.end_promotion(&resource, &existing, &values, context)? {
+            return Ok(to_records(&resource, ending));
         }
         let values = self.accept(&resource, &existing, values, context, layers)?;
         self.check_exists(&resource)?;
@@ -219,8 +220,8 @@ impl Controller {
             resource.kind != ConfigResourceType::Broker
                 && existing.get(name.as_str()).map(|text| &**text) == value.as_deref()
         };
-        // Only an explicit change gives up the rollback, or the user of a flow that continues.
-        let is_kept = |name: &str| [ZOOKEEPER_ROLLBACK_ENABLE, FLOW_USER].contains(&name);
+        // Only an explicit change gives up the rollback, or the user or the scope of a flow that continues.
+        let is_kept = |name: &str| [ZOOKEEPER_ROLLBACK_ENABLE, FLOW_USER, LINK_SCOPE].contains(&name);
         let deleted = existing
             .keys()
             .filter(|name| !requested.contains_key(&***name) && !is_kept(name))
@@ -279,6 +280,7 @@ impl Controller {
         self.check(resource, existing, &values, context, layers)?;
         self.check_followed_change(resource, existing, &values, context.access)?;
         self.authorize_flows(resource, existing, &mut values, context.access)?;
+        update_link_scope(existing, &mut values, context.access);
         Ok(values)
     }
 
@@ -564,7 +566,8 @@ fn resource_of(resource_type: i8, name: &str) -> Result<ConfigResource, ApiError
 
 /// Returns the values that change. Broker configs are included even if they are unchanged, because rewriting
 /// them makes brokers reload files. So is the target of a flow, because naming it again replaces the flow's
-/// user, and so is a user that the same request names instead, and the list of the followed values.
+/// user, and so is a user that the same request names instead, the list of the followed values, and the
+/// scope of a link.
 fn new_values(
     resource: &ConfigResource,
     changes: &[ConfigChange],
@@ -584,7 +587,7 @@ fn new_values(
         let key = change.name.as_str();
         let decides_user =
             new.is_some() && (key == FLOW_USER || flows::key_with_user(resource.kind) == Some(key));
-        let marks_mirror_write = new.is_some() && key == FOLLOWED;
+        let marks_mirror_write = new.is_some() && [FOLLOWED, LINK_SCOPE].contains(&key);
         if new != current || decides_user || marks_mirror_write || resource.kind == ConfigResourceType::Broker
         {
             values.insert(change.name.clone(), new);

@@ -10,7 +10,7 @@ use super::configs::NewValues;
 use super::{Controller, TopicAccess};
 use crate::api_error::ApiError;
 use crate::config::DEAD_LETTER_TOPIC;
-use crate::config::followed::{FOLLOWED, Followed, GROUPS_MAX, mirror_in};
+use crate::config::followed::{FOLLOWED, Followed, GROUPS_MAX, LINK_SCOPE, mirror_in};
 use crate::config::mirrors::{MIRROR_ID_PREFIX, MirrorSettings, MirrorState, NAME, TOPICS};
 use crate::config::queues::{DELAY_SOURCE, DELAY_TARGET, topic_names};
 use crate::image::{ConfigMap, ConfigResource, ConfigResourceType};
@@ -105,6 +105,22 @@ impl Controller {
             .take(GROUPS_MAX)
             .map(|group| deletion(group).into())
             .collect()
+    }
+}
+
+/// Adds the [`LINK_SCOPE`] to `values`, if they set or delete the dead-letter link of a group.
+pub(super) fn update_link_scope(existing: &ConfigMap, values: &mut NewValues, access: &dyn TopicAccess) {
+    let Some(link) = values.get(DEAD_LETTER_TOPIC) else { return };
+
+    if link.is_some() && access.is_mirror_service() {
+        // Without the list, `check_followed_change` has accepted only the link that the group already has.
+        if let Some(Some(list)) = values.get(FOLLOWED) {
+            let mirror = mirror_in(list).to_owned();
+            values.insert(LINK_SCOPE.to_owned(), Some(mirror));
+        }
+    } else if existing.contains_key(LINK_SCOPE) {
+        // A restore sets the link together with its scope, which must stay.
+        values.entry(LINK_SCOPE.to_owned()).or_insert(None);
     }
 }
 

@@ -9,6 +9,7 @@ use ottla_protocol::error::ErrorCode;
 use super::configs::NewValues;
 use super::{Controller, RequestContext};
 use crate::api_error::ApiError;
+use crate::config::followed::LINK_SCOPE;
 use crate::config::mirrors::{
     EXCLUSIONS, FOLLOWED_KEYS, MirrorSettings, MirrorState, NAME, SOURCE, STATE, STOPPED, TOPIC_KEYS,
 };
@@ -76,7 +77,7 @@ impl Controller {
         )))
     }
 
-    /// Returns the deletions that end a promotion, if `values` ask for that. Errors: the topic is not being
+    /// Returns the changes that end a promotion, if `values` ask for that. Errors: the topic is not being
     /// promoted, or the sender is no node.
     pub(super) fn end_promotion(
         &self,
@@ -94,7 +95,15 @@ impl Controller {
             return Err(violation(format!("Only the nodes set {STOPPED}, at the end of a promotion.")));
         }
         let keys = TOPIC_KEYS.into_iter().filter(|key| existing.contains_key(*key));
-        Ok(Some(keys.map(|key| (key.to_owned(), None)).collect_map()))
+        let mut changes: NewValues = keys.map(|key| (key.to_owned(), None)).collect_map();
+
+        // The links of the mirror still apply to the topic. Without any, it keeps no key that Kafka lacks.
+        if let Some(mirror) = existing.get(NAME)
+            && self.latest.configs.has_links_of(mirror)
+        {
+            changes.insert(LINK_SCOPE.to_owned(), Some(mirror.to_string()));
+        }
+        Ok(Some(changes))
     }
 
     /// Checks that partitions may be added to the topic `name`. A promotion waits only for those that exist

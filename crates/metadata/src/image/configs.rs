@@ -9,7 +9,7 @@ use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::BrokerId;
 
 use crate::config::NumberSet;
-use crate::config::followed::{FOLLOWED, mirror_in};
+use crate::config::followed::{FOLLOWED, LINK_SCOPE, mirror_in};
 use crate::config::mirrors::{self, MIRROR_ID_PREFIX};
 use crate::config::queues::DELAY_TARGET;
 
@@ -185,6 +185,28 @@ impl ConfigsImage {
     #[must_use]
     pub fn is_copy_of(&self, mirror: &str, topic: &str) -> bool {
         self.mirror_topics.get(topic).is_some_and(|name| **name == *mirror)
+    }
+
+    /// Returns the [`LINK_SCOPE`] of a group or a topic.
+    #[must_use]
+    pub fn link_scope(&self, resource: &ConfigResource) -> Option<&str> {
+        let mirror = self.get(resource)?.get(LINK_SCOPE)?;
+        Some(mirror.trim()).filter(|mirror| !mirror.is_empty())
+    }
+
+    /// Returns `true` if the dead-letter links that `mirror` has written apply to the records of `topic`.
+    #[must_use]
+    pub fn is_in_link_scope(&self, mirror: &str, topic: &str) -> bool {
+        self.is_copy_of(mirror, topic) || self.link_scope(&ConfigResource::topic(topic)) == Some(mirror)
+    }
+
+    /// Returns `true` if a group has a dead-letter link with the scope `mirror`. O(groups with configs).
+    #[must_use]
+    pub fn has_links_of(&self, mirror: &str) -> bool {
+        self.resources
+            .range(ConfigResource::group("")..)
+            .take_while(|(resource, _)| resource.kind == ConfigResourceType::Group)
+            .any(|(_, configs)| configs.get(LINK_SCOPE).is_some_and(|scope| scope.trim() == mirror))
     }
 
     /// Returns the groups that have configs which `mirror` has written. O(resources with configs).

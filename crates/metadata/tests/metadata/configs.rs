@@ -3,6 +3,7 @@
 use ottla_metadata::authorizer::{AclOperation, ResourceType};
 use ottla_metadata::config::describe::{self, DescribeOptions};
 use ottla_metadata::config::flows::{FLOW_USER, FlowUser};
+use ottla_metadata::config::followed::LINK_SCOPE;
 use ottla_metadata::config::{ConfigLayers, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, StaticConfig, TopicConfig};
 use ottla_metadata::controller::{TopicAccess, Unlimited};
 use ottla_metadata::features::MetadataVersion;
@@ -512,6 +513,16 @@ fn mirror_links_only_its_copies_and_releases_its_groups_at_the_promotion() {
 
     scenario.store_config(&ConfigResource::topic("dlq.copy"), "ottla.mirror.state", Some("stopping"));
     assert_eq!(alter(&mut scenario, GROUP, MIRROR, &[("ottla.mirror.topics", DELETE, None)]).0, 0);
-    assert_eq!(values(&scenario, ConfigResourceType::Group, "g"), format!("{DEAD_LETTER_TOPIC}=dlq.copy"));
     assert_eq!(link(&mut scenario, "late", "dlq.copy"), 44);
+
+    // The scope outlasts the promotion and a repeated restore, and ends when a user sets the link.
+    let has_scope = |scenario: &Scenario| {
+        values(scenario, ConfigResourceType::Group, "g").contains(&format!("{LINK_SCOPE}=prod"))
+    };
+    let same_link = (DEAD_LETTER_TOPIC, SET, Some("dlq.copy"));
+    assert!(has_scope(&scenario));
+    assert_eq!(alter(&mut scenario, GROUP, "g", &[same_link, (LINK_SCOPE, SET, Some("prod"))]).0, 0);
+    assert!(has_scope(&scenario));
+    assert_eq!(alter(&mut scenario, GROUP, "g", &[same_link]).0, 0);
+    assert_eq!(values(&scenario, ConfigResourceType::Group, "g"), format!("{DEAD_LETTER_TOPIC}=dlq.copy"));
 }

@@ -12,7 +12,9 @@ use ottla_metadata::config::flows::FLOW_USER;
 use ottla_metadata::config::followed::{FOLLOWED, Followed, GROUPS_MAX, mirror_in};
 use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
 use ottla_metadata::config::queues::SHARE_EXPIRED;
-use ottla_metadata::config::{ConfigSource, ConfigType, DEAD_LETTER_TOPIC, group_defs, is_service_id};
+use ottla_metadata::config::{
+    ConfigSource, ConfigType, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, group_defs, is_service_id,
+};
 use ottla_metadata::features::SHARE_VERSION;
 use ottla_metadata::image::{ConfigMap, ConfigResource, ConfigResourceType};
 use ottla_metadata::inventory::{StateKind, Verdict};
@@ -182,7 +184,14 @@ async fn follow(round: &Round<'_>, id: &str, mut wanted: Values) -> anyhow::Resu
     let configs = round.host.image().configs.get_or_empty(&ConfigResource::group(id));
     let local = view(round, &configs);
     if let Some(topic) = exposed_topic(round, local, id).await? {
-        write(round, id, configs, &Values::new()).await?;
+        // The link stays, because its scope protects that topic. Without the link, the group would drop the
+        // records that wait for the operator.
+        let link = [DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, FLOW_USER]
+            .into_iter()
+            .filter_map(|key| Some((key.to_owned(), configs.get(key)?.to_string())))
+            .collect_map();
+        write(round, id, configs, &link).await?;
+
         let text = format!(
             "the configs of the group {id} no longer follow, because it reads the local topic {topic}"
         );
@@ -194,7 +203,6 @@ async fn follow(round: &Round<'_>, id: &str, mut wanted: Values) -> anyhow::Resu
     let plan = local.plan(&keys(), &wanted);
     let warnings = links::warnings(round, &format!("the group {id}"), &wanted, &plan.kept_keys);
     remarks.extend(warnings.into_iter().map(|text| (Verdict::StaysBehind, text)));
-    remarks.extend(unused_link(round, local, id).await?.map(|text| (Verdict::StaysBehind, text)));
     if plan.changes.is_empty() && remarks.is_empty() {
         return Ok(remarks);
     }
@@ -303,24 +311,6 @@ async fn exposed_topic(round: &Round<'_>, local: Followed<'_>, id: &str) -> anyh
     Ok(topics
         .into_iter()
         .find(|topic| !selected.contains(topic) || !round.metadata.topics.contains_key(topic)))
-}
-
-/// Returns a promotion's warning about a link on a group id that a reader of a local topic may yet choose.
-async fn unused_link(round: &Round<'_>, local: Followed<'_>, id: &str) -> anyhow::Result<Option<String>> {
-    let Some(topic) = local.configs.get(DEAD_LETTER_TOPIC) else { return Ok(None) };
-    if round.extent != Extent::Everything || !local.has_written(DEAD_LETTER_TOPIC) {
-        return Ok(None);
-    }
-
-    let is_local = |name: &str| !name.starts_with('_') && round.state_of(name).is_none();
-    let has_local_topics = round.image.topics.iter().any(|topic| is_local(&topic.name));
-    let is_exposed = has_local_topics && topics_of(round.local, id).await?.is_empty();
-    Ok(is_exposed.then(|| {
-        format!(
-            "the group {id} has read no copy, and will write the dead letters of any topic to {topic}, as \
-             its source has chosen"
-        )
-    }))
 }
 
 /// Returns the topics in which the group `id` has offsets, whatever its type is.

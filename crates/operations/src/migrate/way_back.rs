@@ -1,7 +1,7 @@
 //! The state of a cluster that limits its return to Apache Kafka.
 
 use ottla_metadata::config::flows::{FLOW_USER, NO_FLOW_USER};
-use ottla_metadata::config::followed::FOLLOWED;
+use ottla_metadata::config::followed::{FOLLOWED, LINK_SCOPE};
 use ottla_metadata::config::schemas;
 use ottla_reports::report::{AnyQuery, CorruptRangeReport, CorruptRangesQuery, MirrorReport, MirrorsQuery};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +61,7 @@ impl WayBack {
             if index == 0 {
                 resources.push(resource(BROKER_RESOURCE, "", &[]));
                 let keys = [
-                    &[ACK_DURABILITY, SEGMENT_BYTES, PINNED_PARTITIONS][..],
+                    &[ACK_DURABILITY, SEGMENT_BYTES, PINNED_PARTITIONS, LINK_SCOPE][..],
                     &queues::TOPIC_KEYS,
                     &schemas::TOPIC_KEYS,
                 ]
@@ -70,7 +70,7 @@ impl WayBack {
                 let groups = ListConfigResourcesRequest { resource_types: vec![GROUP_RESOURCE] };
                 let groups =
                     surveyor.send(broker, &groups).await.context("cannot list the groups with configs")?;
-                let group_keys = [&queues::GROUP_KEYS[..], &[FLOW_USER, FOLLOWED]].concat();
+                let group_keys = [&queues::GROUP_KEYS[..], &[FLOW_USER, FOLLOWED, LINK_SCOPE]].concat();
                 let group = |name| resource(GROUP_RESOURCE, name, &group_keys);
                 resources.extend(groups.config_resources.iter().map(|it| group(&it.resource_name)));
                 resources.extend(survey.topics().into_iter().map(topic));

@@ -17,6 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::share_partition::DeadLetterRange;
+use ottla_metadata::config::DEAD_LETTER_TOPIC;
+use ottla_metadata::image::ConfigResource;
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
@@ -185,6 +187,8 @@ fn start_write(
         return Ok(());
     };
 
+    check_link_scope(cx, &key.group, partition.topic())?;
+
     let user = DeadLetterUser::of(cx, &key.group);
     let may_copy = user.may_copy(cx, partition.topic(), &topic)?;
     let wants_copy = cx.copies_dead_letters(&key.group);
@@ -258,6 +262,19 @@ fn start_write(
         None => on_batch(share, cx, number, Ok(Some(builder.build())), now),
     }
     Ok(())
+}
+
+/// Checks that the link of `group` applies to the records of `source`. The source cluster of a mirror must
+/// not choose where those of other topics go (decision 0075). Errors: the reason, with its remedy.
+fn check_link_scope(cx: &ShardContext, group: &str, source: &str) -> Result<(), String> {
+    let configs = &cx.image.configs;
+    match configs.link_scope(&ConfigResource::group(group)) {
+        Some(mirror) if !configs.is_in_link_scope(mirror, source) => Err(format!(
+            "the source of the mirror {mirror} has chosen it, which does not apply to the topic {source}: set \
+             {DEAD_LETTER_TOPIC} in this cluster, to the same topic or to another"
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Returns the destination for a source partition, and requests the creation of a missing topic if that is

@@ -9,6 +9,7 @@ use ottla_client::{
     Admin, AutoCreate, Client, ConfigChange, ConfigResource, Error, IsolationLevel, OffsetSpec,
     TopicPartition, UpgradeType,
 };
+use ottla_metadata::config::followed::LINK_SCOPE;
 use ottla_metadata::config::queues::{
     BACKOFF_MODE, DELAY_DEFAULT_MS, DELAY_MAX_MS, SHARE_EXPIRED, SHARE_ORDERING,
 };
@@ -226,7 +227,12 @@ fn group_configs(
     let defaults = GROUP_DEFAULTS.into_iter().filter(|(key, _)| !own_configs.contains_key(*key));
     let mut values = defaults.map(|(key, value)| (key, value.to_owned())).collect_map();
 
-    values.insert(DEAD_LETTER_TOPIC, dead_letter_topic.to_owned());
+    // Setting a link that a mirror has written would extend it to all topics, so the user must name it.
+    let has_scoped_link = own_configs.contains_key(DEAD_LETTER_TOPIC) && own_configs.contains_key(LINK_SCOPE);
+    if options.dead_letter_topic.is_some() || !has_scoped_link {
+        values.insert(DEAD_LETTER_TOPIC, dead_letter_topic.to_owned());
+    }
+
     if let Some(retries) = options.retries {
         values.insert("share.delivery.count.limit", (u32::from(retries) + 1).to_string());
     }

@@ -151,7 +151,7 @@ async fn configs_of_queues_follow_but_reach_no_local_topic_or_group() {
     source.run(&format!(
         "group alter thief --set {DEAD_LETTERS}=dlq.own --set ottla.share.expired=dead-letter"
     ));
-    source.run(&format!("group alter unused --set {DEAD_LETTERS}=dlq.jobs"));
+    source.run(&format!("group alter unused --set {DEAD_LETTERS}=dlq.jobs --set ottla.share.expired=drop"));
     source.run(&format!("group alter local --set {DEAD_LETTERS}=dlq.jobs"));
     source.run(&format!(
         "group alter workers --set {DEAD_LETTERS}=dlq.jobs --set ottla.share.ordering=key --set \
@@ -166,7 +166,7 @@ async fn configs_of_queues_follow_but_reach_no_local_topic_or_group() {
     wait_for_config(&copy, "thief", "ottla.share.expired", "deliver").await;
     wait_for_config(&copy, "unused", DEAD_LETTERS, "dlq.jobs").await;
     copy.run("consume dlq.own --group unused --from beginning --count 1");
-    wait_for_config(&copy, "unused", DEAD_LETTERS, "").await;
+    wait_for_config(&copy, "unused", "ottla.share.expired", "deliver").await;
 
     let refusal = copy.shell.run(&format!("{PROMOTE} --wait 1s"), "").unwrap_err();
     assert!(refusal.contains("--feature share.version=2"), "{refusal}");
@@ -176,17 +176,19 @@ async fn configs_of_queues_follow_but_reach_no_local_topic_or_group() {
     copy.run(CAUGHT_UP);
 
     let output = copy.run(PROMOTE);
-    for warning in [
-        "dlq.own is not mirrored",
-        "also reads dlq.own",
-        "workers has configs of its own",
-        "workers has read no copy",
-    ] {
+    for warning in ["dlq.own is not mirrored", "also reads dlq.own", "workers has configs of its own"] {
         assert!(output.contains(warning), "{output}");
     }
-    for (group, topic) in [("workers", "dlq.jobs"), ("thief", ""), ("local", "")] {
+    for (group, topic) in [("workers", "dlq.jobs"), ("unused", "dlq.jobs"), ("thief", ""), ("local", "")] {
         wait_for_config(&copy, group, DEAD_LETTERS, topic).await;
     }
     assert!(copy.shell.run("produce jobs -H ottla-expected-offset=5", "late\n").is_err());
     copy.shell.run("produce jobs -H ottla-expected-offset=0", "first\n").unwrap();
+
+    // The link keeps its scope, and the promoted topic is in it.
+    wait_for_config(&copy, "workers", "ottla.mirror.link.scope", "prod").await;
+    copy.run("group alter workers --set share.auto.offset.reset=earliest");
+    wait_for_config(&copy, "workers", "share.auto.offset.reset", "earliest").await;
+    copy.run("consume jobs --share-group workers --count 1 --reject");
+    copy.shell.prints("consume dlq.jobs --from beginning --json", "", "__dlq.errors.topic").await;
 }

@@ -2,6 +2,7 @@
 
 use ottla_broker::testkit::metadata::{Topic, broker_config, group_config, topic_config};
 use ottla_broker::testkit::requests::{fetch_from, fetched};
+use ottla_metadata::config::followed::LINK_SCOPE;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -108,6 +109,27 @@ fn rejected_and_exhausted_records_get_kafka_headers() {
         ]
     );
     assert_eq!(start_of(&mut host).1, 0, "no lag remains");
+}
+
+#[test]
+fn record_outside_the_scope_of_a_followed_link_waits() {
+    for remedy in [group_config(GROUP, LINK_SCOPE, ""), topic_config("orders", LINK_SCOPE, Some("prod"))] {
+        let mut host = start_without_topic();
+        create_queue(&mut host);
+        host.publish(&[group_config(GROUP, LINK_SCOPE, "prod")]);
+
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(host.now.wall, None, Some(b"secret"), &[]).unwrap();
+        host.call_deferred(&produce(-1, builder.build().into()));
+        deliver(&mut host, &[(0, 0, REJECT)]);
+        assert!(summary(&mut host).is_empty());
+
+        host.publish(&[topic_config("orders", LINK_SCOPE, Some("other"))]);
+        assert!(summary(&mut host).is_empty());
+
+        host.publish(&[remedy]);
+        assert_eq!(summary(&mut host), ["0=secret"]);
+    }
 }
 
 #[test]
