@@ -14,7 +14,7 @@ use crate::layout::{
 use crate::remote::writers;
 
 /// The files that a running node keeps changing. A tool such as rsync replaces only files that differ.
-const CHANGING_FILES: [&str; 4] =
+pub const CHANGING_FILES: [&str; 4] =
     [INCARNATION, COMMITTED_METADATA, HIGH_WATERMARK_CHECKPOINT, RECOVERY_POINT_CHECKPOINT];
 
 /// The origin of a data directory. The default shows no sign of a copy.

@@ -3,26 +3,24 @@
 use std::path::Path;
 
 use ottla_storage::io::{Disk, FileOrigin};
-use ottla_storage::layout::{
-    COMMITTED_METADATA, HIGH_WATERMARK_CHECKPOINT, INCARNATION, RECOVERY_POINT_CHECKPOINT,
-};
-use ottla_storage::origin::DirectoryOrigin;
+use ottla_storage::layout::INCARNATION;
+use ottla_storage::origin::{CHANGING_FILES, DirectoryOrigin};
 
 /// Returns the part of `origin` that concerns the incarnation file in `path`. Call it before the node writes
 /// there, which erases the signs of a restore.
 pub(super) fn incarnation_origin(disk: &dyn Disk, path: &Path, origin: DirectoryOrigin) -> DirectoryOrigin {
     let origin_of = |name: &str| disk.origin(&path.join(name));
-    let others = [COMMITTED_METADATA, HIGH_WATERMARK_CHECKPOINT, RECOVERY_POINT_CHECKPOINT].map(origin_of);
+    let changing = CHANGING_FILES.map(origin_of);
 
     // A restored checkpoint keeps its old time until its content changes. That says nothing about an
     // incarnation that has started after the restore.
-    let is_later = origin_of(INCARNATION).is_some_and(|file| is_created_after_restore(file, &others));
+    let is_later = origin_of(INCARNATION).is_some_and(|file| is_created_after_restore(file, &changing));
     if is_later { DirectoryOrigin::default() } else { origin }
 }
 
-/// Returns `true` if some of `others` were restored, and `file` was newly written after the last of them.
-fn is_created_after_restore(file: FileOrigin, others: &[Option<FileOrigin>]) -> bool {
-    let restored = others.iter().flatten().filter(|other| other.is_copy);
+/// Returns `true` if some of `changing` were restored, and `file` was newly written after the last of them.
+fn is_created_after_restore(file: FileOrigin, changing: &[Option<FileOrigin>]) -> bool {
+    let restored = changing.iter().flatten().filter(|other| other.is_copy);
     let Some(restored_ns) = restored.map(|other| other.changed_ns).max() else { return false };
     !file.is_copy && file.created_ns.is_some_and(|created_ns| created_ns > restored_ns)
 }
@@ -35,11 +33,11 @@ mod tests {
     fn restore_voids_only_earlier_incarnations() {
         let written = |ns| FileOrigin { inode: 1, created_ns: Some(ns), changed_ns: ns, is_copy: false };
         let restored = |ns| FileOrigin { is_copy: true, ..written(ns) };
-        let others = [None, Some(restored(10)), Some(restored(20)), Some(written(40))];
+        let changing = [None, Some(restored(10)), Some(restored(20)), Some(written(40))];
 
-        assert!(is_created_after_restore(written(30), &others));
-        assert!(!is_created_after_restore(written(20), &others));
-        assert!(!is_created_after_restore(restored(30), &others));
+        assert!(is_created_after_restore(written(30), &changing));
+        assert!(!is_created_after_restore(written(20), &changing));
+        assert!(!is_created_after_restore(restored(30), &changing));
         assert!(!is_created_after_restore(written(30), &[Some(written(40))]));
     }
 }
