@@ -9,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::fuzzing::{Random, Target};
+use ottla_protocol::time::Timestamp;
 use ottla_registry::api::{self, Caller, Request};
 use ottla_registry::schema::{JsonStyle, Parsed, Policy, SchemaType, Source};
 use ottla_registry::state::State;
@@ -188,6 +189,8 @@ fn run_api(input: &[u8]) -> bool {
         user: "u".into(),
         is_allowed: &|_, _, _| true,
         cluster_id: "c",
+        recovery_count: 0,
+        now: Timestamp(0),
         memory_max: 1 << 20,
         read_only_reason: &|| None,
     };

@@ -20,7 +20,7 @@ pub mod metrics;
 pub mod node;
 pub mod peer;
 pub mod quota;
-mod recovery_gaps;
+pub mod recovery_gaps;
 pub mod request;
 pub mod schemas;
 pub mod security;

@@ -8,6 +8,18 @@ use ottla_protocol::types::{Offset, ProducerId};
 pub(crate) const OFFSET_GAP: i64 = 1_000_000_000;
 /// Number of producer ids that are skipped.
 pub(crate) const PRODUCER_ID_GAP: i64 = 1_000_000_000;
+/// Lower bound of the producer ids after `ottla restore`, which begin at the Unix time in microseconds.
+const RESTORED_PRODUCER_ID_MIN: i64 = 1_000_000_000_000_000;
+
+/// Returns the number of times that the cluster may have gone back in time: one for each recovery of its
+/// quorum, and one if it was restored from a bucket. A billion metadata records count as one too.
+#[must_use]
+pub fn recovery_count(image: &MetadataImage) -> i64 {
+    let quorum_count = image.provenance.last_contained_offset.next().0 / OFFSET_GAP;
+    let is_restored =
+        image.producer_ids.next_producer_id.is_some_and(|next| next.0 >= RESTORED_PRODUCER_ID_MIN);
+    quorum_count + i64::from(is_restored)
+}
 
 /// Returns `true` if the metadata offsets `earlier` and `current` are as far apart as after a recovery.
 pub(crate) fn has_recovery_between(earlier: Offset, current: Offset) -> bool {
@@ -20,4 +32,26 @@ pub(crate) fn has_recovery_between(earlier: Offset, current: Offset) -> bool {
 pub(crate) fn outdated_producer_ids_end(image: &MetadataImage) -> ProducerId {
     let next = image.producer_ids.next_producer_id.map_or(0, |next| next.0);
     ProducerId(next.saturating_sub(PRODUCER_ID_GAP))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_recovery_and_a_restore_count_once() {
+        let restored = 1_790_000_000_000_000;
+        for (offset, next_producer_id, count) in [
+            (70, 1_000, 0),
+            (70 + OFFSET_GAP, PRODUCER_ID_GAP, 1),
+            (70, restored, 1),
+            (70 + 2 * OFFSET_GAP, restored, 3),
+        ] {
+            let mut image = MetadataImage::default();
+            image.provenance.last_contained_offset = Offset(offset);
+            image.producer_ids.next_producer_id = Some(ProducerId(next_producer_id));
+
+            assert_eq!(recovery_count(&image), count);
+        }
+    }
 }

@@ -7,6 +7,7 @@
 mod delete;
 mod error;
 pub mod external;
+mod lost_ids;
 mod mirror;
 mod read;
 mod register;
@@ -15,6 +16,7 @@ mod settings;
 use std::sync::Arc;
 
 use ottla_metadata::authorizer::{AclOperation, CLUSTER_NAME, ResourceType};
+use ottla_protocol::time::Timestamp;
 pub use ottla_reports::report::{RegistryQuery as Request, RegistryResponse as Response};
 use ottla_security::http::RequestPath;
 use ottla_security::json;
@@ -45,6 +47,10 @@ pub struct Caller<'a> {
     pub is_allowed: &'a dyn Fn(AclOperation, ResourceType, &str) -> bool,
     /// The id of the cluster.
     pub cluster_id: &'a str,
+    /// Number of times that the cluster was restored or recovered. Each may have lost schemas.
+    pub recovery_count: i64,
+    /// The time of the node's wall clock.
+    pub now: Timestamp,
     /// `ottla.registry.memory.max.bytes`
     pub memory_max: usize,
     /// Returns the reason why the node accepts no changes, with its remedy, or `None` if it accepts them.
@@ -99,7 +105,7 @@ pub fn decide(state: &State, request: &Request, caller: &Caller<'_>, workers: &W
         skips_ids: state.is_just_promoted(),
     };
     let reply = call.route(&request.method);
-    if call.skips_ids && !call.records.is_empty() {
+    if (call.skips_ids || call.is_just_recovered()) && !call.records.is_empty() {
         call.skip_ids();
     }
 
@@ -228,6 +234,7 @@ impl<'a> Call<'a> {
                 json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "ottla" })
             }
             ("GET", ["ottla", "settings"]) => return self.list_settings().map(Reply::Text),
+            ("GET", ["ottla", "id-floor"]) => json!({ "maxId": self.highest_id(subject::ALL_CONTEXTS) }),
             ("POST", ["ottla", "skip-ids"]) => self.skip_lost_ids()?,
             (_, ["ottla", "mirrors", name]) => self.route_import(method, name)?,
             ("GET", ["contexts"]) => self.list_contexts(),

@@ -93,7 +93,8 @@ pub struct Contents {
     pub versions: BTreeMap<(String, i32), ListedVersion>,
     /// The stored configs and modes.
     pub settings: Vec<ListedSetting>,
-    /// The highest id that each context has assigned. Its schema may be deleted.
+    /// The highest id that each context has assigned, and the [id floor](subject::ALL_CONTEXTS).
+    /// The schema of such an id may be deleted.
     pub highest_ids: BTreeMap<String, i32>,
 }
 

@@ -28,6 +28,8 @@ pub const USER_HEADER: &str = "ottla-user";
 pub(crate) const OWNER_FIELD: &str = "ottlaMirror";
 /// The start of the subject of a [`Key::Import`]. The mirror's name follows.
 const IMPORT_PREFIX: &str = "__ottla.mirror.";
+/// The start of the subject of a [`Key::Recoveries`]. The cluster's id follows.
+const RECOVERIES_PREFIX: &str = "__ottla.recoveries.";
 
 /// A record to append.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,11 +139,17 @@ pub(crate) enum Key {
     HighestId(Arc<str>),
     /// The [`Import`](crate::import::Import) of the mirror with this name. It is a NOOP record too.
     Import(Arc<str>),
+    /// The number of recoveries of the cluster with this id whose lost ids are skipped. It is a NOOP record.
+    Recoveries(Arc<str>),
 }
 
 // A new key does not compile until it names its row of the inventory.
 const _: fn(&Key) -> StateKind = |key| match key {
-    Key::Schema(..) | Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_) => StateKind::Schemas,
+    Key::Schema(..)
+    | Key::DeleteSubject(_)
+    | Key::ClearSubject(_)
+    | Key::HighestId(_)
+    | Key::Recoveries(_) => StateKind::Schemas,
     Key::Setting(Setting::Config | Setting::Mode, _) => StateKind::SchemaSettings,
     Key::Import(_) => StateKind::Mirrors,
 };
@@ -165,12 +173,21 @@ impl Key {
             ("MODE", ..) => Some(Self::Setting(Setting::Mode, name())),
             ("DELETE_SUBJECT", Some(_), _) => Some(Self::DeleteSubject(name())),
             ("CLEAR_SUBJECT", ..) => Some(Self::ClearSubject(name())),
-            ("NOOP", Some(subject), _) => Some(match subject.strip_prefix(IMPORT_PREFIX) {
-                Some(mirror) => Self::Import(mirror.into()),
-                None => Self::HighestId(subject::split(subject).0.into()),
-            }),
+            ("NOOP", Some(subject), _) => Some(Self::of_noop(subject)),
             _ => None,
         })
+    }
+
+    fn of_noop(name: &str) -> Self {
+        if let Some(mirror) = name.strip_prefix(IMPORT_PREFIX) {
+            Self::Import(mirror.into())
+        } else if let Some(cluster_id) = name.strip_prefix(RECOVERIES_PREFIX) {
+            Self::Recoveries(cluster_id.into())
+        } else if name == subject::qualify(subject::ALL_CONTEXTS, "") {
+            Self::HighestId(subject::ALL_CONTEXTS.into())
+        } else {
+            Self::HighestId(subject::split(name).0.into())
+        }
     }
 
     pub fn to_bytes(&self) -> Bytes {
@@ -188,6 +205,7 @@ impl Key {
             Self::ClearSubject(subject) => ("CLEAR_SUBJECT", subject),
             Self::HighestId(context) => ("NOOP", &format!(":{context}:").into()),
             Self::Import(mirror) => ("NOOP", &format!("{IMPORT_PREFIX}{mirror}").into()),
+            Self::Recoveries(cluster_id) => ("NOOP", &format!("{RECOVERIES_PREFIX}{cluster_id}").into()),
         };
         let subject = json!(Some(subject).filter(|it| !it.is_empty()));
         format!(r#"{{"keytype":"{keytype}","subject":{subject},"magic":0}}"#).into()

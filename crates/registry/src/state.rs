@@ -10,12 +10,12 @@ use serde_json::Value;
 
 use crate::filter::lookup;
 use crate::framing::{Guid, SchemaId};
-use crate::import::{ID_GAP, Import};
+use crate::import::Import;
 use crate::record::{
     Key, RECORD_VALUE_COUNT_MAX, Record, Reference, Schema, Setting, Version, memory_of_value,
 };
 use crate::schema::{Fault, IMPORT_COUNT_MAX, Source};
-use crate::subject::{self, DEFAULT_CONTEXT};
+use crate::subject::{self, ALL_CONTEXTS, DEFAULT_CONTEXT};
 use crate::workers::HashedSource;
 
 /// Maximum size in bytes of a record's key, and of its user. Parsing can take six times the size of its
@@ -37,8 +37,10 @@ pub struct State {
     live: OrdSet<(SchemaId, VersionKey)>,
     /// Each referenced version with each version that refers to it.
     referrers: OrdSet<(VersionKey, VersionKey)>,
-    /// By context. They never decrease.
+    /// By context, with the id floor under [`ALL_CONTEXTS`]. They never decrease.
     highest_ids: OrdMap<Arc<str>, i32>,
+    /// The values of [`Key::Recoveries`] by cluster id, because a mirror copies those of its source.
+    recovery_counts: OrdMap<Arc<str>, i32>,
     /// `true` if the topic ends with its promotion, so the source may have assigned further ids.
     is_just_promoted: bool,
     settings: OrdMap<(Setting, Arc<str>), StoredSetting>,
@@ -95,7 +97,7 @@ impl State {
         result
     }
 
-    /// Applies the batch that ends a mirror's copy of the topic. From then on [`ID_GAP`] ids count as
+    /// Applies the batch that ends a mirror's copy of the topic. From then on a gap of ids counts as
     /// assigned. The next write stores that, unless it states that the copy is complete.
     pub fn replay_promotion(&mut self) {
         self.is_just_promoted = true;
@@ -173,7 +175,11 @@ impl State {
             (Key::Import(mirror), None) => {
                 self.imports.remove(&mirror);
             }
-            (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_), None) => {}
+            (Key::Recoveries(cluster_id), Some(value)) => {
+                self.recovery_counts.insert(cluster_id, number(value, "count")?);
+            }
+            (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_) | Key::Recoveries(_), None) => {
+            }
         }
         Ok(())
     }
@@ -305,27 +311,25 @@ impl State {
         self.is_just_promoted
     }
 
-    /// Returns the highest id that may be in use.
-    pub(crate) fn highest_id(&self, context: &str) -> i32 {
-        if self.is_just_promoted {
-            self.highest_id_with_gap(context)
-        } else {
-            self.highest_stored_id(context)
-        }
+    /// Returns the number of recoveries of a cluster whose lost ids are skipped.
+    pub(crate) fn recovery_count(&self, cluster_id: &str) -> i64 {
+        self.recovery_counts.get(cluster_id).copied().map_or(0, i64::from)
     }
 
-    /// Returns the highest id that may be in use if the topic lacks the newest schemas.
-    pub(crate) fn highest_id_with_gap(&self, context: &str) -> i32 {
-        self.highest_stored_id(context).saturating_add(ID_GAP)
+    /// Returns the highest id that the records have assigned or skipped in `context`.
+    pub(crate) fn highest_stored_id(&self, context: &str) -> i32 {
+        let stored = |name: &str| self.highest_ids.get(name).copied().unwrap_or(0);
+        stored(context).max(stored(ALL_CONTEXTS))
     }
 
-    fn highest_stored_id(&self, context: &str) -> i32 {
-        self.highest_ids.get(context).copied().unwrap_or(0)
+    pub(crate) fn has_context(&self, context: &str) -> bool {
+        self.highest_ids.contains_key(context)
     }
 
     pub(crate) fn contexts(&self) -> impl Iterator<Item = &str> {
-        std::iter::once(DEFAULT_CONTEXT)
-            .chain(self.highest_ids.keys().map(|it| &**it).filter(|it| *it != DEFAULT_CONTEXT))
+        let names = self.highest_ids.keys().map(|name| &**name);
+        let others = names.filter(|name| *name != DEFAULT_CONTEXT && *name != ALL_CONTEXTS);
+        std::iter::once(DEFAULT_CONTEXT).chain(others)
     }
 
     /// Returns the object that is stored for exactly this subject or context, or globally if `scope` is

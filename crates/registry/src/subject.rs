@@ -4,6 +4,9 @@
 
 /// The name of the default context.
 pub const DEFAULT_CONTEXT: &str = ".";
+/// The name under which the *id floor* is stored as a highest id. Every context assigns ids above it. No
+/// context has this name, which lacks the dot.
+pub const ALL_CONTEXTS: &str = "*";
 /// Maximum size in bytes of a subject with its context.
 const NAME_SIZE_MAX: usize = 1024;
 /// The part that [`retired`] adds to a name.

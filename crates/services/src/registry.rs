@@ -10,6 +10,7 @@
 mod reader;
 mod writer;
 
+use ottla_broker::recovery_gaps::recovery_count;
 use ottla_metadata::inventory::StateKind;
 use ottla_registry::turns::{self, Turns};
 use ottla_registry::validation;
@@ -420,6 +421,8 @@ impl Service {
             user,
             is_allowed: &is_allowed,
             cluster_id: &sources.cluster_id,
+            recovery_count: recovery_count(&image),
+            now: sources.host.now().wall,
             memory_max,
             read_only_reason: &|| self.check_cluster(&image).err(),
         })

@@ -74,7 +74,7 @@ impl Call<'_> {
         self.check_unreferenced(versions, |_| true)?;
         // Compaction removes the records that have these ids.
         let context = versions.first().map_or(subject::DEFAULT_CONTEXT, |it| it.context());
-        let highest = json!({ "id": self.state.highest_id(context) });
+        let highest = json!({ "id": self.highest_id(context) });
         self.records.push(Key::HighestId(context.into()).record(&highest, &self.caller.user));
         self.records.extend(versions.iter().flat_map(|it| self.state.tombstones(&it.key())));
         Ok(())

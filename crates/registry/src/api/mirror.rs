@@ -49,25 +49,6 @@ impl Call<'_> {
         }
     }
 
-    /// Skips the ids that this registry may have assigned after the backup that it runs on.
-    pub(super) fn skip_lost_ids(&mut self) -> Result<Value, ApiError> {
-        self.caller.check_cluster(AclOperation::AlterConfigs)?;
-        self.skip_ids();
-        Ok(json!({}))
-    }
-
-    /// Adds the records that skip [`ID_GAP`](crate::import::ID_GAP) ids in each context.
-    pub(super) fn skip_ids(&mut self) {
-        // The request's own records come last, because they may have a higher id under the same key.
-        let own = std::mem::take(&mut self.records);
-
-        let state = self.state;
-        for context in state.contexts() {
-            self.store_highest_id(context, state.highest_id_with_gap(context));
-        }
-        self.records.extend(own);
-    }
-
     fn apply_change(&mut self, name: &str, import: Import) -> Result<(), ApiError> {
         // The ACLs of the subjects do not apply, so only a node may send this.
         self.caller.check_cluster(AclOperation::ClusterAction)?;
@@ -112,14 +93,14 @@ impl Call<'_> {
 
     fn reserve_ids(&mut self, highest_ids: &BTreeMap<String, i32>) -> Result<(), ApiError> {
         let state = self.state;
-        let new_count = highest_ids.keys().filter(|context| state.highest_id(context) == 0).count();
+        let new_count = highest_ids.keys().filter(|context| !state.has_context(context)).count();
         if new_count > 0 && state.contexts().count() + new_count > CONTEXT_COUNT_MAX {
             return Err(Code::TooLarge.error(format!("A mirror may import {CONTEXT_COUNT_MAX} contexts")));
         }
 
         for (context, id) in highest_ids {
             check_name(&subject::qualify(context, ""))?;
-            if *id > state.highest_id(context) {
+            if *id > self.highest_id(context) {
                 self.store_highest_id(context, *id);
             }
         }
@@ -259,10 +240,6 @@ impl Call<'_> {
         let mut value = json!(import);
         value["id"] = 0.into();
         self.records.push(Key::Import(name.into()).record(&value, &self.caller.user));
-    }
-
-    fn store_highest_id(&mut self, context: &str, id: i32) {
-        self.records.push(Key::HighestId(context.into()).record(&json!({ "id": id }), &self.caller.user));
     }
 }
 

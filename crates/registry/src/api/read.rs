@@ -59,7 +59,7 @@ impl<'a> Call<'a> {
         let version = self.with_id(id)?.next().ok_or_else(|| self.hidden_schema())?;
         let mut schema = self.formatted(version)?;
         if self.target.is_set("fetchMaxId") {
-            schema["maxId"] = self.state.highest_id(version.context()).into();
+            schema["maxId"] = self.highest_id(version.context()).into();
         }
         Ok(schema)
     }

@@ -154,7 +154,7 @@ impl<'a> Call<'a> {
             Some(same) if same.user.is_empty() => (same.id, Arc::clone(&same.schema), Arc::default()),
             Some(same) => (same.id, Arc::clone(&same.schema), Arc::clone(&self.caller.user)),
             None => {
-                let id = self.state.highest_id(context).checked_add(1);
+                let id = self.highest_id(context).checked_add(1);
                 let id = id.ok_or_else(|| {
                     Code::NotPermitted.error("The context has no ids left: use another one")
                 })?;

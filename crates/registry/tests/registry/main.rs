@@ -7,6 +7,7 @@ mod import;
 mod json_rules;
 mod json_trees;
 mod log;
+mod lost_ids;
 mod memory;
 mod payloads;
 mod protobuf_rules;
@@ -15,6 +16,7 @@ use std::sync::LazyLock;
 
 use ottla_metadata::authorizer::{AclOperation, ResourceType};
 use ottla_protocol::budget::Tenant;
+use ottla_protocol::time::Timestamp;
 use ottla_registry::api::{Caller, Decision, Request, decide};
 use ottla_registry::record::Record;
 use ottla_registry::schema::{Fault, Parsed, SchemaType, Source};
@@ -33,6 +35,9 @@ struct Registry {
     log: Vec<Record>,
     user: &'static str,
     rights: Rights,
+    cluster_id: &'static str,
+    recovery_count: i64,
+    now: Timestamp,
     memory_max: usize,
     read_only_reason: Option<&'static str>,
 }
@@ -44,6 +49,9 @@ impl Registry {
             log: Vec::new(),
             user: "admin",
             rights: |_, _, _| true,
+            cluster_id: "c",
+            recovery_count: 0,
+            now: Timestamp(0),
             memory_max: 1 << 30,
             read_only_reason: None,
         }
@@ -55,7 +63,9 @@ impl Registry {
         let caller = Caller {
             user: self.user.into(),
             is_allowed: &self.rights,
-            cluster_id: "c",
+            cluster_id: self.cluster_id,
+            recovery_count: self.recovery_count,
+            now: self.now,
             memory_max: self.memory_max,
             read_only_reason: &|| self.read_only_reason.map(str::to_owned),
         };

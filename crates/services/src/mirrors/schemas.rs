@@ -234,17 +234,21 @@ async fn read_setting(
     }
 }
 
-/// Returns the highest id of each context of `contents`, if the registry reports it.
+/// Returns the highest id of each context of `contents` and the id floor, if the registry reports them.
 async fn read_highest_ids(registry: &Registry, contents: &Contents) -> anyhow::Result<BTreeMap<String, i32>> {
     let entries = contents.versions.values().map(|version| &version.entry);
     let samples = entries.map(|entry| (subject::split(&entry.subject).0, entry)).collect_map();
 
-    let mut highest_ids = BTreeMap::new();
+    let mut paths = vec![(subject::ALL_CONTEXTS, RequestPath::new(&["ottla", "id-floor"]))];
     for (context, entry) in samples {
         let path = RequestPath::new(&["schemas", "ids", &entry.id.to_string()]);
-        let path = path.with("subject", &entry.subject).with("fetchMaxId", true);
-        let schema = unless_unavailable(registry.get(&path).await)?.unwrap_or_default();
-        if let Some(id) = schema["maxId"].as_i64().and_then(|id| i32::try_from(id).ok()) {
+        paths.push((context, path.with("subject", &entry.subject).with("fetchMaxId", true)));
+    }
+
+    let mut highest_ids = BTreeMap::new();
+    for (context, path) in paths {
+        let response = unless_unavailable(registry.get(&path).await)?.unwrap_or_default();
+        if let Some(id) = response["maxId"].as_i64().and_then(|id| i32::try_from(id).ok()) {
             highest_ids.insert(context.to_owned(), id);
         }
     }
