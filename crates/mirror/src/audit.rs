@@ -10,6 +10,7 @@
 //! source                   │  (gap)  bob=2      bob=1 is replaced; alice=1 is not, so its tombstone is gone
 //! ```
 
+mod aborts;
 mod keys;
 
 use std::ops::Range;
@@ -22,6 +23,7 @@ use ottla_protocol::record::BatchHeader;
 use ottla_protocol::record::reader::{ReadError, RecordReader};
 use ottla_protocol::types::{Offset, TopicId};
 
+pub(crate) use self::aborts::{Aborts, unknown_outcome};
 use self::keys::Keys;
 use crate::assignment::Assignment;
 use crate::batches::first_header;
@@ -111,6 +113,11 @@ impl Audit {
 
     pub(crate) const fn stream(&self) -> &StreamId {
         &self.leader.stream
+    }
+
+    /// Returns the markers that the copy needs, once all scans have ended.
+    pub(crate) const fn aborts(&self) -> &Aborts {
+        &self.keys.gaps.aborts
     }
 
     /// Returns the fetch of the next step.

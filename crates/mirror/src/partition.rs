@@ -29,6 +29,7 @@ use self::log::Running;
 use self::source::Step;
 pub(crate) use self::source::{Fault, Leader, Lookup, SourceNeed};
 use crate::assignment::Assignment;
+use crate::audit::Aborts;
 use crate::batches::Chunk;
 use crate::state::{self, Failure, FailureKind, PartitionState};
 
@@ -126,6 +127,8 @@ pub(crate) struct Partition {
     reading: Option<Reading>,
     /// The source's leader epoch in which compaction gaps need no further audit.
     audited_epoch: Option<LeaderEpoch>,
+    /// The markers for the gaps of the `audited_epoch`.
+    aborts: Aborts,
     audit_errors: Option<AuditErrors>,
     /// The number of errors since the last progress, the time of the first, and the last one.
     errors: Option<(u32, Monotonic, String)>,
@@ -159,6 +162,7 @@ impl Partition {
             complete_at: None,
             reading: None,
             audited_epoch: None,
+            aborts: Aborts::default(),
             audit_errors: None,
             errors: None,
             retry_at: Monotonic(0),

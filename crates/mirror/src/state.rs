@@ -92,7 +92,7 @@ pub enum FailureKind {
     Gap,
     /// The source's cleaner may have removed tombstones or markers before they were copied.
     Tombstones,
-    /// A transaction has ended at the source, and its marker was not copied.
+    /// A transaction has ended at the source, and its marker was not copied; or that cannot be excluded.
     MissedMarker,
     /// The state does not parse; or it is lost, and the last batch cannot be compared.
     Unverifiable,

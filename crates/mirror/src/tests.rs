@@ -80,6 +80,7 @@ struct Host {
     /// Bytes that the source returns after its log.
     tail: Vec<u8>,
     copy: Vec<u8>,
+    first_open_offset: Option<Offset>,
     /// `true` if no local segment has the last batch of the copy.
     is_only_remote: bool,
     /// Number of segments that each append begins.
@@ -126,6 +127,7 @@ impl Host {
             source,
             tail,
             copy,
+            first_open_offset: None,
             is_only_remote: false,
             roll_count: 0,
             source_configs: [("cleanup.policy", "delete"), ("retention.ms", "604800000")].into(),
@@ -281,7 +283,7 @@ impl Host {
             log_start: Offset::ZERO,
             log_end,
             committed_end: log_end,
-            first_open_offset: None,
+            first_open_offset: self.first_open_offset,
             last_batch: if has_last_batch { last_header(&self.copy) } else { None },
             roll_count: self.roll_count,
             is_stopped: false,

@@ -11,8 +11,9 @@ use std::ops::Range;
 use ottla_protocol::record::BatchHeader;
 use ottla_protocol::record::control::{EndTransactionMarker, TransactionResult};
 use ottla_protocol::record::reader::OpenBatch;
-use ottla_protocol::types::{Offset, ProducerEpoch, ProducerId};
+use ottla_protocol::types::{Offset, ProducerId};
 
+use super::aborts::Gaps;
 use super::{Side, incomparable};
 use crate::partition::Fault;
 use crate::state::FailureKind;
@@ -37,6 +38,7 @@ pub(super) struct Keys {
     /// cleaner removes a marker only after all batches of its transaction, so only these may have lost
     /// theirs.
     emptied: BTreeSet<ProducerId>,
+    pub gaps: Gaps,
     /// The worst unexplained record of the earlier scans.
     worst: Option<(Removal, Offset)>,
     /// The wrapping sum of the hashes and offsets of the unexplained records of the finished scans.
@@ -51,8 +53,10 @@ enum Removal {
 }
 
 struct Transaction {
-    first_offset: Offset,
-    epoch: ProducerEpoch,
+    first_batch: BatchHeader,
+    /// Set once the source has a batch of the producer after the end of the copy. A later gap cannot have had
+    /// the marker, because that batch would be gone too.
+    is_continued: bool,
     /// The last record of each hash.
     writes: BTreeMap<u64, Write>,
 }
@@ -66,6 +70,7 @@ struct Write {
 impl Keys {
     pub const fn new(offsets: Range<Offset>) -> Self {
         Self {
+            gaps: Gaps::new(offsets.end),
             offsets,
             first_hash: 0,
             last_hash: u64::MAX,
@@ -87,7 +92,7 @@ impl Keys {
     pub fn end_scan(&mut self) -> Option<Result<(), Fault>> {
         // The cleaner stops before an open transaction, so an emptied one had a marker.
         if let Some(producer) = self.emptied.first() {
-            return Some(Err(Removal::Marker.fault(self.transactions[producer].first_offset)));
+            return Some(Err(Removal::Marker.fault(self.transactions[producer].first_batch.base_offset)));
         }
 
         for (hash, offset) in self.unexplained.keys() {
@@ -110,6 +115,8 @@ impl Keys {
         header: &BatchHeader,
         batch: &OpenBatch<'_>,
     ) -> Result<(), Fault> {
+        self.gaps.add_batch(header, self.emptied.len());
+
         if header.attributes.is_control() {
             return self.add_marker(header, batch);
         }
@@ -145,16 +152,29 @@ impl Keys {
         is_suspect.then(|| &self.transactions[&header.producer_id])
     }
 
+    /// Keeps a batch of the source from continuing or committing a transaction that may have been aborted.
+    fn maybe_abort_before(&mut self, header: &BatchHeader) -> Result<(), Fault> {
+        if self.suspect_transaction(header).is_some()
+            && let Some(transaction) = self.transactions.get_mut(&header.producer_id)
+            && !transaction.is_continued
+        {
+            transaction.is_continued = true;
+            self.gaps.maybe_abort(&transaction.first_batch)?;
+        }
+        Ok(())
+    }
+
     fn continue_transaction(&mut self, side: Side, header: &BatchHeader) -> Result<(), Fault> {
         // All data batches of a transaction have the same epoch.
         if let Some(transaction) = self.suspect_transaction(header)
-            && header.producer_epoch != transaction.epoch
+            && header.producer_epoch != transaction.first_batch.producer_epoch
         {
-            return Err(Removal::Marker.fault(transaction.first_offset));
+            return Err(Removal::Marker.fault(transaction.first_batch.base_offset));
         }
         if self.transactions.len() >= TRANSACTIONS_MAX {
             return Err(incomparable("too many transactions are open"));
         }
+        self.maybe_abort_before(header)?;
 
         let producer = header.producer_id;
         if side == Side::Copy && !self.transactions.contains_key(&producer) {
@@ -165,8 +185,8 @@ impl Keys {
         }
 
         self.transactions.entry(producer).or_insert_with(|| Transaction {
-            first_offset: header.base_offset,
-            epoch: header.producer_epoch,
+            first_batch: *header,
+            is_continued: false,
             writes: BTreeMap::new(),
         });
         Ok(())
@@ -182,13 +202,18 @@ impl Keys {
         let is_suspect = suspect.is_some();
         if let Some(transaction) = suspect {
             // A commit raises the epoch by at most one (KIP-890). A marker without its record has expired.
-            let is_later = header.producer_epoch.0 > transaction.epoch.0.saturating_add(1);
+            let is_later =
+                header.producer_epoch.0 > transaction.first_batch.producer_epoch.0.saturating_add(1);
             if result.is_none() || (result == Some(TransactionResult::Commit) && is_later) {
-                return Err(Removal::Marker.fault(transaction.first_offset));
+                return Err(Removal::Marker.fault(transaction.first_batch.base_offset));
             }
         }
 
         let Some(result) = result else { return Ok(()) };
+        if result == TransactionResult::Commit {
+            self.maybe_abort_before(header)?;
+        }
+
         let Some(transaction) = self.transactions.remove(&header.producer_id) else { return Ok(()) };
         self.emptied.remove(&header.producer_id);
         self.write_count -= transaction.writes.len();

@@ -60,9 +60,9 @@ impl Fetcher {
 
         let members = vec![(audit.assignment().id, pass)];
         match audit.verdict.take() {
-            Some(verdict) => {
-                self.each_pass(members, |partition| partition.on_audited(verdict.clone(), audit.digest))
-            }
+            Some(verdict) => self.each_pass(members, |partition| {
+                partition.on_audited(verdict.clone(), audit.digest, audit.aborts())
+            }),
             None => self.audits.idle = Some((audit, pass)),
         }
     }

@@ -16,7 +16,7 @@ use ottla_protocol::types::LeaderEpoch;
 
 use super::source::{Fetching, Step};
 use super::{Fault, Partition};
-use crate::audit::Audit;
+use crate::audit::{Aborts, Audit, unknown_outcome};
 use crate::state::{FailureKind, bounded};
 
 /// Time after a reading of the source's configs from which they are unknown again.
@@ -108,15 +108,18 @@ impl Partition {
 
         let offsets = position.log_start.max(self.source_start)..position.committed_end;
         if offsets.is_empty() {
-            self.on_audited(Ok(()), None);
+            self.on_audited(Ok(()), None, &Aborts::default());
             return None;
         }
         Some(Audit::new(self.assignment.clone(), leader.clone(), offsets))
     }
 
-    /// Handles the verdict of an audit of this pass, and its [`Audit::digest`].
-    pub fn on_audited(&mut self, verdict: Result<(), Fault>, digest: Option<u64>) {
+    /// Handles the verdict of an audit of this pass, its [`Audit::digest`] and its [`Audit::aborts`].
+    pub fn on_audited(&mut self, verdict: Result<(), Fault>, digest: Option<u64>, aborts: &Aborts) {
         self.audit_errors = None;
+
+        let is_incomparable = digest.is_none() && matches!(verdict, Err((FailureKind::Tombstones, _)));
+        let verdict = self.check_transactions_audited(is_incomparable).and(verdict);
         match verdict {
             Ok(()) => {}
             // An operator can accept a deleted key, but not an aborted record that would be committed.
@@ -133,8 +136,27 @@ impl Partition {
         }
         if let Step::Auditing(leader) = &self.step {
             self.audited_epoch = Some(leader.epoch);
+            self.aborts.clone_from(aborts);
             self.start_over();
         }
+    }
+
+    /// Checks that a blocking audit has covered the records of the copy's open transactions.
+    fn check_transactions_audited(&self, is_incomparable: bool) -> Result<(), Fault> {
+        let (Step::Auditing(_), Some(position)) = (&self.step, self.position) else { return Ok(()) };
+        let Some(first) = position.first_open_offset else { return Ok(()) };
+
+        // The append after a skipped gap aborts them.
+        if self.source_start > position.log_end {
+            return Ok(());
+        }
+        if first.max(position.log_start) < self.source_start {
+            return Err(unknown_outcome(first, "the source has deleted its first records"));
+        }
+        if is_incomparable {
+            return Err(unknown_outcome(first, "the logs cannot be compared"));
+        }
+        Ok(())
     }
 
     /// Returns `true` if the operator accepts any deleted keys now, or has accepted exactly these before.

@@ -25,6 +25,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use super::Partition;
 use super::compaction::GapRule;
 use super::log::Running;
+use crate::audit::Aborts;
 use crate::batches::{Chunk, OFFSET_MAX, filler, first_header, is_same_batch, take_chunk};
 use crate::fetcher::call::StreamId;
 use crate::fetcher::stream::Target;
@@ -259,6 +260,7 @@ impl Partition {
         if is_new {
             // An empty copy has no key that the source could have deleted.
             self.audited_epoch = Some(leader.epoch);
+            self.aborts = Aborts::default();
         }
         if is_new && start > end.max(self.first_offset()) {
             self.change_state(|state| state.first_offset = start.0);
@@ -371,9 +373,12 @@ impl Partition {
                 _ => fetching.offset,
             };
             match take_chunk(&mut bytes, expected) {
-                Ok(Some(chunk)) if chunk.is_compacted => match gap_rule {
+                Ok(Some(mut chunk)) if chunk.is_compacted => match gap_rule {
                     GapRule::Append => {
                         has_crossed_gap = true;
+                        if self.audited_epoch == Some(fetching.leader.epoch) {
+                            chunk = self.aborts.insert_into(chunk, fetching.offset);
+                        }
                         push(fetching, chunk);
                     }
                     GapRule::Audit => {

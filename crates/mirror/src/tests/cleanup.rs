@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use ottla_metadata::config::mirrors::MirrorState;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::record::BatchMut;
 use ottla_protocol::record::builder::{BatchBuilder, BatchOptions};
 use ottla_protocol::record::control::{EndTransactionMarker, TransactionResult};
+use ottla_protocol::record::{BatchMut, batches};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
@@ -15,7 +15,8 @@ use crate::Fetcher;
 use crate::state::FailureKind::{self, MissedMarker, Tombstones};
 
 /// Builds a log with one word for each offset: a key, `-key` for its tombstone, `commit`, `abort`, or `.` for
-/// a removed record. The suffix `@1` puts a word into a transaction with the producer epoch 1.
+/// a removed record. The suffix `@1` puts a word into a transaction with the producer epoch 1, and `@@1` into
+/// one of a second producer.
 fn log(words: &str) -> Vec<u8> {
     let mut log = Vec::new();
     for (word, offset) in words.split(' ').zip(0..).filter(|(word, _)| *word != ".") {
@@ -31,8 +32,8 @@ fn log(words: &str) -> Vec<u8> {
 fn batch(word: &str) -> Vec<u8> {
     let (name, epoch) = word.split_once('@').unwrap_or((word, ""));
     let mut options = BatchOptions::default();
-    if let Ok(epoch) = epoch.parse() {
-        options.producer_id = ProducerId(7);
+    if let Ok(epoch) = epoch.trim_start_matches('@').parse() {
+        options.producer_id = ProducerId(if word.contains("@@") { 8 } else { 7 });
         options.producer_epoch = ProducerEpoch(epoch);
         options.base_sequence = 0;
         options.is_transactional = true;
@@ -84,6 +85,43 @@ fn compaction_gap_fails_a_copy_only_if_it_has_missed_a_marker() {
     check("a@1", ". . a@2 commit@3", Some(MissedMarker));
     check("a@1", ". . . commit@3 a", Some(MissedMarker));
     check("a@1", ". . a", Some(MissedMarker));
+}
+
+#[test]
+fn copy_aborts_a_transaction_only_if_a_gap_may_have_had_its_marker() {
+    fn checksums(log: &[u8]) -> Vec<(Offset, u32)> {
+        batches(log).flatten().map(|batch| (batch.header().base_offset, batch.header().crc)).collect()
+    }
+
+    for (before, after, expected) in [
+        ("a@1", ". . a@1 commit@1", "a@1 abort@1 a@1 commit@1"),
+        ("a@1", ". . . commit@1 a", "a@1 abort@1 . commit@1 a"),
+        ("a@1", ". b . c a@1 . commit@1", "a@1 b abort@1 c a@1 . commit@1"),
+        ("a@1 a@@1", ". . . . commit@@1 commit@1 a", "a@1 a@@1 abort@@1 abort@1 commit@@1 commit@1 a"),
+        ("a@1", ". commit@1 . a", "a@1 commit@1 . a"),
+        ("a@1", ". a@1 . b@1 commit@1", "a@1 a@1 . b@1 commit@1"),
+        ("a@1 b@1", ". b@1 . a@1 commit@1", "a@1 b@1 . a@1 commit@1"),
+        ("a@1", ". . abort@1", "a@1 . abort@1"),
+    ] {
+        let mut host = Host::with_copy_of(log(before));
+        host.source = log(after);
+
+        assert_eq!(host.run(), (end_of(&log(after)), None), "{before} => {after}");
+        assert_eq!(checksums(&host.copy), checksums(&log(expected)), "{before} => {after}");
+    }
+}
+
+#[test]
+fn transaction_in_doubt_fails_a_copy_that_cannot_abort_it() {
+    check("a@1 a@@1", ". . . commit@1 commit@@1 a", Some(MissedMarker));
+
+    let mut host = Host::with_copy_of(log("a@1"));
+    host.first_open_offset = Some(Offset::ZERO);
+    host.source_start = 1;
+    host.source = log(". . b@1 commit@1");
+    host.fetcher = Fetcher::new("prod");
+    host.reassign(|_| {});
+    assert_eq!(host.run(), (1, Some(MissedMarker)));
 }
 
 #[test]
