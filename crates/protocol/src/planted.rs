@@ -99,14 +99,10 @@ pub enum Bug {
     TrustSourceLog,
     /// A mirror keeps the offsets that it has written after the source has deleted its own.
     KeepDeletedOffsets,
-    /// The offsets of groups follow in a copy that is paused, or not yet compared with its source.
-    FollowUnconfirmedSource,
     /// A mirror copies only the stored start offset of a share group, which trails the acknowledgments.
     CopyStoredShareStart,
     /// A mirror appends across a compaction gap if the copy's own `delete.retention.ms` allows that.
     TrustOwnConfigs,
-    /// A copy applies retention and compaction without a cleanup lease.
-    DeleteUnderStaleConfigs,
     /// Recovery reports the batch after a compaction gap as corrupt, if an old recovery point is in the gap.
     TakeGapForCorruption,
     /// A log that is opened without some of its segments serves and replicates the records around them.

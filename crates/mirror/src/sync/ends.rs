@@ -8,7 +8,6 @@ use std::time::Duration;
 use ottla_metadata::config::mirrors::{ATTEMPT, MirrorState};
 use ottla_metadata::image::{ConfigResource, TopicImage};
 use ottla_metadata::inventory::StateKind;
-use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{PartitionId, TopicPartition};
 
@@ -94,9 +93,6 @@ fn standing(round: &Round<'_>, copy: &TopicImage, partition: &TopicPartition) ->
     // The source has replaced or lost a topic that the round lacks.
     if round.topics.binary_search_by(|topic| topic.name.cmp(&copy.name)).is_err() {
         return Standing::Halted;
-    }
-    if has_bug(Bug::FollowUnconfirmedSource) {
-        return Standing::Confirmed;
     }
 
     let id = PartitionId { topic_id: copy.id, partition: partition.partition };

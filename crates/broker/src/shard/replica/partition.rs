@@ -859,7 +859,7 @@ impl ManagedLog for Partition {
     }
 
     fn is_cleanup_held(&self, now: Monotonic) -> bool {
-        self.is_mirror() && now >= self.cleanup_allowed_until && !has_bug(Bug::DeleteUnderStaleConfigs)
+        self.is_mirror() && now >= self.cleanup_allowed_until
     }
 
     fn is_recopy_source(&self, now: Monotonic) -> bool {
