@@ -20,6 +20,7 @@ use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
 
+use crate::config::internal_topics::INTERNAL_LISTENER;
 use crate::peer::is_node_client_id;
 use crate::recovery_gaps::outdated_producer_ids_end;
 use crate::request::RequestOrigin;
@@ -111,8 +112,10 @@ fn contents(marker: &WritableTxnMarker) -> TxnMarker {
 
 /// Returns `true` if a node has sent the request, and not a command such as `ottla restore`.
 fn is_from_node(origin: &RequestOrigin) -> bool {
-    origin.request.connection.is_internal()
-        || origin.context.client_id.as_deref().is_some_and(is_node_client_id)
+    // The connection does not tell, because a part of a client's request that another shard has passed on
+    // also arrives on the internal one. Its context is still the client's.
+    let is_from_this_node = *origin.context.listener == *INTERNAL_LISTENER;
+    is_from_this_node || origin.context.client_id.as_deref().is_some_and(is_node_client_id)
 }
 
 /// Like [`append`], for a coordinator that may have been restored from a backup (docs/decisions/0077).
