@@ -38,7 +38,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use checkpoint::Rank;
-pub use checkpoint::{Checkpoint, StoredOffset, UnreadableCheckpoint};
+pub use checkpoint::{Checkpoint, Inheritance, StoredOffset, UnreadableCheckpoint};
 use committed::visit_committed;
 pub use committed::{Stranded, UnreadableBatch};
 pub use deletions::deletion_fence;

@@ -61,6 +61,17 @@ pub struct Checkpoint {
     /// The offsets that a mirror has copied after the scanned end of its source's checkpoint. The records
     /// before their end are *inherited*: the source may have copied them since. The first load sets that end.
     pub(super) inherited: Option<Range<Offset>>,
+    /// `true` if the inherited records had a shared target, so that a copy without a tag proves nothing.
+    pub(super) needs_source_tag: bool,
+}
+
+/// The records that another cluster may have released after a checkpoint.
+#[derive(Clone, Copy, Debug)]
+pub struct Inheritance {
+    /// Their end. The first load lowers it to that of the log.
+    pub end: Offset,
+    /// `true` unless that cluster's target is known to have no other delay topic.
+    pub is_target_shared: bool,
 }
 
 impl Default for Checkpoint {
@@ -74,6 +85,7 @@ impl Default for Checkpoint {
             earlier_ranks: Vec::new(),
             defaults: Vec::new(),
             inherited: None,
+            needs_source_tag: false,
         }
     }
 }
@@ -116,9 +128,10 @@ impl Checkpoint {
         let numbers =
             |text: &str| -> Option<Vec<i64>> { text.split_whitespace().map(|it| it.parse().ok()).collect() };
         let (earlier, inherited) = earlier.split_once(';').unwrap_or((earlier, ""));
-        let inherited = match numbers(inherited)?[..] {
-            [] => None,
-            [first, end] => Some(Offset(first)..Offset(end)),
+        let (inherited, needs_source_tag) = match numbers(inherited)?[..] {
+            [] => (None, false),
+            [first, end] => (Some(Offset(first)..Offset(end)), false),
+            [first, end, 1] => (Some(Offset(first)..Offset(end)), true),
             _ => return None,
         };
 
@@ -138,6 +151,7 @@ impl Checkpoint {
             earlier_ranks: earlier.chunks_exact(3).map(|it| (Offset(it[0]), rank(it[1], it[2]))).collect(),
             defaults: defaults.chunks_exact(2).map(|pair| (Offset(pair[0]), pair[1])).collect(),
             inherited,
+            needs_source_tag,
         })
     }
 
@@ -155,20 +169,18 @@ impl Checkpoint {
         }
         if let Some(Range { start, end }) = &self.inherited {
             let _ = write!(text, "; {start} {end}");
+            if self.needs_source_tag {
+                text.push_str(" 1");
+            }
         }
         text
     }
 
-    /// Makes the first scheduler of a promoted copy look for what the source has released after this
-    /// checkpoint.
-    pub fn inherit(&mut self) {
-        let first = self.inherited.as_ref().map_or(self.scanned_end, |earlier| earlier.start);
-        self.inherited = Some(first..Offset(i64::MAX));
-    }
-
-    /// Reverses [`Self::inherit`], so that all pending records are released.
-    pub fn disinherit(&mut self) {
-        self.inherited = None;
+    /// Makes the next scheduler look for what another cluster has released after this checkpoint.
+    pub fn inherit(&mut self, inheritance: Inheritance) {
+        let inherited = self.inherited.get_or_insert(self.scanned_end..inheritance.end);
+        inherited.end = inherited.end.max(inheritance.end);
+        self.needs_source_tag |= inheritance.is_target_shared;
     }
 
     /// Returns the end of the offsets about which the checkpoint decides.
@@ -232,6 +244,7 @@ impl Checkpoint {
         self.scanned_end = scanned_end;
         self.leader_epoch = leader_epoch;
         self.inherited.take_if(|inherited| inherited.end <= start);
+        self.needs_source_tag &= self.inherited.is_some();
         self.earlier_ranks.retain(|(end, rank)| *end > start && *rank > self.released);
         let passed = self.defaults.partition_point(|(from, _)| *from <= start);
         self.defaults.drain(..passed.saturating_sub(1));

@@ -10,6 +10,10 @@ use ottla_protocol::types::Offset;
 
 use super::refusals::Refusals;
 
+/// The header with the [`source_tag`] of a record that was released to a target with several delay topics. An
+/// origin names no topic, so equal records of two of them could otherwise be taken for each other.
+pub(super) const SOURCE_HEADER: &str = "ottla-delay-source";
+
 /// Estimated bytes of a cached record beyond its contents: its entry in the tree, and the allocator's.
 const OVERHEAD: usize = 112;
 /// The length of a null field in [`PendingRecord`].
@@ -48,6 +52,16 @@ pub(super) struct PendingRecord {
     pub refusals: Refusals,
 }
 
+/// Returns the 64-bit FNV-1a hash of a delay topic's name, in hexadecimal. The name itself may not fit into
+/// [`queue_headers::batch_size`], and a mirror's copy has another id. It is stored, and must not change.
+pub(super) fn source_tag(topic: &str) -> Bytes {
+    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
+    for byte in topic.bytes() {
+        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    }
+    format!("{hash:016x}").into()
+}
+
 /// Returns the [`PendingRecord::size`] that `record` would have. It includes the memory that each header
 /// takes in a copy, because an empty header has only two bytes in the log.
 pub(super) fn size_of_stored(record: &StoredRecord<'_>) -> usize {
@@ -62,6 +76,7 @@ impl PendingRecord {
             record.headers.filter(|it| it.key == DELAY_FORWARDED.as_bytes()).last().and_then(|it| it.value);
         let origin = origin.filter(|origin| origin.len() <= ORIGIN_SIZE_MAX);
         let kept = record.headers.filter(|header| !queue_headers::is_omitted_from_copy(header.key));
+        let kept = kept.filter(|header| header.key != SOURCE_HEADER.as_bytes());
         let mut fields = Vec::with_capacity(copy_size + 12 + origin.map_or(0, <[u8]>::len));
         for field in
             [origin, record.key, record.value].into_iter().chain(kept.flat_map(|it| [Some(it.key), it.value]))

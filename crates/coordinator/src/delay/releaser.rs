@@ -27,6 +27,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::deletions::Deletions;
 use super::effects::{Conditions, Effect, Input, LogRange, ProducerLimits, Status, Transaction, Write};
+use super::record::{SOURCE_HEADER, source_tag};
 use super::survey::Survey;
 use super::{Assignment, Backlog, Checkpoint, Release, Scheduler, Settings, StoredOffset, UnreadableBatch};
 
@@ -362,7 +363,7 @@ impl Releaser {
         let scheduler =
             Box::new(Scheduler::new(checkpoint, self.log_start, epoch_end, self.settings.clone()));
         self.deletions.committed_start = scheduler.first_needed();
-        self.stage = match Survey::new(&scheduler.checkpoint, &self.settings) {
+        self.stage = match Survey::new(&self.assignment.name.topic, &scheduler.checkpoint, &self.settings) {
             Some(survey) => Stage::Surveying(scheduler, Box::new(survey)),
             None => Stage::Running(scheduler),
         };
@@ -444,7 +445,7 @@ impl Releaser {
         Ok(None)
     }
 
-    fn start_commit(&mut self, release: Release) -> Effect {
+    fn start_commit(&mut self, mut release: Release) -> Effect {
         self.commit = Some(Commit {
             start: release.checkpoint.start,
             size: release.size,
@@ -453,6 +454,15 @@ impl Releaser {
         });
 
         let Assignment { id, name, target, .. } = &self.assignment;
+        if self.settings.target.is_shared {
+            let tag = source_tag(&name.topic);
+            for (_, copy) in &mut release.due {
+                // A promotion recognizes a release by its last header, the origin.
+                let origin_index = copy.headers.len() - 1;
+                copy.headers.insert(origin_index, (SOURCE_HEADER.to_owned(), Some(tag.clone())));
+            }
+        }
+
         let forwarded = release.forwarded.into_iter().map(|copy| (id.partition, copy));
         Effect::Commit(Transaction {
             offset: release.checkpoint.to_stored(id.topic_id),

@@ -111,6 +111,8 @@ pub struct Target {
     pub batch_size_max: usize,
     /// `true` if it is compacted, and so rejects records without a key.
     pub needs_keys: bool,
+    /// `true` if it accepts another delay topic too.
+    pub is_shared: bool,
 }
 
 impl Target {
@@ -154,6 +156,7 @@ impl Target {
             unavailable: unavailable.map(|(index, _)| *index).collect(),
             batch_size_max: non_negative(config.max_message_bytes.min(config.segment_bytes)),
             needs_keys: config.cleanup_policy.compact,
+            is_shared: config.delay_source.len() > 1,
         })
     }
 

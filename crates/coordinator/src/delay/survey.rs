@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use bytes::Bytes;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::record::queue_headers::{DELAY_FORWARDED, DELAY_ORIGIN};
 use ottla_protocol::record::reader::{RecordReader, StoredRecord};
@@ -17,7 +18,7 @@ use ottla_protocol::types::Offset;
 use super::checkpoint::{Checkpoint, Rank};
 use super::committed::{UnreadableBatch, visit_committed};
 use super::effects::Effect;
-use super::record::{Identity, PendingRecord};
+use super::record::{Identity, PendingRecord, SOURCE_HEADER, source_tag};
 use super::settings::Settings;
 
 /// Estimated memory of an entry of [`Copies`], in bytes.
@@ -63,6 +64,7 @@ pub(super) struct Survey {
     forwarded_from: Offset,
     /// The start of the origins of this partition's records.
     origin_prefix: String,
+    source_tag: Bytes,
     /// The offsets of the delay topic that are not read yet.
     unread: Range<Offset>,
     /// The earliest time at which the source may have released a pending record.
@@ -77,8 +79,8 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Returns `None` if `checkpoint` has no inherited records.
-    pub fn new(checkpoint: &Checkpoint, settings: &Settings) -> Option<Self> {
+    /// Returns `None` if the `checkpoint` of the delay topic `topic` has no inherited records.
+    pub fn new(topic: &str, checkpoint: &Checkpoint, settings: &Settings) -> Option<Self> {
         let inherited = checkpoint.inherited.clone()?;
         let target = &settings.target;
         let is_destination = |index: &i32| !target.has_same_partitions || *index == settings.partition;
@@ -87,6 +89,7 @@ impl Survey {
             checkpoint: checkpoint.clone(),
             forwarded_from: inherited.start,
             origin_prefix: format!("{}:", settings.partition),
+            source_tag: source_tag(topic),
             unread: checkpoint.start..inherited.end,
             since: None,
             partitions: (0..target.partition_count).filter(is_destination).collect(),
@@ -177,7 +180,13 @@ impl Survey {
     }
 
     fn add_released(&mut self, record: &StoredRecord<'_>) {
-        if let Some(identity) = self.identity_to_keep(record, DELAY_ORIGIN) {
+        let tag = record.headers.filter(|header| header.key == SOURCE_HEADER.as_bytes()).last();
+        let is_own = match tag {
+            Some(tag) => tag.value == Some(&self.source_tag[..]),
+            None => !self.checkpoint.needs_source_tag,
+        };
+
+        if is_own && let Some(identity) = self.identity_to_keep(record, DELAY_ORIGIN) {
             self.copies.released.insert(identity, record.timestamp);
         }
     }

@@ -32,6 +32,7 @@ const SETTINGS: Settings = Settings {
         unavailable: Vec::new(),
         batch_size_max: 10_000,
         needs_keys: false,
+        is_shared: false,
     },
     cache_size_max: 20_000,
     block_size: 2_000,

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::stream::{self, StreamExt};
-use ottla_coordinator::delay::{Checkpoint, deletion_fence};
+use ottla_coordinator::delay::{Checkpoint, Inheritance, deletion_fence};
 use ottla_metadata::config::mirrors::{MirrorState, STATE};
 use ottla_metadata::config::queues::{DELAY_ID_PREFIX, DELAY_PAUSED};
 use ottla_metadata::image::{ConfigResourceType, TopicImage};
@@ -144,8 +144,10 @@ async fn follow(
     }
 
     let mut checkpoints = pair.read_checkpoints(&starts).await?;
-    let mark = if link.is_sole_source { Checkpoint::inherit } else { Checkpoint::disinherit };
-    checkpoints.values_mut().for_each(mark);
+    let inheritance = Inheritance { end: Offset(i64::MAX), is_target_shared: !link.is_sole_source };
+    for checkpoint in checkpoints.values_mut() {
+        checkpoint.inherit(inheritance);
+    }
 
     let is_unchanged = checkpoints.iter().all(|(partition, checkpoint)| {
         stored.get(partition).is_some_and(|own| own.metadata == checkpoint.metadata(pair.copy.id))
@@ -157,7 +159,7 @@ async fn follow(
 
     // A forced promotion needs the mark even if the copies never reach a snapshot.
     let mut initial = Checkpoint::default();
-    mark(&mut initial);
+    initial.inherit(inheritance);
     let missing = starts.keys().filter(|partition| !stored.contains_key(*partition));
     let missing = missing.map(|partition| (partition.clone(), initial.clone())).collect_map();
     if !missing.is_empty() {

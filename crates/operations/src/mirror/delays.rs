@@ -60,7 +60,7 @@ impl Control<'_> {
         let mut names: Vec<_> = links.into_iter().map(|(name, _)| name).collect();
         names.retain(|name| selected.iter().any(|topic| topic.name == *name));
         let text = "delay topics repeat the source's releases that the copy of their target lacks, or all recent \
-                    ones if they share a target";
+                    ones if they share a target and the source runs an earlier Ottla";
         (!names.is_empty()).then(|| format!("{text}: {}", list_partitions(&names)))
     }
 

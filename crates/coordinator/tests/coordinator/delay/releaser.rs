@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use ottla_coordinator::delay::{
-    Assignment, Checkpoint, Conditions, Effect, Input, LogRange, Releaser, StoredOffset,
+    Assignment, Checkpoint, Conditions, Effect, Inheritance, Input, LogRange, RecordCopy, Releaser, Settings,
+    StoredOffset, Target,
 };
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::record::queue_headers::{DELAY_FORWARDED, DELAY_ORIGIN};
@@ -21,6 +22,7 @@ struct Host {
     target: Result<PartitionData, String>,
     /// The values that were written to the target.
     released: Vec<u8>,
+    last_copy: Option<RecordCopy>,
     stored: Option<StoredOffset>,
     /// The response to a commit. The transaction is committed in either case.
     commit_result: Result<(), String>,
@@ -29,20 +31,25 @@ struct Host {
 
 impl Host {
     fn new() -> Self {
+        Self::of("later", SETTINGS)
+    }
+
+    fn of(topic: &str, settings: Settings) -> Self {
         let assignment = Assignment {
             id: PartitionId { topic_id: TOPIC_ID, partition: 3 },
-            name: TopicPartition::new("later", 3),
+            name: TopicPartition::new(topic, 3),
             leader_epoch: LeaderEpoch(1),
             target: "jobs".into(),
             user: None,
             retention: Duration::from_secs(60),
         };
         Self {
-            releaser: Releaser::new(assignment, SETTINGS),
+            releaser: Releaser::new(assignment, settings),
             range: LogRange { start: Offset(0), stable_end: Offset(1) },
             log: large_batch(1, 0),
             target: Err("offline".to_owned()),
             released: Vec::new(),
+            last_copy: None,
             stored: None,
             commit_result: Ok(()),
             is_quota_exceeded: false,
@@ -87,6 +94,7 @@ impl Host {
             Effect::Commit(transaction) => {
                 for (_, copy) in &transaction.writes[1].copies {
                     self.released.extend_from_slice(copy.value.as_deref().unwrap());
+                    self.last_copy = Some(copy.clone());
                 }
                 self.stored = Some(transaction.offset);
                 ("commit", Input::Committed(self.commit_result.clone()))
@@ -133,8 +141,12 @@ fn unreadable_checkpoint_allows_no_release_and_no_deletion() {
 }
 
 fn promoted() -> Host {
+    inheriting(Inheritance { end: Offset(i64::MAX), is_target_shared: false })
+}
+
+fn inheriting(inheritance: Inheritance) -> Host {
     let mut checkpoint = Checkpoint::default();
-    checkpoint.inherit();
+    checkpoint.inherit(inheritance);
     Host { stored: Some(checkpoint.to_stored(TOPIC_ID)), ..Host::new() }
 }
 
@@ -168,4 +180,37 @@ fn unreadable_target_delays_a_promoted_copy_only_for_a_while() {
     let mut host = promoted();
     assert_eq!(host.run(0), "open fence load read search target");
     assert_eq!([29, 30, 31].map(|second| host.run(second)), ["target", "target", "read commit"]);
+}
+
+/// Returns a target to which the delay topic `topic` has released its record.
+fn released_by(topic: &str, target: Target) -> PartitionData {
+    let mut source = Host::of(topic, Settings { target, ..SETTINGS });
+    source.run(0);
+    let copy = source.last_copy.unwrap();
+    assert_eq!(copy.headers.last().unwrap().0, DELAY_ORIGIN);
+
+    let headers: Vec<_> = copy
+        .headers
+        .iter()
+        .map(|(name, value)| RecordHeader { key: name.as_bytes(), value: value.as_deref() })
+        .collect();
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(Timestamp(0), copy.key.as_deref(), copy.value.as_deref(), headers.as_slice()).unwrap();
+    PartitionData { records: Some(builder.build().into()), last_stable_offset: 1, ..Default::default() }
+}
+
+#[test]
+fn equal_record_in_a_shared_target_counts_only_with_the_tag_of_its_delay_topic() {
+    for (topic, is_tagged, is_target_shared, released_count) in [
+        ("later", true, true, 0),
+        ("later", true, false, 0),
+        ("other", true, true, 1),
+        ("other", true, false, 1),
+        ("other", false, true, 1),
+    ] {
+        let mut host = inheriting(Inheritance { end: Offset(1), is_target_shared });
+        host.target = Ok(released_by(topic, Target { is_shared: is_tagged, ..SETTINGS.target }));
+        host.run(0);
+        assert_eq!(host.released.len(), released_count, "{topic} {is_tagged} {is_target_shared}");
+    }
 }
