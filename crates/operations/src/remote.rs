@@ -5,6 +5,7 @@
 //!
 //! The calls to the store block, so the functions of this module must not be called in an async task.
 
+mod delays;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +22,7 @@ use ottla_storage::remote::record::{SegmentEvent, SegmentState};
 use ottla_storage::remote::writers::PROBE_ID_CONFIG;
 use tokio::runtime::Runtime;
 
+pub use self::delays::OutdatedDelayTopic;
 pub use self::survey::{Relation, UnknownPartition, UnknownSegment};
 use crate::random_uuid;
 use crate::restore::{Progress, check_same_store, cluster_as_owner, produce_events, restore_topic};

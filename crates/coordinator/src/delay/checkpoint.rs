@@ -60,6 +60,7 @@ pub struct Checkpoint {
     defaults: Vec<(Offset, i64)>,
     /// The offsets that a mirror has copied after the scanned end of its source's checkpoint. The records
     /// before their end are *inherited*: the source may have copied them since. The first load sets that end.
+    /// The records of a restored backup are inherited from the lost cluster in the same way.
     pub(super) inherited: Option<Range<Offset>>,
     /// `true` if the inherited records had a shared target, so that a copy without a tag proves nothing.
     pub(super) needs_source_tag: bool,

@@ -9,7 +9,7 @@
 //! One pass is an *attempt*. The fence precedes the load, so that no former leader can commit a later
 //! checkpoint. Only a checkpoint that is known to be committed allows a deletion.
 //!
-//! If a mirror has written the checkpoint, a survey precedes the first commit.
+//! If a mirror or `ottla remote adopt` has written the checkpoint, a survey precedes the first commit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -387,7 +387,7 @@ impl Releaser {
     }
 
     fn on_survey_read(&mut self, data: &PartitionData, reader: &RecordReader, now: Monotonic) {
-        const WHAT: &str = "read the records that the mirror has copied";
+        const WHAT: &str = "search for the releases from before the promotion or restore";
         let Stage::Surveying(_, survey) = &mut self.stage else { return };
 
         let has_read = check(data.error_code, WHAT)

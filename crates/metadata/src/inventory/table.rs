@@ -120,7 +120,8 @@ inventory! {
         mirror: Follows("If the target is a copy of the same mirror. A copy releases nothing."),
         promotion: Follows("Pending records are released. A forced promotion may repeat releases that the \
             mirror had not seen."),
-        backup: Follows("Records that were released since are released again."),
+        backup: Follows("Records that were released since are released again, unless they are found in \
+            adopted segments."),
         restore: Rebuilt("A delay topic cannot be tiered, so it starts empty, and its pending records are \
             lost."),
         topic_deletion: Follows("With the delay topic."),

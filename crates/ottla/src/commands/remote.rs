@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use ottla_client::{Client, ConfigResource};
-use ottla_operations::remote::{Relation, RemoteAdmin, UnknownPartition, UnknownSegment};
+use ottla_operations::remote::{OutdatedDelayTopic, Relation, RemoteAdmin, UnknownPartition, UnknownSegment};
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::counted;
 use ottla_server::remote_storage::Cancellation;
@@ -92,17 +92,19 @@ impl Remote<'_> {
                 advice(Relation::AheadOfMetadata)
             );
         }
+
+        let delay_topics = self.announce_delay_topics(&found);
         if !adoptable.is_empty() && !confirmation.mode.is_dry_run {
             confirmation.confirm(&format!("Adopt {count}?"))?;
+
+            // This comes first, because a repetition of the command no longer finds the adopted segments.
+            self.request_surveys(&delay_topics, confirmation)?;
             let warnings = self.admin.adopt(&found, now());
             self.bars.clear();
             warnings?.iter().for_each(|warning| eprintln!("warning: {warning}"));
             if adoptable.iter().any(|it| it.relation == Relation::Continues) {
                 eprintln!(
                     "if producers use transactions, check for hanging ones with `ottla txn find-hanging --older-than 0`"
-                );
-                eprintln!(
-                    "delayed records that were pending in the backup are released again, also if these segments have them"
                 );
             }
         }
@@ -114,6 +116,38 @@ impl Remote<'_> {
             eprintln!("{} cannot be adopted", counted(others.len(), "segment"));
         }
         Ok(if others.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    /// Returns the delay topics whose releases `found` may have, and prints which records they repeat.
+    fn announce_delay_topics(&self, found: &[UnknownPartition]) -> Vec<OutdatedDelayTopic> {
+        let topics = self.admin.runtime.block_on(OutdatedDelayTopic::find(self.admin.client, found));
+        let topics = topics.unwrap_or_else(|error| {
+            eprintln!("warning: delay topics, if there are any, will repeat the releases in these segments: {error:#}");
+            Vec::new()
+        });
+
+        for OutdatedDelayTopic { name, .. } in &topics {
+            eprintln!(
+                "note: after the claim, {name} searches up to 1 GiB of its target for each partition's pending \
+                 records, and releases those that it does not find, perhaps for the second time"
+            );
+        }
+        topics
+    }
+
+    /// Marks the checkpoints of `topics`. A failure only repeats releases, so the operator may continue.
+    fn request_surveys(
+        &self,
+        topics: &[OutdatedDelayTopic],
+        confirmation: Confirmation,
+    ) -> anyhow::Result<()> {
+        for topic in topics {
+            if let Err(error) = self.admin.runtime.block_on(topic.request_survey(self.admin.client)) {
+                eprintln!("warning: {} will repeat the releases in these segments: {error:#}", topic.name);
+                confirmation.confirm("Adopt them anyway?")?;
+            }
+        }
+        Ok(())
     }
 
     fn delete(&self, topics: &[String], confirmation: Confirmation) -> anyhow::Result<ExitCode> {

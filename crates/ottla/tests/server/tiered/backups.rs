@@ -171,6 +171,7 @@ async fn restored_node_holds_its_own_writers_until_the_claim() {
     cluster.run("remote claim");
     cluster.shell.run("produce orders.later --header ottla-delay-ms=0", "wednesday\n").unwrap();
     cluster.shell.prints(CONSUME, "", "wednesday").await;
+    assert_eq!(cluster.run(CONSUME).matches("reminder").count(), 1);
     cluster.prints(CONSUME, "tuesday");
     cluster.wait_for("diagnose", |json| !json.to_string().contains("services_held")).await;
 
