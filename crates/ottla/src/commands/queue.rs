@@ -282,6 +282,11 @@ async fn redrive(
     let mut done = queues::Redriven { sent: total, skipped: 0 };
     if total > 0 && !mode.is_dry_run {
         let records = counted(total, "record");
+        if !is_json {
+            eprintln!(
+                "note: after an interruption, a redrive repeats the last batch unless it finds that in its topic"
+            );
+        }
         confirmation.confirm(&format!(
             "Append up to {records} to their topic again, for every group that reads it?"
         ))?;

@@ -306,19 +306,45 @@ async fn concurrent_redrives_send_each_record_once_to_the_partition_of_its_key()
 }
 
 #[tokio::test]
+async fn redrive_finds_the_batch_of_a_killed_one_by_its_stamp_if_the_topic_replaces_timestamps() {
+    let cluster = start_with_dead_letters().await;
+    cluster.run("topic alter jobs --set message.timestamp.type=LogAppendTime");
+
+    // The killed redrive had a clock that was ahead. The second record is an equal job of another producer.
+    let timestamp = Timestamp(ottla_reports::format::now() + 60_000);
+    let stamp = Header::new("ottla-redriven-at", timestamp.0.to_string());
+    for (offset, job, headers) in [(Offset(0), "a", vec![stamp]), (Offset(2), "c", Vec::new())] {
+        let sent = Record { headers, ..Record::new("jobs").key(job).value(job) };
+        produce_compressed(&cluster, vec![sent]).await.unwrap();
+
+        let offsets = [(TopicPartition::new("dlq.jobs", 0), intent(offset, job, timestamp))];
+        cluster.admin.commit_group_offsets("workers.redrive", &offsets).await.unwrap();
+        cluster.prints("queue redrive workers --count 1", "sent 1 record back");
+    }
+
+    assert_eq!(cluster.run("consume jobs"), "a\nb\nc\na\nb\nc\nc\n");
+    assert_eq!(cluster.run("consume jobs --print headers").matches("ottla-redriven-at").count(), 3);
+}
+
+/// Returns the progress of a redrive that is about to send `job`, the dead letter at `offset`.
+fn intent(offset: Offset, job: &str, timestamp: Timestamp) -> CommittedOffset {
+    let field = Some(job.as_bytes());
+    let headers = Headers::default();
+    let record = StoredRecord { offset, timestamp, key: field, value: field, headers: headers.iter() };
+    let intent =
+        format!("redrive1 {} jobs 0 {} {}", offset.next(), timestamp.0, dead_letter::checksum(&record));
+
+    CommittedOffset { offset, leader_epoch: LeaderEpoch::UNKNOWN, metadata: Some(intent) }
+}
+
+#[tokio::test]
 async fn redrive_repeats_the_batch_of_a_killed_one_only_if_it_has_not_arrived() {
     let cluster = start_with_dead_letters().await;
     let client = cluster.admin.client();
     let timestamp = Timestamp(ottla_reports::format::now() + 1_000);
 
     for (offset, job, has_arrived) in [(Offset(0), "a", false), (Offset(1), "b", true)] {
-        let field = Some(job.as_bytes());
-        let headers = Headers::default();
-        let record = StoredRecord { offset, timestamp, key: field, value: field, headers: headers.iter() };
-        let intent =
-            format!("redrive1 {} jobs 0 {} {}", offset.next(), timestamp.0, dead_letter::checksum(&record));
-        let committed =
-            CommittedOffset { offset, leader_epoch: LeaderEpoch::UNKNOWN, metadata: Some(intent) };
+        let committed = intent(offset, job, timestamp);
 
         let lock = GroupLock::try_acquire(client, "workers.redrive").await.unwrap().unwrap();
         assert!(GroupLock::try_acquire(client, "workers.redrive").await.unwrap().is_none());

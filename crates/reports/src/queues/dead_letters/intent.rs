@@ -1,16 +1,23 @@
 //! The description of a batch that a redrive commits before it sends the batch. After a kill or an outage,
 //! the next redrive uses it to find out whether the batch has arrived (docs/decisions/0078).
 
-use ottla_client::{Headers, IsolationLevel, Offset, OffsetSpec, Timestamp, TopicPartition};
-use ottla_protocol::record::dead_letter;
+use ottla_client::{
+    ConsumerRecord, Headers, IsolationLevel, Offset, OffsetSpec, Timestamp, TimestampType, TopicPartition,
+};
 use ottla_protocol::record::reader::StoredRecord;
+use ottla_protocol::record::{dead_letter, queue_headers};
 
 use super::range_reader::{Found, RangeReader};
 use super::{DeadLetterError, DeadLetters, is_missing_or_denied};
 
+/// The *stamp*: a header of a batch's first record, which keeps [`Intent::timestamp`] in a topic with
+/// `LogAppendTime`. The contents alone prove nothing, because another job may have the same.
+pub(super) const STAMP: &str = "ottla-redriven-at";
+
 /// The first word of the metadata.
 const VERSION: &str = "redrive1";
-/// The search for a batch ends at the first record that is newer by this many milliseconds.
+/// The search for a batch covers this many milliseconds on both sides of its timestamp, because the leader
+/// may have replaced that with the time of its own clock.
 const SEARCH_TIME_MS: i64 = 600_000;
 
 /// A batch that may have been sent. It is stored as the metadata of the offset before its dead letters.
@@ -57,17 +64,16 @@ impl Intent {
     async fn search(&self, letters: &DeadLetters) -> Result<bool, DeadLetterError> {
         let admin = letters.client.admin();
         let isolation = IsolationLevel::ReadUncommitted;
-        let start =
-            admin.list_offset(&self.target, OffsetSpec::AtTimestamp(self.timestamp), isolation).await?;
+        let since = Timestamp(self.timestamp.0.saturating_sub(SEARCH_TIME_MS).max(0));
+        let start = admin.list_offset(&self.target, OffsetSpec::AtTimestamp(since), isolation).await?;
         let end = admin.list_offset(&self.target, OffsetSpec::Latest, isolation).await?;
         let Some((start, end)) = start.offset.zip(end.offset) else { return Ok(false) };
 
         let mut is_found = false;
         let mut visit = |found| {
             let Found::Record(record) = found else { return true };
-            is_found = record.timestamp == self.timestamp
-                && checksum(record.timestamp, record.key.as_deref(), record.value.as_deref())
-                    == self.checksum;
+            is_found = sent_at(&record) == Some(self.timestamp)
+                && checksum(self.timestamp, record.key.as_deref(), record.value.as_deref()) == self.checksum;
             !is_found && record.timestamp.0.saturating_sub(self.timestamp.0) < SEARCH_TIME_MS
         };
         let mut records = RangeReader::new(&letters.client, &letters.reader);
@@ -87,4 +93,14 @@ pub(super) fn checksum(timestamp: Timestamp, key: Option<&[u8]>, value: Option<&
         value,
         headers: headers.iter(),
     })
+}
+
+/// Returns the timestamp with which `record` was sent, if that is known.
+fn sent_at(record: &ConsumerRecord) -> Option<Timestamp> {
+    match record.timestamp_type {
+        TimestampType::CreateTime => Some(record.timestamp),
+        TimestampType::LogAppendTime => {
+            queue_headers::number(record.headers.iter(), STAMP).ok()?.map(Timestamp)
+        }
+    }
 }

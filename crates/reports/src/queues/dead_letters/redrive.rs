@@ -16,10 +16,11 @@ use ottla_metadata::config::mirrors;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::dead_letter::{ends_with_record, names_origin};
+use ottla_protocol::record::reader::HEADER_COUNT_MAX;
 use ottla_protocol::types::LeaderEpoch;
 use tokio::time::{Instant, sleep};
 
-use super::intent::{self, Intent};
+use super::intent::{self, Intent, STAMP};
 use super::range_reader::size_of_copy;
 use super::{DeadLetter, DeadLetterError, DeadLetters, progress_group, ranges};
 use crate::format;
@@ -144,6 +145,22 @@ impl DeadLetters {
     }
 }
 
+/// The encoding of a batch.
+#[derive(Clone, Copy)]
+struct Encoding {
+    compression: Compression,
+    has_stamp: bool,
+}
+
+/// The encodings in the order in which a record that is too large tries them. A stamp must not be the reason
+/// why a record is given up.
+const ENCODINGS: [Encoding; 4] = [
+    Encoding { compression: Compression::None, has_stamp: true },
+    Encoding { compression: Compression::Zstd, has_stamp: true },
+    Encoding { compression: Compression::None, has_stamp: false },
+    Encoding { compression: Compression::Zstd, has_stamp: false },
+];
+
 /// The state of one redrive.
 struct Redrive<'a> {
     letters: DeadLetters,
@@ -152,6 +169,8 @@ struct Redrive<'a> {
     /// The topics that the group reads, with their numbers of partitions. A forged dead letter must not make
     /// this user write to any other.
     topics: BTreeMap<Arc<str>, i32>,
+    /// The `message.timestamp.type` of those whose configs the user may describe.
+    timestamp_types: BTreeMap<String, String>,
     plain: Producer,
     /// The producer for a record that fits into its topic only with compression.
     compressing: Producer,
@@ -176,6 +195,8 @@ impl<'a> Redrive<'a> {
         let names: Vec<&str> =
             read.keys().map(|partition| &*partition.topic).collect_set().into_iter().collect();
         let cluster = letters.client.refresh(&names, AutoCreate::Forbidden).await?;
+        let timestamp_types =
+            letters.client.admin().describe_topic_config(&names, "message.timestamp.type").await?;
         let topics = names.iter().filter_map(|&name| cluster.topics.get(name));
 
         // Only a flush ends a batch: neither its size nor its age does.
@@ -196,6 +217,7 @@ impl<'a> Redrive<'a> {
             options,
             lock,
             topics: topics.map(|topic| (Arc::clone(&topic.name), topic.partition_count())).collect_map(),
+            timestamp_types,
             plain: start_producer(Compression::None),
             compressing: start_producer(Compression::Zstd),
             positions: first_unread(&letters),
@@ -242,7 +264,8 @@ impl<'a> Redrive<'a> {
             }
 
             let (batch, rest) = page.split_at(length);
-            match self.send(batch, Compression::None).await? {
+            let encoding = self.encodings(first)[0];
+            match self.send(batch, encoding).await? {
                 Ok(()) => {
                     self.mark_sent(batch);
                     page = rest;
@@ -285,9 +308,12 @@ impl<'a> Redrive<'a> {
         }
 
         let batch = std::slice::from_ref(letter);
-        let mut result = self.send(batch, Compression::None).await?;
-        if result.as_ref().is_err_and(|error| Rejection::of(error) == Some(Rejection::TooLarge)) {
-            result = self.send(batch, Compression::Zstd).await?;
+        let mut result = Ok(());
+        for encoding in self.encodings(letter) {
+            result = self.send(batch, encoding).await?;
+            if result.as_ref().err().and_then(Rejection::of) != Some(Rejection::TooLarge) {
+                break;
+            }
         }
         let Err(error) = result else {
             self.mark_sent(batch);
@@ -303,6 +329,16 @@ impl<'a> Redrive<'a> {
             Some(_) => self.skip_or_stop(letter, &format!("its topic does not take it ({error})")),
             None => Err(self.failure(&error)),
         }
+    }
+
+    /// Returns the [`ENCODINGS`] for a batch that begins with `first`. There are at least two.
+    fn encodings(&self, first: &DeadLetter) -> Vec<Encoding> {
+        let timestamp_type = self.timestamp_types.get(&*first.source.topic);
+        let may_lose_timestamp = timestamp_type.is_none_or(|name| name != "CreateTime");
+        let has_room = first.contents().is_some_and(|record| record.headers.len() < HEADER_COUNT_MAX);
+
+        let may_stamp = may_lose_timestamp && has_room;
+        ENCODINGS.into_iter().filter(|encoding| may_stamp || !encoding.has_stamp).collect()
     }
 
     /// Returns the partition for the record of `letter`.
@@ -325,7 +361,7 @@ impl<'a> Redrive<'a> {
     async fn send(
         &mut self,
         letters: &[DeadLetter],
-        compression: Compression,
+        encoding: Encoding,
     ) -> Result<Result<(), ProduceError>, DeadLetterError> {
         // Otherwise an equal record of the last batch would count as the arrival of this one.
         let last_timestamp = self.timestamp;
@@ -337,14 +373,19 @@ impl<'a> Redrive<'a> {
 
         let timestamp = self.timestamp;
         let target = self.target_of(&letters[0]);
-        let records: Vec<_> =
+        let mut records: Vec<_> =
             letters.iter().filter_map(|letter| record_of(letter, &target, timestamp)).collect();
+        if encoding.has_stamp {
+            records[0].headers.push(Header::new(STAMP, timestamp.0.to_string()));
+        }
+
         let checksum = intent::checksum(timestamp, records[0].key.as_deref(), records[0].value.as_deref());
         let last = &letters[letters.len() - 1].letter;
         self.intent = Some((last.partition, Intent { end: last.offset.next(), target, timestamp, checksum }));
         self.commit().await?;
 
-        let producer = if compression == Compression::None { &self.plain } else { &self.compressing };
+        let producer =
+            if encoding.compression == Compression::None { &self.plain } else { &self.compressing };
         let outcome = produce(producer, records).await;
         let is_unknown = outcome.as_ref().is_err_and(|error| Rejection::of(error).is_none());
         if !is_unknown {
@@ -489,7 +530,8 @@ fn first_unread(letters: &DeadLetters) -> BTreeMap<i32, Offset> {
 fn record_of(letter: &DeadLetter, target: &TopicPartition, timestamp: Timestamp) -> Option<Record> {
     let contents = letter.contents()?;
     let is_copy = letter.original.is_none();
-    let is_omitted = |name: &[u8]| ends_with_record(name) || (is_copy && names_origin(name));
+    let is_omitted =
+        |name: &[u8]| name == STAMP.as_bytes() || ends_with_record(name) || (is_copy && names_origin(name));
 
     Some(Record {
         topic: Arc::clone(&target.topic),
