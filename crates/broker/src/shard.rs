@@ -29,6 +29,7 @@ use job::remote::RemoteReader;
 use job::{Job, JobDone};
 use ottla_coordinator::share_state::{SharePartitionKey, StateSummary};
 use ottla_metadata::config::StaticConfigError;
+use ottla_metadata::config::mirrors::check_synchronizer;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::budget::Tenant;
@@ -651,7 +652,9 @@ impl Shard {
                         now,
                     );
                 }
-                SubRequest::Coordinator { sender, partition, request } => {
+                SubRequest::Coordinator { sender, client_id, partition, request } => {
+                    let partition =
+                        check_synchronizer(&apis.cx.image.configs, client_id.as_deref()).and(partition);
                     apis.coordinators.handle_request(
                         apis.cx,
                         apis.replicas,

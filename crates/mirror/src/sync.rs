@@ -3,12 +3,14 @@
 //!
 //! A round compares both clusters, and changes what differs. Its functions are `async` only to state the
 //! order of their requests: every effect is a method of the [`Host`], so the server and the simulator run the
-//! same decisions. The controller and the coordinators refuse a late change of a promoted topic.
+//! same decisions. The controller and the coordinators refuse a late change of a promoted topic, and the
+//! requests of an earlier synchronizer epoch.
 
 mod acls;
 mod cluster;
 mod delays;
 mod ends;
+mod epoch;
 mod group_configs;
 mod host;
 mod links;
@@ -50,6 +52,7 @@ pub fn synchronizer(image: &MetadataImage) -> Option<BrokerId> {
 /// The synchronizer of one mirror, with the memory of its earlier rounds.
 #[derive(Default)]
 pub struct Synchronizer {
+    epoch: epoch::Epoch,
     acls: acls::Unused,
     delays: delays::Awaited,
     renewal: offsets::Renewal,
@@ -73,6 +76,10 @@ impl Synchronizer {
     ) -> Pending<'a, Report> {
         // With the box, the round is compiled in this crate, and not again in that of each host.
         Box::pin(async move {
+            if let Err(error) = self.epoch.enter(host, &options.name, extent).await {
+                return self.failed(&error.context("cannot fence the earlier synchronizations"));
+            }
+
             match Round::begin(host, options, extent).await {
                 Ok(round) => self.finish(round).await,
                 Err(error) => self.failed(&error),

@@ -60,8 +60,11 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// The node, as its mirrors use it.
 struct Node {
     monitor: Arc<Monitor>,
-    client: Mutex<Option<(Route, Client)>>,
+    client: CachedClient,
 }
+
+/// A client of the local cluster, with the route that it was made for.
+type CachedClient = Mutex<Option<(Route, Client)>>;
 
 /// The state that the tasks of one mirror share.
 struct Mirror {
@@ -73,6 +76,8 @@ struct Mirror {
     settings: watch::Sender<MirrorSettings>,
     /// The client of the source for everything but fetches, with the definition that it was made from.
     source: RefCell<Option<(Arc<Definition>, Client)>>,
+    /// The client of the local cluster whose id has the synchronizer epoch.
+    epoch_client: CachedClient,
     /// Its lock also keeps two synchronizations apart.
     synchronizer: Mutex<Synchronizer>,
     progress: RefCell<MirrorProgress>,
@@ -203,13 +208,20 @@ impl Node {
 
     /// Returns the client of the local cluster.
     async fn client(&self) -> anyhow::Result<Client> {
-        let mut known = self.client.lock().await;
+        self.client_as(MIRROR_CLIENT_ID, &self.client).await
+    }
+
+    /// Returns a client of the local cluster with `client_id`, and keeps it in `cache`.
+    async fn client_as(&self, client_id: &str, cache: &CachedClient) -> anyhow::Result<Client> {
+        let mut known = cache.lock().await;
         let route = self.sources().route();
-        if let Some((_, client)) = known.as_ref().filter(|(known, _)| *known == route) {
+        if let Some((_, client)) = known.as_ref().filter(|(known, _)| *known == route)
+            && client.options().connection.client_id == client_id
+        {
             return Ok(client.clone());
         }
         let client = self.sources().connect(|options| {
-            MIRROR_CLIENT_ID.clone_into(&mut options.connection.client_id);
+            client_id.clone_into(&mut options.connection.client_id);
             options.api_timeout = API_TIMEOUT;
             options.connection.request_timeout = API_TIMEOUT;
             options.retry_backoff = Duration::from_millis(20);
@@ -234,6 +246,7 @@ impl Mirror {
             settings: watch::Sender::new(MirrorSettings::of(&node.sources().image().configs, name)),
             node,
             source: RefCell::default(),
+            epoch_client: Mutex::default(),
             synchronizer: Mutex::default(),
             progress: RefCell::default(),
         });

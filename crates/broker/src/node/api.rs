@@ -14,6 +14,7 @@ pub(super) mod tls_validation;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_metadata::config::mirrors::check_synchronizer;
 use ottla_metadata::controller::{Controller, Outcome, RequestContext};
 use ottla_metadata::image::ClientQuotaType;
 use ottla_protocol::api::{ApiKey, Listener};
@@ -254,7 +255,22 @@ impl Node {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         };
+        if let Err(code) = self.check_synchronizer_epoch(&request) {
+            self.effects.push_back(respond(&request, error_frame(&request, code)));
+            return Ok(());
+        }
         self.run_handler(handler, request, is_from_client)
+    }
+
+    /// Checks the epoch of a mirror's request against the image from which this node would serve it.
+    fn check_synchronizer_epoch(&self, request: &NodeRequest) -> Result<(), ErrorCode> {
+        let configs = match &self.control {
+            Some(control) if control.is_active() && !is_served_by_any_node(request.context.api_key) => {
+                &control.controller.image().configs
+            }
+            _ => &self.published.configs,
+        };
+        check_synchronizer(configs, request.context.client_id.as_deref())
     }
 
     fn run_handler(

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ottla_metadata::authorizer::{self, Requester, Rule, is_reserved_operation};
 pub(crate) use ottla_metadata::authorizer::{CLUSTER_NAME, ResourceType};
-use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
+use ottla_metadata::config::mirrors::is_mirror_client;
 use ottla_metadata::config::queues::DELAY_CLIENT_ID;
 use ottla_metadata::config::{AuthorizerConfig, BrokerConfig};
 use ottla_metadata::image::{AclsImage, MetadataImage};
@@ -292,7 +292,7 @@ fn is_change_by_node(api: ApiKey) -> bool {
 /// it with ClusterAction adds no power: that permission already allows to fetch every partition, and to send
 /// an Envelope to a controller.
 fn is_needed_by_node(event: &Event<'_>) -> bool {
-    if event.context.client_id.as_deref() == Some(MIRROR_CLIENT_ID) {
+    if event.context.client_id.as_deref().is_some_and(is_mirror_client) {
         return true;
     }
     match event.context.api_key {

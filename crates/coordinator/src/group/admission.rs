@@ -1,5 +1,7 @@
 //! Validation of requests that does not depend on a group, and dispatch to the handlers.
 
+use ottla_metadata::config::mirrors::SynchronizerId;
+
 use super::classic::ClassicGroup;
 use super::consumer::{ConsumerGroup, check_request};
 use super::coordinator::{Done, GroupCoordinator, Phase};
@@ -128,6 +130,13 @@ impl GroupCoordinator {
             if version >= SYNC_PROTOCOL_FROM && !names_protocol {
                 return Some(request.error_response(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, version));
             }
+        }
+        // A synchronizer must see the resets that were accepted in earlier epochs.
+        if let GroupRequest::SharePartitions { group } = request
+            && SynchronizerId::parse(&context.client_id).is_some()
+            && self.is_share_state_changing(group)
+        {
+            return Some(request.error_response(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, version));
         }
         if let GroupRequest::JoinGroup(join) = request
             && let Some(error) = self.reject_join(join)

@@ -3,6 +3,8 @@
 //! The settings of the mirror `NAME` are the configs of the group `__ottla.mirror.NAME`, whose offsets hold
 //! the state of its partitions.
 
+mod epoch;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -10,6 +12,7 @@ use ottla_protocol::collect::CollectTree;
 use ottla_protocol::key_hash::murmur2;
 use ottla_protocol::types::TopicId;
 
+pub use self::epoch::{SynchronizerId, check_synchronizer, is_mirror_client, synchronizer_epoch};
 use super::followed::FOLLOWED;
 use super::queues::{DELAY_SOURCE, DELAY_TARGET, topic_names};
 use super::section::FromValue;
@@ -53,11 +56,14 @@ pub const BYTES_PER_SECOND: &str = "ottla.mirror.bytes.per.second";
 pub const REPLICATION_FACTOR: &str = "ottla.mirror.replication.factor";
 /// The group config with the topic configs that replace the source's: `KEY=VALUE`, separated by `;`.
 pub const TOPIC_CONFIGS: &str = "ottla.mirror.topic.configs";
+/// The group config with the synchronizer epoch. See [`SynchronizerId`].
+pub const EPOCH: &str = "ottla.mirror.epoch";
 /// All group configs of a mirror.
-pub const GROUP_KEYS: [&str; 9] = [
+pub const GROUP_KEYS: [&str; 10] = [
     ACLS,
     BYTES_PER_SECOND,
     CREATED_ACLS,
+    EPOCH,
     EXCLUDED_TOPICS,
     GROUPS,
     PROMOTED_TOPICS,
@@ -68,7 +74,7 @@ pub const GROUP_KEYS: [&str; 9] = [
 
 /// The prefix of a mirror's group id. The mirror's name follows.
 pub const MIRROR_ID_PREFIX: &str = "__ottla.mirror.";
-/// The client id with which a node mirrors, in both clusters.
+/// The client id with which a node mirrors, in both clusters. See also [`SynchronizerId`].
 pub const MIRROR_CLIENT_ID: &str = "ottla-mirror";
 
 /// The topic configs that follow the source. The others concern one cluster's replicas, disks or vendor.

@@ -316,7 +316,7 @@ static OTHER_TOPIC_KEYS: &[ConfigDef] = &[
 
 /// Kafka's group keys, sorted by name.
 #[rustfmt::skip]
-pub(super) static GROUP_CONFIGS: [ConfigDef; 43] = [
+pub(super) static GROUP_CONFIGS: [ConfigDef; 45] = [
     key("consumer.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), OnResource, "minimum time between assignments", Implemented),
     internal("consumer.assignor.offload.enable", Boolean, Text("true"), Any, OnResource, "compute the assignments of consumer groups on a background thread", NotApplicable(SHARDS)),
     key("consumer.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), OnResource, "heartbeat interval", Implemented),
@@ -327,6 +327,7 @@ pub(super) static GROUP_CONFIGS: [ConfigDef; 43] = [
     key("ottla.mirror.acls.created", List, Text(""), ListOf(AllowEmpty, &[]), OnResource, "for the group of a mirror: fingerprints of the ACLs that it has created; set by the nodes", Implemented),
     key("ottla.mirror.acls.enable", Boolean, Text("false"), Any, OnResource, "for the group of a mirror: copy the source's ACLs on its topics and groups", Implemented),
     key("ottla.mirror.bytes.per.second", Long, Text("0"), AtLeast(0.0), OnResource, "for the group of a mirror: maximum rate at which each broker fetches; 0 = unlimited", Implemented),
+    internal("ottla.mirror.epoch", Long, Text("0"), AtLeast(0.0), OnResource, "for the group of a mirror: the epoch of its synchronizer; set by the nodes", Implemented),
     internal("ottla.mirror.followed", String, Text(""), Any, OnResource, "the configs that a mirror has written, and so may change; set by the nodes", Implemented),
     key("ottla.mirror.groups", String, Text(".*"), Any, OnResource, "for the group of a mirror: pattern of the groups whose offsets follow", Implemented),
     internal("ottla.mirror.link.scope", String, Text(""), Any, OnResource, "the mirror that has named the dead-letter topic, which serves only its topics; set by the nodes", Implemented),

@@ -340,6 +340,7 @@ impl Controller {
             ConfigResourceType::ClientMetrics => validate::client_metrics_configs(name, &all),
             ConfigResourceType::Group => {
                 validate::group_configs(name, &all, existing, layers)?;
+                self.check_epoch_claim(name, values, context)?;
                 mirrors::check_group(name, &all).map_err(ApiError::invalid_config)
             }
             ConfigResourceType::BrokerLogger => {
@@ -567,7 +568,7 @@ fn resource_of(resource_type: i8, name: &str) -> Result<ConfigResource, ApiError
 /// Returns the values that change. Broker configs are included even if they are unchanged, because rewriting
 /// them makes brokers reload files. So is the target of a flow, because naming it again replaces the flow's
 /// user, and so is a user that the same request names instead, the list of the followed values, and the
-/// scope of a link.
+/// scope of a link. A synchronizer epoch is included so that a second claim of it fails.
 fn new_values(
     resource: &ConfigResource,
     changes: &[ConfigChange],
@@ -587,7 +588,7 @@ fn new_values(
         let key = change.name.as_str();
         let decides_user =
             new.is_some() && (key == FLOW_USER || flows::key_with_user(resource.kind) == Some(key));
-        let marks_mirror_write = new.is_some() && [FOLLOWED, LINK_SCOPE].contains(&key);
+        let marks_mirror_write = new.is_some() && [FOLLOWED, LINK_SCOPE, mirrors::EPOCH].contains(&key);
         if new != current || decides_user || marks_mirror_write || resource.kind == ConfigResourceType::Broker
         {
             values.insert(change.name.clone(), new);

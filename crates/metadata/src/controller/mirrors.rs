@@ -11,7 +11,8 @@ use super::{Controller, RequestContext};
 use crate::api_error::ApiError;
 use crate::config::followed::LINK_SCOPE;
 use crate::config::mirrors::{
-    EXCLUSIONS, FOLLOWED_KEYS, MirrorSettings, MirrorState, NAME, SOURCE, STATE, STOPPED, TOPIC_KEYS,
+    EPOCH, EXCLUSIONS, FOLLOWED_KEYS, MIRROR_ID_PREFIX, MirrorSettings, MirrorState, NAME, SOURCE, STATE,
+    STOPPED, TOPIC_KEYS, synchronizer_epoch,
 };
 use crate::image::{ConfigMap, ConfigResource};
 
@@ -62,6 +63,29 @@ impl Controller {
             let reason =
                 "To change the state of a mirror topic, the user must be allowed to alter the cluster.";
             return Err(ApiError::new(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, reason));
+        }
+        Ok(())
+    }
+
+    /// Checks the epoch that a synchronizer claims in the changed `values` of `group`, if it claims one.
+    pub(super) fn check_epoch_claim(
+        &self,
+        group: &str,
+        values: &NewValues,
+        context: &RequestContext<'_>,
+    ) -> Result<(), ApiError> {
+        let Some(Some(claimed)) = values.get(EPOCH) else { return Ok(()) };
+        let Some(mirror) = group.strip_prefix(MIRROR_ID_PREFIX) else { return Ok(()) };
+        if !context.access.is_mirror_service() {
+            return Ok(());
+        }
+
+        let configs = &self.latest.configs;
+        if !configs.mirrors().contains(mirror) {
+            return Err(violation(format!("The mirror {mirror} has ended.")));
+        }
+        if claimed.parse::<i64>().ok() <= synchronizer_epoch(configs, mirror) {
+            return Err(violation(format!("The mirror {mirror} has already reached the epoch {claimed}.")));
         }
         Ok(())
     }

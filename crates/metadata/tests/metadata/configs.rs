@@ -526,3 +526,24 @@ fn mirror_links_only_its_copies_and_releases_its_groups_at_the_promotion() {
     assert_eq!(alter(&mut scenario, GROUP, "g", &[same_link]).0, 0);
     assert_eq!(values(&scenario, ConfigResourceType::Group, "g"), format!("{DEAD_LETTER_TOPIC}=dlq.copy"));
 }
+
+#[test]
+fn synchronizer_epoch_is_granted_once_and_only_while_its_mirror_runs() {
+    const MIRROR: &str = "__ottla.mirror.prod";
+    let claim = |scenario: &mut Scenario, epoch: &str| {
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![resource(GROUP, MIRROR, &[("ottla.mirror.epoch", SET, Some(epoch))])],
+            validate_only: false,
+        };
+        let response = scenario.run_as(&MirrorService, &mut Unlimited, |controller, context| {
+            controller.incremental_alter_configs(&request, context)
+        });
+        response.responses[0].error_code
+    };
+
+    let mut scenario = Scenario::new(&[]);
+    assert_eq!(claim(&mut scenario, "9"), 44);
+
+    scenario.store_config(&ConfigResource::group(MIRROR), "ottla.mirror.topics", Some(".*"));
+    assert_eq!(["9", "9", "8", "10"].map(|epoch| claim(&mut scenario, epoch)), [0, 44, 44, 0]);
+}

@@ -132,6 +132,9 @@ impl<'a> Cluster<'a> {
                     Err(error) if code_of(&error).is_some() => error,
                     result => return result,
                 },
+                // This attempt may still arrive, and would undo the writes that follow a second one. The
+                // error makes a promotion run another round, whose epoch fences it.
+                Err(error) if call.is_share_reset() && code_of(&error).is_none() => return Err(error),
                 Err(error) => error,
             };
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context;
+use ottla_metadata::config::mirrors::SynchronizerId;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::inventory::Verdicts;
 use ottla_protocol::error::ErrorCode;
@@ -35,6 +36,9 @@ pub trait Host {
 
     /// Returns the metadata of the local cluster, which may lag.
     fn image(&self) -> Arc<MetadataImage>;
+
+    /// Sets the client id of later requests to the local cluster. `None` selects the one without an epoch.
+    fn identify(&self, id: Option<SynchronizerId<'_>>);
 
     /// Sends a request to `broker`, or else to any broker, with a timeout.
     ///
@@ -147,6 +151,11 @@ calls! {
 }
 
 impl Call {
+    /// Returns `true` if the request discards the state of share partitions.
+    pub(super) fn is_share_reset(&self) -> bool {
+        matches!(self, Self::AlterShareGroupOffsets(_) | Self::DeleteShareGroupOffsets(_))
+    }
+
     fn version_max(&self) -> i16 {
         let needs_names = match self {
             Self::OffsetFetch(request) => !request.group_id.is_empty(),

@@ -9,6 +9,7 @@ use ottla_client::{
     AcknowledgeType, IsolationLevel, NewTopic, OffsetSpec, Producer, Record, ShareConsumer, TopicPartition,
 };
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use ottla_protocol::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -420,6 +421,40 @@ async fn late_requests_of_a_synchronizer_change_nothing() {
     }
     assert!(cluster.shell.run("group delete billing --client-id ottla-mirror", "").is_err());
     cluster.run("group delete billing");
+}
+
+#[tokio::test]
+async fn former_synchronizer_changes_nothing_after_the_check_of_a_promotion() {
+    let (source, copy) = start(node()).await;
+    source.run("consume orders --group billing --from beginning --count 2");
+    copy.run("mirror promote prod --dry-run --quiet-time 1s");
+
+    let builder = ottla_client::Client::builder(copy.nodes[0].address()).client_id("ottla-mirror/prod/1");
+    let former = builder.connect().await.unwrap().admin();
+    let partition = TopicPartition::new("orders", 0);
+    let offsets = [(partition.clone(), ottla_client::Offset(3))];
+    let commit = former.alter_group_offsets("billing", &offsets).await;
+    let deletion = former.delete_group_offsets("billing", &[partition]).await;
+    let reset = former.alter_share_group_offsets("workers", &offsets).await;
+    for result in [commit, deletion, reset] {
+        let code = match result {
+            Ok(results) => results.into_iter().find_map(|(_, result)| result.err()?.code()),
+            Err(error) => error.code(),
+        };
+        assert_eq!(code, Some(ErrorCode::POLICY_VIOLATION));
+    }
+
+    let acl = AclCreation {
+        resource_type: 2,
+        resource_name: "orders".to_owned(),
+        resource_pattern_type: 3,
+        principal: "User:eve".to_owned(),
+        host: "*".to_owned(),
+        operation: 3,
+        permission_type: 3,
+    };
+    let response = former.client().send_to_any(&CreateAclsRequest { creations: vec![acl] }).await.unwrap();
+    assert_eq!(ErrorCode(response.results[0].error_code), ErrorCode::POLICY_VIOLATION);
 }
 
 #[tokio::test]

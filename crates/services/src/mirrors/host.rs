@@ -1,10 +1,12 @@
 //! The host of a synchronization: it performs the effects of `ottla_mirror::sync` with two clients.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use ottla_client::{Client, Error, RequestError};
+use ottla_metadata::config::mirrors::SynchronizerId;
 use ottla_metadata::image::MetadataImage;
 use ottla_mirror::sync::{Call, Host, Pending, Refusal, Reply, SchemaImport, Side, Transport};
 use ottla_protocol::error::ErrorCode;
@@ -21,6 +23,8 @@ pub(super) struct ClientHost<'a> {
     node: &'a Node,
     mirror: Option<&'a Mirror>,
     source: OnceCell<Client>,
+    /// The client id from [`Host::identify`].
+    client_id: RefCell<Option<String>>,
 }
 
 impl<'a> ClientHost<'a> {
@@ -29,7 +33,7 @@ impl<'a> ClientHost<'a> {
     }
 
     pub fn without_source(node: &'a Node) -> Self {
-        Self { node, mirror: None, source: OnceCell::new() }
+        Self { node, mirror: None, source: OnceCell::new(), client_id: RefCell::default() }
     }
 
     fn mirror(&self) -> anyhow::Result<&'a Mirror> {
@@ -42,10 +46,18 @@ impl<'a> ClientHost<'a> {
         with_brokers(mirror.source().await?).await.inspect_err(|_| drop(mirror.source.take()))
     }
 
+    async fn local_client(&self) -> anyhow::Result<Client> {
+        let client_id = self.client_id.borrow().clone();
+        match client_id {
+            Some(client_id) => self.node.client_as(&client_id, &self.mirror()?.epoch_client).await,
+            None => self.node.client().await,
+        }
+    }
+
     async fn exchange(&self, side: Side, broker: Option<BrokerId>, call: Call) -> anyhow::Result<Reply> {
         let client = match side {
             Side::Source => self.source.get_or_try_init(|| self.connect_to_source()).await?.clone(),
-            Side::Local => self.node.client().await?,
+            Side::Local => self.local_client().await?,
         };
         let result = call.send_with(&mut Destination { client: &client, broker }).await;
 
@@ -64,6 +76,10 @@ impl Host for ClientHost<'_> {
 
     fn image(&self) -> Arc<MetadataImage> {
         self.node.sources().image()
+    }
+
+    fn identify(&self, id: Option<SynchronizerId<'_>>) {
+        self.client_id.replace(id.map(|id| id.to_string()));
     }
 
     fn send(&self, side: Side, broker: Option<BrokerId>, call: Call) -> Pending<'_, anyhow::Result<Reply>> {

@@ -60,6 +60,8 @@ pub struct Mirror {
     may_miss_tombstones: Cell<bool>,
     /// The id of a topic of the source whose records no longer reach the fetchers.
     starved_topic: Cell<Option<TopicId>>,
+    /// Whether the round of a promotion is running. As under the server's lock, no other round begins then.
+    is_comparing: Cell<bool>,
     is_promoted: Cell<bool>,
 }
 
@@ -79,6 +81,7 @@ pub fn begin(
         statuses: RefCell::default(),
         may_miss_tombstones: Cell::new(false),
         starved_topic: Cell::new(None),
+        is_comparing: Cell::new(false),
         is_promoted: Cell::new(false),
     });
     source.sim.spawn("source clients", start_source_clients(Rc::clone(&mirror)));

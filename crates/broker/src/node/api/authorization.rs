@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
 use ottla_metadata::config::flows::FlowUser;
-use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
+use ottla_metadata::config::mirrors::is_mirror_client;
 use ottla_metadata::controller::TopicAccess;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::ConfigResourceType;
@@ -170,7 +170,7 @@ impl TopicAccess for ClientAccess {
 
     fn is_mirror_service(&self) -> bool {
         let Self { authorizer, context, .. } = self;
-        context.client_id.as_deref() == Some(MIRROR_CLIENT_ID)
+        context.client_id.as_deref().is_some_and(is_mirror_client)
             && authorizer.is_allowed(
                 context,
                 AclOperation::ClusterAction,

@@ -3,7 +3,7 @@
 use ottla_coordinator::group::{self, GroupRequest};
 use ottla_coordinator::share_state::ShareStateRequest;
 use ottla_coordinator::transaction::TransactionRequest;
-use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
+use ottla_metadata::config::mirrors::{check_synchronizer, is_mirror_client};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
@@ -91,16 +91,20 @@ fn send<R>(
         rule => rule == InterBroker::Always,
     };
     let tenant = if is_from_broker { Tenant::Cluster } else { apis.cx.tenant(context) };
+    let client_id = context.client_id.clone();
     apis.state.coordinator_fan_outs.insert(fan_out, pending);
     for (id, (partition, request)) in ids.zip(parts) {
         let request = wrap(request);
         let sender = tenant.clone();
         let owner = apis.cx.coordinator_shard(&request, partition);
         if owner == apis.cx.id {
+            let partition = check_synchronizer(&apis.cx.image.configs, client_id.as_deref()).and(partition);
+
             // Not queued: a TxnOffsetCommit must reach the log while its verification is valid.
             apis.coordinators.handle_request(apis.cx, apis.replicas, (id, sender), partition, request, now);
         } else {
-            apis.cx.rpc.send_sub_request(owner, id, SubRequest::Coordinator { sender, partition, request });
+            let part = SubRequest::Coordinator { sender, client_id: client_id.clone(), partition, request };
+            apis.cx.rpc.send_sub_request(owner, id, part);
         }
     }
 }
@@ -146,7 +150,7 @@ fn group_context(cx: &ShardContext, context: &RequestContext) -> group::RequestC
     );
 
     // The coordinator also rejects the late requests of a mirror by their client id.
-    let is_needed = |client_id: &&str| stores_client_id || *client_id == MIRROR_CLIENT_ID;
+    let is_needed = |client_id: &&str| stores_client_id || is_mirror_client(client_id);
     group::RequestContext {
         client_id: context.client_id.as_deref().filter(is_needed).unwrap_or_default().to_owned(),
         client_host: format!("/{}", context.client_address),

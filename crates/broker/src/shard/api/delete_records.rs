@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use ottla_coordinator::delay::deletion_fence;
 use ottla_metadata::authorizer::AclOperation;
-use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
+use ottla_metadata::config::mirrors::is_mirror_client;
 use ottla_metadata::topic_name;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
@@ -60,7 +60,7 @@ pub(crate) fn handle(
     request: DeleteRecordsRequest,
     now: Now,
 ) -> Option<DeleteRecordsResponse> {
-    let is_mirror_service = origin.context.client_id.as_deref() == Some(MIRROR_CLIENT_ID)
+    let is_mirror_service = origin.context.client_id.as_deref().is_some_and(is_mirror_client)
         && apis.cx.access(&origin.context).allows_on_cluster(AclOperation::ClusterAction);
     let deleter =
         if is_mirror_service { Deleter::Mirror { fence: request.timeout_ms } } else { Deleter::Other };

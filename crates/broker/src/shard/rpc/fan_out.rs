@@ -6,6 +6,8 @@
 //!               └► Request ─► shard B ─► reply ─┴─► RpcEvent::FanOutCompleted
 //! ```
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ottla_coordinator::group::{self, GroupRequest, GroupResponse};
 use ottla_coordinator::share_state::{ShareStateRequest, ShareStateResponse};
@@ -27,7 +29,13 @@ pub(crate) enum SubRequest {
     Api { context: RequestContext, body: Bytes },
     /// A request for the coordinator on `partition` of its internal topic. With an error instead of a
     /// partition, the response is the coordinator's error response.
-    Coordinator { sender: Tenant, partition: Result<i32, ErrorCode>, request: CoordinatorRequest },
+    Coordinator {
+        sender: Tenant,
+        /// The client id, whose synchronizer epoch is checked against the image of the coordinator's shard.
+        client_id: Option<Arc<str>>,
+        partition: Result<i32, ErrorCode>,
+        request: CoordinatorRequest,
+    },
     /// Read and acquire records for a member of a share group.
     ShareRead(ShareReadRequest),
     /// Apply a member's acknowledgements to one share partition.

@@ -1,5 +1,6 @@
 //! OffsetFetch.
 
+use ottla_metadata::config::mirrors::SynchronizerId;
 use ottla_protocol::types::TopicId;
 
 use super::super::coordinator::{Done, GroupCoordinator, StableFetch};
@@ -29,7 +30,10 @@ impl GroupCoordinator {
             let response = offset_fetch_error(&request.group, error, context.api_version);
             return self.shared.respond(token, GroupResponse::OffsetFetch(response));
         }
-        if !request.require_stable {
+
+        // A synchronizer must see the writes that were accepted in earlier epochs.
+        let is_synchronizer = SynchronizerId::parse(&context.client_id).is_some();
+        if !request.require_stable && !is_synchronizer {
             let response = self.committed_offsets(&request);
             return self.shared.respond(token, GroupResponse::OffsetFetch(response));
         }

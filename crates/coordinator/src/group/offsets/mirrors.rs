@@ -1,6 +1,6 @@
 //! The fences against late requests of a mirror's synchronizer (docs/decisions/0074).
 
-use ottla_metadata::config::mirrors::{MIRROR_CLIENT_ID, MIRROR_ID_PREFIX};
+use ottla_metadata::config::mirrors::{MIRROR_ID_PREFIX, is_mirror_client};
 use ottla_protocol::types::Offset;
 use twox_hash::XxHash3_64;
 
@@ -56,14 +56,14 @@ impl GroupCoordinator {
         group_id: &str,
         topic: &str,
     ) -> bool {
-        context.client_id == MIRROR_CLIENT_ID
+        is_mirror_client(&context.client_id)
             && !group_id.starts_with(MIRROR_ID_PREFIX)
             && !self.is_copy(topic)
     }
 
     /// Returns `true` if a mirror tries to delete a group that has progress. It removes its own beforehand.
     pub(super) fn is_late_mirror_deletion(&self, context: &RequestContext, group_id: &str) -> bool {
-        if context.client_id != MIRROR_CLIENT_ID {
+        if !is_mirror_client(&context.client_id) {
             return false;
         }
         self.offsets.keys(group_id).next().is_some()

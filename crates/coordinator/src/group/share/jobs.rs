@@ -115,6 +115,12 @@ impl GroupCoordinator {
         }
     }
 
+    /// Returns `true` if `group` has a job in progress, or uncommitted records that may start one.
+    pub(in super::super) fn is_share_state_changing(&self, group: &str) -> bool {
+        self.uncommitted_groups.contains_key(group)
+            || self.share.jobs.running.values().any(|job| *job.group == *group)
+    }
+
     /// Passes a job to the host.
     fn begin_share_job(&mut self, group: &Arc<str>, operation: ShareOperation, completion: JobCompletion) {
         let jobs = &mut self.share.jobs;

@@ -1,7 +1,6 @@
 //! The comparison of the groups after a planned promotion. It changes nothing.
 //!
-//! Between the last round and the end of the promotion, a consumer may commit at the source, and a request of
-//! a former synchronizer may arrive. Afterwards the coordinators refuse such requests.
+//! Between the last round and the end of the promotion, a consumer may commit at the source.
 
 use std::collections::BTreeMap;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use ottla_metadata::config::mirrors::MirrorSettings;
+use ottla_metadata::config::mirrors::{MirrorSettings, SynchronizerId};
 use ottla_metadata::image::MetadataImage;
 use ottla_mirror::sync::{
     self, Call, Extent, Host, Options, Pending, Reply, Report, SchemaImport, Side, Synchronizer, Transport,
@@ -42,7 +42,7 @@ pub async fn run(mirror: Rc<Mirror>, node: usize) {
 
         let mut interval = SECOND;
         let is_started = !MirrorSettings::of(&image.configs, NAME).topics.is_empty();
-        if is_started && sync::synchronizer(&image) == Some(broker_id(node)) {
+        if is_started && !mirror.is_comparing.get() && sync::synchronizer(&image) == Some(broker_id(node)) {
             let report = synchronizer.synchronize(&host, &options(&mirror), Extent::Changes).await;
             sim.log(|| format!("synchronizer {}: {report:?}", node + 1));
             mirror.target.history().count("rounds of synchronization", 1);
@@ -68,7 +68,11 @@ pub async fn end_promotions(mirror: Rc<Mirror>, node: usize) {
 
 /// Runs the round that precedes a planned promotion, on a node without any memory of earlier rounds.
 pub async fn synchronize_everything(mirror: &Mirror) -> Report {
-    Synchronizer::default().synchronize(&Node::new(mirror), &options(mirror), Extent::Everything).await
+    mirror.is_comparing.set(true);
+    let report =
+        Synchronizer::default().synchronize(&Node::new(mirror), &options(mirror), Extent::Everything).await;
+    mirror.is_comparing.set(false);
+    report
 }
 
 fn options(mirror: &Mirror) -> Options {
@@ -91,11 +95,13 @@ struct Node<'a> {
     image: RefCell<Arc<MetadataImage>>,
     /// The time until which `image` is not updated.
     stale_until: Cell<u64>,
+    /// The client id from [`Host::identify`].
+    client_id: RefCell<Option<String>>,
 }
 
 impl<'a> Node<'a> {
     fn new(mirror: &'a Mirror) -> Self {
-        Self { mirror, image: RefCell::default(), stale_until: Cell::new(0) }
+        Self { mirror, image: RefCell::default(), stale_until: Cell::new(0), client_id: RefCell::default() }
     }
 }
 
@@ -111,6 +117,10 @@ impl Host for Node<'_> {
         self.image.borrow().clone()
     }
 
+    fn identify(&self, id: Option<SynchronizerId<'_>>) {
+        self.client_id.replace(id.map(|id| id.to_string()));
+    }
+
     fn send(&self, side: Side, broker: Option<BrokerId>, call: Call) -> Pending<'_, anyhow::Result<Reply>> {
         if matches!(call, Call::DeleteRecords(_)) {
             // The copy of the delay topic may delete only the records that its source has deleted.
@@ -123,7 +133,12 @@ impl Host for Node<'_> {
             Side::Source => &self.mirror.source,
             Side::Local => &self.mirror.target,
         };
+        let client_id = if side == Side::Local { self.client_id.borrow().clone() } else { None };
         Box::pin(self.mirror.run_in(cluster, async move |client| {
+            if let Some(client_id) = client_id {
+                client.name = client_id;
+            }
+
             let machine = broker.map_or_else(|| client.any_node(), |id| id.0 as usize - 1);
             call.send_with(&mut Connection { client, machine }).await
         }))

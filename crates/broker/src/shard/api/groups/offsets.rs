@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_coordinator::group::{GroupRequest, GroupResponse, OffsetFetch};
-use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
+use ottla_metadata::config::mirrors::is_mirror_client;
 use ottla_metadata::image::TopicImage;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
@@ -44,7 +44,7 @@ pub(crate) const SEVERAL_GROUPS_FROM: i16 = 8;
 
 pub(super) fn commit(apis: &mut Apis<'_>, origin: RequestOrigin, mut request: OffsetCommitRequest, now: Now) {
     let by_id = origin.context.api_version >= TOPIC_IDS_FROM;
-    let is_mirror_service = origin.context.client_id.as_deref() == Some(MIRROR_CLIENT_ID);
+    let is_mirror_service = origin.context.client_id.as_deref().is_some_and(is_mirror_client);
     let mut rejected = RejectedCommits::new();
     let mut known = Vec::new();
     for mut topic in std::mem::take(&mut request.topics) {

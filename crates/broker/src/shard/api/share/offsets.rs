@@ -10,7 +10,7 @@ use ottla_coordinator::group::{GroupRequest, GroupResponse};
 use ottla_coordinator::share_state::{
     Operation, SharePartitionKey, ShareStateRequest, ShareStateResponse, StateSummary,
 };
-use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
+use ottla_metadata::config::mirrors::is_mirror_client;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_share_group_offsets_request::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestTopic,
@@ -192,7 +192,7 @@ fn read_summaries(apis: &mut Apis<'_>, waiter: DelayedOperationId) {
 
     // As in Kafka, clients see the stored start offset, which precedes the jobs that were finished last. The
     // copy of a mirror would repeat those.
-    let is_mirror = delayed.origin.context.client_id.as_deref() == Some(MIRROR_CLIENT_ID);
+    let is_mirror = delayed.origin.context.client_id.as_deref().is_some_and(is_mirror_client);
     let operation = if is_mirror { Operation::ReadProgress } else { Operation::ReadSummary };
 
     let mut requests = Vec::new();

@@ -8,7 +8,7 @@ use ottla_coordinator::share_state::{
     Operation, PartitionState, SharePartitionKey, ShareStateRequest, ShareStateResponse, StateBatch,
     StateSummary, StateWrite,
 };
-use ottla_metadata::config::mirrors::MIRROR_CLIENT_ID;
+use ottla_metadata::config::mirrors::is_mirror_client;
 use ottla_metadata::topic_name::SHARE_GROUP_STATE;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{
@@ -83,7 +83,7 @@ pub(crate) fn handle(
 /// Returns `true` if the client is a mirror, and the topic is no copy, because it has been promoted.
 fn is_late_mirror(cx: &ShardContext, origin: &RequestOrigin, topic_id: TopicId) -> bool {
     let copies = cx.image.configs.mirror_topics();
-    origin.context.client_id.as_deref() == Some(MIRROR_CLIENT_ID)
+    origin.context.client_id.as_deref().is_some_and(is_mirror_client)
         && cx.image.topics.by_id(topic_id).is_some_and(|topic| !copies.contains_key(&topic.name))
 }
 
