@@ -10,10 +10,6 @@ use ottla_protocol::types::Offset;
 
 use super::refusals::Refusals;
 
-/// The header with the [`source_tag`] of a record that was released to a target with several delay topics. An
-/// origin names no topic, so equal records of two of them could otherwise be taken for each other.
-pub(super) const SOURCE_HEADER: &str = "ottla-delay-source";
-
 /// Estimated bytes of a cached record beyond its contents: its entry in the tree, and the allocator's.
 const OVERHEAD: usize = 112;
 /// The length of a null field in [`PendingRecord`].
@@ -76,7 +72,6 @@ impl PendingRecord {
             record.headers.filter(|it| it.key == DELAY_FORWARDED.as_bytes()).last().and_then(|it| it.value);
         let origin = origin.filter(|origin| origin.len() <= ORIGIN_SIZE_MAX);
         let kept = record.headers.filter(|header| !queue_headers::is_omitted_from_copy(header.key));
-        let kept = kept.filter(|header| header.key != SOURCE_HEADER.as_bytes());
         let mut fields = Vec::with_capacity(copy_size + 12 + origin.map_or(0, <[u8]>::len));
         for field in
             [origin, record.key, record.value].into_iter().chain(kept.flat_map(|it| [Some(it.key), it.value]))

@@ -21,13 +21,14 @@ use ottla_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use ottla_protocol::messages::offset_for_leader_epoch_response::OffsetForLeaderEpochResponse;
+use ottla_protocol::record::queue_headers::DELAY_SOURCE;
 use ottla_protocol::record::reader::{ReadError, RecordReader};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::deletions::Deletions;
 use super::effects::{Conditions, Effect, Input, LogRange, ProducerLimits, Status, Transaction, Write};
-use super::record::{SOURCE_HEADER, source_tag};
+use super::record::source_tag;
 use super::survey::Survey;
 use super::{Assignment, Backlog, Checkpoint, Release, Scheduler, Settings, StoredOffset, UnreadableBatch};
 
@@ -459,7 +460,7 @@ impl Releaser {
             for (_, copy) in &mut release.due {
                 // A promotion recognizes a release by its last header, the origin.
                 let origin_index = copy.headers.len() - 1;
-                copy.headers.insert(origin_index, (SOURCE_HEADER.to_owned(), Some(tag.clone())));
+                copy.headers.insert(origin_index, (DELAY_SOURCE.to_owned(), Some(tag.clone())));
             }
         }
 

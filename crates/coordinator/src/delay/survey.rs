@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use ottla_protocol::messages::fetch_response::PartitionData;
-use ottla_protocol::record::queue_headers::{DELAY_FORWARDED, DELAY_ORIGIN};
+use ottla_protocol::record::queue_headers::{DELAY_FORWARDED, DELAY_ORIGIN, DELAY_SOURCE};
 use ottla_protocol::record::reader::{RecordReader, StoredRecord};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
@@ -18,7 +18,7 @@ use ottla_protocol::types::Offset;
 use super::checkpoint::{Checkpoint, Rank};
 use super::committed::{UnreadableBatch, visit_committed};
 use super::effects::Effect;
-use super::record::{Identity, PendingRecord, SOURCE_HEADER, source_tag};
+use super::record::{Identity, PendingRecord, source_tag};
 use super::settings::Settings;
 
 /// Estimated memory of an entry of [`Copies`], in bytes.
@@ -180,7 +180,7 @@ impl Survey {
     }
 
     fn add_released(&mut self, record: &StoredRecord<'_>) {
-        let tag = record.headers.filter(|header| header.key == SOURCE_HEADER.as_bytes()).last();
+        let tag = record.headers.filter(|header| header.key == DELAY_SOURCE.as_bytes()).last();
         let is_own = match tag {
             Some(tag) => tag.value == Some(&self.source_tag[..]),
             None => !self.checkpoint.needs_source_tag,

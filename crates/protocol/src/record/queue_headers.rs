@@ -14,6 +14,9 @@ pub const DELIVER_AT: &str = "ottla-deliver-at";
 pub const DELAY_MS: &str = "ottla-delay-ms";
 /// The `PARTITION:OFFSET` that a released record had in its delay topic.
 pub const DELAY_ORIGIN: &str = "ottla-delay-origin";
+/// A hash of the name of a released record's delay topic, if its target has several. An origin names no
+/// topic, so equal records of two of them could otherwise be taken for each other.
+pub const DELAY_SOURCE: &str = "ottla-delay-source";
 /// The first `PARTITION:OFFSET` of a pending record that was copied forward within its delay topic.
 pub const DELAY_FORWARDED: &str = "ottla-delay-forwarded";
 /// The number of times that the target would have rejected a record that was copied forward.
@@ -112,6 +115,7 @@ pub fn is_omitted_from_copy(name: &[u8]) -> bool {
         DELIVER_AT,
         DELAY_MS,
         DELAY_ORIGIN,
+        DELAY_SOURCE,
         DELAY_FORWARDED,
         DELAY_REFUSALS,
         EXPECTED_OFFSET,
