@@ -12,6 +12,7 @@
 
 pub mod api;
 mod client;
+mod decimal;
 pub mod filter;
 pub mod framing;
 pub mod import;
@@ -21,6 +22,7 @@ mod response_body;
 pub mod schema;
 pub mod state;
 pub mod subject;
+mod time;
 pub mod turns;
 pub mod validation;
 pub mod workers;

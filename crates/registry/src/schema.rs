@@ -5,6 +5,7 @@
 //! are the cheap and exact ones, which give a clearer error.
 
 mod avro;
+mod document;
 mod fault;
 mod json;
 mod protobuf;
@@ -12,8 +13,8 @@ mod protobuf;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
+use self::document::Document;
 pub use self::fault::Fault;
 pub use self::json::compact_json;
 pub(crate) use self::json::indent_json;
@@ -239,12 +240,11 @@ impl Parsed {
         style: JsonStyle,
         out: &mut Vec<u8>,
     ) -> Result<(), Fault> {
-        let value: Value = json::parse_payload(text)?;
         match &self.0 {
-            Format::Avro(schema) => schema.encode(&value, style, out),
-            Format::Protobuf(schema) => schema.encode(message, &value, out),
+            Format::Avro(schema) => schema.encode(&json::parse_payload(text)?, style, out),
+            Format::Protobuf(schema) => schema.encode(message, &Document::parse(text)?, out),
             Format::Json(schema) => {
-                schema.validate(&value)?;
+                schema.validate(&json::parse_payload(text)?)?;
                 out.extend(compact_json(&String::from_utf8_lossy(text)).bytes());
                 Ok(())
             }

@@ -5,22 +5,23 @@
 mod built_in;
 mod compatibility;
 mod elements;
+mod from_json;
 mod print;
+mod to_json;
+mod well_known;
 mod wire;
-
-use std::io;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use prost_reflect::prost::Message;
-use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, MessageDescriptor, SerializeOptions};
-use serde_json::Value;
+use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
 
 use self::elements::Options;
 pub(super) use self::print::Order;
 use self::print::{Names, print};
 pub(crate) use self::wire::{read_indexes, without_schema};
-use super::{DEPTH_MAX, Fault, PAYLOAD_SIZE_MAX, Source, write_zigzag};
+use super::document::Document;
+use super::{Fault, Source, write_zigzag};
 
 /// The name of the schema's own file in its pool.
 const FILE_NAME: &str = "default";
@@ -92,27 +93,14 @@ impl Protobuf {
 
     pub fn decode(&self, indexes: &[usize], payload: &[u8]) -> Result<String, Fault> {
         self.check_convertible()?;
-        let message = DynamicMessage::decode(self.message(indexes)?, payload).map_err(Fault::new)?;
-        let options = SerializeOptions::new()
-            .skip_default_fields(false)
-            .use_proto_field_name(true)
-            .stringify_64_bit_integers(false);
-        let mut serializer = serde_json::Serializer::with_formatter(Bounded(Vec::new()), DepthLimit(0));
-        message.serialize_with_options(&mut serializer, &options).map_err(Fault::new)?;
-        String::from_utf8(serializer.into_inner().0).map_err(Fault::new)
+        to_json::to_json(&self.message(indexes)?, payload)
     }
 
-    pub fn encode(&self, name: Option<&str>, value: &Value, out: &mut Vec<u8>) -> Result<(), Fault> {
+    pub fn encode(&self, name: Option<&str>, value: &Document, out: &mut Vec<u8>) -> Result<(), Fault> {
         self.check_convertible()?;
         let descriptor = name.map_or_else(|| self.message(&[]), |name| self.find(name))?;
-        let message = DynamicMessage::deserialize(descriptor.clone(), value).map_err(|error| {
-            // The library does not name the field of a wrong value.
-            let mut members = value.as_object().into_iter().flatten();
-            let culprit = members.find(|(name, value)| {
-                DynamicMessage::deserialize(descriptor.clone(), &serde_json::json!({ *name: value })).is_err()
-            });
-            Fault::new(error).at(culprit.map_or_else(String::new, |(name, _)| format!("/{name}")))
-        })?;
+        let payload = from_json::from_json(&descriptor, value)?;
+
         // The path alternates between the number of a list in the descriptor and an index in that list.
         let indexes: Vec<_> = descriptor.path().iter().skip(1).step_by(2).collect();
         if indexes == [&0] {
@@ -121,7 +109,6 @@ impl Protobuf {
             write_zigzag(indexes.len() as i64, out);
             indexes.into_iter().for_each(|index| write_zigzag((*index).into(), out));
         }
-        let payload = message.encode_to_vec();
         wire::check_message(&descriptor, &mut &*payload, None, 0)?;
         out.extend(payload);
         Ok(())
@@ -196,38 +183,4 @@ fn all_messages(file: &FileDescriptor) -> Vec<MessageDescriptor> {
 fn message_order(file: &FileDescriptor) -> Vec<(String, Vec<i32>)> {
     let messages = all_messages(file).into_iter().filter(|it| !it.is_map_entry());
     messages.map(|it| (it.full_name().to_owned(), it.path().to_vec())).collect()
-}
-
-/// An output of at most [`PAYLOAD_SIZE_MAX`] bytes.
-struct Bounded(Vec<u8>);
-
-impl io::Write for Bounded {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.0.len() + bytes.len() > PAYLOAD_SIZE_MAX {
-            return Err(io::Error::other(format!("as JSON it has more than {PAYLOAD_SIZE_MAX} bytes")));
-        }
-        self.0.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// A format that limits nesting. The library decodes an `Any` while it prints, each with a new limit.
-struct DepthLimit(usize);
-
-impl serde_json::ser::Formatter for DepthLimit {
-    fn begin_object<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
-        self.0 += 1;
-        if self.0 > DEPTH_MAX / 2 {
-            return Err(io::Error::other("it is nested too deeply"));
-        }
-        writer.write_all(b"{")
-    }
-
-    fn end_object<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
-        self.0 -= 1;
-        writer.write_all(b"}")
-    }
 }

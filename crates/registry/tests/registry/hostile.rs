@@ -105,7 +105,7 @@ fn any_within_any_is_decoded_to_a_bounded_depth() {
     let any = (0..5_000).fold(Vec::new(), |inner, _| [url.clone(), field(0x12, &inner)].concat());
     let result =
         parse(SchemaType::Protobuf, schema).unwrap().decode(&[], &field(0x0a, &any), JsonStyle::Plain);
-    assert!(result.unwrap_err().to_string().contains("nested too deeply"));
+    assert!(result.unwrap_err().to_string().contains("nested more than 128 levels"));
 }
 
 #[test]

@@ -1,0 +1,208 @@
+//! The JSON form of a payload, in both directions (docs/decisions/0081).
+//!
+//! `serde_json::Value` rounds a number to a double before its type is known, and not always to the nearest. A
+//! [`Document`] keeps the text instead, which is converted once, to the type of its field.
+
+use std::collections::BTreeSet;
+use std::str::FromStr;
+
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use super::{Fault, PAYLOAD_SIZE_MAX, check_depth};
+
+/// A JSON value.
+pub(super) enum Document {
+    Null,
+    Bool(bool),
+    /// The number as it was written.
+    Number(String),
+    String(String),
+    Array(Vec<Self>),
+    /// The members in their written order. Their names differ.
+    Object(Vec<Member>),
+}
+
+/// A name and its value.
+pub(super) type Member = (String, Document);
+
+impl Document {
+    /// Errors: the text is not JSON, repeats a name within an object, or exceeds a limit.
+    pub fn parse(text: &[u8]) -> Result<Self, Fault> {
+        if text.len() > PAYLOAD_SIZE_MAX {
+            return Err(Fault::limit(format!("it has more than {PAYLOAD_SIZE_MAX} bytes")));
+        }
+
+        let checked: &RawValue = serde_json::from_slice(text)
+            .map_err(|error| Fault::new(format!("it is not JSON, in which a string has quotes: {error}")))?;
+        Reader { rest: checked.get() }.value(0)
+    }
+
+    /// Returns the member `name` of an object.
+    pub fn get(&self, name: &str) -> Option<&Self> {
+        let Self::Object(members) = self else { return None };
+        members.iter().find(|(key, _)| key == name).map(|(_, value)| value)
+    }
+
+    /// Returns the nearest `f32` or `f64` of a number, unless that overflows. A string can name the values that
+    /// JSON lacks.
+    pub fn to_float<T: FromStr + Into<f64> + Copy>(&self) -> Option<T> {
+        match self {
+            Self::Number(text) => parse_finite(text),
+            Self::String(text) if matches!(text.as_str(), "NaN" | "Infinity" | "-Infinity") => {
+                text.parse().ok()
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the fault that this value is not the `expected` one.
+    pub fn mismatch(&self, expected: &str) -> Fault {
+        let found = match self {
+            Self::Null => "null".to_owned(),
+            Self::Bool(flag) => flag.to_string(),
+            Self::Number(text) => text.clone(),
+            Self::String(text) => format!("{text:?}"),
+            Self::Array(_) => "an array".to_owned(),
+            Self::Object(_) => "an object".to_owned(),
+        };
+        Fault::new(format!("expected {expected}, but found {found}"))
+    }
+}
+
+/// Returns the nearest `f32` or `f64`, if that is finite.
+pub(super) fn parse_finite<T: FromStr + Into<f64> + Copy>(text: &str) -> Option<T> {
+    let number: T = text.parse().ok()?;
+    number.into().is_finite().then_some(number)
+}
+
+/// Compact JSON text that is being written.
+#[derive(Default)]
+pub(super) struct JsonText(Vec<u8>);
+
+impl JsonText {
+    /// Appends text that is JSON already.
+    pub fn push(&mut self, text: &str) {
+        self.0.extend_from_slice(text.as_bytes());
+    }
+
+    /// Appends a string, an integer or a boolean.
+    pub fn print(&mut self, value: impl Serialize) {
+        serde_json::to_writer(&mut self.0, &value).expect("a scalar can be written to memory");
+    }
+
+    /// Appends the shortest text from which [`Document::to_float`] returns `number`.
+    pub fn print_float(&mut self, number: impl Serialize + Into<f64> + Copy) {
+        match number.into() {
+            f64::INFINITY => self.print("Infinity"),
+            f64::NEG_INFINITY => self.print("-Infinity"),
+            wide if wide.is_nan() => self.print("NaN"),
+            _ => self.print(number),
+        }
+    }
+
+    /// Appends a comma, unless an array or an object has just been opened.
+    pub fn start_item(&mut self) {
+        if !matches!(self.0.last(), Some(b'[' | b'{')) {
+            self.push(",");
+        }
+    }
+
+    /// Appends everything that precedes the value of a member.
+    pub fn start_member(&mut self, name: &str) {
+        self.start_item();
+        self.print(name);
+        self.push(":");
+    }
+
+    /// Errors: the text exceeds [`PAYLOAD_SIZE_MAX`].
+    pub fn check_size(&self) -> Result<(), Fault> {
+        if self.0.len() > PAYLOAD_SIZE_MAX {
+            return Err(Fault::limit(format!("as JSON it has more than {PAYLOAD_SIZE_MAX} bytes")));
+        }
+        Ok(())
+    }
+
+    /// Errors: as for [`Self::check_size`].
+    pub fn finish(self) -> Result<String, Fault> {
+        self.check_size()?;
+        String::from_utf8(self.0).map_err(Fault::new)
+    }
+}
+
+/// A reader of text whose syntax `serde_json` has checked.
+struct Reader<'a> {
+    rest: &'a str,
+}
+
+impl Reader<'_> {
+    fn value(&mut self, depth: usize) -> Result<Document, Fault> {
+        check_depth(depth)?;
+
+        if self.skip('[') {
+            return self.items(depth + 1).map(Document::Array);
+        }
+        if self.skip('{') {
+            return self.members(depth + 1).map(Document::Object);
+        }
+        if self.rest.starts_with('"') {
+            return self.string().map(Document::String);
+        }
+
+        let (word, rest) = self.rest.split_at(self.rest.find([',', ']', '}']).unwrap_or(self.rest.len()));
+        self.rest = rest;
+        Ok(match word.trim_ascii_end() {
+            "null" => Document::Null,
+            "true" => Document::Bool(true),
+            "false" => Document::Bool(false),
+            number => Document::Number(number.to_owned()),
+        })
+    }
+
+    fn items(&mut self, depth: usize) -> Result<Vec<Document>, Fault> {
+        let mut items = Vec::new();
+        while !self.skip(']') {
+            items.push(self.value(depth)?);
+            self.skip(',');
+        }
+        Ok(items)
+    }
+
+    fn members(&mut self, depth: usize) -> Result<Vec<Member>, Fault> {
+        let mut members = Vec::new();
+        while !self.skip('}') {
+            let name = self.string()?;
+            self.skip(':');
+            members.push((name, self.value(depth)?));
+            self.skip(',');
+        }
+
+        let mut names = BTreeSet::new();
+        for (name, _) in &members {
+            if !names.insert(name) {
+                return Err(Fault::new(format!("an object has two values for {name:?}")));
+            }
+        }
+        Ok(members)
+    }
+
+    /// Errors: the string has half of a surrogate pair, which the check of the syntax allows.
+    fn string(&mut self) -> Result<String, Fault> {
+        let mut strings = serde_json::Deserializer::from_str(self.rest).into_iter::<String>();
+        let Some(Ok(string)) = strings.next() else {
+            return Err(Fault::new("a string is not valid Unicode"));
+        };
+
+        self.rest = &self.rest[strings.byte_offset()..];
+        Ok(string)
+    }
+
+    /// Skips white space, and then `symbol`. Returns `false` if something else follows.
+    fn skip(&mut self, symbol: char) -> bool {
+        self.rest = self.rest.trim_ascii_start();
+        let Some(rest) = self.rest.strip_prefix(symbol) else { return false };
+
+        self.rest = rest;
+        true
+    }
+}
