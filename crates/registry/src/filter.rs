@@ -15,6 +15,8 @@ use std::cmp::Ordering;
 use std::str::FromStr;
 
 use self::parse::Parser;
+use crate::decimal::Decimal;
+use crate::time::{self, WrittenTime};
 
 /// Number of bytes of a field that `contains` copies at a time.
 const WINDOW_SIZE: usize = 64 << 10;
@@ -73,15 +75,13 @@ enum Condition {
 
 #[derive(Clone, Debug)]
 enum Literal {
-    Number(Number),
+    /// A number without quotes.
+    Number(Decimal),
+    /// A date or a time as Unix time in milliseconds, and its text.
+    Time(Decimal, String),
+    /// Nanoseconds since midnight, and their text.
+    TimeOfDay(i128, String),
     Text(String),
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Number {
-    /// The exact value of an integer, because ids often exceed the precision of `float`.
-    integer: Option<i128>,
-    float: f64,
 }
 
 impl FieldFilter {
@@ -158,25 +158,44 @@ fn contains(field: &[u8], text: &str) -> bool {
 }
 
 impl Literal {
+    fn from_text(text: String) -> Self {
+        if let Some(milliseconds) = unix_milliseconds(&text) {
+            return Self::Time(milliseconds, text);
+        }
+        match time::parse_time_of_day(&text) {
+            Some(time) => Self::TimeOfDay(time, text),
+            None => Self::Text(text),
+        }
+    }
+
     /// Returns the order of `field` relative to the literal, or `None` if only the literal is a number.
     fn order_of(&self, field: &[u8]) -> Option<Ordering> {
+        let as_text = |literal: &str| field.cmp(literal.as_bytes());
+
         match self {
-            Self::Text(text) => Some(field.cmp(text.as_bytes())),
-            // Strings count too: headers are text, and Protobuf's JSON quotes 64-bit integers.
-            Self::Number(literal) => {
-                let field = Number::parse(str::from_utf8(field).ok()?)?;
-                let exact = field.integer.zip(literal.integer).map(|(field, literal)| field.cmp(&literal));
-                exact.or_else(|| field.float.partial_cmp(&literal.float))
+            Self::Number(literal) => Some(number_of(field)?.compare(literal)),
+            Self::Time(literal, text) => {
+                Some(number_of(field).map_or_else(|| as_text(text), |number| number.compare(literal)))
             }
+            Self::TimeOfDay(literal, text) => {
+                let time = str::from_utf8(field).ok().and_then(time::parse_time_of_day);
+                Some(time.map_or_else(|| as_text(text), |time| time.cmp(literal)))
+            }
+            Self::Text(text) => Some(as_text(text)),
         }
     }
 }
 
-impl Number {
-    fn parse(text: &str) -> Option<Self> {
-        let float = text.parse().ok().filter(|float: &f64| float.is_finite())?;
-        Some(Self { integer: text.parse().ok(), float })
-    }
+/// Returns the value of a number, or the Unix time in milliseconds of a date or a time. Strings count too:
+/// headers are text, and decimals have quotes.
+fn number_of(field: &[u8]) -> Option<Decimal> {
+    let text = str::from_utf8(field).ok()?;
+    Decimal::parse(text).or_else(|| unix_milliseconds(text))
+}
+
+fn unix_milliseconds(text: &str) -> Option<Decimal> {
+    let nanoseconds = WrittenTime::parse(text)?.instant();
+    Decimal::parse(&format!("{nanoseconds}e-6"))
 }
 
 #[cfg(test)]
@@ -221,6 +240,23 @@ mod tests {
     }
 
     #[test]
+    fn decimals_and_times_are_compared_by_their_exact_values() {
+        for (filter, value) in [
+            ("value > 1.234567890123456788", "1.234567890123456789"),
+            ("value = 2026-01-01", "2026-01-01T00:00:00.000Z"),
+            ("value = '2026-01-01 01:00+01:00'", "2026-01-01T00:00:00.000Z"),
+            ("value > 2026-01-01T00:00:00Z", "2026-01-01T00:00:00.000000001Z"),
+            ("value = 1767225600000", "2026-01-01T00:00:00.000Z"),
+            ("value = 2026-01-01", "1767225600000"),
+            ("value > 2026-01-01", "2026-01-02, at noon"),
+            ("value = 08:30", "08:30:00.000"),
+            ("timestamp = 1970-01-01T00:00:01Z", ""),
+        ] {
+            assert!(matches(filter, value), "{filter} for {value}");
+        }
+    }
+
+    #[test]
     fn only_valid_json_has_fields_at_any_depth() {
         assert!(!matches("value.a", r#"{"a":1} x"#));
         assert!(matches("value = text", "text") && matches("value = text", r#""text""#));
@@ -242,7 +278,8 @@ mod tests {
             ("value.a < null", "`null`"),
             ("(key", "expected `)`"),
             ("offset.a", "has no fields"),
-            ("timestamp > 2026-01-01", "milliseconds"),
+            ("timestamp > yesterday", "milliseconds"),
+            ("offset > 2026-01-01", "with a number"),
             ("headers", "headers.NAME"),
             (&"(".repeat(900), "levels"),
             (&"not ".repeat(200), "levels"),

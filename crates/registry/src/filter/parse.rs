@@ -10,7 +10,8 @@
 
 use std::cmp::Ordering::{self, Equal, Greater, Less};
 
-use super::{Condition, FieldPath, Literal, Number, Source};
+use super::{Condition, FieldPath, Literal, Source};
+use crate::decimal::Decimal;
 
 /// Maximum size of a filter or a list of paths, in bytes.
 const SIZE_MAX: usize = 1_000;
@@ -109,20 +110,26 @@ impl<'a> Parser<'a> {
 
     fn comparison(&mut self, path: FieldPath, accepted: &'static [Ordering]) -> Result<Condition, String> {
         let literal = match self.quoted()? {
-            Some(text) => Literal::Text(text),
+            Some(text) => Literal::from_text(text),
             None => match self.word()? {
                 "null" if accepted == [Equal] => return Ok(Condition::Not(Condition::Exists(path).into())),
                 "null" => return Err("`null` can only follow = or !=".to_owned()),
-                word => Number::parse(word).map_or_else(|| Literal::Text(word.to_owned()), Literal::Number),
+                word => {
+                    Decimal::parse(word).map_or_else(|| Literal::from_text(word.to_owned()), Literal::Number)
+                }
             },
         };
-        let is_numeric = matches!(path.source, Source::Partition | Source::Offset | Source::Timestamp);
-        if is_numeric && matches!(literal, Literal::Text(_)) {
-            let unit =
-                if matches!(path.source, Source::Timestamp) { " of milliseconds since 1970" } else { "" };
-            return Err(format!("`{}` can only be compared with a number{unit}", path.text));
-        }
-        Ok(Condition::Compares(path, accepted, literal))
+
+        let expected = match (&path.source, &literal) {
+            (Source::Key(_) | Source::Value(_) | Source::Header(_), _)
+            | (_, Literal::Number(_))
+            | (Source::Timestamp, Literal::Time(..)) => {
+                return Ok(Condition::Compares(path, accepted, literal));
+            }
+            (Source::Timestamp, _) => "a time such as 2026-01-31T08:00:00Z, or milliseconds since 1970",
+            (Source::Partition | Source::Offset, _) => "a number",
+        };
+        Err(format!("`{}` can only be compared with {expected}", path.text))
     }
 
     fn path(&mut self) -> Result<FieldPath, String> {
