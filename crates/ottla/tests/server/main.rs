@@ -4,6 +4,7 @@
 mod command;
 mod harness;
 mod http_client;
+mod http_producer;
 
 mod admin;
 mod admin_changes;

@@ -2,24 +2,26 @@
 //!
 //! Requests share no batch, so a record that a topic rejects fails only its own request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_client::{AutoCreate, Record, Timestamp, Topic, partition_for_key};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use ottla_protocol::messages::produce_response::PartitionProduceResponse;
-use ottla_protocol::record::{BatchBuilder, BatchOptions, RecordHeader};
+use ottla_protocol::record::{BatchBuilder, BatchOptions, BatchView, RecordHeader};
+use ottla_protocol::types::Offset;
 use ottla_registry::api::{ApiError, Code};
 use tokio::time::{Instant, sleep};
 
 use super::{Call, from_client, from_code, unavailable};
 
-/// Size in bytes at which a new batch begins. It is half of the default `max.message.bytes`.
-const BATCH_SIZE: usize = 512 << 10;
+/// Maximum size in bytes of a batch of several records. It is half of the default `max.message.bytes`.
+const BATCH_SIZE_MAX: i32 = 512 << 10;
 /// Maximum number of partitions of one request that are in flight.
 const IN_FLIGHT_MAX: usize = 32;
 /// Time after which a batch is not sent again, and the pause before that.
@@ -46,7 +48,59 @@ pub(super) struct Batch<T = Bytes> {
     records: Vec<(usize, Delivered)>,
 }
 
+impl Batch {
+    /// Returns the first and the second half of the records. There must be at least two.
+    fn split(&self) -> [Self; 2] {
+        assert!(self.records.len() > 1);
+        let view = BatchView::first_of(&self.bytes).expect("`Batches` has built the batch");
+        let mut encoded = view.records().flatten();
+
+        let (first, second) = self.records.split_at(self.records.len() / 2);
+        [first, second].map(|half| {
+            let mut builder = BatchBuilder::new(BatchOptions::default());
+            let mut records = half.to_vec();
+            for (offset, (_, record)) in (0..).zip(&mut records) {
+                record.offset = offset;
+                let copy = encoded.next().expect("the batch has each of `records`");
+                builder.append_copy(Offset(offset), record.timestamp, &copy).expect("a half is not full");
+            }
+            Self { bytes: builder.build().into(), records }
+        })
+    }
+
+    /// Returns the position in the request and the result of each record, given the result of the batch.
+    fn results(
+        &self,
+        sent: Result<&PartitionProduceResponse, &ApiError>,
+    ) -> Vec<(usize, Result<Delivered, ApiError>)> {
+        let locate = |mut record: Delivered| {
+            let response = sent.map_err(Clone::clone)?;
+            record.offset += response.base_offset;
+            if response.log_append_time_ms >= 0 {
+                record.timestamp = Timestamp(response.log_append_time_ms);
+            }
+            Ok(record)
+        };
+        self.records.iter().map(|(position, record)| (*position, locate(*record))).collect()
+    }
+}
+
+/// The reason why a batch was not acknowledged.
+enum SendError {
+    /// The leader has rejected its size.
+    TooLarge(ApiError),
+    Other(ApiError),
+}
+
+impl From<ApiError> for SendError {
+    fn from(error: ApiError) -> Self {
+        Self::Other(error)
+    }
+}
+
 pub(super) struct Batches {
+    /// Maximum size in bytes of a batch of several records.
+    batch_size_max: usize,
     partition_count: i32,
     /// The partition of all records without a key.
     default_partition: i32,
@@ -57,10 +111,11 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    pub fn new(topic: &Topic, now: Timestamp) -> Self {
+    pub fn new(topic: &Topic, batch_size_max: usize, now: Timestamp) -> Self {
         let available: Vec<_> = topic.partitions.iter().filter(|it| it.leader.is_some()).collect();
         let chosen = available.get(getrandom::u32().unwrap_or(0) as usize % available.len().max(1));
         Self {
+            batch_size_max,
             partition_count: i32::try_from(topic.partitions.len().max(1)).unwrap_or(i32::MAX),
             default_partition: chosen.map_or(0, |it| it.index),
             now,
@@ -94,7 +149,9 @@ impl Batches {
             );
         }
         let batches = self.by_partition.entry(partition).or_default();
-        let last = batches.pop_if(|last| last.bytes.uncompressed_size() + size <= BATCH_SIZE);
+        let last = batches.pop_if(|last| {
+            last.bytes.uncompressed_size_with(timestamp, key, value, &headers) <= self.batch_size_max
+        });
         let mut batch = last.unwrap_or_else(|| Batch {
             bytes: BatchBuilder::new(BatchOptions::default()),
             records: Vec::new(),
@@ -122,6 +179,13 @@ impl Batches {
 }
 
 impl Call<'_> {
+    /// Returns the size in bytes up to which a batch for `topic` is filled.
+    pub(super) fn batch_size_max(&self, topic: &str) -> usize {
+        let sources = &self.service.monitor.sources;
+        let config = EffectiveTopicConfig::of_topic(topic, &sources.image(), &sources.config).topic;
+        BATCH_SIZE_MAX.min(config.max_message_bytes).min(config.segment_bytes).max(0) as usize
+    }
+
     /// Returns the result of each record, in the order of the request.
     pub(super) async fn deliver(
         &self,
@@ -149,32 +213,35 @@ impl Call<'_> {
         deadline: Instant,
     ) -> Vec<(usize, Result<Delivered, ApiError>)> {
         let mut results = Vec::new();
-        let mut result = Ok(PartitionProduceResponse::default());
-        for Batch { bytes, records } in batches {
-            while result.is_ok() {
-                match self.send(topic, index, &bytes).await {
-                    Err(error) if error.status() == 503 && Instant::now() < deadline => {
-                        sleep(BACKOFF).await;
-                        let _ = self.client.refresh(&[topic], AutoCreate::Forbidden).await;
-                    }
-                    sent => {
-                        result = sent;
-                        break;
-                    }
+        let mut unsent = VecDeque::from(batches);
+
+        while let Some(batch) = unsent.pop_front() {
+            match self.send(topic, index, &batch.bytes).await {
+                Ok(response) => results.extend(batch.results(Ok(&response))),
+
+                // The leader's limit can be below `batch_size_max`: it may have another default than this
+                // node had at its start, or its compression may have enlarged the batch.
+                Err(SendError::TooLarge(_)) if batch.records.len() > 1 => {
+                    let [first, second] = batch.split();
+                    unsent.push_front(second);
+                    unsent.push_front(first);
+                }
+
+                Err(SendError::Other(error)) if error.status() == 503 && Instant::now() < deadline => {
+                    sleep(BACKOFF).await;
+                    let _ = self.client.refresh(&[topic], AutoCreate::Forbidden).await;
+                    unsent.push_front(batch);
+                }
+
+                Err(SendError::TooLarge(error) | SendError::Other(error)) => {
+                    results.extend(batch.results(Err(&error)));
+
+                    let message =
+                        format!("not sent, because an earlier record of its partition failed: {error}");
+                    let skipped = ApiError { code: error.code, message };
+                    results.extend(unsent.drain(..).flat_map(|later| later.results(Err(&skipped))));
                 }
             }
-            results.extend(records.into_iter().map(|(position, record)| {
-                let locate = |it: &PartitionProduceResponse| Delivered {
-                    offset: it.base_offset + record.offset,
-                    timestamp: if it.log_append_time_ms >= 0 {
-                        Timestamp(it.log_append_time_ms)
-                    } else {
-                        record.timestamp
-                    },
-                    ..record
-                };
-                (position, result.as_ref().map(locate).map_err(Clone::clone))
-            }));
         }
         results
     }
@@ -184,7 +251,7 @@ impl Call<'_> {
         name: &str,
         index: i32,
         bytes: &Bytes,
-    ) -> Result<PartitionProduceResponse, ApiError> {
+    ) -> Result<PartitionProduceResponse, SendError> {
         let topic = self.topic(name).await?;
         let leader = topic
             .partition(index)
@@ -207,7 +274,13 @@ impl Call<'_> {
             code => {
                 let message = response.error_message.unwrap_or_else(|| code.message().to_owned());
                 let message = &message[..message.floor_char_boundary(MESSAGE_SIZE_MAX)];
-                Err(from_code(Some(code), format!("{}: {message}", code.name())))
+                let error = from_code(Some(code), format!("{}: {message}", code.name()));
+                match code {
+                    ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => {
+                        Err(SendError::TooLarge(error))
+                    }
+                    _ => Err(SendError::Other(error)),
+                }
             }
         }
     }

@@ -234,6 +234,7 @@ impl Call<'_> {
         size_max: usize,
     ) -> Result<Vec<(i32, Vec<Batch>)>, ApiError> {
         let now = self.service.monitor.sources.host.now().wall;
+        let batch_size_max = self.batch_size_max(&topic.name);
         let topic = Arc::clone(topic);
         let workers = self.workers();
 
@@ -248,7 +249,7 @@ impl Call<'_> {
                 encoded.push((*format, encoder.as_ref().map(|encoder| encoder.encode(&workers, texts))));
             }
 
-            let mut batches = Batches::new(&topic, now);
+            let mut batches = Batches::new(&topic, batch_size_max, now);
             for (index, draft) in drafts.iter().enumerate() {
                 let added =
                     draft.encode(&topic, &mut encoded).and_then(|record| batches.add(&record, size_max));
