@@ -10,9 +10,11 @@ from ottla_compat.lib import broker
 
 @pytest.fixture(scope="package")
 def node():
-    """Its attribute `registry` is the registry's URL."""
+    """Its attribute `registry` is the registry's URL, and `rest` the HTTP producer's `HOST:PORT`."""
     address = f"127.0.0.1:{broker.free_port()}"
     configs = {"ottla.registry.listener": address, "group.initial.rebalance.delay.ms": "0"}
+    configs["ottla.rest.listener"] = f"127.0.0.1:{broker.free_port()}"
     with tempfile.TemporaryDirectory(prefix="ottla-schemas-") as path, Node(path, configs) as started:
         started.registry = f"http://{address}"
+        started.rest = configs["ottla.rest.listener"]
         yield started

@@ -114,6 +114,29 @@ pub trait Api: Send + Sync + 'static {
         request: ApiRequest,
         reserved: &'a mut Reservation,
     ) -> BoxFuture<'a, (api::Response, &'static str)>;
+
+    /// Returns the handler of a request that is a stream, or `None` if [`Self::handle`] takes the request.
+    fn open_stream(self: Arc<Self>, _head: &Parts, _requester: &Requester) -> Option<Box<dyn StreamHandler>> {
+        None
+    }
+}
+
+/// The handler of one *stream*: a request whose body is a sequence of JSON objects of any length. Each object
+/// gets a *receipt* while the request is open.
+pub trait StreamHandler: Send {
+    /// Returns a receipt for each of the next `objects`, in their order. Its body is JSON without line breaks.
+    fn handle<'a>(
+        &'a mut self,
+        objects: &'a [Vec<u8>],
+        reserved: &'a mut Reservation,
+    ) -> BoxFuture<'a, Vec<api::Response>>;
+}
+
+/// Returns the status of a request from those of its records: 503 if a retry can help any record, otherwise
+/// that of the first failure, or 200.
+pub fn combined_status(statuses: impl Iterator<Item = u16> + Clone) -> u16 {
+    let mut failures = statuses.filter(|status| *status != 200);
+    failures.clone().find(|status| *status == 503).or_else(|| failures.next()).unwrap_or(200)
 }
 
 /// The bound listener of an API.

@@ -5,11 +5,13 @@
 mod delivery;
 mod produce;
 mod read;
+mod stream;
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use axum::http::request::Parts;
 use ottla_client::{AutoCreate, BoxFuture, Client, Impersonation, Topic};
 use ottla_metadata::image::MetadataImage;
 use ottla_monitor::{Clusters, Monitor};
@@ -24,7 +26,7 @@ use serde_json::{Value, json};
 
 use super::registry::SharedRegistry;
 use super::{Context, Definition};
-use crate::http::{Api, ApiRequest, RequestMemory, Requester};
+use crate::http::{Api, ApiRequest, RequestMemory, Requester, StreamHandler};
 
 pub(super) const SERVICE: Definition = Definition {
     name: "rest",
@@ -118,21 +120,14 @@ impl Api for Service {
     ) -> BoxFuture<'a, (Response, &'static str)> {
         Box::pin(async move {
             let handling = async {
-                let user = self.impersonation(&request.requester);
-                let connected = self.clusters.get(&self.monitor.sources, user).await;
-                let cluster =
-                    connected.map_err(|error| ApiError { code: 503, message: error.to_string() })?;
-
-                let client = cluster.client().clone();
+                let client = self.client(&request.requester).await?;
                 Call { service: &self, request: &request, reserved, client }.route().await
             };
-            let timed_out =
-                || unavailable("the cluster did not respond in time; records may still be written");
             let result =
                 tokio::time::timeout(REQUEST_TIMEOUT, handling).await.unwrap_or_else(|_| Err(timed_out()));
             let accepted = request.media_type("accept");
             let media_type = match FORMATS.into_iter().find(|(name, _)| *name == accepted) {
-                _ if request.head.uri.path().starts_with("/v3") || accepted == "application/json" => {
+                _ if path_segments(&request.head).starts_with(&["v3"]) || accepted == "application/json" => {
                     "application/json"
                 }
                 Some((name, _)) if request.head.method == "GET" => name,
@@ -141,9 +136,26 @@ impl Api for Service {
             (result.unwrap_or_else(Response::from), media_type)
         })
     }
+
+    fn open_stream(self: Arc<Self>, head: &Parts, requester: &Requester) -> Option<Box<dyn StreamHandler>> {
+        Some(Box::new(stream::ProduceStream::open(self, head, requester)?))
+    }
 }
 
 impl Service {
+    /// Returns a client with the rights of `requester`. Errors: it cannot connect.
+    async fn client(&self, requester: &Requester) -> Result<Client, ApiError> {
+        let connected = self.clusters.get(&self.monitor.sources, self.impersonation(requester)).await;
+        let cluster = connected.map_err(|error| ApiError { code: 503, message: error.to_string() })?;
+        Ok(cluster.client().clone())
+    }
+
+    /// Errors: `id` is that of another cluster.
+    fn check_cluster_id(&self, id: &str) -> Result<(), ApiError> {
+        let own = &self.monitor.sources.cluster_id;
+        if id == own { Ok(()) } else { Err(Code::NotFound.error(format!("the cluster's id is {own}"))) }
+    }
+
     /// The devices of one user share their connections, unless an ACL tells their addresses apart.
     fn impersonation(&self, requester: &Requester) -> Option<Impersonation> {
         let sources = &self.monitor.sources;
@@ -161,15 +173,16 @@ impl Call<'_> {
     async fn route(&mut self) -> Result<Response, ApiError> {
         let head = &self.request.head;
         let cluster_id = &self.service.monitor.sources.cluster_id;
-        let segments: Vec<_> = head.uri.path().trim_matches('/').split_terminator('/').take(8).collect();
+        let segments = path_segments(head);
+        if let ["v3", "clusters", id, ..] = &*segments {
+            self.service.check_cluster_id(id)?;
+        }
+
         let cluster = || json!({ "kind": "KafkaCluster", "cluster_id": cluster_id });
         let value = match (head.method.as_str(), &*segments) {
             ("POST", ["topics", topic]) => return self.produce_v2(topic, None).await,
             ("POST", ["topics", topic, "partitions", index]) => {
                 return self.produce_v2(topic, Some(index)).await;
-            }
-            (_, ["v3", "clusters", id, ..]) if id != cluster_id => {
-                return Err(Code::NotFound.error(format!("the cluster's id is {cluster_id}")));
             }
             ("POST", ["v3", "clusters", _, "topics", topic, "records"]) => {
                 return self.produce_v3(topic).await;
@@ -235,6 +248,14 @@ impl Call<'_> {
     }
 }
 
+/// Returns the first segments of a request's path. Confluent's brokers have version 3 below `/kafka`, which
+/// is left out.
+fn path_segments(head: &Parts) -> Vec<&str> {
+    let path = head.uri.path().trim_matches('/');
+    let unprefixed = path.strip_prefix("kafka/").filter(|rest| rest.starts_with("v3/"));
+    unprefixed.unwrap_or(path).split_terminator('/').take(8).collect()
+}
+
 /// Errors: the topic has no partition with this index.
 fn partition_index(topic: &Topic, text: &str) -> Result<i32, ApiError> {
     let index = text.parse().ok().filter(|index| topic.partition(*index).is_some());
@@ -255,6 +276,10 @@ fn from_code(code: Option<ErrorCode>, message: String) -> ApiError {
         Some(code) if !code.is_retriable() => Code::Unprocessable.error(message),
         _ => unavailable(message),
     }
+}
+
+fn timed_out() -> ApiError {
+    unavailable("the cluster did not respond in time; records may still be written")
 }
 
 fn unavailable(message: impl Into<String>) -> ApiError {

@@ -5,6 +5,9 @@
 //! ```
 //! They have the TLS and the logins of the console's port, but no cookies, and their own threads and limits.
 
+mod json_objects;
+mod stream;
+
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::{SocketAddr, TcpListener};
@@ -25,6 +28,7 @@ use ottla_monitor::Monitor;
 use ottla_registry::api::{self, ApiError};
 use ottla_services::http::{Api, ApiRequest, Listener, RequestMemory, Requester};
 
+use self::stream::Stream;
 use super::browser::{self, AllowedHosts};
 use super::connections::{Connections, Peer};
 use super::gate::authenticate;
@@ -148,7 +152,7 @@ async fn respond(
 }
 
 impl Gate {
-    async fn handle(&self, peer: &Peer, request: Request) -> Result<Response, ApiError> {
+    async fn handle(self: &Arc<Self>, peer: &Peer, request: Request) -> Result<Response, ApiError> {
         let sources = &self.monitor.sources;
         let memory = self.api.memory();
         let policy = self.listener.policies.current();
@@ -163,6 +167,12 @@ impl Gate {
         let user = user.as_deref().unwrap_or(Principal::ANONYMOUS_NAME);
         let requester = Requester::new(user, peer.address, &sources.config.authorizer);
         let mut reserved = memory.admit(&requester, 0)?;
+
+        if let Some(handler) = Arc::clone(&self.api).open_stream(&head, &requester) {
+            let stream = Stream::new(Arc::clone(self), peer.clone(), head.headers, body, handler, reserved);
+            return Ok(stream.respond().await);
+        }
+
         let admit = |size| memory.grow(&mut reserved, RequestMemory::BODY_FACTOR * size).map_err(to_console);
         let body = read_body(body, self.api.body_size_max(), admit).await.map_err(to_api)?;
         // Until here a new connection may replace this one, so slow senders cannot hold them all.

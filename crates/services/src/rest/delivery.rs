@@ -30,7 +30,7 @@ const BACKOFF: Duration = Duration::from_millis(100);
 /// Time for which a leader waits for its replicas.
 const REPLICATION_TIMEOUT_MS: i32 = 8_000;
 /// Maximum size in bytes of an error that the response repeats for each record of a batch.
-const MESSAGE_SIZE_MAX: usize = 400;
+pub(super) const MESSAGE_SIZE_MAX: usize = 400;
 
 /// A record in the log.
 #[derive(Clone, Copy)]

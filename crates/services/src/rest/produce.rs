@@ -1,7 +1,7 @@
 //! The requests that produce, in versions 2 and 3.
 //!
 //! Unlike Confluent's proxy, this never returns the status 200 if a record failed, because log shippers check
-//! nothing else. A request with a malformed record produces none.
+//! nothing else. A request with a malformed record produces none. [Streams](super::stream) differ in both.
 
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ use serde_json::value::RawValue;
 
 use super::delivery::{Batch, Batches, Delivered};
 use super::{Call, FORMATS, Format, partition_index};
+use crate::http::combined_status;
 
 /// Maximum number of records, and of different schemas, in one request.
 const RECORD_COUNT_MAX: usize = 10_000;
@@ -156,11 +157,19 @@ impl Call<'_> {
         let [key_id, value_id] = [0, 1].map(|it| json!(ids[it]));
         let body =
             format!(r#"{{"offsets":[{offsets}],"key_schema_id":{key_id},"value_schema_id":{value_id}}}"#);
-        Ok(Response { status: status_of(&results), body })
+        let statuses = results.iter().map(|result| result.as_ref().map_or_else(ApiError::status, |_| 200));
+        Ok(Response { status: combined_status(statuses), body })
     }
 
     /// The body may have several JSON objects. The response has one line for each.
     pub(super) async fn produce_v3(&mut self, name: &str) -> Result<Response, ApiError> {
+        let receipts = self.produce_objects(name).await?;
+        let status = combined_status(receipts.iter().map(|receipt| receipt.status));
+        Ok(Response { status, body: receipts.into_iter().map(|receipt| receipt.body + "\n").collect() })
+    }
+
+    /// Returns a receipt for each JSON object of the body. After an error, none has been written.
+    pub(super) async fn produce_objects(&mut self, name: &str) -> Result<Vec<Response>, ApiError> {
         if self.request.media_type("content-type") != "application/json" {
             return Err(unsupported("application/json"));
         }
@@ -173,10 +182,10 @@ impl Call<'_> {
             .map(|it| it.fields.each_ref().map(|it| it.as_ref().map(|(index, _)| *index)))
             .collect();
         let (ids, results) = self.produce(topic, &encodings, drafts).await?;
-        let lines = results.iter().zip(used).map(|(result, used)| match result {
+        let receipts = results.iter().zip(used).map(|(result, used)| match result {
             Ok(it) => {
                 let [key, value] = [0, 1].map(|part| used[part].map(|index| json!({ "size": it.sizes[part], "schema_id": ids[index] })));
-                json!({
+                let receipt = json!({
                     "error_code": 200,
                     "cluster_id": self.service.monitor.sources.cluster_id,
                     "topic_name": name,
@@ -185,11 +194,12 @@ impl Call<'_> {
                     "timestamp": jiff::Timestamp::from_millisecond(it.timestamp.0).ok().map(|it| it.to_string()),
                     "key": key,
                     "value": value,
-                })
+                });
+                Response { status: 200, body: receipt.to_string() }
             }
-            Err(error) => json!({ "error_code": error.code, "message": error.message }),
+            Err(error) => Response::from(error.clone()),
         });
-        Ok(Response { status: status_of(&results), body: lines.map(|line| format!("{line}\n")).collect() })
+        Ok(receipts.collect())
     }
 
     /// Returns the schema id of each encoding, and the result of each record.
@@ -435,12 +445,6 @@ fn bounded<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
         return Err(serde::de::Error::custom(format!("a list may have {RECORD_COUNT_MAX} items")));
     }
     items.into_iter().map(|item| serde_json::from_str(item.get()).map_err(serde::de::Error::custom)).collect()
-}
-
-/// Returns 503 if a retry can help any record, and otherwise the status of the first failure.
-fn status_of(results: &[Result<Delivered, ApiError>]) -> u16 {
-    let mut failures = results.iter().filter_map(|result| result.as_ref().err()).map(ApiError::status);
-    failures.clone().find(|status| *status == 503).or_else(|| failures.next()).unwrap_or(200)
 }
 
 fn malformed(reason: impl std::fmt::Display) -> ApiError {

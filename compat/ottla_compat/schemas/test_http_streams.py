@@ -1,0 +1,76 @@
+"""Streams of the HTTP producer, whose responses Python's own HTTP parser reads."""
+
+import contextlib
+import http.client
+import json
+
+import pytest
+
+from ottla_compat.lib import broker
+
+pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+
+END = ""
+
+
+def record(data, kind="STRING"):
+    return json.dumps({"value": {"type": kind, "data": data}})
+
+
+class Stream(contextlib.AbstractContextManager):
+    """A chunked request, which has sent `chunks` and has received the head of its response."""
+
+    def __init__(self, node, topic, *chunks):
+        self.connection = http.client.HTTPConnection(node.rest, timeout=60)
+        self.connection.putrequest("POST", f"/kafka/v3/clusters/{broker.CLUSTER_ID}/topics/{topic}/records")
+        self.connection.putheader("Content-Type", "application/json")
+        self.connection.putheader("Transfer-Encoding", "chunked")
+        self.connection.endheaders()
+
+        self.send(*chunks)
+        self.response = self.connection.getresponse()
+
+    def __exit__(self, *_):
+        self.connection.close()
+
+    def send(self, *chunks):
+        self.connection.send("".join(f"{len(chunk):x}\r\n{chunk}\r\n" for chunk in chunks).encode())
+
+    def receipts(self, count=None):
+        """Returns the offset or else the error code of the next receipts, by default until the response ends."""
+        lines = self.response if count is None else [self.response.readline() for _ in range(count)]
+        return [receipt.get("offset", receipt["error_code"]) for receipt in map(json.loads, lines)]
+
+
+def test_open_stream_gets_a_receipt_for_each_record_and_outlasts_rejected_ones(node):
+    node.create_topic("stream", configs={"max.message.bytes": "1000"})
+    with Stream(node, "stream", record("a") + record("b")[:9]) as stream:
+        assert stream.response.status == 200
+        assert stream.receipts(1) == [0]
+
+        stream.send(record("b")[9:] + record("!", "BINARY") + record("c") + record("x" * 1000) + record("d"))
+        assert stream.receipts(5) == [1, 422, 2, 422, 3]
+
+        stream.send(record("e"), "{", END)
+        assert stream.receipts() == [4, 422]
+    assert node.run("consume", "stream").split() == list("abcde")
+
+
+def test_stream_may_be_larger_than_a_request(node):
+    node.create_topic("long-stream")
+    with Stream(node, "long-stream", record("first")) as stream:
+        stream.send(*[record("x" * 500_000)] * 10, END)
+        assert stream.receipts() == list(range(11))
+
+
+def test_chunked_request_that_ends_at_once_has_the_status_of_its_failure(node):
+    node.create_topic("short-stream")
+    with Stream(node, "short-stream", record("a"), record("!", "BINARY"), END) as stream:
+        assert stream.response.status == 422
+        assert stream.receipts() == [0, 422]
+
+
+def test_stream_to_a_missing_topic_ends(node):
+    with Stream(node, "no-such-topic", record("a")) as stream:
+        assert stream.response.status == 404
+        assert stream.receipts() == [40401]

@@ -1,0 +1,109 @@
+//! The streaming mode of version 3, in which each record succeeds or fails on its own.
+//!
+//! Records that arrive together are produced like one request, so that they share batches. There, an invalid
+//! record makes others fail too. So the rejected records are produced again in halves, until each is written
+//! or is rejected alone. That keeps their order, because no record of a partition is sent after a failed one.
+
+use std::sync::Arc;
+
+use axum::http::header::TRANSFER_ENCODING;
+use axum::http::request::Parts;
+use bytes::Bytes;
+use ottla_client::BoxFuture;
+use ottla_protocol::budget::Reservation;
+use ottla_registry::api::{ApiError, Response};
+use tokio::time::timeout;
+
+use super::delivery::MESSAGE_SIZE_MAX;
+use super::{Call, REQUEST_TIMEOUT, Service, path_segments, timed_out};
+use crate::http::{ApiRequest, Requester, StreamHandler};
+
+/// An open request that produces to one topic.
+pub(super) struct ProduceStream {
+    service: Arc<Service>,
+    head: Parts,
+    requester: Requester,
+    cluster_id: String,
+    topic: String,
+}
+
+impl ProduceStream {
+    /// Returns `None` unless the request produces with version 3, and has a chunked body.
+    pub fn open(service: Arc<Service>, head: &Parts, requester: &Requester) -> Option<Self> {
+        if head.method != "POST" || !head.headers.contains_key(TRANSFER_ENCODING) {
+            return None;
+        }
+
+        let segments = path_segments(head);
+        let ["v3", "clusters", cluster_id, "topics", topic, "records"] = segments[..] else { return None };
+        Some(Self {
+            service,
+            head: head.clone(),
+            requester: requester.clone(),
+            cluster_id: cluster_id.to_owned(),
+            topic: topic.to_owned(),
+        })
+    }
+
+    /// Sets the receipt of each object as soon as it is final.
+    async fn produce_each(&self, objects: &[Vec<u8>], receipts: &mut [Response], reserved: &mut Reservation) {
+        // A stack of groups, each with the indexes of its objects.
+        let mut groups = vec![Vec::from_iter(0..objects.len())];
+
+        while let Some(group) = groups.pop() {
+            let texts: Vec<&[u8]> = group.iter().map(|index| objects[*index].as_slice()).collect();
+            let produced = self.produce_together(texts.concat().into(), reserved).await;
+            let results = produced.unwrap_or_else(|error| vec![error_receipt(error); group.len()]);
+
+            let mut rejected = Vec::new();
+            for (index, receipt) in group.iter().zip(results) {
+                // With a status from 500 on, the record may have been written.
+                if (400..500).contains(&receipt.status) && group.len() > 1 {
+                    rejected.push(*index);
+                } else {
+                    receipts[*index] = receipt;
+                }
+            }
+
+            let (first, second) = rejected.split_at(rejected.len() / 2);
+            groups.extend([second, first].into_iter().filter(|half| !half.is_empty()).map(<[_]>::to_vec));
+
+            // Some errors need no wait, and other connections share this thread.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn produce_together(
+        &self,
+        body: Bytes,
+        reserved: &mut Reservation,
+    ) -> Result<Vec<Response>, ApiError> {
+        self.service.check_cluster_id(&self.cluster_id)?;
+        let client = self.service.client(&self.requester).await?;
+
+        let request = ApiRequest { head: self.head.clone(), body, requester: self.requester.clone() };
+        Call { service: &self.service, request: &request, reserved, client }
+            .produce_objects(&self.topic)
+            .await
+    }
+}
+
+impl StreamHandler for ProduceStream {
+    fn handle<'a>(
+        &'a mut self,
+        objects: &'a [Vec<u8>],
+        reserved: &'a mut Reservation,
+    ) -> BoxFuture<'a, Vec<Response>> {
+        Box::pin(async move {
+            let mut receipts = vec![Response::from(timed_out()); objects.len()];
+            let _ = timeout(REQUEST_TIMEOUT, self.produce_each(objects, &mut receipts, reserved)).await;
+            receipts
+        })
+    }
+}
+
+/// Shortens the message, which may quote the request, because each record of a group gets a copy.
+fn error_receipt(mut error: ApiError) -> Response {
+    error.message.truncate(error.message.floor_char_boundary(MESSAGE_SIZE_MAX));
+    error.into()
+}
