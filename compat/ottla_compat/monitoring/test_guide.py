@@ -20,6 +20,7 @@ TESTED_IN_RUST = {
     "mirror_cleanup_held": "mirrors.rs",
     "mirror_failed": "mirrors.rs",
     "missing_log_dir": "backups.rs",
+    "registry_port_taken": "schemas.rs",
     "safe_mode": "schemas.rs",
     "schema_input_refused": "schema_workers.rs",
     "scrub_overdue": "corruption.rs",

@@ -4,7 +4,7 @@ use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::topic_name::SCHEMAS;
 use ottla_reports::format::{bytes, counted};
-use ottla_reports::report::{Finding, Severity, Subject, WorkersReport};
+use ottla_reports::report::{Finding, Severity, Subject, TakenPort, WorkersReport};
 
 use crate::Monitor;
 use crate::metrics::{Metric, Writer};
@@ -102,6 +102,23 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
                 bytes(report.memory_bytes_max as u64)
             )],
             "Run `ottla schema delete SUBJECT --permanent`, or raise ottla.registry.memory.max.bytes.",
+        );
+    }
+
+    // It is only a notice, because all nodes but one have it if they share a machine and its defaults.
+    if let Some(TakenPort { address, actual_url }) = report.taken_port {
+        add(
+            "registry_port_taken",
+            Severity::Notice,
+            &format!("Clients that use {address} do not reach the schema registry of broker {node}."),
+            vec![
+                "Another process had that port at the broker's start. If it is the registry of another \
+                 cluster, its ids stand for other schemas."
+                    .to_owned(),
+                format!("Until the next start, this broker's registry is at {actual_url}."),
+            ],
+            "Stop the other process, or set `ottla.registry.listener` to a free address and give that to the \
+             clients. Then restart the broker.",
         );
     }
 

@@ -147,6 +147,9 @@ pub trait Listener: Send + Sync {
     /// Returns its URL, with the actual port.
     fn url(&self) -> String;
 
+    /// Returns its default `HOST:PORT` if another process had that, so that it uses another port.
+    fn taken_address(&self) -> Option<&str>;
+
     /// Returns the number of its responses by the first digit of their status.
     fn responses(&self) -> BTreeMap<u16, u64>;
 

@@ -15,7 +15,7 @@ use ottla_metadata::inventory::StateKind;
 use ottla_registry::turns::{self, Turns};
 use ottla_registry::validation;
 use ottla_registry::workers::{WorkerPool, Workers};
-use ottla_reports::report::RegistryReport;
+use ottla_reports::report::{RegistryReport, TakenPort};
 use std::convert::Infallible;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -96,12 +96,11 @@ struct Snapshot {
 /// A request from another thread.
 type Call = (Request, Requester, Reservation, oneshot::Sender<(Response, Reservation)>);
 
-/// A function that binds a listener, given its name, its address, and whether it is optional. It returns
-/// `None` if an optional listener's port is taken.
-type BindListener<'a> = dyn Fn(&'static str, &str, bool) -> anyhow::Result<Option<Arc<dyn Listener>>> + 'a;
+/// A function that binds a listener, given its name, its address, and whether that is only a default.
+type BindListener<'a> = dyn Fn(&'static str, &str, bool) -> anyhow::Result<Arc<dyn Listener>> + 'a;
 
 impl SharedRegistry {
-    /// Binds the listeners of a broker. The registry's is left out if it `is_default` and its port is taken.
+    /// Binds the listeners of a broker. The registry's gets a free port if it `is_default` and is taken.
     ///
     /// Errors: a listener cannot be bound, or the external registry's settings are invalid.
     pub fn bind(
@@ -112,10 +111,9 @@ impl SharedRegistry {
     ) -> anyhow::Result<Arc<Self>> {
         let own = &config.registry;
         let is_broker = config.node.roles.broker;
-        let bind = |name, address: &Option<String>, is_optional| match address.as_ref().filter(|_| is_broker)
-        {
-            Some(address) => bind_listener(name, address, is_optional),
-            None => Ok(None),
+        let bind = |name, address: &Option<String>, is_default| match address {
+            Some(address) if is_broker => bind_listener(name, address, is_default).map(Some),
+            _ => Ok(None),
         };
         let ca_file = own.external_ca_file.as_ref().map(std::path::Path::new);
         let external = own.external_url.as_ref().map(|url| Registry::at_url(&url.0, ca_file)).transpose();
@@ -136,12 +134,13 @@ impl SharedRegistry {
             rejection,
             report: Mutex::default(),
             produced_count: AtomicU64::new(0),
+            // It comes first, because it may have been given the registry's default port.
+            rest_listener: bind("rest", &own.rest_listener, false)?,
             listener: if external.is_some() && is_default {
                 None
             } else {
                 bind("registry", &own.listener, is_default)?
             },
-            rest_listener: bind("rest", &own.rest_listener, false)?,
             external,
         }))
     }
@@ -180,6 +179,11 @@ impl SharedRegistry {
         if let Some(snapshot) = &*self.snapshot.load() {
             report.version_count = snapshot.state.version_count();
             report.memory_bytes = snapshot.state.memory();
+        }
+        if let Some(listener) = &self.listener
+            && let Some(address) = listener.taken_address()
+        {
+            report.taken_port = Some(TakenPort { address: address.to_owned(), actual_url: listener.url() });
         }
         for listener in self.listeners() {
             report.responses.extend(

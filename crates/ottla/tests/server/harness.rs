@@ -39,6 +39,8 @@ impl Server {
         Self { port, arguments, environment: Vec::new(), launcher: Vec::new(), dir, process: None }
             // The health of a test's cluster must not depend on the developer's disk.
             .set("ottla.disk.warning.percent", "100")
+            // Nor on which process has the registry's default port.
+            .set("ottla.registry.listener", "localhost:0")
             .set("ottla.shard.count", &shard_count.to_string())
     }
 

@@ -169,6 +169,35 @@ async fn registry_only_reads_while_another_runs_and_never_reuses_lost_ids() {
 }
 
 #[tokio::test]
+async fn registry_whose_default_port_is_taken_uses_another_and_reports_it() {
+    let other_process = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let setting = format!("ottla.registry.listener={}", other_process.local_addr().unwrap());
+    let mut node = node();
+    let index = node.arguments.iter().position(|word| word.starts_with("ottla.registry.listener=")).unwrap();
+
+    // The operator's own choice is never replaced.
+    node.arguments[index].clone_from(&setting);
+    node.fails_to_start("choose another with ottla.registry.listener").await;
+
+    node.arguments.drain(index - 1..=index);
+    let defaults = node.path("defaults.properties");
+    std::fs::write(&defaults, setting).unwrap();
+    node.environment.push(("OTTLA_DEFAULTS".into(), defaults.display().to_string()));
+    node.start().await;
+
+    let is_warning = |line: &str| line.contains("WARN") && line.contains("port of the registry is taken");
+    eventually("the node warns", async || node.output().lines().any(is_warning).then_some(())).await;
+    assert_eq!(listener(&node, "registry").json("/subjects").await, json!([]));
+    wait_for_finding(&node, "registry_port_taken").await;
+
+    node.stop(Signal::TERM).await;
+    node = node.set("ottla.registry.listener", "127.0.0.1:0");
+    node.start().await;
+    wait_for_finding(&node, "single_node").await;
+    assert!(!node.http().get("/api/v1/diagnosis").await.body.contains("registry_port_taken"));
+}
+
+#[tokio::test]
 async fn http_producer_never_returns_200_for_a_failed_record() {
     let cluster = Cluster::start([with_listeners(node())]).await;
     cluster.create("logs", "--partitions 2 -c max.message.bytes=1000").await;

@@ -45,6 +45,17 @@ pub struct RegistryReport {
     pub produced_count: u64,
     /// The workers that run the schema libraries.
     pub workers: WorkersReport,
+    /// The default port, if the registry could not bind it.
+    pub taken_port: Option<TakenPort>,
+}
+
+/// A default port that another process had when the node started.
+#[derive(Clone, Debug)]
+pub struct TakenPort {
+    /// The default `HOST:PORT`.
+    pub address: String,
+    /// The URL at which the registry listens instead.
+    pub actual_url: String,
 }
 
 /// The state of a node's schema workers.

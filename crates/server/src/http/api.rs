@@ -33,18 +33,18 @@ use super::browser::{self, AllowedHosts};
 use super::connections::{Connections, Peer};
 use super::gate::authenticate;
 use super::limits::{hold_until_sent, read_body};
+use super::listener::bind_or_fall_back;
 use super::logins::Logins;
 use super::policy::{Access, Policies};
-use crate::network::listener::{bind_host, is_in_use};
 use crate::security::NodeSecurity;
-
-const BACKLOG: i32 = 1024;
 
 /// The bound listener of an API.
 pub(crate) struct ApiListener {
     /// `registry` or `rest`, as in its config.
     name: &'static str,
     address: SocketAddr,
+    /// The default address, if another process had it.
+    taken_address: Option<String>,
     sockets: Vec<TcpListener>,
     policies: Arc<Policies>,
     /// Number of responses by the first digit of their status.
@@ -52,33 +52,39 @@ pub(crate) struct ApiListener {
 }
 
 impl ApiListener {
-    /// Binds `address`, which is the value of `ottla.NAME.listener`. Returns `None` if its port is taken and
-    /// it `is_optional`.
+    /// Binds `address`, which is the value of `ottla.NAME.listener`. If it `is_default` and its port is
+    /// taken, the system selects another.
     ///
     /// Errors: the address is malformed or cannot be bound.
     pub fn bind(
         name: &'static str,
         address: &str,
-        is_optional: bool,
+        is_default: bool,
         config: &BrokerConfig,
         security: &Arc<NodeSecurity>,
-    ) -> anyhow::Result<Option<Arc<dyn Listener>>> {
+    ) -> anyhow::Result<Arc<dyn Listener>> {
         let key = format!("ottla.{name}.listener");
         let (host, port) = parse_listener(&key, address)?;
-        let bound = bind_host(host, port, BACKLOG);
-        if is_optional && bound.as_ref().is_err_and(is_in_use) {
-            tracing::info!(address, "default port of the schema registry is taken; set {key} to use another");
-            return Ok(None);
+        let (bound_address, sockets) = bind_or_fall_back(host, port, is_default)
+            .with_context(|| format!("cannot listen on {address} (choose another with {key})"))?;
+
+        let is_taken = port != 0 && port != bound_address.port();
+        if is_taken {
+            tracing::warn!(
+                taken = address,
+                actual = %bound_address,
+                "default port of the {name} is taken, so its clients reach another process; set {key}"
+            );
         }
-        let (address, sockets) =
-            bound.with_context(|| format!("cannot listen on {address} (choose another with {key})"))?;
+        let taken_address = is_taken.then(|| address.to_owned());
+
         let policies = Arc::new(Policies::new(config, Arc::clone(security)));
-        if matches!(policies.current().access, Access::Open) && !address.ip().is_loopback() {
-            tracing::warn!(%address, "{key} is open to the network without a login");
+        if matches!(policies.current().access, Access::Open) && !bound_address.ip().is_loopback() {
+            tracing::warn!(address = %bound_address, "{key} is open to the network without a login");
         }
         // Without a sample of zero, a rate would miss the first error.
         let responses = Mutex::new([2, 4, 5].map(|class| (class, 0)).into());
-        Ok(Some(Arc::new(Self { name, address, sockets, policies, responses })))
+        Ok(Arc::new(Self { name, address: bound_address, taken_address, sockets, policies, responses }))
     }
 }
 
@@ -89,6 +95,10 @@ impl Listener for ApiListener {
 
     fn url(&self) -> String {
         format!("{}://{}", if self.policies.current().tls.is_some() { "https" } else { "http" }, self.address)
+    }
+
+    fn taken_address(&self) -> Option<&str> {
+        self.taken_address.as_deref()
     }
 
     fn responses(&self) -> BTreeMap<u16, u64> {

@@ -61,12 +61,7 @@ impl HttpListener {
     pub fn bind(config: &BrokerConfig, security: &Arc<NodeSecurity>) -> anyhow::Result<Option<Self>> {
         let Some(text) = &config.monitor.listener else { return Ok(None) };
         let (host, port) = parse_http_listener(text)?;
-        let mut bound = bind_host(host, port, BACKLOG);
-        for _ in 0..FALLBACK_ATTEMPTS {
-            if (config.monitor.is_default_listener || port == 0) && bound.as_ref().is_err_and(is_in_use) {
-                bound = bind_host(host, 0, BACKLOG);
-            }
-        }
+        let bound = bind_or_fall_back(host, port, config.monitor.is_default_listener);
         let (address, sockets) = bound.with_context(|| {
             format!("cannot listen on {text} (choose another with ottla.http.listener or --http-listen)")
         })?;
@@ -75,4 +70,19 @@ impl HttpListener {
         let endpoint = HttpEndpoint { address, is_loopback: sockets.iter().all(is_local), policies };
         Ok(Some(Self { endpoint, sockets, wait_reason: watch::Sender::default() }))
     }
+}
+
+/// Like [`bind_host`], but the system selects another port if `port` is taken and `is_default`.
+pub(super) fn bind_or_fall_back(
+    host: &str,
+    port: u16,
+    is_default: bool,
+) -> anyhow::Result<(SocketAddr, Vec<TcpListener>)> {
+    let mut bound = bind_host(host, port, BACKLOG);
+    for _ in 0..FALLBACK_ATTEMPTS {
+        if (is_default || port == 0) && bound.as_ref().is_err_and(is_in_use) {
+            bound = bind_host(host, 0, BACKLOG);
+        }
+    }
+    bound
 }

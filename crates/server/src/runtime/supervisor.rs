@@ -249,7 +249,7 @@ fn bind_http(
     let mut config = config.clone();
     config.registry.listener.take_if(|_| is_default && hosting == Hosting::Embedded);
     let bind =
-        |name, address: &str, is_optional| ApiListener::bind(name, address, is_optional, &config, security);
+        |name, address: &str, is_default| ApiListener::bind(name, address, is_default, &config, security);
     Ok((monitor, SharedRegistry::bind(&config, is_default, &bind, schema_workers(&config, hosting)?)?))
 }
 
