@@ -16,8 +16,9 @@ services:
       KAFKA_LISTENERS: PLAINTEXT://:9092,CONTROLLER://:9093,HOST://:19092
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://ottla:9092,HOST://localhost:9092
       KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,HOST:PLAINTEXT
-    # Neither the broker nor the console requires a login, so only this machine may connect.
-    ports: ["127.0.0.1:9092:19092", "127.0.0.1:9404:9404"]
+      KAFKA_OTTLA_REGISTRY_LISTENER: 0.0.0.0:8081
+    # The broker, the console and the registry require no login, so only this machine may connect.
+    ports: ["127.0.0.1:9092:19092", "127.0.0.1:9404:9404", "127.0.0.1:8081:8081"]
     volumes: ["data:/var/lib/kafka/data"]
 
 volumes:

@@ -18,8 +18,9 @@ x-environment: &environment
   # A client connects to the address that its listener advertises, so each network needs a listener.
   KAFKA_LISTENERS: PLAINTEXT://:9092,CONTROLLER://:9093,HOST://:19092
   KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,HOST:PLAINTEXT
+  KAFKA_OTTLA_REGISTRY_LISTENER: 0.0.0.0:8081
 
-# Neither the brokers nor the consoles require a login, so their ports admit only this machine.
+# The brokers, consoles and registries require no login, so their ports admit only this machine.
 services:
   ottla-1:
     <<: *node
@@ -28,7 +29,7 @@ services:
       <<: *environment
       KAFKA_NODE_ID: 1
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://ottla-1:9092,HOST://localhost:9092
-    ports: ["127.0.0.1:9092:19092", "127.0.0.1:9404:9404"]
+    ports: ["127.0.0.1:9092:19092", "127.0.0.1:9404:9404", "127.0.0.1:8081:8081"]
     volumes: ["data-1:/var/lib/kafka/data"]
 
   ottla-2:
@@ -38,7 +39,7 @@ services:
       <<: *environment
       KAFKA_NODE_ID: 2
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://ottla-2:9092,HOST://localhost:9192
-    ports: ["127.0.0.1:9192:19092", "127.0.0.1:9405:9404"]
+    ports: ["127.0.0.1:9192:19092", "127.0.0.1:9405:9404", "127.0.0.1:8181:8081"]
     volumes: ["data-2:/var/lib/kafka/data"]
 
   ottla-3:
@@ -48,7 +49,7 @@ services:
       <<: *environment
       KAFKA_NODE_ID: 3
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://ottla-3:9092,HOST://localhost:9292
-    ports: ["127.0.0.1:9292:19092", "127.0.0.1:9406:9404"]
+    ports: ["127.0.0.1:9292:19092", "127.0.0.1:9406:9404", "127.0.0.1:8281:8081"]
     volumes: ["data-3:/var/lib/kafka/data"]
 
 volumes:

@@ -68,6 +68,14 @@ def healthy_status(container):
     return wait("the cluster is healthy", status, details)
 
 
+def assert_same_schemas(host, url_on_host, url_in_container):
+    schema = os.path.join(paths.COMPAT, "ottla_compat/schemas/files/address.avsc")
+    client.ottla("schema", "register", "addresses-value", schema, f"--registry={url_on_host}")
+
+    code, output = host.run("schema", "list", f"--registry={url_in_container}")
+    assert code == 0 and "addresses-value" in output, output
+
+
 def assert_readable_in_container(host, bootstrap):
     result = host.run("consume", "greetings", "-b", bootstrap, "--from=beginning", "--count=1")
     assert result == (0, "hello\n")
@@ -77,6 +85,7 @@ def test_one_node_serves_both_networks_and_keeps_its_data(compose, host):
     [node] = up(compose, host, "one-node.yaml")
     client.assert_serves("localhost:9092")
     assert_readable_in_container(host, "ottla:9092")
+    assert_same_schemas(host, "http://localhost:8081", "http://ottla:8081")
     assert node.stop() == 0
     shutil.rmtree(node.directory)
     restart([node])
@@ -88,6 +97,7 @@ def test_three_nodes_serve_both_networks_and_survive_a_lost_volume(compose, host
     nodes = up(compose, host, "three-nodes.yaml")
     client.assert_serves("localhost:9192")
     assert_readable_in_container(host, "ottla-3:9092")
+    assert_same_schemas(host, "http://localhost:8181", "http://ottla-3:8081")
     for port in (9404, 9405, 9406):
         client.ottla("health", f"--url=localhost:{port}", "--safe-to-stop", "--wait=60")
     before = healthy_status(nodes[0])
