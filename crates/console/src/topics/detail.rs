@@ -67,8 +67,9 @@ pub(super) struct TopicDetail {
     pub row: TopicRow,
     #[serde(rename = "topic_id")]
     pub id: String,
-    /// The first subjects that are named after the topic. It is empty if the registry did not respond.
-    pub subjects: Vec<String>,
+    /// The first subjects that are named after the topic, in any context. `None` if the registry did not
+    /// respond in time.
+    pub subjects: Option<Vec<String>>,
     pub unavailable: Vec<Unavailable>,
     /// The reason why the leaders and ISRs may be out of date.
     pub staleness: Option<String>,
@@ -117,12 +118,12 @@ pub(super) async fn load(
     Ok(TopicDetail { row, id: topic.topic_id.to_string(), subjects, unavailable, staleness })
 }
 
-async fn subjects(cluster: &Cluster, topic: &str) -> Vec<String> {
+async fn subjects(cluster: &Cluster, topic: &str) -> Option<Vec<String>> {
     let registry = Registry::of_cluster(cluster);
-    let prefix = format!("{topic}-");
+    let prefix = format!(":*:{topic}-");
     let entries = tokio::time::timeout(SUBJECTS_TIMEOUT, registry.subjects(&prefix)).await;
-    let subjects = entries.into_iter().flatten().flatten().map(|entry| entry.subject);
-    subjects.filter(|it| subject::topic_of(it) == Some(topic)).take(SUBJECT_COUNT_MAX).collect()
+    let subjects = entries.ok()?.ok()?.into_iter().map(|entry| entry.subject);
+    Some(subjects.filter(|it| subject::topic_of(it) == Some(topic)).take(SUBJECT_COUNT_MAX).collect())
 }
 
 /// Returns the usage of `topics` by name, and the nodes whose shares are missing from it.

@@ -19,7 +19,10 @@ pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content:
         (health(&topic.row, &session.findings.latest(), topic.staleness.is_some()))
         @if summary.is_internal { (view::badge(Tone::Neutral, "internal")) }
         span.small { "Topic id " span.mono { (topic.id) } }
-        @for subject in &topic.subjects {
+        @if topic.subjects.is_none() {
+            span.small { "· " a href={ "/schemas?filter=" (view::encode(&summary.name)) } { "Find its schemas" } }
+        }
+        @for subject in topic.subjects.iter().flatten() {
             span.small { "· Schema " a href=(schemas::url_of(subject)) { (view::name(subject)) } }
         }
     };

@@ -198,6 +198,21 @@ async fn registry_whose_default_port_is_taken_uses_another_and_reports_it() {
 }
 
 #[tokio::test]
+async fn page_of_a_topic_links_to_its_subjects_in_all_contexts() {
+    let cluster = Cluster::start([node()]).await;
+    cluster.create("orders", "--partitions 1").await;
+    for subject in ["orders-value", ":.team:orders-key", "orders-old-value"] {
+        cluster.shell.run(&REGISTER.replace("orders-value", subject), ORDER).unwrap();
+    }
+
+    let http = cluster.nodes[0].http();
+    let load = async || Some(http.get("/topics/orders").await.body).filter(|page| !page.contains("Find its"));
+    let page = eventually("the registry responds in time", load).await;
+    assert_eq!(page.matches("href=\"/schemas/view?subject=").count(), 2, "{page}");
+    assert!(page.contains("subject=orders-value") && page.contains("team%3Aorders-key"), "{page}");
+}
+
+#[tokio::test]
 async fn http_producer_never_returns_200_for_a_failed_record() {
     let cluster = Cluster::start([with_listeners(node())]).await;
     cluster.create("logs", "--partitions 2 -c max.message.bytes=1000").await;
