@@ -63,7 +63,7 @@ impl SchemaType {
 /// The form of Avro data as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JsonStyle {
-    /// A decimal is its digits, and only a union of several types besides null names its branch.
+    /// Logical types are as people write them. Only a union of several types besides null names its branch.
     Plain,
     /// The JSON encoding of Avro's specification: a decimal is bytes, and every union names its branch.
     Avro,

@@ -11,6 +11,7 @@ mod lost_ids;
 mod memory;
 mod payloads;
 mod protobuf_rules;
+mod values;
 
 use std::sync::LazyLock;
 

@@ -51,7 +51,7 @@ fn avro_errors_name_the_field() {
         (r#"{"id":1,"note":5}"#, "field /note: expected string, but found 5"),
         (
             r#"{"id":1,"price":"1.234"}"#,
-            "field /price: `1.234` is not a decimal with at most 2 digits after the point",
+            "field /price: `1.234` is not a decimal with at most 7 digits before the point and 2 after",
         ),
     ] {
         assert_eq!(encode(&schema, text, None).unwrap_err(), expected);
