@@ -70,7 +70,7 @@ fn run_descriptor(input: &[u8]) -> bool {
 
 fn exercise(source: &Source, payload: &[u8]) -> bool {
     let Ok(schema) = source.parse() else { return false };
-    let _ = (schema.check_defaults(), schema.serialized(), schema.normalized_text());
+    let _ = (schema.check_defaults(), schema.serialized(), schema.normalized_text(), schema.resolved_text());
     if let Ok(text) = schema.text() {
         let stored = Source::new(source.schema_type, &*text).parse().expect("a stored text parses");
         assert_eq!(stored.text().as_ref(), Ok(&text), "printing is idempotent");

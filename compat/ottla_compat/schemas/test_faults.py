@@ -61,7 +61,7 @@ class Writers:
 
 
 def text_of(number):
-    return json.dumps({"type": "string", "doc": str(number)}, separators=(",", ":"))
+    return json.dumps({"type": "string", "tag": str(number)}, separators=(",", ":"))
 
 
 def test_ids_stay_unique_and_stable_under_kills_and_pauses(options, checks, work_dir):

@@ -148,10 +148,10 @@ impl Parsed {
 
     /// Returns the text to store. It parses to the same schema.
     ///
-    /// Errors: a serialized Protobuf descriptor has no text form.
+    /// Errors: a serialized Protobuf descriptor has no text form, or the text would exceed a limit.
     pub fn text(&self) -> Result<String, Fault> {
         match &self.0 {
-            Format::Avro(schema) => Ok(schema.text.clone()),
+            Format::Avro(schema) => schema.text(),
             Format::Protobuf(schema) => schema.text(protobuf::Order::Declared),
             Format::Json(schema) => Ok(schema.text.clone()),
         }
@@ -160,10 +160,31 @@ impl Parsed {
     /// Like [`Self::text`], with a fixed order wherever the order has no meaning.
     pub fn normalized_text(&self) -> Result<String, Fault> {
         match &self.0 {
-            Format::Avro(schema) => Ok(schema.text.clone()),
+            Format::Avro(schema) => schema.normalized_text(),
             Format::Protobuf(schema) => schema.text(protobuf::Order::Sorted),
             Format::Json(schema) => Ok(schema.sorted_text()),
         }
+    }
+
+    /// Returns an Avro schema with the definitions of its imports, and `None` for other formats.
+    ///
+    /// Errors: that text is nested too deeply.
+    pub fn resolved_text(&self) -> Result<Option<String>, Fault> {
+        if let Format::Avro(schema) = &self.0 { schema.resolved_text().map(Some) } else { Ok(None) }
+    }
+
+    /// Returns the text that equal schemas share, given the text that was `printed` for this one.
+    pub(crate) fn identity(&self, printed: &str) -> Result<String, Fault> {
+        match &self.0 {
+            Format::Avro(schema) => schema.identity(),
+            Format::Protobuf(_) => Ok(printed.to_owned()),
+            Format::Json(_) => self.normalized_text(),
+        }
+    }
+
+    /// Errors: the schema breaks a rule that applies only to new input, such as the syntax of Avro's names.
+    pub fn check_new(&self) -> Result<(), Fault> {
+        if let Format::Avro(schema) = &self.0 { schema.check_new() } else { Ok(()) }
     }
 
     /// Returns a Protobuf schema as a `FileDescriptorProto` in base64, and `None` for other formats.
@@ -241,7 +262,7 @@ impl Parsed {
         out: &mut Vec<u8>,
     ) -> Result<(), Fault> {
         match &self.0 {
-            Format::Avro(schema) => schema.encode(&json::parse_payload(text)?, style, out),
+            Format::Avro(schema) => schema.encode(&Document::parse(text)?, style, out),
             Format::Protobuf(schema) => schema.encode(message, &Document::parse(text)?, out),
             Format::Json(schema) => {
                 schema.validate(&json::parse_payload(text)?)?;

@@ -132,6 +132,16 @@ impl Workers {
         self.run_on_schemas(Operation::Serialize, &[schema])
     }
 
+    /// Returns an Avro schema with the definitions of its imports, and `None` for other formats.
+    pub(crate) fn resolved(&self, schema: &HashedSource) -> Result<Option<String>, WorkError> {
+        self.run_on_schemas(Operation::Resolve, &[schema])
+    }
+
+    /// Errors: the schema breaks a rule that applies only to new input.
+    pub(crate) fn check_new(&self, schema: &HashedSource) -> Result<(), WorkError> {
+        self.run_on_schemas(Operation::CheckNew, &[schema])
+    }
+
     /// Errors: a default of Avro does not fit its field.
     pub(crate) fn check_defaults(&self, schema: &HashedSource) -> Result<(), WorkError> {
         self.run_on_schemas(Operation::CheckDefaults, &[schema])

@@ -94,7 +94,7 @@ async fn killed_workers_neither_refuse_valid_records_nor_admit_invalid_ones() {
     let registering = async {
         let mut next_id = 2;
         while kill_count.get() < KILL_COUNT {
-            let schema = format!(r#"{{"type":"string","doc":"{next_id}"}}"#);
+            let schema = format!(r#"{{"type":"string","tag":"{next_id}"}}"#);
             let response = register(node, "other-value", "AVRO", &schema).await;
             if response.status != 503 {
                 assert_eq!(response.json()["id"], next_id, "{response:?}");

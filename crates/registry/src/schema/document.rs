@@ -3,7 +3,7 @@
 //! `serde_json::Value` rounds a number to a double before its type is known, and not always to the nearest. A
 //! [`Document`] keeps the text instead, which is converted once, to the type of its field.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use serde::Serialize;
@@ -12,6 +12,7 @@ use serde_json::value::RawValue;
 use super::{Fault, PAYLOAD_SIZE_MAX, check_depth};
 
 /// A JSON value.
+#[derive(Clone)]
 pub(super) enum Document {
     Null,
     Bool(bool),
@@ -29,13 +30,27 @@ pub(super) type Member = (String, Document);
 impl Document {
     /// Errors: the text is not JSON, repeats a name within an object, or exceeds a limit.
     pub fn parse(text: &[u8]) -> Result<Self, Fault> {
+        Self::read(text, RepeatedNames::Reject)
+    }
+
+    /// Like [`Self::parse`], but a repeated name has its last value at its first position, as in Java.
+    pub fn parse_lenient(text: &[u8]) -> Result<Self, Fault> {
+        Self::read(text, RepeatedNames::KeepLast)
+    }
+
+    fn read(text: &[u8], repeated_names: RepeatedNames) -> Result<Self, Fault> {
         if text.len() > PAYLOAD_SIZE_MAX {
             return Err(Fault::limit(format!("it has more than {PAYLOAD_SIZE_MAX} bytes")));
         }
 
         let checked: &RawValue = serde_json::from_slice(text)
             .map_err(|error| Fault::new(format!("it is not JSON, in which a string has quotes: {error}")))?;
-        Reader { rest: checked.get() }.value(0)
+        Reader { rest: checked.get(), repeated_names }.value(0)
+    }
+
+    /// Returns the content of a string.
+    pub fn as_str(&self) -> Option<&str> {
+        if let Self::String(text) = self { Some(text) } else { None }
     }
 
     /// Returns the member `name` of an object.
@@ -130,9 +145,24 @@ impl JsonText {
     }
 }
 
+/// The treatment of a name that an object has several times.
+#[derive(Clone, Copy)]
+enum RepeatedNames {
+    Reject,
+    KeepLast,
+}
+
+fn keep_last_values(members: Vec<Member>) -> Vec<Member> {
+    let names: Vec<String> = members.iter().map(|(name, _)| name.clone()).collect();
+    let mut last_values = BTreeMap::new();
+    last_values.extend(members);
+    names.iter().filter_map(|name| last_values.remove_entry(name)).collect()
+}
+
 /// A reader of text whose syntax `serde_json` has checked.
 struct Reader<'a> {
     rest: &'a str,
+    repeated_names: RepeatedNames,
 }
 
 impl Reader<'_> {
@@ -178,12 +208,14 @@ impl Reader<'_> {
         }
 
         let mut names = BTreeSet::new();
-        for (name, _) in &members {
-            if !names.insert(name) {
-                return Err(Fault::new(format!("an object has two values for {name:?}")));
+        let repeated = members.iter().map(|(name, _)| name).find(|name| !names.insert(*name)).cloned();
+        match (repeated, self.repeated_names) {
+            (None, _) => Ok(members),
+            (Some(_), RepeatedNames::KeepLast) => Ok(keep_last_values(members)),
+            (Some(name), RepeatedNames::Reject) => {
+                Err(Fault::new(format!("an object has two values for {name:?}")))
             }
         }
-        Ok(members)
     }
 
     /// Errors: the string has half of a surrogate pair, which the check of the syntax allows.

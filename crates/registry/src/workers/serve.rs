@@ -20,7 +20,7 @@ use super::Hash;
 use super::wire::{
     self, Command, Form, Message, OUTPUT_SIZE_MAX, Operation, Printed, SLICE_SIZE_MAX, to_json,
 };
-use crate::schema::{Fault, Parsed, SchemaType};
+use crate::schema::{Fault, Parsed};
 
 /// The first argument of a worker process. The second is its memory limit in bytes.
 pub(super) const ARGUMENT: &str = "schema-worker";
@@ -200,6 +200,8 @@ fn run(operation: &Operation, schemas: &[&Parsed], input: &[u8]) -> Result<Vec<u
         Operation::Print(form) => Ok(to_json(&print(schema, *form)?)),
         Operation::Fingerprint => Ok(to_json(&print(schema, Form::Declared)?.fingerprint)),
         Operation::Serialize => Ok(to_json(&schema.serialized())),
+        Operation::Resolve => Ok(to_json(&schema.resolved_text()?)),
+        Operation::CheckNew => schema.check_new().map(|()| to_json(&())),
         Operation::CheckDefaults => schema.check_defaults().map(|()| to_json(&())),
         Operation::Compare(policy) => Ok(to_json(&schema.read_problems(schemas[1], *policy)?)),
         Operation::RecordName { indexes } => {
@@ -221,10 +223,7 @@ fn print(schema: &Parsed, form: Form) -> Result<Printed, Fault> {
         Form::Declared => schema.text()?,
         Form::Normalized => schema.normalized_text()?,
     };
-    let fingerprint = match schema.schema_type() {
-        SchemaType::Json => Sha256::digest(schema.normalized_text()?),
-        SchemaType::Avro | SchemaType::Protobuf => Sha256::digest(&text),
-    };
+    let fingerprint = Sha256::digest(schema.identity(&text)?);
 
     Ok(Printed { text, fingerprint: fingerprint.into() })
 }

@@ -43,6 +43,8 @@ pub(super) enum Operation {
     Print(Form),
     Fingerprint,
     Serialize,
+    Resolve,
+    CheckNew,
     CheckDefaults,
     Compare(Policy),
     RecordName { indexes: Vec<usize> },
@@ -64,7 +66,8 @@ pub(crate) enum Form {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Printed {
     pub text: String,
-    /// The hash that equal schemas share. For JSON Schema it ignores the order of keys.
+    /// The hash that equal schemas share. For JSON Schema it ignores the order of keys. For Avro it is that
+    /// of the normalized schema with the definitions of its imports.
     pub fingerprint: Hash,
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the registry's state machine and formats.
 
 mod api;
+mod avro_texts;
 mod external;
 mod hostile;
 mod import;

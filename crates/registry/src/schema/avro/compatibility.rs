@@ -85,7 +85,7 @@ impl Comparison<'_> {
             | (Node::Long, Node::Int | Node::Long)
             | (Node::Float, Node::Int | Node::Long | Node::Float)
             | (Node::Double, Node::Int | Node::Long | Node::Float | Node::Double)
-            | (Node::String | Node::Bytes { .. }, Node::String | Node::Bytes { .. }) => None,
+            | (Node::String | Node::Bytes, Node::String | Node::Bytes) => None,
             (Node::Array(own), Node::Array(other)) | (Node::Map(own), Node::Map(other)) => {
                 return self.compare(*own, *other, depth);
             }
@@ -94,9 +94,9 @@ impl Comparison<'_> {
             }
             (Node::Fixed { size, .. }, Node::Fixed { size: written, .. }) => (size != written)
                 .then(|| format!("the reader's size is {size}, but the writer's is {written}")),
-            (Node::Enum { symbols, has_default, .. }, Node::Enum { symbols: written, .. }) => {
+            (Node::Enum { symbols, default, .. }, Node::Enum { symbols: written, .. }) => {
                 let known = symbols.iter().collect_set();
-                let missing = written.iter().find(|symbol| !has_default && !known.contains(symbol));
+                let missing = written.iter().find(|symbol| default.is_none() && !known.contains(symbol));
                 missing
                     .map(|it| format!("the reader's enum has neither the writer's symbol {it} nor a default"))
             }

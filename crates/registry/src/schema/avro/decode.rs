@@ -2,11 +2,11 @@
 
 use serde::Serialize;
 
+use super::logical::Logical;
 use super::{Avro, Node, NodeId};
-use crate::schema::{Fault, JsonStyle, PAYLOAD_SIZE_MAX, check_depth, read_zigzag, take};
+use crate::schema::document::JsonText;
+use crate::schema::{Fault, JsonStyle, check_depth, read_zigzag, take};
 
-/// Largest scale of a decimal that is shown as digits. It is the number of digits of an `i128`.
-pub(super) const SCALE_MAX: usize = 38;
 /// Maximum number of items in the arrays of a payload that take no bytes, such as nulls. Without it, ten
 /// bytes could stand for 2^62 items.
 const EMPTY_ITEM_COUNT_MAX: usize = 100_000;
@@ -15,12 +15,19 @@ impl Avro {
     /// Returns the payload as JSON. Without a style, it only checks the payload.
     pub fn decode(&self, payload: &[u8], style: Option<JsonStyle>) -> Result<String, Fault> {
         let mut decoder =
-            Decoder { schema: self, bytes: payload, style, out: Vec::new(), empty_item_count: 0 };
+            Decoder { schema: self, bytes: payload, style, out: JsonText::default(), empty_item_count: 0 };
+
+        // Confluent's serializers write no length if the whole schema is of the type bytes.
+        if matches!(self.nodes[self.root], Node::Bytes) {
+            decoder.print_bytes(self.root, payload);
+            return decoder.out.finish();
+        }
+
         decoder.value(self.root, 0)?;
         if !decoder.bytes.is_empty() {
             return Err(Fault::new(format!("{} bytes follow the end of the data", decoder.bytes.len())));
         }
-        String::from_utf8(decoder.out).map_err(Fault::new)
+        decoder.out.finish()
     }
 }
 
@@ -28,16 +35,15 @@ struct Decoder<'a> {
     schema: &'a Avro,
     bytes: &'a [u8],
     style: Option<JsonStyle>,
-    out: Vec<u8>,
+    out: JsonText,
     empty_item_count: usize,
 }
 
 impl<'a> Decoder<'a> {
     fn value(&mut self, node: NodeId, depth: usize) -> Result<(), Fault> {
         check_depth(depth)?;
-        if self.out.len() > PAYLOAD_SIZE_MAX {
-            return Err(Fault::limit(format!("as JSON it has more than {PAYLOAD_SIZE_MAX} bytes")));
-        }
+        self.out.check_size()?;
+
         match &self.schema.nodes[node] {
             Node::Null => self.push("null"),
             Node::Boolean => match take(&mut self.bytes, 1)? {
@@ -45,16 +51,19 @@ impl<'a> Decoder<'a> {
                 _ => return Err(Fault::new("a boolean is neither 0 nor 1")),
             },
             Node::Int => {
-                let number = i32::try_from(read_zigzag(&mut self.bytes)?);
-                self.print(number.map_err(|_| Fault::new("an int has more than 32 bits"))?);
+                let number = read_zigzag(&mut self.bytes)?;
+                if i32::try_from(number).is_err() {
+                    return Err(Fault::new("an int has more than 32 bits"));
+                }
+                self.print_integer(node, number);
             }
-            Node::Long => read_zigzag(&mut self.bytes).map(|number| self.print(number))?,
-            Node::Float => self.array().map(f32::from_le_bytes).map(|it| self.print_float(it, it.into()))?,
-            Node::Double => self.array().map(f64::from_le_bytes).map(|it| self.print_float(it, it))?,
+            Node::Long => read_zigzag(&mut self.bytes).map(|number| self.print_integer(node, number))?,
+            Node::Float => self.array().map(|bytes| self.print_float(f32::from_le_bytes(bytes)))?,
+            Node::Double => self.array().map(|bytes| self.print_float(f64::from_le_bytes(bytes)))?,
             Node::String => self.string().map(|text| self.print(text))?,
-            Node::Bytes { scale } => self.sized().map(|bytes| self.print_bytes(bytes, *scale))?,
-            Node::Fixed { size, scale, .. } => {
-                take(&mut self.bytes, *size).map(|it| self.print_bytes(it, *scale))?
+            Node::Bytes => self.sized().map(|bytes| self.print_bytes(node, bytes))?,
+            Node::Fixed { size, .. } => {
+                take(&mut self.bytes, *size).map(|bytes| self.print_bytes(node, bytes))?
             }
             Node::Enum { symbols, .. } => self.select(symbols, "symbol").map(|symbol| self.print(symbol))?,
             Node::Array(item) => self.blocks(["[", "]"], |this, index| {
@@ -145,38 +154,47 @@ impl<'a> Decoder<'a> {
 
     fn push(&mut self, text: &str) {
         if self.style.is_some() {
-            self.out.extend_from_slice(text.as_bytes());
+            self.out.push(text);
         }
     }
 
     fn print(&mut self, value: impl Serialize) {
         if self.style.is_some() {
-            let _ = serde_json::to_writer(&mut self.out, &value);
+            self.out.print(value);
         }
     }
 
-    fn print_float(&mut self, number: impl Serialize, wide: f64) {
-        match wide {
-            f64::INFINITY => self.print("Infinity"),
-            f64::NEG_INFINITY => self.print("-Infinity"),
-            _ if wide.is_nan() => self.print("NaN"),
-            _ => self.print(number),
+    fn print_float(&mut self, number: impl Serialize + Into<f64> + Copy) {
+        if self.style.is_some() {
+            self.out.print_float(number);
         }
     }
 
-    fn print_bytes(&mut self, bytes: &[u8], scale: Option<usize>) {
-        match (self.style, scale) {
-            (None, _) => {}
-            (Some(JsonStyle::Plain), Some(scale @ ..=SCALE_MAX)) if bytes.len() <= size_of::<i128>() => {
-                let sign = bytes.first().map_or(0, |byte| i128::from(byte.cast_signed() >> 7));
-                let unscaled = bytes.iter().fold(sign, |number, byte| number << 8 | i128::from(*byte));
-                let digits = format!("{:01$}", unscaled.unsigned_abs(), scale + 1);
-                let (whole, fraction) = digits.split_at(digits.len() - scale);
-                let sign = if unscaled < 0 { "-" } else { "" };
-                let point = if scale > 0 { "." } else { "" };
-                self.print(format!("{sign}{whole}{point}{fraction}"));
-            }
-            _ => self.print(bytes.iter().copied().map(char::from).collect::<String>()),
+    fn print_integer(&mut self, node: NodeId, number: i64) {
+        if let Some(Logical::Time(time_type)) = self.shown_type(node)
+            && let Some(text) = time_type.format(number)
+        {
+            self.print(text);
+        } else {
+            self.print(number);
         }
+    }
+
+    fn print_bytes(&mut self, node: NodeId, bytes: &[u8]) {
+        if let Some(Logical::Binary(binary_type)) = self.shown_type(node)
+            && let Some(json) = binary_type.format(bytes)
+        {
+            self.push(&json);
+        } else if self.style.is_some() {
+            self.print(bytes.iter().copied().map(char::from).collect::<String>());
+        }
+    }
+
+    /// Returns the logical type of `node`, if the style shows those.
+    fn shown_type(&self, node: NodeId) -> Option<Logical> {
+        if self.style != Some(JsonStyle::Plain) {
+            return None;
+        }
+        self.schema.logical_types.get(&node).copied()
     }
 }

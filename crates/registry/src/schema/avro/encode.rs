@@ -1,9 +1,10 @@
 //! Avro's binary encoding, written from JSON. A union's value may name its branch in both styles.
 
-use serde_json::{Map, Value};
+use std::collections::BTreeMap;
 
-use super::decode::SCALE_MAX;
+use super::logical::{BinaryType, Logical, integer};
 use super::{Avro, Field, Node, NodeId, split_name};
+use crate::schema::document::{Document, Member};
 use crate::schema::{Fault, JsonStyle, check_depth, write_zigzag};
 
 /// The origin of a JSON value.
@@ -11,12 +12,25 @@ use crate::schema::{Fault, JsonStyle, check_depth, write_zigzag};
 enum Input {
     Data(JsonStyle),
     /// A default never names a branch, and may have unknown fields.
+    /// It has the form of the underlying type, not that of a logical type.
     Default,
+    /// A default that is only checked, and as leniently as in Java. The output is discarded.
+    CheckedDefault,
 }
 
 impl Avro {
-    pub fn encode(&self, value: &Value, style: JsonStyle, out: &mut Vec<u8>) -> Result<(), Fault> {
-        Encoder { schema: self, out }.value(self.root, value, Input::Data(style), 0)
+    pub fn encode(&self, value: &Document, style: JsonStyle, out: &mut Vec<u8>) -> Result<(), Fault> {
+        let mut encoder = Encoder { schema: self, out };
+        let input = Input::Data(style);
+
+        // Confluent's deserializers expect no length if the whole schema is of the type bytes.
+        if matches!(self.nodes[self.root], Node::Bytes) {
+            let bytes = encoder.bytes(self.root, value, input)?;
+            encoder.out.extend(bytes);
+            return Ok(());
+        }
+
+        encoder.value(self.root, value, input, 0)
     }
 
     pub fn check_defaults(&self) -> Result<(), Fault> {
@@ -25,7 +39,7 @@ impl Avro {
             for (field, default) in fields.iter().filter_map(|field| Some((field, field.default.as_ref()?))) {
                 let mut encoder = Encoder { schema: self, out: &mut Vec::new() };
                 let invalid = |fault| Fault::new(format!("invalid default: {fault}")).within(&field.name);
-                encoder.value(field.node, default, Input::Default, 0).map_err(invalid)?;
+                encoder.value(field.node, default, Input::CheckedDefault, 0).map_err(invalid)?;
             }
         }
         Ok(())
@@ -38,46 +52,51 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
-    fn value(&mut self, id: NodeId, value: &Value, input: Input, depth: usize) -> Result<(), Fault> {
+    fn value(&mut self, id: NodeId, value: &Document, input: Input, depth: usize) -> Result<(), Fault> {
         check_depth(depth)?;
         let node = &self.schema.nodes[id];
-        let mismatch = || mismatch(node.label(), value);
+        let mismatch = || value.mismatch(node.label());
+
         match (node, value) {
-            (Node::Null, Value::Null) => {}
-            (Node::Boolean, Value::Bool(flag)) => self.out.push(u8::from(*flag)),
-            (Node::Int, _) => {
-                let number = value.as_i64().filter(|number| i32::try_from(*number).is_ok());
-                write_zigzag(number.ok_or_else(mismatch)?, self.out);
+            (Node::Bytes | Node::Fixed { .. } | Node::Enum { .. }, Document::String(_))
+            | (Node::Float | Node::Double, Document::Number(_))
+                if input == Input::CheckedDefault => {}
+            (Node::Null, Document::Null) => {}
+            (Node::Boolean, Document::Bool(flag)) => self.out.push(u8::from(*flag)),
+            (Node::Int | Node::Long, Document::String(text)) => {
+                let (Some(Logical::Time(time_type)), Input::Data(_)) =
+                    (self.schema.logical_types.get(&id), input)
+                else {
+                    return Err(mismatch());
+                };
+                write_zigzag(time_type.parse(text)?, self.out);
             }
-            (Node::Long, _) => write_zigzag(value.as_i64().ok_or_else(mismatch)?, self.out),
-            (Node::Float, _) => {
-                let number = float(value).filter(|it| (*it as f32).is_finite() == it.is_finite());
-                self.out.extend((number.ok_or_else(mismatch)? as f32).to_le_bytes());
-            }
-            (Node::Double, _) => self.out.extend(float(value).ok_or_else(mismatch)?.to_le_bytes()),
-            (Node::String, Value::String(text)) => self.sized(text.as_bytes()),
-            (Node::Bytes { scale }, _) => self.sized(&bytes(value, *scale, None, input)?),
-            (Node::Fixed { size, scale, .. }, _) => {
-                let bytes = bytes(value, *scale, Some(*size), input)?;
-                // Java does not check the size of a default.
-                if bytes.len() != *size && !(input == Input::Default && depth <= 1) {
+            (Node::Int, _) => write_zigzag(integer::<i32>(value).ok_or_else(mismatch)?.into(), self.out),
+            (Node::Long, _) => write_zigzag(integer::<i64>(value).ok_or_else(mismatch)?, self.out),
+            (Node::Float, _) => self.out.extend(value.to_float::<f32>().ok_or_else(mismatch)?.to_le_bytes()),
+            (Node::Double, _) => self.out.extend(value.to_float::<f64>().ok_or_else(mismatch)?.to_le_bytes()),
+            (Node::String, Document::String(text)) => self.sized(text.as_bytes()),
+            (Node::Bytes, _) => self.sized(&self.bytes(id, value, input)?),
+            (Node::Fixed { size, .. }, _) => {
+                let bytes = self.bytes(id, value, input)?;
+                if bytes.len() != *size {
                     return Err(Fault::new(format!("expected {size} bytes, but found {}", bytes.len())));
                 }
                 self.out.extend(bytes);
             }
-            (Node::Enum { symbols, .. }, Value::String(symbol)) => {
+            (Node::Enum { symbols, .. }, Document::String(symbol)) => {
                 let index = symbols.iter().position(|it| it == symbol);
-                let unknown = || Fault::new(format!("{value} is not a symbol of {}", node.label()));
+                let unknown = || Fault::new(format!("{symbol:?} is not a symbol of {}", node.label()));
                 write_zigzag(index.ok_or_else(unknown)? as i64, self.out);
             }
-            (Node::Array(item), Value::Array(items)) => {
+            (Node::Array(item), Document::Array(items)) => {
                 self.count(items.len());
                 for (index, value) in items.iter().enumerate() {
                     self.value(*item, value, input, depth + 1).map_err(|fault| fault.within(index))?;
                 }
                 self.out.push(0);
             }
-            (Node::Map(item), Value::Object(members)) => {
+            (Node::Map(item), Document::Object(members)) => {
                 self.count(members.len());
                 for (key, value) in members {
                     self.sized(key.as_bytes());
@@ -86,7 +105,7 @@ impl Encoder<'_> {
                 self.out.push(0);
             }
             (Node::Union(branches), _) => self.union(branches, value, input, depth + 1)?,
-            (Node::Record { fields, .. }, Value::Object(members)) => {
+            (Node::Record { fields, .. }, Document::Object(members)) => {
                 self.record(fields, members, input, depth + 1)?
             }
             _ => return Err(mismatch()),
@@ -94,22 +113,48 @@ impl Encoder<'_> {
         Ok(())
     }
 
+    /// Returns the content of bytes or of a fixed.
+    fn bytes(&self, id: NodeId, value: &Document, input: Input) -> Result<Vec<u8>, Fault> {
+        let Some(Logical::Binary(binary_type)) = self.schema.logical_types.get(&id).copied() else {
+            return characters(value);
+        };
+        let Document::String(text) = value else { return binary_type.parse(value) };
+
+        // A string is either the logical type's text, or has one character for each byte. A UUID's length tells
+        // which. But "12" can be both for a decimal, so the style decides.
+        match input {
+            Input::Data(_)
+                if matches!(binary_type, BinaryType::Uuid) && text.chars().count() != size_of::<u128>() =>
+            {
+                binary_type.parse(value)
+            }
+            Input::Data(JsonStyle::Plain) if binary_type.is_decimal() => binary_type.parse(value),
+            Input::Data(JsonStyle::Avro) if binary_type.is_decimal() && is_fraction(text) => {
+                Err(Fault::new(format!("write the decimal {text} without quotes: a string has its bytes")))
+            }
+            _ => characters(value),
+        }
+    }
+
     fn record(
         &mut self,
         fields: &[Field],
-        members: &Map<String, Value>,
+        members: &[Member],
         input: Input,
         depth: usize,
     ) -> Result<(), Fault> {
-        let known_count = fields.iter().filter(|field| members.contains_key(&field.name)).count();
-        if input != Input::Default && known_count < members.len() {
-            let unknown = members.keys().find(|name| fields.iter().all(|field| field.name != **name));
-            return Err(Fault::new("the schema has no such field").within(unknown.map_or("", |name| name)));
+        let mut unmatched = BTreeMap::new();
+        unmatched.extend(members.iter().map(|(name, value)| (name, value)));
+        let values: Vec<_> = fields.iter().map(|field| unmatched.remove(&field.name)).collect();
+        if let (Input::Data(_), Some(name)) = (input, unmatched.keys().next()) {
+            return Err(Fault::new("the schema has no such field").within(name));
         }
-        for field in fields {
-            let written = match (members.get(&field.name), &field.default) {
+
+        let default_input = if input == Input::CheckedDefault { input } else { Input::Default };
+        for (field, value) in fields.iter().zip(values) {
+            let written = match (value, &field.default) {
                 (Some(value), _) => self.value(field.node, value, input, depth),
-                (None, Some(default)) => self.value(field.node, default, Input::Default, depth),
+                (None, Some(default)) => self.value(field.node, default, default_input, depth),
                 (None, None) => Err(Fault::new("it is missing, and has no default")),
             };
             written.map_err(|fault| fault.within(&field.name))?;
@@ -117,21 +162,30 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn union(&mut self, branches: &[NodeId], value: &Value, input: Input, depth: usize) -> Result<(), Fault> {
+    fn union(
+        &mut self,
+        branches: &[NodeId],
+        value: &Document,
+        input: Input,
+        depth: usize,
+    ) -> Result<(), Fault> {
         let nodes = &self.schema.nodes;
         let label = |index: usize| nodes[branches[index]].label();
-        let wrapper = value.as_object().filter(|it| it.len() == 1 && input != Input::Default);
-        let named = wrapper.and_then(|it| it.iter().next()).and_then(|(name, inner)| {
-            let find =
-                |simplify: fn(&str) -> &str| (0..branches.len()).find(|it| simplify(label(*it)) == name);
-            Some((find(|full| full).or_else(|| find(|full| split_name(full).1))?, inner))
-        });
+
+        // A default belongs to the first branch that it fits.
         let mut attempts: Vec<_> = (0..branches.len()).map(|index| (index, value)).collect();
+        let mut named = None;
+        if matches!(input, Input::Data(_)) {
+            attempts.sort_by_key(|(index, _)| rank(&nodes[branches[*index]], value));
+            named = self.named_branch(branches, value);
+        }
+
         // The plain style does not name the branch of an optional value, whose own key may look like a name.
         let is_named_first = input != Input::Data(JsonStyle::Plain) || self.schema.is_ambiguous(branches);
         if let Some(named) = named {
             attempts.insert(if is_named_first { 0 } else { attempts.len() }, named);
         }
+
         let start = self.out.len();
         let mut closest = None;
         for (index, value) in attempts {
@@ -145,8 +199,20 @@ impl Encoder<'_> {
                 closest.get_or_insert(fault);
             }
         }
+
         let expected = || (0..branches.len().min(10)).map(label).collect::<Vec<_>>().join(" or ");
-        Err(closest.unwrap_or_else(|| mismatch(&expected(), value)))
+        Err(closest.unwrap_or_else(|| value.mismatch(&expected())))
+    }
+
+    /// Returns the index of the branch and the inner value, if `value` has the form `{"branch": inner}`.
+    fn named_branch<'v>(&self, branches: &[NodeId], value: &'v Document) -> Option<(usize, &'v Document)> {
+        let Document::Object(members) = value else { return None };
+        let [(name, inner)] = members.as_slice() else { return None };
+
+        let labels = || branches.iter().map(|branch| self.schema.nodes[*branch].label());
+        let by_full_name = labels().position(|label| label == name);
+        let index = by_full_name.or_else(|| labels().position(|label| split_name(label).1 == name))?;
+        Some((index, inner))
     }
 
     fn sized(&mut self, bytes: &[u8]) {
@@ -161,59 +227,28 @@ impl Encoder<'_> {
     }
 }
 
-fn mismatch(expected: &str, value: &Value) -> Fault {
-    let found = match value {
-        Value::Array(_) => "an array".to_owned(),
-        Value::Object(_) => "an object".to_owned(),
-        _ => value.to_string(),
-    };
-    Fault::new(format!("expected {expected}, but found {found}"))
-}
-
-fn float(value: &Value) -> Option<f64> {
-    match value.as_str() {
-        Some(text @ ("NaN" | "Infinity" | "-Infinity")) => text.parse().ok(),
-        _ => value.as_f64(),
+/// Returns the place of a branch among those that are tried for a value that names none. The branches that
+/// keep the value as it was written go first: in `["float", "long"]`, 16777217 is a long, and in
+/// `["double", "string"]`, "NaN" is a string.
+fn rank(branch: &Node, value: &Document) -> u8 {
+    match (value, branch) {
+        (Document::String(_), Node::String | Node::Enum { .. }) => 0,
+        (Document::Number(text), Node::Int | Node::Long) if !text.contains(['.', 'e', 'E']) => 0,
+        (Document::Number(_), Node::Bytes | Node::Fixed { .. }) => 1,
+        (Document::Number(_), Node::Double) => 2,
+        (Document::Number(_), Node::Float) => 3,
+        _ => 4,
     }
 }
 
-/// Returns the bytes of a string with one character for each, or those of a decimal.
-fn bytes(value: &Value, scale: Option<usize>, size: Option<usize>, input: Input) -> Result<Vec<u8>, Fault> {
-    match (value, scale) {
-        (Value::Number(number), Some(scale @ ..=SCALE_MAX)) => decimal(&number.to_string(), scale, size),
-        (Value::String(text), Some(scale @ ..=SCALE_MAX)) if input == Input::Data(JsonStyle::Plain) => {
-            decimal(text, scale, size)
-        }
-        // Avro's JSON has one character for each byte, so these digits would become another number.
-        (Value::String(text), Some(_))
-            if input == Input::Data(JsonStyle::Avro) && text.contains('.') && is_number(text) =>
-        {
-            Err(Fault::new(format!("write the decimal {text} without quotes: a string has its bytes")))
-        }
-        (Value::String(text), _) => {
-            let bytes: Result<_, _> = text.chars().map(u8::try_from).collect();
-            bytes.map_err(|_| Fault::new("bytes must be a string of the characters U+0000 to U+00FF"))
-        }
-        _ => Err(mismatch("bytes", value)),
-    }
+/// Returns the bytes of a string with one character for each.
+fn characters(value: &Document) -> Result<Vec<u8>, Fault> {
+    let Document::String(text) = value else { return Err(value.mismatch("bytes")) };
+
+    let bytes: Result<_, _> = text.chars().map(u8::try_from).collect();
+    bytes.map_err(|_| Fault::new("bytes must be a string of the characters U+0000 to U+00FF"))
 }
 
-fn is_number(text: &str) -> bool {
-    text.parse::<serde_json::Number>().is_ok()
-}
-
-fn decimal(text: &str, scale: usize, size: Option<usize>) -> Result<Vec<u8>, Fault> {
-    let invalid =
-        || Fault::new(format!("`{text}` is not a decimal with at most {scale} digits after the point"));
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let fraction = fraction.trim_end_matches('0');
-    if fraction.len() > scale || whole.is_empty() {
-        return Err(invalid());
-    }
-    let unscaled: i128 = format!("{whole}{fraction:0<scale$}").parse().map_err(|_| invalid())?;
-    let sign_bits = if unscaled < 0 { unscaled.leading_ones() } else { unscaled.leading_zeros() } as usize;
-    let bytes = &unscaled.to_be_bytes()[(sign_bits - 1) / 8..];
-    // A larger size fails in the caller, without this allocation.
-    let padding = size.filter(|size| *size <= 64).map_or(0, |size| size.saturating_sub(bytes.len()));
-    Ok([&vec![if unscaled < 0 { 0xff } else { 0 }; padding], bytes].concat())
+fn is_fraction(text: &str) -> bool {
+    text.contains('.') && text.parse::<serde_json::Number>().is_ok()
 }

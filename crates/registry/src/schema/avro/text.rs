@@ -1,237 +1,290 @@
-//! The first pass over an Avro schema. It checks the limits, prints the schema as Java's `Schema.toString`
-//! does, and reduces it to its structure.
-//!
-//! The parser gets only that structure, because it copies a named type for each alias and each enclosing
-//! record, and because its own printer drops the properties of primitive types.
+//! The texts of an Avro schema. Source: Java `Schema.toString`, and the effect of `normalize` in Confluent's
+//! registry.
 
-use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::collections::BTreeSet;
 
-use serde_json::{Map, Value, json};
+use ottla_protocol::collect::CollectTree;
 
-use super::{Field, split_name};
+use super::logical::{BinaryType, Logical};
+use super::{Avro, Field, Name, Node, NodeId, Order, json, qualify, split_name};
+use crate::schema::document::{Document, Member};
 use crate::schema::{Fault, NESTING_MAX};
 
-const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
-/// Maximum size in bytes of a name or symbol.
-const NAME_SIZE_MAX: usize = 512;
+/// Maximum nesting of the types in a text that includes its imports.
+const RESOLVED_NESTING_MAX: usize = 500;
+/// The names that Java always writes with their namespace, besides those of the primitive types.
+const COMPLEX_TYPES: [&str; 6] = ["record", "enum", "array", "map", "union", "fixed"];
 
-/// The parts of a named type that its structure lacks.
-#[derive(Default)]
-pub(super) struct Extras {
-    pub aliases: Vec<String>,
-    /// Their nodes are not set.
-    pub fields: Vec<Field>,
+/// The form of the parts that have no effect on the data.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Style {
+    Declared,
+    /// Properties and aliases are sorted, and a number in a default has the notation of its type.
+    Normalized,
 }
 
-#[derive(Default)]
-pub(super) struct Walk {
-    pub text: String,
-    /// By full name.
-    pub extras: BTreeMap<String, Extras>,
+impl Avro {
+    /// Returns the text to store, which only names the types of the imports.
+    ///
+    /// Errors: it is nested too deeply. That can happen because each definition moves to its first use.
+    pub fn text(&self) -> Result<String, Fault> {
+        self.stored_text(Style::Declared)
+    }
+
+    /// Like [`Self::text`], but normalized.
+    pub fn normalized_text(&self) -> Result<String, Fault> {
+        self.stored_text(Style::Normalized)
+    }
+
+    /// Like [`Self::text`], but it also defines the types of the imports.
+    pub fn resolved_text(&self) -> Result<String, Fault> {
+        Ok(json::print(&self.resolved(Style::Declared)?))
+    }
+
+    /// Returns the text that equal schemas share, with or without references.
+    pub fn identity(&self) -> Result<String, Fault> {
+        Ok(json::print(&self.resolved(Style::Normalized)?))
+    }
+
+    fn stored_text(&self, style: Style) -> Result<String, Fault> {
+        let imported = self.nodes[..self.imported_count].iter().filter_map(Node::name);
+        let defined = imported.map(|name| name.full.as_str()).collect_set();
+        let mut printer = Printer { schema: self, style, defined, nesting_max: NESTING_MAX };
+        let text = json::print(&printer.node(self.root, "", 0)?);
+
+        // A deep default moves with its record, and may then exceed the nesting of JSON.
+        json::parse(&text)?;
+        Ok(text)
+    }
+
+    fn resolved(&self, style: Style) -> Result<Document, Fault> {
+        let mut printer =
+            Printer { schema: self, style, defined: BTreeSet::new(), nesting_max: RESOLVED_NESTING_MAX };
+        printer.node(self.root, "", 0)
+    }
+
+    /// Returns a default in which each float and double has one notation, such as `1.0` for `1`.
+    fn normalized_default(&self, id: NodeId, value: &Document) -> Document {
+        match (&self.nodes[id], value) {
+            (Node::Float, Document::Number(text)) => match text.parse::<f32>() {
+                Ok(number) if number.is_finite() => Document::Number(json::java_notation(number)),
+                _ => value.clone(),
+            },
+            (Node::Double, Document::Number(text)) if json::is_integer(text) => {
+                Document::Number(format!("{text}.0"))
+            }
+            (Node::Union(branches), _) if !branches.is_empty() => self.normalized_default(branches[0], value),
+            (Node::Array(item), Document::Array(items)) => {
+                Document::Array(items.iter().map(|value| self.normalized_default(*item, value)).collect())
+            }
+            (Node::Map(item), Document::Object(members)) => {
+                self.normalized_members(members, &|_| Some(*item))
+            }
+            (Node::Record { fields, .. }, Document::Object(members)) => self
+                .normalized_members(members, &|key| {
+                    Some(fields.iter().find(|field| field.name == key)?.node)
+                }),
+            _ => value.clone(),
+        }
+    }
+
+    fn normalized_members(&self, members: &[Member], type_of: &dyn Fn(&str) -> Option<NodeId>) -> Document {
+        let mut object = Object::default();
+        for (key, value) in members {
+            match type_of(key) {
+                Some(id) => object.add(key, self.normalized_default(id, value)),
+                None => object.add(key, value.clone()),
+            }
+        }
+        object.finish()
+    }
 }
 
-impl Walk {
-    /// Appends `schema` to the text, and returns its structure, in which all names are full names.
-    pub fn visit(&mut self, schema: &Value, namespace: &str, depth: usize) -> Result<Value, Fault> {
-        if depth > NESTING_MAX {
-            return Err(Fault::limit(format!("types may be nested {NESTING_MAX} levels deep")));
+struct Printer<'a> {
+    schema: &'a Avro,
+    style: Style,
+    /// The full names that a parser knows at this point of the text.
+    defined: BTreeSet<&'a str>,
+    nesting_max: usize,
+}
+
+impl Printer<'_> {
+    fn node(&mut self, id: NodeId, namespace: &str, depth: usize) -> Result<Document, Fault> {
+        if depth > self.nesting_max {
+            return Err(Fault::limit(format!("types may be nested {} levels deep", self.nesting_max)));
         }
 
-        let object = match schema {
-            Value::String(name) => return self.reference(name, namespace),
-            Value::Array(branches) => {
-                let mut structure = Vec::new();
-                self.text.push('[');
-                for branch in branches {
-                    self.text.push_str(if structure.is_empty() { "" } else { "," });
-                    structure.push(self.visit(branch, namespace, depth + 1)?);
+        let node = &self.schema.nodes[id];
+        if let Some(name) = node.name() {
+            let is_first_use = self.defined.insert(&name.full);
+            if !is_first_use {
+                return Ok(Document::String(self.reference(&name.full, namespace)));
+            }
+        }
+
+        let mut object = Object::default();
+        match node {
+            Node::Union(branches) => {
+                let branches = branches.iter().map(|branch| self.node(*branch, namespace, depth + 1));
+                return branches.collect::<Result<_, _>>().map(Document::Array);
+            }
+            Node::Array(item) => {
+                object.add_string("type", "array");
+                object.add("items", self.node(*item, namespace, depth + 1)?);
+            }
+            Node::Map(item) => {
+                object.add_string("type", "map");
+                object.add("values", self.node(*item, namespace, depth + 1)?);
+            }
+            Node::Record { name, fields, is_error } => {
+                let kind = if *is_error && self.style == Style::Declared { "error" } else { "record" };
+                self.add_header(&mut object, kind, name, namespace);
+                let fields = fields.iter().map(|field| self.field(field, split_name(&name.full).0, depth));
+                object.add("fields", Document::Array(fields.collect::<Result<_, _>>()?));
+            }
+            Node::Enum { name, symbols, default } => {
+                self.add_header(&mut object, "enum", name, namespace);
+                object
+                    .add("symbols", Document::Array(symbols.iter().cloned().map(Document::String).collect()));
+                if let Some(default) = default {
+                    object.add_string("default", default);
                 }
-                self.text.push(']');
-                return Ok(structure.into());
             }
-            Value::Object(object) => object,
-            other => return Err(Fault::new(format!("{other} is not a type"))),
-        };
-        let kind = string(object, "type")?;
-        let mut structure = match kind {
-            "record" | "error" | "enum" | "fixed" => self.named(kind, object, namespace, depth)?,
-            "array" | "map" => {
-                let key = if kind == "array" { "items" } else { "values" };
-                let inner =
-                    object.get(key).ok_or_else(|| Fault::new(format!("the {kind} has no `{key}`")))?;
-                let _ = write!(self.text, r#"{{"type":"{kind}","{key}":"#);
-                let inner = self.visit(inner, namespace, depth + 1)?;
-                self.print_others(object, &["type", key]);
-                json!({ "type": kind, key: inner })
+            Node::Fixed { name, size } => {
+                self.add_header(&mut object, "fixed", name, namespace);
+                object.add("size", Document::Number(size.to_string()));
             }
-            _ if PRIMITIVES.contains(&kind) && object.len() > 1 => {
-                let _ = write!(self.text, r#"{{"type":"{kind}""#);
-                self.print_others(object, &["type"]);
-                json!({ "type": kind })
+            _ if self.schema.properties_of(id).is_empty() => {
+                return Ok(Document::String(node.label().to_owned()));
             }
-            _ => return self.reference(kind, namespace),
-        };
-        self.text.push('}');
-        if matches!(kind, "bytes" | "fixed") && object.get("logicalType").is_some_and(|it| it == "decimal") {
-            structure["logicalType"] = "decimal".into();
-            for key in ["precision", "scale"] {
-                structure[key] = object.get(key).and_then(Value::as_u64).unwrap_or(0).into();
-            }
+            _ => object.add_string("type", node.label()),
         }
-        Ok(structure)
+
+        let properties = self.schema.properties_of(id);
+        self.add_properties(&mut object, properties, self.leading_keys(id));
+        if let Some(name) = node.name() {
+            let own_namespace = split_name(&name.full).0;
+            self.add_aliases(&mut object, &name.aliases, &|alias| relative(alias, own_namespace));
+        }
+        Ok(object.finish())
     }
 
-    fn reference(&mut self, name: &str, namespace: &str) -> Result<Value, Fault> {
-        if PRIMITIVES.contains(&name) {
-            let _ = write!(self.text, r#""{name}""#);
-            return Ok(name.into());
+    fn field(&mut self, field: &Field, namespace: &str, depth: usize) -> Result<Document, Fault> {
+        let mut object = Object::default();
+        object.add_string("name", &field.name);
+        object.add("type", self.node(field.node, namespace, depth + 1)?);
+        if let Some(doc) = &field.doc {
+            object.add_string("doc", doc);
         }
-        let candidates = [qualify(name, namespace), name.to_owned()];
-        let Some(full) = candidates.into_iter().find(|it| self.extras.contains_key(it)) else {
-            return Err(Fault::new(format!("unknown type `{name}`: define it first, or add a reference")));
-        };
-        let _ = write!(self.text, "{}", json!(relative(&full, namespace)));
-        Ok(absolute(&full))
+
+        if let Some(default) = &field.default {
+            let value = match self.style {
+                Style::Declared => default.clone(),
+                Style::Normalized => json::sorted(&self.schema.normalized_default(field.node, default)),
+            };
+            object.add("default", value);
+        }
+
+        match field.order {
+            Order::Ascending => {}
+            Order::Descending => object.add_string("order", "descending"),
+            Order::Ignore => object.add_string("order", "ignore"),
+        }
+        self.add_aliases(&mut object, &field.aliases, &str::to_owned);
+        self.add_properties(&mut object, &field.properties, &[]);
+        Ok(object.finish())
     }
 
-    fn named(
-        &mut self,
-        kind: &str,
-        object: &Map<String, Value>,
-        enclosing: &str,
-        depth: usize,
-    ) -> Result<Value, Fault> {
-        let own_namespace = object.get("namespace").and_then(Value::as_str);
-        let full = qualify(string(object, "name")?, own_namespace.unwrap_or(enclosing));
-        let (namespace, name) = split_name(&full);
-        if full.len() > NAME_SIZE_MAX {
-            return Err(Fault::limit(format!("a full name may have {NAME_SIZE_MAX} bytes")));
+    fn reference(&self, full: &str, namespace: &str) -> String {
+        // Java does not resolve a leading dot here. So a type without a namespace gets one only if a type of
+        // the enclosing namespace hides it.
+        if !full.contains('.') && !self.defined.contains(qualify(full, namespace).as_str()) {
+            return full.to_owned();
         }
-        if PRIMITIVES.contains(&&*full) || self.extras.insert(full.clone(), Extras::default()).is_some() {
-            return Err(Fault::new(format!("the type `{full}` is defined twice")));
-        }
-        let _ = write!(self.text, r#"{{"type":"{kind}","name":{}"#, json!(name));
+        relative(full, namespace)
+    }
+
+    fn add_header(&self, object: &mut Object, kind: &str, name: &Name, enclosing: &str) {
+        let (namespace, simple) = split_name(&name.full);
+        object.add_string("type", kind);
+        object.add_string("name", simple);
         if namespace != enclosing {
-            let _ = write!(self.text, r#","namespace":{}"#, json!(namespace));
+            object.add_string("namespace", namespace);
         }
-        self.print(object, "doc");
-        let mut structure = json!({ "type": if kind == "error" { "record" } else { kind } });
-        structure["name"] = absolute(&full);
-        let mut extras = Extras::default();
-        let mut printed = vec!["type", "name", "namespace", "doc", "aliases"];
-        match kind {
-            "enum" => {
-                let symbols =
-                    strings(object, "symbols")?.ok_or_else(|| Fault::new("the enum has no `symbols`"))?;
-                structure["symbols"] = symbols.into();
-                if let Some(default) = object.get("default").and_then(Value::as_str) {
-                    structure["default"] = default.into();
-                }
-                printed.extend(["symbols", "default"]);
-                self.print(object, "symbols");
-                self.print(object, "default");
-            }
-            "fixed" => {
-                structure["size"] = object.get("size").and_then(Value::as_u64).into();
-                printed.push("size");
-                self.print(object, "size");
-            }
-            _ => {
-                printed.push("fields");
-                structure["fields"] = self.fields(object, namespace, depth, &mut extras.fields)?.into();
-            }
-        }
-        self.print_others(object, &printed);
-        let aliases = strings(object, "aliases")?.unwrap_or_default();
-        extras.aliases = aliases.iter().map(|alias| qualify(alias, namespace)).collect();
-        if !aliases.is_empty() {
-            let _ = write!(self.text, r#","aliases":{}"#, json!(aliases));
-        }
-        self.extras.insert(full, extras);
-        Ok(structure)
-    }
 
-    fn fields(
-        &mut self,
-        record: &Map<String, Value>,
-        namespace: &str,
-        depth: usize,
-        extras: &mut Vec<Field>,
-    ) -> Result<Vec<Value>, Fault> {
-        let fields = record.get("fields").and_then(Value::as_array);
-        let mut structure = Vec::new();
-        self.text.push_str(r#","fields":["#);
-        for field in fields.ok_or_else(|| Fault::new("the record has no list of `fields`"))? {
-            let field = field.as_object().ok_or_else(|| Fault::new("a field is not an object"))?;
-            let name = string(field, "name")?;
-            let separator = if structure.is_empty() { "" } else { "," };
-            let _ = write!(self.text, r#"{separator}{{"name":{},"type":"#, json!(name));
-            let schema = field.get("type").ok_or_else(|| Fault::new("it has no `type`").within(name))?;
-            let schema = self.visit(schema, namespace, depth + 1).map_err(|fault| fault.within(name))?;
-            structure.push(json!({ "name": name, "type": schema }));
-            self.print(field, "doc");
-            if let Some(default) = field.get("default") {
-                let _ = write!(self.text, r#","default":{default}"#);
-            }
-            if field.get("order").is_some_and(|order| order != "ascending") {
-                self.print(field, "order");
-            }
-            let aliases = strings(field, "aliases")?.unwrap_or_default();
-            if !aliases.is_empty() {
-                self.print(field, "aliases");
-            }
-            self.print_others(field, &["name", "type", "doc", "default", "order", "aliases"]);
-            self.text.push('}');
-            extras.push(Field {
-                name: name.to_owned(),
-                aliases,
-                default: field.get("default").cloned(),
-                node: 0,
-            });
-        }
-        self.text.push(']');
-        Ok(structure)
-    }
-
-    fn print(&mut self, object: &Map<String, Value>, key: &str) {
-        if let Some(value) = object.get(key).filter(|value| !value.is_null()) {
-            let _ = write!(self.text, r#","{key}":{value}"#);
+        match (name.doc.as_deref(), self.style) {
+            (None, _) | (Some(""), Style::Normalized) => {}
+            (Some(doc), _) => object.add_string("doc", doc),
         }
     }
 
-    fn print_others(&mut self, object: &Map<String, Value>, printed: &[&str]) {
-        for (key, value) in object.iter().filter(|(key, _)| !printed.contains(&key.as_str())) {
-            let _ = write!(self.text, ",{}:{value}", json!(key));
+    fn add_aliases(&self, object: &mut Object, aliases: &[String], spell: &dyn Fn(&str) -> String) {
+        if aliases.is_empty() {
+            return;
+        }
+
+        let mut aliases = aliases.to_vec();
+        if self.style == Style::Normalized {
+            aliases.sort();
+        }
+        object.add(
+            "aliases",
+            Document::Array(aliases.iter().map(|alias| Document::String(spell(alias))).collect()),
+        );
+    }
+
+    /// Returns the properties of a type that precede the others in a normalized text.
+    fn leading_keys(&self, id: NodeId) -> &'static [&'static str] {
+        match self.schema.logical_types.get(&id) {
+            Some(Logical::Binary(BinaryType::Decimal { scale: 0, .. })) => &["logicalType", "precision"],
+            Some(Logical::Binary(BinaryType::Decimal { .. })) => &["logicalType", "precision", "scale"],
+            _ => &["logicalType"],
+        }
+    }
+
+    fn add_properties(&self, object: &mut Object, properties: &[Member], leading_keys: &[&str]) {
+        if self.style == Style::Declared {
+            object.0.extend_from_slice(properties);
+            return;
+        }
+
+        let mut by_key = properties.iter().map(|(key, value)| (key.as_str(), value)).collect_map();
+        for key in leading_keys {
+            if let Some(value) = by_key.remove(*key) {
+                object.add(key, json::sorted(value));
+            }
+        }
+        for (key, value) in by_key {
+            object.add(key, json::sorted(value));
         }
     }
 }
 
-fn string<'a>(object: &'a Map<String, Value>, key: &str) -> Result<&'a str, Fault> {
-    object.get(key).and_then(Value::as_str).ok_or_else(|| Fault::new(format!("`{key}` must be a string")))
-}
+/// A JSON object that is being built.
+#[derive(Default)]
+struct Object(Vec<Member>);
 
-fn strings(object: &Map<String, Value>, key: &str) -> Result<Option<Vec<String>>, Fault> {
-    serde::Deserialize::deserialize(object.get(key).unwrap_or(&Value::Null))
-        .map_err(|_| Fault::new(format!("`{key}` must be a list of strings")))
-}
+impl Object {
+    fn add(&mut self, key: &str, value: Document) {
+        self.0.push((key.to_owned(), value));
+    }
 
-fn qualify(name: &str, namespace: &str) -> String {
-    if name.contains('.') || namespace.is_empty() {
-        name.strip_prefix('.').unwrap_or(name).to_owned()
-    } else {
-        format!("{namespace}.{name}")
+    fn add_string(&mut self, key: &str, text: &str) {
+        self.add(key, Document::String(text.to_owned()));
+    }
+
+    fn finish(self) -> Document {
+        Document::Object(self.0)
     }
 }
 
-fn relative<'a>(full: &'a str, namespace: &str) -> &'a str {
-    match split_name(full) {
-        (own, name) if own == namespace && !PRIMITIVES.contains(&name) => name,
-        _ => full,
+/// Returns the name that [`qualify`] turns into `full`.
+fn relative(full: &str, namespace: &str) -> String {
+    let (own_namespace, simple) = split_name(full);
+    if own_namespace.is_empty() && !namespace.is_empty() {
+        return format!(".{full}");
     }
-}
 
-/// Returns a name that the parser does not put into the enclosing namespace.
-fn absolute(full: &str) -> Value {
-    if full.contains('.') { full.into() } else { format!(".{full}").into() }
+    let is_keyword = Node::primitive(simple).is_some() || COMPLEX_TYPES.contains(&simple);
+    if own_namespace == namespace && !is_keyword { simple.to_owned() } else { full.to_owned() }
 }
