@@ -4,6 +4,7 @@
 //! The caller must append those at the offset at which the state ends, or decide again. That alone keeps ids
 //! unique, however many nodes write.
 
+mod candidate;
 mod delete;
 mod error;
 pub mod external;
@@ -13,6 +14,7 @@ mod read;
 mod register;
 mod settings;
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use ottla_metadata::authorizer::{AclOperation, CLUSTER_NAME, ResourceType};
@@ -64,6 +66,9 @@ pub struct Decision {
     pub response: Response,
     /// The records to append as one batch.
     pub records: Vec<Record>,
+    /// `true` if the response is from another subject, because the requested one lacks the schema. Whatever
+    /// the request [needs](needs), a newer state may then have another response.
+    pub is_fallback: bool,
 }
 
 /// The dependence of a response on the state.
@@ -103,18 +108,22 @@ pub fn decide(state: &State, request: &Request, caller: &Caller<'_>, workers: &W
         workers,
         records: Vec::new(),
         skips_ids: state.is_just_promoted(),
+        is_fallback: Cell::new(false),
     };
-    let reply = call.route(&request.method);
+    let reply = target.check_parameters().and_then(|()| call.route(&request.method));
     if (call.skips_ids || call.is_just_recovered()) && !call.records.is_empty() {
         call.skip_ids();
     }
 
-    match check_replayable(&call.records).and(reply) {
-        Ok(Reply::Json(value)) => {
-            Decision { response: Response { status: 200, body: value.to_string() }, records: call.records }
-        }
-        Ok(Reply::Text(body)) => Decision { response: Response { status: 200, body }, records: call.records },
-        Err(error) => Decision { response: error.into(), records: Vec::new() },
+    let body = match check_replayable(&call.records).and(reply) {
+        Ok(Reply::Json(value)) => value.to_string(),
+        Ok(Reply::Text(body)) => body,
+        Err(error) => return Decision { response: error.into(), records: Vec::new(), is_fallback: false },
+    };
+    Decision {
+        response: Response { status: 200, body },
+        records: call.records,
+        is_fallback: call.is_fallback.get(),
     }
 }
 
@@ -194,6 +203,24 @@ impl Target {
         self.parameter(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
+    /// Errors: a parameter of Confluent's API asks for something that this registry lacks.
+    fn check_parameters(&self) -> Result<(), ApiError> {
+        for (name, value) in &self.parameters {
+            let is_unsupported = match name.as_str() {
+                "findTags" => true,
+                "aliases" => value.eq_ignore_ascii_case("true"),
+                "resourceType" | "associationType" | "lifecycle" => self.segments == ["schemas"],
+                _ => false,
+            };
+            if is_unsupported && !value.is_empty() {
+                return Err(
+                    Code::Unprocessable.error(format!("The parameter `{name}` is not supported: omit it"))
+                );
+            }
+        }
+        Ok(())
+    }
+
     /// Applies `offset` and `limit`.
     fn page<T>(&self, items: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
         let number = |name| self.parameter(name).and_then(|value| value.parse::<usize>().ok());
@@ -217,6 +244,8 @@ struct Call<'a> {
     records: Vec<Record>,
     /// `true` if a write must also skip the ids that a mirror's source may have assigned.
     skips_ids: bool,
+    /// [`Decision::is_fallback`]
+    is_fallback: Cell<bool>,
 }
 
 impl<'a> Call<'a> {
@@ -286,12 +315,22 @@ impl<'a> Call<'a> {
     fn subject(&self, name: &str, operation: AclOperation) -> Result<String, ApiError> {
         let subject = subject::qualify(&self.target.context, name);
         self.caller.check(operation, &subject)?;
-        let config = self.state.setting(crate::record::Setting::Config, &subject);
-        let Some(alias) = config.and_then(|it| it["alias"].as_str()).filter(|it| !it.is_empty()) else {
-            return Ok(subject);
-        };
-        let aliased = subject::qualify(subject::split(&subject).0, alias);
+        let Some(aliased) = self.state.alias(&subject) else { return Ok(subject) };
         self.caller.check(operation, &aliased).map(|()| aliased)
+    }
+
+    /// Like [`Self::subject`], for a serializer's read. A subject without versions in the default context
+    /// stands for the first of its name in another context, which has the same ACLs.
+    fn subject_in_any_context(&self, name: &str) -> Result<String, ApiError> {
+        let subject = self.subject(name, AclOperation::Describe)?;
+        let exists = |subject: &String| self.state.versions(subject).next().is_some();
+        if subject::split(&subject).0 != DEFAULT_CONTEXT || exists(&subject) {
+            return Ok(subject);
+        }
+
+        self.is_fallback.set(true);
+        let found = self.state.contexts().map(|context| subject::qualify(context, &subject)).find(exists);
+        Ok(found.unwrap_or(subject))
     }
 
     /// Returns the versions of a subject. Errors: it has none.

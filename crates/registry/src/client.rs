@@ -22,7 +22,7 @@ use crate::framing::SchemaId;
 use crate::record::{Reference, memory_of_value};
 use crate::response_body::ResponseBody;
 use crate::schema::{IMPORT_COUNT_MAX, SOURCE_SIZE_MAX, SchemaType, Source};
-use crate::subject;
+use crate::{attributes, subject};
 
 /// The error of a request. A registry that cannot be reached has the code [`Code::Forwarding`].
 pub type RegistryError = ApiError;
@@ -60,7 +60,7 @@ struct Imports {
     size: usize,
 }
 
-/// A schema as the API returns it. The response for an id has neither a subject nor a version.
+/// A schema as the API returns it. The response for an id may lack the subject and the version.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Entry {
@@ -70,6 +70,9 @@ pub struct Entry {
     pub version: i32,
     /// The id.
     pub id: i32,
+    /// The GUID, if the registry reports one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub guid: Option<String>,
     /// The format.
     pub schema_type: SchemaType,
     /// The references.
@@ -291,7 +294,10 @@ impl Registry {
         let entry = self
             .entry(&RequestPath::new(&["schemas", kind, &id.to_string()]).with("subject", subject))
             .await?;
-        Ok(Entry { subject: subject.to_owned(), id: number, ..entry })
+
+        // The schema may be from another context, in which its references are too.
+        let subject = if entry.subject.is_empty() { subject.to_owned() } else { entry.subject };
+        Ok(Entry { subject, id: number, ..entry })
     }
 
     /// Fetches the references of a schema.
@@ -329,6 +335,25 @@ impl Registry {
 }
 
 impl Entry {
+    /// Checks that a record can be written without a serializer.
+    ///
+    /// Errors: a rule changes the data. For example, a field would be stored without its encryption.
+    pub fn check_writable(&self) -> Result<(), RegistryError> {
+        let Some(rule) = attributes::write_transform(&self.rule_set) else { return Ok(()) };
+        Err(Code::Unprocessable.error(format!(
+            "the rule {} of the schema {} changes the data, and Ottla runs no rules: produce with a serializer",
+            rule["name"], self.id
+        )))
+    }
+
+    /// Errors: a rule changes the encoded payload.
+    pub(crate) fn check_readable(&self) -> Result<(), RegistryError> {
+        let Some(rule) = attributes::payload_transform(&self.rule_set) else { return Ok(()) };
+        let name = &rule["name"];
+        Err(Code::Unprocessable
+            .error(format!("its rule {name} encodes the payload, and Ottla runs no rules")))
+    }
+
     /// Returns the text with one field on each line, for people.
     #[must_use]
     pub fn indented(&self) -> String {

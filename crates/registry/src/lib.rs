@@ -11,6 +11,7 @@
 //! them to the topic. Whatever needs a parsed schema goes through [`workers`].
 
 pub mod api;
+mod attributes;
 mod client;
 mod decimal;
 pub mod filter;

@@ -13,7 +13,7 @@ use crate::schema::{JsonStyle, SchemaType, without_schema};
 use crate::workers::{HashedSource, Outputs, WorkError, Workers};
 
 /// Maximum number of schemas that a decoder holds.
-const SCHEMA_COUNT_MAX: usize = 64;
+const SCHEMA_COUNT_MAX: usize = 1_024;
 /// Size in bytes of their texts above which a decoder forgets its schemas.
 const SCHEMAS_SIZE_MAX: usize = 4 << 20;
 /// Size in bytes of the payloads and their JSON texts at which a decoder stops decoding ahead.
@@ -69,8 +69,10 @@ impl<'a> RecordFields<'a> {
     }
 }
 
-/// A schema id, and the indexes of a Protobuf message.
-type MessageType = (SchemaId, Vec<usize>);
+/// A schema id, and the subject of its record. In another subject, the id may be of another context.
+type SchemaKey = (SchemaId, String);
+/// A schema, and the indexes of a Protobuf message.
+type MessageType = (SchemaKey, Vec<usize>);
 
 /// A schema with its references.
 #[derive(Clone)]
@@ -93,10 +95,10 @@ pub struct Decoder {
     workers: Workers,
     guessing: Guessing,
     style: JsonStyle,
-    schemas: BTreeMap<SchemaId, Fetched>,
+    schemas: BTreeMap<SchemaKey, Fetched>,
     /// The JSON texts of the last [`Self::decode_ahead`], by payload.
     ahead: BTreeMap<MessageType, BTreeMap<Vec<u8>, Bytes>>,
-    misses: BTreeMap<SchemaId, String>,
+    misses: BTreeMap<SchemaKey, String>,
     /// The last failure of the registry itself, or of the workers. No more schemas are fetched after it.
     outage: Option<RegistryError>,
 }
@@ -133,19 +135,20 @@ impl Decoder {
 
         let mut groups = BTreeMap::<MessageType, Vec<&[u8]>>::new();
         for (part, record) in fields {
-            if let Some(framed) = record.framed(*part)
-                && let Ok(schema) = self.schema(framed.id, record.topic, *part).await
+            let Some(framed) = record.framed(*part) else { continue };
+            let key = (framed.id, part.subject(record.topic));
+            if let Ok(schema) = self.schema(&key).await
                 && let Ok((indexes, payload)) = framed.payload(schema.schema_type())
             {
-                groups.entry((framed.id, indexes)).or_default().push(payload);
+                groups.entry((key, indexes)).or_default().push(payload);
             }
         }
 
         let mut size = 0;
-        for ((id, indexes), payloads) in groups {
-            let Some(schema) = self.schemas.get(&id) else { continue };
+        for ((key, indexes), payloads) in groups {
+            let Some(schema) = self.schemas.get(&key) else { continue };
             let mut outputs = self.workers.decode(&schema.source, &indexes, self.style, payloads.clone());
-            let texts = self.ahead.entry((id, indexes)).or_default();
+            let texts = self.ahead.entry((key, indexes)).or_default();
 
             for payload in payloads {
                 let Ok(text) = outputs.next_output() else { return };
@@ -183,21 +186,27 @@ impl Decoder {
             return Ok(integer.or_else(|| is_guessing.then(guess).flatten()));
         };
 
-        let schema = self.schema(framed.id, record.topic, part).await;
-        let decoded = schema.and_then(|schema| self.decode_framed(&schema, framed));
+        let key = (framed.id, part.subject(record.topic));
+        let schema = self.schema(&key).await;
+        let decoded = schema.and_then(|schema| self.decode_framed(&key, &schema, framed));
         decoded.or_else(|reason| integer.ok_or(reason)).map(Some)
     }
 
-    fn decode_framed(&mut self, schema: &HashedSource, framed: Framed<'_>) -> Result<Decoded, String> {
+    fn decode_framed(
+        &mut self,
+        key: &SchemaKey,
+        schema: &HashedSource,
+        framed: Framed<'_>,
+    ) -> Result<Decoded, String> {
         let id = framed.id;
         let parts = framed.payload(schema.schema_type()).map_err(WorkError::Input);
-        let mut result =
-            parts.and_then(|(indexes, payload)| self.decode_payload(schema, &(id, indexes), payload));
+        let mut result = parts
+            .and_then(|(indexes, payload)| self.decode_payload(schema, &(key.clone(), indexes), payload));
 
         // The serializer of KafkaJS omits the indexes of a Protobuf message.
         let is_mismatch = matches!(&result, Err(WorkError::Input(fault)) if !fault.is_limit);
         if is_mismatch && schema.schema_type() == SchemaType::Protobuf {
-            match self.decode_payload(schema, &(id, Vec::new()), framed.unindexed_payload()) {
+            match self.decode_payload(schema, &(key.clone(), Vec::new()), framed.unindexed_payload()) {
                 Err(WorkError::Input(_)) => {}
                 unindexed => result = unindexed,
             }
@@ -214,8 +223,8 @@ impl Decoder {
             }
             Err(WorkError::Input(fault)) => Err(format!("it does not match the schema {id}: {fault}")),
             Err(error) => {
-                self.schemas.remove(&id);
-                Err(self.record_failure(id, error.into()))
+                self.schemas.remove(key);
+                Err(self.record_failure(key, error.into()))
             }
         }
     }
@@ -234,11 +243,12 @@ impl Decoder {
         self.workers.decode(schema, indexes, self.style, vec![payload]).next_output()
     }
 
-    async fn schema(&mut self, id: SchemaId, topic: &str, part: Part) -> Result<HashedSource, String> {
-        if let Some(schema) = self.schemas.get(&id) {
+    async fn schema(&mut self, key: &SchemaKey) -> Result<HashedSource, String> {
+        let (id, subject) = key;
+        if let Some(schema) = self.schemas.get(key) {
             return Ok(schema.source.clone());
         }
-        if let Some(reason) = self.misses.get(&id).or(self.outage.as_ref().map(|it| &it.message)) {
+        if let Some(reason) = self.misses.get(key).or(self.outage.as_ref().map(|it| &it.message)) {
             return Err(reason.clone());
         }
         if self.misses.len() >= MISS_COUNT_MAX {
@@ -247,28 +257,30 @@ impl Decoder {
 
         let loading = async {
             let registry = self.registry.with_own_reservation();
-            let entry = registry.schema(id, &part.subject(topic)).await?;
+            let entry = registry.schema(*id, subject).await?;
+            entry.check_readable()?;
             Fetched::new(&registry, &entry).await
         };
-        let schema = loading.await.map_err(|error| self.record_failure(id, error))?;
+        let schema = loading.await.map_err(|error| self.record_failure(key, error))?;
 
         while self.schemas.len() >= SCHEMA_COUNT_MAX
             || self.schemas.values().map(|it| it.source.size()).sum::<usize>() > SCHEMAS_SIZE_MAX
         {
             self.schemas.pop_first();
         }
-        self.schemas.insert(id, schema.clone());
+        self.schemas.insert(key.clone(), schema.clone());
         Ok(schema.source)
     }
 
-    /// Remembers why the schema `id` cannot be used, and returns the message.
-    fn record_failure(&mut self, id: SchemaId, error: RegistryError) -> String {
+    /// Remembers why a schema cannot be used, and returns the message.
+    fn record_failure(&mut self, key: &SchemaKey, error: RegistryError) -> String {
         if error.status() >= 500 || matches!(error.status(), 401 | 429) {
             return self.outage.insert(error).message.clone();
         }
 
+        let (id, _) = key;
         let reason = format!("the schema {id} is unavailable: {error}");
-        self.misses.insert(id, reason.clone());
+        self.misses.insert(key.clone(), reason.clone());
         reason
     }
 }
@@ -285,8 +297,10 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Fetches the references of `entry`. Errors: one is missing, or they are too large.
+    /// Fetches the references of `entry`. Errors: one is missing, they are too large, or a rule changes the
+    /// data.
     pub async fn new(registry: &Registry, entry: &Entry, style: JsonStyle) -> Result<Self, RegistryError> {
+        entry.check_writable()?;
         let schema = Fetched::new(registry, entry).await?;
         Ok(Self { id: entry.id, message: None, schema, style })
     }

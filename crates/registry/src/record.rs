@@ -13,6 +13,7 @@ use ottla_security::json;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use crate::attributes::{self, Attributes};
 use crate::framing::Guid;
 use crate::schema::SchemaType;
 use crate::subject;
@@ -64,6 +65,8 @@ pub(crate) struct Schema {
     pub guid: Guid,
     /// The SHA-256 hash of its comparable text, or `None` if it does not parse. It is computed on demand.
     pub fingerprint: OnceLock<Option<[u8; 32]>>,
+    /// The same after normalization.
+    pub normalized_fingerprint: OnceLock<Option<[u8; 32]>>,
 }
 
 impl Schema {
@@ -71,7 +74,7 @@ impl Schema {
         schema_type: SchemaType,
         text: Arc<str>,
         references: Vec<Reference>,
-        [metadata, rule_set]: [Option<Box<Value>>; 2],
+        [metadata, rule_set]: Attributes,
     ) -> Self {
         let mut hash = Md5::new_with_prefix(&*text);
         for Reference { name, subject, version } in &references {
@@ -80,17 +83,36 @@ impl Schema {
                 .for_each(|it| hash.update(it));
         }
         for value in [&metadata, &rule_set].into_iter().flatten() {
-            hash.update([1]);
-            hash.update(value.to_string());
+            attributes::add_to_guid(value, &mut hash);
         }
         let guid = Guid(hash.finalize().into());
-        Self { schema_type, text, references, metadata, rule_set, guid, fingerprint: OnceLock::new() }
+        Self {
+            schema_type,
+            text,
+            references,
+            metadata,
+            rule_set,
+            guid,
+            fingerprint: OnceLock::new(),
+            normalized_fingerprint: OnceLock::new(),
+        }
     }
 
     /// Returns `true` if everything but the text is equal.
     pub fn has_same_attributes(&self, other: &Self) -> bool {
-        (self.schema_type, &self.references, &self.metadata, &self.rule_set)
-            == (other.schema_type, &other.references, &other.metadata, &other.rule_set)
+        self.schema_type == other.schema_type
+            && self.references == other.references
+            && self.version_property() == other.version_property()
+            && attributes::is_equivalent(self.metadata.as_deref(), other.metadata.as_deref())
+            && attributes::is_equivalent(self.rule_set.as_deref(), other.rule_set.as_deref())
+    }
+
+    pub const fn has_attributes(&self) -> bool {
+        self.metadata.is_some() || self.rule_set.is_some()
+    }
+
+    pub fn version_property(&self) -> Option<&str> {
+        self.metadata.as_ref()?["properties"][attributes::VERSION_PROPERTY].as_str()
     }
 
     /// Returns the fields that records and responses share. Empty ones are omitted.
@@ -300,11 +322,10 @@ impl Version {
             value[OWNER_FIELD] = json!(owner);
         }
 
-        // Another registry would hash the attributes differently, and a mirror may have moved the references.
-        let has_attributes = self.schema.metadata.is_some() || self.schema.rule_set.is_some();
+        // An earlier Ottla hashes the attributes differently, and a mirror may have moved the references.
         let has_moved =
             self.schema.references.iter().any(|reference| subject::is_retired(&reference.subject));
-        if has_attributes || has_moved {
+        if self.schema.has_attributes() || has_moved {
             value["md5"] = STANDARD.encode(self.schema.guid.0).into();
         }
         self.key().record(&value, &self.user)

@@ -83,6 +83,10 @@ impl Entry {
             .references
             .iter()
             .map(|reference| size_of_val(reference) + reference.name.len() + reference.subject.len());
-        size_of::<Self>() + texts + trees + references.sum::<usize>()
+        size_of::<Self>()
+            + self.guid.as_ref().map_or(0, String::len)
+            + texts
+            + trees
+            + references.sum::<usize>()
     }
 }

@@ -15,7 +15,7 @@ use crate::record::{
     Key, RECORD_VALUE_COUNT_MAX, Record, Reference, Schema, Setting, Version, memory_of_value,
 };
 use crate::schema::{Fault, IMPORT_COUNT_MAX, Source};
-use crate::subject::{self, ALL_CONTEXTS, DEFAULT_CONTEXT};
+use crate::subject::{self, ALL_CONTEXTS, DEFAULT_CONTEXT, GLOBAL_SCOPE};
 use crate::workers::HashedSource;
 
 /// Maximum size in bytes of a record's key, and of its user. Parsing can take six times the size of its
@@ -35,6 +35,8 @@ pub struct State {
     by_guid: OrdSet<(Guid, VersionKey)>,
     /// The live versions of the default context, each under its id and under its GUID.
     live: OrdSet<(SchemaId, VersionKey)>,
+    /// The same for the other contexts, with the name that each subject has within its context.
+    live_elsewhere: OrdSet<(SchemaId, Arc<str>, VersionKey)>,
     /// Each referenced version with each version that refers to it.
     referrers: OrdSet<(VersionKey, VersionKey)>,
     /// By context, with the id floor under [`ALL_CONTEXTS`]. They never decrease.
@@ -159,9 +161,8 @@ impl State {
                 for number in numbers {
                     let version = &mut self.versions[&(Arc::clone(&subject), number)];
                     version.is_deleted = true;
-                    for entry in live_entries(version) {
-                        self.live.remove(&entry);
-                    }
+                    let entries = live_entries(version);
+                    self.remove_live(entries);
                 }
             }
             (Key::ClearSubject(scope), Some(_)) => {
@@ -241,6 +242,7 @@ impl State {
     /// Returns the versions of a subject, of a context, or of the default context if `scope` is empty.
     pub(crate) fn in_scope<'a>(&'a self, scope: &'a str) -> Box<dyn Iterator<Item = &'a Version> + 'a> {
         match subject::split(scope) {
+            _ if scope == GLOBAL_SCOPE => Box::new(self.all()),
             (context, "") => Box::new(self.all().filter(move |it| it.context() == context)),
             _ => Box::new(self.versions(scope)),
         }
@@ -300,6 +302,34 @@ impl State {
         is_match.then(|| &self.versions[key])
     }
 
+    /// Returns the live version with the schema `id` that a record of `subject` may have. O(log n).
+    ///
+    /// The same name in other contexts counts only if the subject has no version. Otherwise a producer could
+    /// evade its compatibility level by registering in a new context.
+    pub(crate) fn live_for_record(&self, id: SchemaId, subject: &str) -> Option<&Version> {
+        let subject = self.alias(subject).unwrap_or_else(|| subject.to_owned());
+        let (context, name) = subject::split(&subject);
+        let has_versions = self.versions(&subject).next().is_some();
+        if context == DEFAULT_CONTEXT && has_versions {
+            return self.live_with_schema(id, &subject);
+        }
+
+        let is_any_context = context == DEFAULT_CONTEXT;
+        let first = if is_any_context { first_key() } else { (subject.as_str().into(), i32::MIN) };
+        let (found_id, found_name, key) =
+            self.live_elsewhere.range((id, Arc::<str>::from(name), first)..).next()?;
+
+        let is_match = *found_id == id && **found_name == *name && (is_any_context || *key.0 == *subject);
+        is_match.then(|| &self.versions[key])
+    }
+
+    /// Returns the subject that `subject` is an alias for.
+    pub(crate) fn alias(&self, subject: &str) -> Option<String> {
+        let alias =
+            self.setting(Setting::Config, subject)?["alias"].as_str().filter(|name| !name.is_empty())?;
+        Some(subject::qualify(subject::split(subject).0, alias))
+    }
+
     /// Returns the versions that refer to `version`.
     pub(crate) fn referrers(&self, version: &Version) -> impl Iterator<Item = &Version> + use<'_> {
         let key = key_of(version);
@@ -355,14 +385,16 @@ impl State {
             .map(|(mirror, import)| (&**mirror, *import))
     }
 
-    /// Returns the settings that apply to `subject`: its own, its context's and the global ones.
+    /// Returns the settings that apply to `subject`, by precedence: its own, its context's, the global
+    /// context's and the default context's.
     pub(crate) fn settings_for(
         &self,
         kind: Setting,
         subject: &str,
     ) -> impl DoubleEndedIterator<Item = &Value> + use<'_> {
         let context = subject::qualify(subject::split(subject).0, "");
-        [subject, &context, ""].map(|scope| self.setting(kind, scope)).into_iter().flatten()
+        let last = if subject == GLOBAL_SCOPE { GLOBAL_SCOPE } else { "" };
+        [subject, &context, GLOBAL_SCOPE, last].map(|scope| self.setting(kind, scope)).into_iter().flatten()
     }
 
     /// Returns the records that remove `key` for good.
@@ -411,7 +443,7 @@ impl State {
             if known.schema.text != version.schema.text {
                 return Err(ReplayError::IdInUse(version.id));
             }
-            if known.schema.has_same_attributes(&version.schema) {
+            if known.schema.guid == version.schema.guid && known.schema.has_same_attributes(&version.schema) {
                 version.schema = Arc::clone(&known.schema);
             }
         }
@@ -422,6 +454,8 @@ impl State {
         self.by_guid.insert((version.schema.guid, key.clone()));
         if !version.is_deleted && version.context() == DEFAULT_CONTEXT {
             self.live.extend(live_entries(&version));
+        } else if !version.is_deleted {
+            self.live_elsewhere.extend(live_entries(&version).map(with_name));
         }
         for reference in &version.schema.references {
             self.referrers.insert((referenced(version.context(), reference), key.clone()));
@@ -439,13 +473,19 @@ impl State {
         };
         self.by_id.remove(&(version.id, key.clone()));
         self.by_guid.remove(&(version.schema.guid, key.clone()));
-        for entry in live_entries(&version) {
-            self.live.remove(&entry);
-        }
+        self.remove_live(live_entries(&version));
         for reference in &version.schema.references {
             self.referrers.remove(&(referenced(version.context(), reference), key.clone()));
         }
         self.release(&version.user, version.size);
+    }
+
+    fn remove_live(&mut self, entries: [(SchemaId, VersionKey); 2]) {
+        for entry in entries {
+            if self.live.remove(&entry).is_none() {
+                self.live_elsewhere.remove(&with_name(entry));
+            }
+        }
     }
 
     fn release(&mut self, user: &str, size: usize) {
@@ -471,11 +511,16 @@ fn live_entries(version: &Version) -> [(SchemaId, VersionKey); 2] {
     [SchemaId::Number(version.id), SchemaId::Guid(version.schema.guid)].map(|id| (id, key_of(version)))
 }
 
+fn with_name((id, key): (SchemaId, VersionKey)) -> (SchemaId, Arc<str>, VersionKey) {
+    (id, subject::split(&key.0).1.into(), key)
+}
+
 fn first_key() -> VersionKey {
     (Arc::default(), i32::MIN)
 }
 
-fn referenced(context: &str, reference: &Reference) -> VersionKey {
+/// Returns the subject and the number that a reference in `context` names.
+pub(crate) fn referenced(context: &str, reference: &Reference) -> VersionKey {
     (subject::qualify(context, &reference.subject).into(), reference.version)
 }
 

@@ -4,6 +4,8 @@
 
 /// The name of the default context.
 pub const DEFAULT_CONTEXT: &str = ".";
+/// The scope of the *global context*. It has no subjects, and its settings apply to all contexts.
+pub const GLOBAL_SCOPE: &str = ":.__GLOBAL:";
 /// The name under which the *id floor* is stored as a highest id. Every context assigns ids above it. No
 /// context has this name, which lacks the dot.
 pub const ALL_CONTEXTS: &str = "*";
@@ -46,6 +48,11 @@ pub fn retired(subject: &str) -> String {
         Some(stem) => format!("{stem}{RETIRED}.proto"),
         None => format!("{subject}{RETIRED}"),
     }
+}
+
+/// Returns `true` if the settings of `scope` apply to all contexts.
+pub(crate) fn is_global(scope: &str) -> bool {
+    scope.is_empty() || scope == GLOBAL_SCOPE
 }
 
 /// Returns `true` for a result of [`retired`].

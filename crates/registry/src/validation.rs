@@ -9,11 +9,11 @@ use ottla_metadata::config::schemas::{FieldRule, SchemaRules, SubjectStrategy, V
 use ottla_protocol::record::RecordView;
 use ottla_protocol::record::validate::RejectedRecord;
 
+use crate::attributes::prevents_validation;
 use crate::framing::{Framed, Part, SchemaId};
 use crate::record::Version;
 use crate::schema::Fault;
 use crate::state::State;
-use crate::subject::DEFAULT_CONTEXT;
 use crate::workers::{self, WorkError, Workers};
 
 /// Maximum number of records whose payloads are collected before they are checked.
@@ -201,7 +201,7 @@ impl<'a> Checker<'a> {
         let work_failure = |index, error| failure(index, Rejection::of_error(id, error));
         let first = record_indexes[0];
 
-        let schema = self.state.source(DEFAULT_CONTEXT, &version.schema);
+        let schema = self.state.source(version.context(), &version.schema);
         let schema = schema.map_err(|fault| work_failure(first, WorkError::Schema(fault)))?;
 
         if self.rule.strategy != SubjectStrategy::Topic {
@@ -210,7 +210,9 @@ impl<'a> Checker<'a> {
             self.check_record_name(id, name).map_err(|rejection| failure(first, rejection))?;
         }
 
-        if self.rule.level == ValidationLevel::Payload {
+        let rule_set = version.schema.rule_set.as_deref();
+        let is_opaque = rule_set.is_some_and(|rules| prevents_validation(rules, schema.schema_type()));
+        if self.rule.level == ValidationLevel::Payload && !is_opaque {
             let mut outputs = workers.validate(&schema, message_indexes, payloads);
             for index in record_indexes {
                 outputs.next_output().map_err(|error| work_failure(index, error))?;
@@ -235,7 +237,11 @@ impl<'a> Checker<'a> {
 
     /// Returns a live version of `subject`, or of any subject if that is empty.
     fn find(&self, id: SchemaId, subject: &str) -> Result<&'a Version, Rejection> {
-        let found = self.state.live_with_schema(id, subject);
+        let found = match self.rule.strategy {
+            SubjectStrategy::Topic => self.state.live_for_record(id, subject),
+            // A deserializer does not know the subject yet, so it searches no other context.
+            _ => self.state.live_with_schema(id, subject),
+        };
 
         let subject = if subject.is_empty() { "any subject" } else { subject };
         found.ok_or_else(|| {

@@ -122,9 +122,9 @@ impl Workers {
         self.run_on_schemas(Operation::Print(form), &[schema])
     }
 
-    /// Returns only the fingerprint, for [`Form::Declared`].
-    pub(crate) fn fingerprint(&self, schema: &HashedSource) -> Result<Hash, WorkError> {
-        self.run_on_schemas(Operation::Fingerprint, &[schema])
+    /// Returns only the fingerprint.
+    pub(crate) fn fingerprint(&self, schema: &HashedSource, form: Form) -> Result<Hash, WorkError> {
+        self.run_on_schemas(Operation::Fingerprint(form), &[schema])
     }
 
     /// Returns a Protobuf schema as a `FileDescriptorProto` in base64, and `None` for other formats.

@@ -357,9 +357,14 @@ impl Service {
         };
         if let Some(known) = known.filter(|_| snapshot.is_none()) {
             // An older state can confirm that something exists, but not that it is missing.
-            let Decision { response, records } = decide(&known).await?;
+            let Decision { response, records, is_fallback } = decide(&known).await?;
             if response.status == 200 && records.is_empty() {
-                return Ok(response);
+                if is_fallback && needs != Needs::CurrentState {
+                    snapshot = timeout(STALE_READ_AFTER, &mut refreshing).await.ok();
+                }
+                if snapshot.is_none() {
+                    return Ok(response);
+                }
             }
         }
         let mut snapshot = match snapshot.take() {

@@ -154,22 +154,20 @@ impl Command {
         let subject = file.subject.as_str();
         let look_up = RequestPath::new(&["subjects", subject]).with("normalize", file.normalize);
         let known = self.registry.call::<Entry>("POST", &look_up, &body).await.ok();
-        let is_new = known.is_none();
-        let entry = match known {
-            Some(entry) => entry,
-            None => {
-                let path =
-                    RequestPath::new(&["subjects", subject, "versions"]).with("normalize", file.normalize);
-                match self.registry.call::<Value>("POST", &path, &body).await {
-                    Err(error) if error.status() == 409 => {
-                        return self.report(file, &body).await.map(|_| ExitCode::FAILURE);
-                    }
-                    result => result?,
-                };
-                // Other registries return only the id.
-                self.registry.call("POST", &look_up, &body).await?
+
+        // The lookup may have found a version of another context, or one that lacks the default rules.
+        let path = RequestPath::new(&["subjects", subject, "versions"]).with("normalize", file.normalize);
+        match self.registry.call::<Value>("POST", &path, &body).await {
+            Err(error) if error.status() == 409 => {
+                return self.report(file, &body).await.map(|_| ExitCode::FAILURE);
             }
+            result => result?,
         };
+
+        // The response to a registration may have only the id.
+        let entry: Entry = self.registry.call("POST", &look_up, &body).await?;
+        let is_new =
+            known.is_none_or(|known| known.subject != entry.subject || known.version != entry.version);
         if self.is_json {
             let mut json = summary(&entry);
             json["is_new"] = is_new.into();

@@ -34,6 +34,7 @@ pub enum Code {
     IdMismatch = 42207,
     InvalidSubject = 42208,
     TooLarge = 42209,
+    InvalidRuleSet = 42210,
     TooManyRequests = 429,
     Store = 50001,
     Timeout = 50002,

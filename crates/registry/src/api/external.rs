@@ -13,8 +13,19 @@ use crate::subject::{self, DEFAULT_CONTEXT};
 use crate::{Entry, Registry, ResponseBody};
 
 /// The parameters that are passed on. None of them selects a subject, or adds one to a response.
-const PASSED_PARAMETERS: [&str; 8] =
-    ["brief", "defaultToGlobal", "deleted", "deletedOnly", "fetchMaxId", "key", "latestOnly", "value"];
+const PASSED_PARAMETERS: [&str; 11] = [
+    "brief",
+    "defaultToGlobal",
+    "deleted",
+    "deletedAsNegative",
+    "deletedOnly",
+    "fetchMaxId",
+    "key",
+    "latestOnly",
+    "referenceFormat",
+    "ruleType",
+    "value",
+];
 
 /// [`Caller::check_read`](super::Caller::check_read) for the sender of a request.
 pub type CheckRead<'a> = dyn Fn(&str) -> Result<(), ApiError> + Sync + 'a;
@@ -34,6 +45,7 @@ pub async fn read(
     }
 
     let read = Read { registry, check_read, target: Target::parse(&request.path) };
+    read.target.check_parameters()?;
     Ok(Response { status: 200, body: read.route().await? })
 }
 

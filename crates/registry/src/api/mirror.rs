@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 use super::{ApiError, Call, Code, is_importable};
 use crate::import::{Change, Import, ListedSetting, ListedVersion};
 use crate::record::{Key, OWNER_FIELD, Schema, Setting, Version};
-use crate::workers::Form;
 use crate::{Entry, subject};
 
 /// Maximum number of contexts up to which a mirror may reserve the ids of further ones.
@@ -140,7 +139,7 @@ impl Call<'_> {
             owner: Some(owner),
             size: 0,
         };
-        self.store(&version).map(drop)
+        self.store(&version)
     }
 
     /// Errors: a reference names another schema here than at the source, so the id would change its meaning.
@@ -158,12 +157,22 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Returns the schema of `entry`, with the source's text. Errors: it is invalid, or its id is in use.
+    /// Returns the schema of `entry`, with the source's text. That need not parse here, because clients need
+    /// it for the copied records.
+    ///
+    /// Errors: its id is in use.
     fn imported_schema(&self, entry: Entry) -> Result<Schema, ApiError> {
         let context = subject::split(&entry.subject).0;
         let attributes =
             [entry.metadata, entry.rule_set].map(|value| value.is_object().then(|| Box::new(value)));
-        let schema = Schema::new(entry.schema_type, entry.schema.into(), entry.references, attributes);
+        let mut schema = Schema::new(entry.schema_type, entry.schema.into(), entry.references, attributes);
+
+        // Copied records may have the source's GUID, and not every registry hashes attributes alike.
+        if schema.has_attributes()
+            && let Some(guid) = entry.guid.and_then(|text| text.parse().ok())
+        {
+            schema.guid = guid;
+        }
 
         if let Some(known) = self.state.with_id(context, entry.id).next() {
             // A retired version keeps its GUID when its references move.
@@ -178,7 +187,6 @@ impl Call<'_> {
             }
         }
 
-        self.workers.print(&self.state.source(context, &schema)?, Form::Declared)?;
         Ok(schema)
     }
 
@@ -284,6 +292,7 @@ fn with_moved_reference(referrer: &Version, from: &Version, to: &Version) -> Ver
         rule_set: old.rule_set.clone(),
         guid: old.guid,
         fingerprint: OnceLock::new(),
+        normalized_fingerprint: OnceLock::new(),
     };
     Version { schema: Arc::new(schema), ..referrer.clone() }
 }

@@ -7,8 +7,11 @@ use ottla_protocol::collect::CollectTree;
 use serde_json::{Value, json};
 
 use super::{ApiError, Call, Code, LIST_SIZE_MAX};
+use crate::attributes;
+use crate::framing::SchemaId;
 use crate::record::{OWNER_FIELD, Version};
 use crate::schema::SchemaType;
+use crate::state::referenced;
 use crate::subject::{self, DEFAULT_CONTEXT};
 
 impl<'a> Call<'a> {
@@ -19,9 +22,10 @@ impl<'a> Call<'a> {
             .filter(|it| it.context() != DEFAULT_CONTEXT && self.caller.sees(it))
             .map(Version::context)
             .collect_set();
-        self.target
-            .page(self.state.contexts().filter(|it| *it == DEFAULT_CONTEXT || used.contains(it)))
-            .collect()
+        let prefix = self.target.parameter("contextPrefix").unwrap_or_default();
+        let visible =
+            self.state.contexts().filter(|context| *context == DEFAULT_CONTEXT || used.contains(context));
+        self.target.page(visible.filter(|context| context.starts_with(prefix))).collect()
     }
 
     pub(super) fn list_subjects(&self) -> Result<String, ApiError> {
@@ -43,6 +47,12 @@ impl<'a> Call<'a> {
             true => Box::new(self.latest_of_each(versions)),
             false => Box::new(versions.filter(|it| self.caller.sees(it))),
         };
+        let rule_type = self.target.parameter("ruleType").unwrap_or_default();
+        let has_rule = |rule_set: &Value| attributes::rules(rule_set).any(|rule| rule["type"] == rule_type);
+        let versions = versions.filter(|version| {
+            rule_type.is_empty() || version.schema.rule_set.as_deref().is_some_and(has_rule)
+        });
+
         let brief = |it: &Version| json!({ "subject": it.subject, "version": it.number, "id": it.id, "schemaType": it.schema.schema_type });
         let is_brief = self.target.is_set("brief");
         let has_owners = self.target.is_set("owners");
@@ -70,7 +80,7 @@ impl<'a> Call<'a> {
         // A GUID covers neither the format nor the context, so the subject decides between equal ones.
         let subject = self.target.parameter("subject").unwrap_or_default();
         let own = text.parse().into_iter().filter(|_| !subject.is_empty());
-        let own = own.flat_map(|guid| self.state.with_schema(crate::framing::SchemaId::Guid(guid), subject));
+        let own = own.flat_map(|guid| self.state.with_schema(SchemaId::Guid(guid), subject));
         let version =
             own.chain(versions).find(|it| self.caller.sees(it)).ok_or_else(|| self.hidden_schema())?;
         self.formatted(version)
@@ -93,14 +103,20 @@ impl<'a> Call<'a> {
 
     pub(super) fn list_versions(&self, name: &str) -> Result<Value, ApiError> {
         let is_deleted_only = self.target.is_set("deletedOnly");
-        let versions =
-            self.versions(&self.subject(name, Describe)?, is_deleted_only || self.target.is_set("deleted"))?;
+        let is_negated = self.target.is_set("deletedAsNegative");
+        let has_deleted = is_deleted_only || is_negated || self.target.is_set("deleted");
+
+        let versions = self.versions(&self.subject(name, Describe)?, has_deleted)?;
         let versions = versions.into_iter().filter(|it| it.is_deleted || !is_deleted_only);
-        Ok(self.target.page(versions.map(|it| it.number)).collect())
+        let number = |version: &Version| {
+            if is_negated && version.is_deleted { version.number.saturating_neg() } else { version.number }
+        };
+        Ok(self.target.page(versions.map(number)).collect())
     }
 
     pub(super) fn get_version(&self, name: &str, version: &str) -> Result<Value, ApiError> {
-        let version = self.version(&self.subject(name, Describe)?, version, self.target.is_set("deleted"))?;
+        let version =
+            self.version(&self.subject_in_any_context(name)?, version, self.target.is_set("deleted"))?;
         self.described(version)
     }
 
@@ -120,54 +136,99 @@ impl<'a> Call<'a> {
 
     /// Returns a version with its subject, in the requested format.
     pub(super) fn described(&self, version: &Version) -> Result<Value, ApiError> {
-        let mut fields = describe(version);
-        if let Some(serialized) = self.serialized(version)? {
-            fields["schema"] = serialized.into();
-        }
-        Ok(fields)
+        self.apply_formats(version, describe(version))
     }
 
-    /// Returns only the schema of a version, in the requested format.
+    /// Returns only the schema of a version, in the requested format. Outside the default context it has its
+    /// subject too, without which a client would fetch the references of another context.
     fn formatted(&self, version: &Version) -> Result<Value, ApiError> {
         let mut fields = Value::from(version.schema.fields());
         fields["guid"] = version.schema.guid.to_string().into();
-        if let Some(serialized) = self.serialized(version)? {
-            fields["schema"] = serialized.into();
+        if version.context() != DEFAULT_CONTEXT {
+            fields["subject"] = json!(version.subject);
+        }
+        self.apply_formats(version, fields)
+    }
+
+    /// Applies `format` and `referenceFormat` to the `fields` of `version`.
+    fn apply_formats(&self, version: &Version, mut fields: Value) -> Result<Value, ApiError> {
+        if let Some(format) = self.target.parameter("format")
+            && let Some(text) = self.text_in_format(version, format)?
+        {
+            fields["schema"] = text.into();
+        }
+
+        if self.target.parameter("referenceFormat") == Some("qualified") {
+            for (index, reference) in version.schema.references.iter().enumerate() {
+                fields["references"][index]["subject"] =
+                    subject::qualify(version.context(), &reference.subject).into();
+            }
         }
         Ok(fields)
     }
 
-    fn serialized(&self, version: &Version) -> Result<Option<String>, ApiError> {
-        match (self.target.parameter("format"), version.schema.schema_type) {
-            (Some("serialized"), SchemaType::Protobuf) => {
-                let source = self.state.source(version.context(), &version.schema)?;
-                Ok(self.workers.serialized(&source)?)
+    /// Returns `None` if `format` leaves the stored text as it is.
+    pub(super) fn text_in_format(&self, version: &Version, format: &str) -> Result<Option<String>, ApiError> {
+        let source = || self.state.source(version.context(), &version.schema);
+        match (format, version.schema.schema_type) {
+            ("serialized", SchemaType::Protobuf) => Ok(self.workers.serialized(&source()?)?),
+            ("ignore_extensions", SchemaType::Protobuf) => {
+                Err(Code::Unprocessable.error("format=ignore_extensions is not supported: omit it"))
             }
-            (Some("resolved"), SchemaType::Avro) if !version.schema.references.is_empty() => {
-                Err(Code::Unprocessable
-                    .error("format=resolved is not supported: fetch the references instead"))
+            ("resolved", SchemaType::Avro) if !version.schema.references.is_empty() => {
+                self.check_references_visible(version)?;
+                Ok(self.workers.resolved(&source()?)?)
             }
             _ => Ok(None),
         }
     }
 
-    /// Returns the visible versions with an id. Its context is that of `subject`; if the default one lacks
-    /// the id, it is the first that has it under that subject's name.
+    /// Errors: the user may not see a version that `version` refers to, directly or not.
+    fn check_references_visible(&self, version: &Version) -> Result<(), ApiError> {
+        let mut visited = BTreeSet::new();
+        let mut pending = vec![version];
+        while let Some(referrer) = pending.pop() {
+            for reference in &referrer.schema.references {
+                let (subject, number) = referenced(referrer.context(), reference);
+                self.caller.check_read(&subject)?;
+
+                let found = self.state.version(&subject, number);
+                if visited.insert((subject, number)) {
+                    pending.extend(found);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the visible versions with an id. Its context is the one in which the parameter `subject` has
+    /// the id, or else that of the subject itself.
     fn with_id(&self, text: &str) -> Result<impl Iterator<Item = &'a Version> + use<'a>, ApiError> {
         let id = text.parse().map_err(|_| no_schema(text))?;
-        let subject =
-            subject::qualify(&self.target.context, self.target.parameter("subject").unwrap_or_default());
         let state = self.state;
         let caller = self.caller;
-        let is_named = |name: &str| name == subject || name == subject::retired(&subject);
-        let elsewhere =
-            || state.with_id_anywhere(id).find(|version| is_named(subject::split(&version.subject).1));
-        let first = state
-            .with_id(subject::split(&subject).0, id)
-            .next()
-            .or_else(elsewhere)
-            .ok_or_else(|| no_schema(text))?;
-        Ok(state.with_id(first.context(), id).filter(|it| caller.sees(it)))
+        let named =
+            subject::qualify(&self.target.context, self.target.parameter("subject").unwrap_or_default());
+        let subject = state.alias(&named).unwrap_or_else(|| named.clone());
+        let (context, name) = subject::split(&subject);
+
+        let mut found = None;
+        if !name.is_empty() {
+            // Records from before an alias was set have the ids of the named subject.
+            let retired = subject::retired(&subject);
+            let own = [&subject, &retired, &named];
+            found = own.into_iter().find_map(|own| state.with_schema(SchemaId::Number(id), own).next());
+
+            if found.is_none() && context == DEFAULT_CONTEXT {
+                self.is_fallback.set(true);
+                found = state
+                    .with_id_anywhere(id)
+                    .find(|version| [name, &retired].contains(&subject::split(&version.subject).1));
+            }
+        }
+
+        let first = found.or_else(|| state.with_id(context, id).next()).ok_or_else(|| no_schema(text))?;
+        Ok(state.with_id(first.context(), id).filter(|version| caller.sees(version)))
     }
 
     fn hidden_schema(&self) -> ApiError {

@@ -1,12 +1,12 @@
 //! Configs and modes. Those of a subject override those of its context, and these the global ones.
 
 use ottla_metadata::authorizer::AclOperation;
-use ottla_protocol::collect::CollectTree;
 use ottla_security::json;
 use serde_json::{Value, json};
 
 use super::{ApiError, Call, Code};
-use crate::record::{Key, OWNER_FIELD, Schema, Setting, Version, memory_of_value};
+use crate::attributes::{self, Attributes};
+use crate::record::{Key, OWNER_FIELD, Schema, Setting, memory_of_value};
 use crate::schema::Policy;
 use crate::state::State;
 use crate::subject;
@@ -15,6 +15,9 @@ use crate::subject;
 const LEVEL: &str = "compatibilityLevel";
 const LEVELS: [&str; 7] =
     ["NONE", "BACKWARD", "FORWARD", "FULL", "BACKWARD_TRANSITIVE", "FORWARD_TRANSITIVE", "FULL_TRANSITIVE"];
+/// The keys of the default and of the overriding value, for each of the [`Attributes`].
+const ATTRIBUTE_KEYS: [[&str; 2]; 2] =
+    [["defaultMetadata", "overrideMetadata"], ["defaultRuleSet", "overrideRuleSet"]];
 /// Maximum size in bytes of the body that sets a config.
 const CONFIG_SIZE_MAX: usize = 64 << 10;
 
@@ -49,6 +52,8 @@ pub(super) struct Config {
     pub level: Level,
     pub policy: Policy,
     pub normalize: bool,
+    /// `false` if a new schema need only be usable, like a stored one.
+    pub validates_new_schemas: bool,
     /// The property of the metadata within whose values versions are compared.
     pub group: Option<String>,
     fields: Value,
@@ -61,46 +66,31 @@ impl Config {
             level: Level::parse(&fields[LEVEL].as_str().unwrap_or_default().to_uppercase()),
             policy: if fields["compatibilityPolicy"] == "LENIENT" { Policy::Lenient } else { Policy::Strict },
             normalize: fields["normalize"] == true,
+            validates_new_schemas: fields["validateNewSchemas"] != false,
             group: fields["compatibilityGroup"].as_str().map(str::to_owned),
             fields,
         }
     }
 
-    /// Returns a new schema with its final metadata and rules: the default ones, then its own or else those
-    /// of the `latest` version, then the overriding ones.
-    pub fn complete(&self, schema: Schema, latest: Option<&Version>) -> Schema {
-        let inherited =
-            latest.map(|it| [it.schema.metadata.clone(), it.schema.rule_set.clone()]).unwrap_or_default();
-        let [metadata, rule_set] = [schema.metadata, schema.rule_set];
-        let [old_metadata, old_rule_set] = inherited;
-        let attributes = [("Metadata", metadata.or(old_metadata)), ("RuleSet", rule_set.or(old_rule_set))]
-            .map(|(name, own)| {
-                let [default, last] =
-                    ["default", "override"].map(|kind| self.fields.get(format!("{kind}{name}")).cloned());
-                [default, own.map(|it| *it), last].into_iter().flatten().reduce(merge).map(Box::new)
-            });
-        Schema::new(schema.schema_type, schema.text, schema.references, attributes)
+    /// Returns `true` if there are default or overriding attributes.
+    pub fn has_attributes(&self) -> bool {
+        ATTRIBUTE_KEYS.as_flattened().iter().any(|key| self.fields.get(key).is_some())
     }
-}
 
-/// Merges objects by key, and lists by the names of their rules or by their values.
-fn merge(base: Value, over: Value) -> Value {
-    match (base, over) {
-        (Value::Object(mut base), Value::Object(over)) => {
-            for (key, value) in over {
-                let merged = merge(base.remove(&key).unwrap_or_default(), value);
-                base.insert(key, merged);
-            }
-            base.into()
-        }
-        (Value::Array(mut base), Value::Array(over)) => {
-            let name = |item: &Value| item.get("name").unwrap_or(item).to_string();
-            let replaced: std::collections::BTreeSet<_> = over.iter().map(name).collect_set();
-            base.retain(|item| !replaced.contains(&name(item)));
-            base.into_iter().chain(over).collect()
-        }
-        (base, Value::Null) => base,
-        (_, over) => over,
+    /// Returns the final attributes of `schema`: the default ones, then its own or else those of `previous`,
+    /// then the overriding ones.
+    pub fn complete(&self, schema: &Schema, previous: Option<&Schema>) -> Attributes {
+        let metadata = schema.metadata.as_deref().or_else(|| previous?.metadata.as_deref());
+        let rule_set = schema.rule_set.as_deref().or_else(|| previous?.rule_set.as_deref());
+
+        let [metadata_keys, rule_set_keys] = ATTRIBUTE_KEYS;
+        [self.complete_attribute(metadata, metadata_keys), self.complete_attribute(rule_set, rule_set_keys)]
+    }
+
+    fn complete_attribute(&self, own: Option<&Value>, [default, last]: [&str; 2]) -> Option<Box<Value>> {
+        let mut layers = [self.fields.get(default), own, self.fields.get(last)].into_iter().flatten();
+        let first = attributes::canonical(layers.next()?);
+        Some(Box::new(layers.fold(first, |base, over| attributes::merge(&base, over))))
     }
 }
 
@@ -114,12 +104,13 @@ pub(super) enum Mode {
 
 impl Mode {
     pub fn of(state: &State, subject: &str) -> Self {
-        let is_overridden =
-            state.setting(Setting::Mode, "").is_some_and(|it| it["mode"] == "READONLY_OVERRIDE");
+        let global = ["", subject::GLOBAL_SCOPE].map(|scope| state.setting(Setting::Mode, scope));
+        if global.into_iter().flatten().any(|stored| stored["mode"] == "READONLY_OVERRIDE") {
+            return Self::ReadOnly;
+        }
+
         let name = effective(state, Setting::Mode, subject);
-        Self::parse(name["mode"].as_str().unwrap_or_default())
-            .filter(|_| !is_overridden)
-            .unwrap_or(Self::ReadOnly)
+        Self::parse(name["mode"].as_str().unwrap_or_default()).unwrap_or(Self::ReadOnly)
     }
 
     fn parse(name: &str) -> Option<Self> {
@@ -164,13 +155,17 @@ fn is_config_field(scope: &str, key: &str, value: &Value) -> bool {
     match key {
         LEVEL => value.as_str().is_some_and(|name| LEVELS.contains(&name)),
         "compatibilityPolicy" => value == "STRICT" || value == "LENIENT",
-        "normalize" => value.is_boolean(),
+        "normalize" | "validateNewSchemas" => value.is_boolean(),
         "alias" => value.is_string() && !subject::split(scope).1.is_empty(),
         "compatibilityGroup" => value.is_string(),
         "defaultMetadata" | "overrideMetadata" | "defaultRuleSet" | "overrideRuleSet" => value.is_object(),
         "validateFields" | "validateRules" => value == false,
         _ => false,
     }
+}
+
+fn stored_key(key: &str) -> &str {
+    if key == "compatibility" { LEVEL } else { key }
 }
 
 fn effective(state: &State, kind: Setting, subject: &str) -> Value {
@@ -191,7 +186,7 @@ fn effective(state: &State, kind: Setting, subject: &str) -> Value {
 impl Call<'_> {
     pub(super) fn get_setting(&self, kind: Setting, scope: &str) -> Result<Value, ApiError> {
         self.caller.check(AclOperation::Describe, scope)?;
-        if scope.is_empty()
+        if subject::is_global(scope)
             || self.target.is_set("defaultToGlobal")
             || self.state.setting(kind, scope).is_some()
         {
@@ -214,12 +209,15 @@ impl Call<'_> {
         let Value::Object(mut changes) = self.parse_body(json::parse_unbounded)? else {
             return Err(Code::Unprocessable.error("The body must be an object"));
         };
-        changes.retain(|_, value| !value.is_null());
         let mut stored = self.state.setting(Setting::Config, scope).cloned().unwrap_or_else(|| json!({}));
         // A config that a user has changed belongs to this cluster.
         if let Some(fields) = stored.as_object_mut() {
             fields.remove(OWNER_FIELD);
+            for (key, _) in changes.iter().filter(|(_, value)| value.is_null()) {
+                fields.remove(stored_key(key));
+            }
         }
+        changes.retain(|_, value| !value.is_null());
 
         for (key, value) in &mut changes {
             let is_valid = match &**key {
@@ -240,7 +238,10 @@ impl Call<'_> {
                 return Err(Code::Unprocessable
                     .error(format!("The config `{key}` is unknown, or does not support this value")));
             }
-            stored[if key == "compatibility" { LEVEL } else { key }] = value.clone();
+            if ATTRIBUTE_KEYS.as_flattened().contains(&key.as_str()) {
+                attributes::check(value).map_err(|reason| Code::InvalidRuleSet.error(reason))?;
+            }
+            stored[stored_key(key)] = value.clone();
         }
         self.store_setting(Setting::Config, scope, stored)?;
         Ok(changes.into())
@@ -272,10 +273,22 @@ impl Call<'_> {
         if kind == Setting::Config {
             Mode::of(self.state, scope).check_writable(scope)?;
         }
+
+        let (context, name) = subject::split(scope);
+        let is_recursive = kind == Setting::Mode && name.is_empty() && self.target.is_set("recursive");
         if self.state.setting(kind, scope).is_some() {
             self.records = self.state.tombstones(&Key::Setting(kind, scope.into()));
-        } else if !scope.is_empty() {
+        } else if !subject::is_global(scope) && !is_recursive {
             return Err(ApiError::no_subject(scope));
+        }
+
+        if is_recursive {
+            for (own_kind, own_scope, _) in self.state.all_settings() {
+                if own_kind == kind && own_scope != scope && subject::split(own_scope).0 == context {
+                    self.caller.check(AclOperation::AlterConfigs, own_scope)?;
+                    self.records.extend(self.state.tombstones(&Key::Setting(kind, own_scope.into())));
+                }
+            }
         }
         Ok(effective(self.state, kind, scope))
     }

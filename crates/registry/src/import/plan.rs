@@ -190,7 +190,7 @@ impl<'a> Planner<'a> {
     }
 
     fn applies_to_local_subject(&self, scope: &str) -> bool {
-        if scope.is_empty() {
+        if subject::is_global(scope) {
             return !self.local_subjects.is_empty();
         }
 
@@ -204,7 +204,7 @@ impl<'a> Planner<'a> {
 /// Returns the fields of a setting that a mirror copies, or null if they change nothing.
 pub(super) fn followed(kind: Setting, scope: &str, setting: &Value) -> Value {
     // A registry returns its defaults for a global setting that it does not store.
-    let defaults = if scope.is_empty() { default_setting(kind) } else { json!({}) };
+    let defaults = if subject::is_global(scope) { default_setting(kind) } else { json!({}) };
 
     let mut fields = Map::new();
     for (key, value) in setting.as_object().into_iter().flatten() {

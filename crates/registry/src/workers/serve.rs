@@ -198,7 +198,7 @@ fn run(operation: &Operation, schemas: &[&Parsed], input: &[u8]) -> Result<Vec<u
 
     match operation {
         Operation::Print(form) => Ok(to_json(&print(schema, *form)?)),
-        Operation::Fingerprint => Ok(to_json(&print(schema, Form::Declared)?.fingerprint)),
+        Operation::Fingerprint(form) => Ok(to_json(&print(schema, *form)?.fingerprint)),
         Operation::Serialize => Ok(to_json(&schema.serialized())),
         Operation::Resolve => Ok(to_json(&schema.resolved_text()?)),
         Operation::CheckNew => schema.check_new().map(|()| to_json(&())),

@@ -41,7 +41,7 @@ pub(super) enum Command {
 #[derive(Serialize, Deserialize)]
 pub(super) enum Operation {
     Print(Form),
-    Fingerprint,
+    Fingerprint(Form),
     Serialize,
     Resolve,
     CheckNew,

@@ -39,6 +39,10 @@ fn errors_have_confluents_codes() {
         ("PUT /config", json!({ "compatibility": "SOME" }), 42203),
         ("PUT /config", json!({ "validateFields": true }), 422),
         ("PUT /mode", json!({ "mode": "SOME" }), 42204),
+        ("PUT /config", json!({ "defaultRuleSet": { "domainRules": [{ "name": "r" }] } }), 42210),
+        ("POST /subjects/:.__GLOBAL:a/versions", record("x"), 42208),
+        ("POST /subjects/a/versions", json!({ "schemaTagsToAdd": [{}] }), 422),
+        ("GET /schemas/ids/1?findTags=*", json!(null), 422),
         ("GET /config/a", json!(null), 40408),
         ("GET /mode/a", json!(null), 40409),
         ("DELETE /subjects/a?permanent=true", json!(null), 40405),
@@ -170,7 +174,7 @@ fn metadata_and_rules_are_stored_inherited_and_merged() {
         &json!({ "overrideMetadata": { "properties": { "team": "x" } }, "compatibilityGroup": "major" }),
     );
     let mut first = record("x");
-    let rules = json!({ "domainRules": [{ "name": "r", "type": "CEL", "expr": "true" }] });
+    let rules = json!({ "domainRules": [{ "name": "r", "kind": "CONDITION", "mode": "WRITE", "type": "CEL", "expr": "true" }] });
     first["metadata"] = json!({ "properties": { "major": "1" } });
     first["ruleSet"] = rules.clone();
     assert_eq!(
@@ -263,7 +267,7 @@ fn full_registry_refuses_its_largest_user_first() {
 }
 
 #[test]
-fn read_only_node_refuses_schemas_before_it_parses_them() {
+fn read_only_node_returns_only_stored_versions() {
     let mut registry = Registry::new();
     let stored = json!({ "schema": "\"int\"" });
     let malformed = json!({ "schema": "{" });
@@ -276,5 +280,6 @@ fn read_only_node_refuses_schemas_before_it_parses_them() {
     assert_eq!(registry.register("a", &malformed), 42205);
     assert_eq!(registry.send(check, &malformed), 42205);
     assert_eq!(registry.register("a", &stored), 1);
+    assert_eq!(registry.register("a", &json!({ "schema": r#"{"type": "int"}"# })), 1);
     assert_eq!(registry.register("b", &stored), 42205);
 }

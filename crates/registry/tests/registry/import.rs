@@ -253,3 +253,12 @@ fn deletion_follows_although_the_subject_has_become_an_alias() {
         assert_eq!(copy.call("GET /subjects"), json!(["sales-value"]));
     }
 }
+
+#[test]
+fn unparsable_version_follows_with_the_guid_of_its_source() {
+    let (mut source, mut copy) = mirrored();
+    source.adopt("old", 7, &json!({ "schema": "{}", "metadata": {}, "md5": "AAAAAAAAAAAAAAAAAAAAAA==" }));
+
+    assert_eq!(import(&mut source, &mut copy), Verdict::Agrees);
+    assert_eq!(copy.call("GET /schemas/ids/7"), source.call("GET /schemas/ids/7"));
+}

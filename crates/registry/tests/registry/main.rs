@@ -1,7 +1,10 @@
 //! Tests of the registry's state machine and formats.
 
+mod adopted;
 mod api;
+mod attributes;
 mod avro_texts;
+mod contexts;
 mod external;
 mod hostile;
 mod import;
@@ -17,7 +20,9 @@ mod values;
 use std::sync::LazyLock;
 
 use ottla_metadata::authorizer::{AclOperation, ResourceType};
+use ottla_metadata::config::schemas::{FieldRule, SchemaRules, SubjectStrategy, ValidationLevel, Verdict};
 use ottla_protocol::budget::Tenant;
+use ottla_protocol::record::RecordView;
 use ottla_protocol::time::Timestamp;
 use ottla_registry::api::{Caller, Decision, Request, decide};
 use ottla_registry::record::Record;
@@ -88,7 +93,7 @@ impl Registry {
 
     /// Returns the response, or only its `error_code`.
     fn send(&mut self, line: &str, body: &Value) -> Value {
-        let Decision { response, records } = self.decide(line, body);
+        let Decision { response, records, .. } = self.decide(line, body);
         self.replay(records);
         let mut value: Value = serde_json::from_str(&response.body).unwrap_or(response.body.into());
         if response.status == 200 { value } else { value["error_code"].take() }
@@ -102,6 +107,47 @@ impl Registry {
     fn register(&mut self, subject: &str, body: &Value) -> Value {
         let response = self.send(&format!("POST /subjects/{subject}/versions"), body);
         response.get("id").cloned().unwrap_or(response)
+    }
+
+    /// Adds the first version of a subject as another registry writes it.
+    fn adopt(&mut self, subject: &str, id: i32, body: &Value) {
+        let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": 1 });
+        let mut value = body.clone();
+        value["id"] = id.into();
+        self.replay([Record {
+            key: key.to_string().into(),
+            value: Some(value.to_string().into()),
+            user: "".into(),
+        }]);
+    }
+
+    /// Returns `true` if `value` passes the validation of payloads.
+    fn accepts(&self, topic: &str, value: &[u8]) -> bool {
+        let rule = FieldRule { level: ValidationLevel::Payload, strategy: SubjectStrategy::Topic };
+        let rules = SchemaRules { topic: topic.into(), key: rule, value: rule };
+        let record = RecordView {
+            size_bytes: 0,
+            attributes: 0,
+            timestamp_delta: 0,
+            offset_delta: 0,
+            key: None,
+            value: Some(value),
+            headers: Default::default(),
+        };
+
+        let workers = || Workers::new(&POOL, Tenant::Unknown);
+        let verdict =
+            ottla_registry::validation::check(&self.state, &rules, &mut std::iter::once(record), &workers);
+        matches!(verdict, Verdict::Valid)
+    }
+
+    /// Returns a client that reads the present state.
+    fn client(&self) -> ottla_registry::Registry {
+        let registry = self.clone();
+        ottla_registry::Registry::new(move |request| {
+            let decision = registry.decide(&format!("GET {}", request.path), &Value::Null);
+            Box::pin(std::future::ready(decision.response))
+        })
     }
 
     /// Returns a registry that has replayed this one's log after its compaction.

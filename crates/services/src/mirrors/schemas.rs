@@ -203,7 +203,8 @@ async fn list_settings(registry: &Registry) -> anyhow::Result<Option<Vec<ListedS
 async fn read_each_setting(registry: &Registry, contents: &Contents) -> anyhow::Result<Vec<ListedSetting>> {
     let subjects = contents.versions.keys().map(|(name, _)| name.clone());
     let contexts = contents.versions.keys().map(|(name, _)| subject::qualify(subject::split(name).0, ""));
-    let scopes = subjects.chain(contexts).chain([String::new()]).collect_set();
+    let scopes =
+        subjects.chain(contexts).chain([String::new(), subject::GLOBAL_SCOPE.to_owned()]).collect_set();
     let keys: Vec<_> =
         scopes.iter().flat_map(|scope| [(Setting::Config, scope), (Setting::Mode, scope)]).collect();
 
@@ -230,6 +231,8 @@ async fn read_setting(
     match registry.get::<Value>(&path).await {
         Ok(value) => Ok(Some(ListedSetting { kind, scope: scope.to_owned(), value })),
         Err(error) if is_optional && error.status() == 404 => Ok(None),
+        // Older registries take this for a subject, which is invalid or has no ACL.
+        Err(error) if scope == subject::GLOBAL_SCOPE && matches!(error.status(), 400 | 403 | 422) => Ok(None),
         Err(error) => Err(error).with_context(|| format!("cannot read {path}")),
     }
 }

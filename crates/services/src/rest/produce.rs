@@ -227,7 +227,11 @@ impl Call<'_> {
             for ((_, encoder), encoding) in encoders.iter_mut().zip(encodings) {
                 if let Some(encoder) = encoder.as_mut().filter(|it| is_new(it)) {
                     let registered = self.send_schema(encoding, Some("versions")).await;
-                    encoder.id = registered.map_err(|error| encoding.explain(&error))?.id;
+                    let entry = registered.map_err(|error| encoding.explain(&error))?;
+
+                    // The new version may have inherited rules.
+                    entry.check_writable().map_err(|error| encoding.explain(&error))?;
+                    encoder.id = entry.id;
                 }
             }
         }
@@ -288,15 +292,15 @@ impl Call<'_> {
         let loading = async {
             let entry = match (id, text) {
                 (Some(id), _) => registry.schema(SchemaId::Number(*id), subject).await?,
-                (None, Some(text)) => Entry {
-                    id: match self.send_schema(encoding, None).await {
-                        Err(error) if error.status() == 404 => UNREGISTERED,
-                        found => found?.id,
+                (None, Some(text)) => match self.send_schema(encoding, None).await {
+                    Err(error) if error.status() == 404 => Entry {
+                        id: UNREGISTERED,
+                        subject: subject.clone(),
+                        schema_type: schema_type.unwrap_or_default(),
+                        schema: text.clone(),
+                        ..Entry::default()
                     },
-                    subject: subject.clone(),
-                    schema_type: schema_type.unwrap_or_default(),
-                    schema: text.clone(),
-                    ..Entry::default()
+                    found => found?,
                 },
                 (None, None) => {
                     registry

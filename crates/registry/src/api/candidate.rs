@@ -1,0 +1,340 @@
+//! The schema of a request, and the search for it among the stored versions.
+//!
+//! The search needs no valid schema: a text that another registry has stored is found even if it does not
+//! parse here.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_protocol::collect::CollectTree;
+use ottla_security::json;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use super::settings::Config;
+use super::{ApiError, Call, Code};
+use crate::attributes::{Attributes, is_equivalent};
+use crate::record::{Reference, Schema, Version};
+use crate::schema::{Fault, IMPORT_COUNT_MAX, SchemaType, compact_json};
+use crate::state::{State, referenced};
+use crate::subject;
+use crate::workers::{Form, HashedSource, WorkError, Workers};
+
+/// Maximum time that a registration spends on finding its schema among those that another registry has
+/// printed.
+const FOREIGN_SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number that stands for the latest live version.
+pub(super) const LATEST: i32 = -1;
+
+/// The body of a request with a schema.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Body {
+    schema: Option<String>,
+    schema_type: Option<String>,
+    references: Option<Vec<Reference>>,
+    #[serde(default, deserialize_with = "json::optional_field")]
+    metadata: Option<Box<Value>>,
+    #[serde(default, deserialize_with = "json::optional_field")]
+    rule_set: Option<Box<Value>>,
+    pub id: Option<i32>,
+    pub version: Option<i32>,
+    schema_tags_to_add: Option<Vec<IgnoredAny>>,
+    schema_tags_to_remove: Option<Vec<IgnoredAny>>,
+    pub propagate_schema_tags: Option<bool>,
+}
+
+impl Body {
+    pub fn parse(text: &[u8]) -> Result<Self, serde_json::Error> {
+        serde_json::from_slice::<Self>(text)
+    }
+}
+
+/// The schema of a request.
+pub(super) struct Candidate {
+    /// The schema with the request's text and attributes.
+    pub given: Schema,
+    /// The text to store.
+    pub text: Arc<str>,
+    /// The source and its fingerprint, or the error for the case that the schema is not stored already.
+    parsed: Result<(HashedSource, [u8; 32]), ApiError>,
+    pub is_normalized: bool,
+}
+
+impl Candidate {
+    /// Errors: the schema was not parsed.
+    pub fn source(&self) -> Result<&HashedSource, ApiError> {
+        self.parsed.as_ref().map(|(source, _)| source).map_err(Clone::clone)
+    }
+
+    /// Errors: no worker has parsed the schema, so a search may have missed it.
+    pub fn check_searched(&self) -> Result<(), ApiError> {
+        match &self.parsed {
+            Err(error) if error.status() >= 500 => Err(error.clone()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns `true` if the request has a Protobuf descriptor in base64.
+    pub fn is_serialized(&self) -> bool {
+        self.given.schema_type == SchemaType::Protobuf && !self.given.text.contains(['{', '"', ';'])
+    }
+
+    /// Returns the schema to store.
+    pub fn with_attributes(&self, attributes: Attributes) -> Schema {
+        Schema::new(self.given.schema_type, Arc::clone(&self.text), self.given.references.clone(), attributes)
+    }
+
+    /// Returns `true` if `version` has this text, with the same format and references.
+    pub fn has_text_of(&self, version: &Version) -> bool {
+        let stored = &version.schema;
+        let is_verbatim = stored.text == self.given.text && !self.may_move_indexes_of(stored);
+        (is_verbatim || stored.text == self.text)
+            && stored.schema_type == self.given.schema_type
+            && self.has_references_of(version)
+    }
+
+    fn has_references_of(&self, version: &Version) -> bool {
+        let set = |schema: &Schema| {
+            let references = schema.references.iter();
+            references
+                .map(|reference| (reference.name.clone(), referenced(version.context(), reference)))
+                .collect_set()
+        };
+        self.given.references.len() == version.schema.references.len()
+            && set(&self.given) == set(&version.schema)
+    }
+
+    /// Returns `true` if the request's sender may count the messages of `stored` differently from its
+    /// readers. A Java serializer that normalizes skips the entries of maps, but a deserializer counts those
+    /// that the text declares.
+    fn may_move_indexes_of(&self, stored: &Schema) -> bool {
+        self.is_normalized && stored.schema_type == SchemaType::Protobuf && stored.text.contains("map_entry")
+    }
+
+    /// Returns `true` if `version` has these attributes, and the number that the request's metadata names.
+    fn is_satisfied_by(&self, version: &Version, [metadata, rule_set]: [Option<&Value>; 2]) -> bool {
+        let stored = &version.schema;
+        let is_named =
+            |number: &str| stored.version_property() == Some(number) || number.parse() == Ok(version.number);
+
+        self.given.version_property().is_none_or(is_named)
+            && is_equivalent(metadata, stored.metadata.as_deref())
+            && is_equivalent(rule_set, stored.rule_set.as_deref())
+    }
+}
+
+impl<'a> Call<'a> {
+    /// Errors: the body is malformed apart from its text, or the user may not see a reference.
+    pub(super) fn candidate(
+        &self,
+        subject: &str,
+        body: &Body,
+        config: &Config,
+    ) -> Result<Candidate, ApiError> {
+        let context = subject::split(subject).0;
+        let is_normalized = config.normalize || self.target.is_set("normalize");
+
+        let attributes = [body.metadata.clone(), body.rule_set.clone()];
+        if attributes.iter().flatten().any(|value| !value.is_object()) {
+            return Err(Code::Unprocessable.error("`metadata` and `ruleSet` must be objects"));
+        }
+        if body.schema_tags_to_add.iter().chain(&body.schema_tags_to_remove).any(|tags| !tags.is_empty()) {
+            return Err(Code::Unprocessable
+                .error("Tags cannot be edited: put them into the schema, or into `metadata`"));
+        }
+
+        let Some(text) = body.schema.as_deref().filter(|text| !text.trim().is_empty()) else {
+            return self.candidate_from_latest(subject, attributes);
+        };
+        let name = body.schema_type.as_deref().unwrap_or("AVRO");
+        let schema_type = serde_json::from_value::<SchemaType>(json!(name)).map_err(|_| {
+            Fault::new(format!("the schemaType is `{name}`, but must be AVRO, PROTOBUF or JSON"))
+        })?;
+
+        let mut references = body.references.clone().unwrap_or_default();
+        for reference in &mut references {
+            let name = subject::qualify(context, &reference.subject);
+            self.caller.check_read(&name)?;
+            if reference.version == LATEST {
+                reference.version =
+                    self.version(&name, "latest", false).map_or(LATEST, |latest| latest.number);
+            }
+        }
+        if is_normalized {
+            references.sort_by(|one, other| one.name.cmp(&other.name));
+        }
+
+        let given = Schema::new(schema_type, text.into(), references, attributes);
+        Ok(self.parse_candidate(
+            context,
+            given,
+            if is_normalized { Form::Normalized } else { Form::Declared },
+        ))
+    }
+
+    /// Returns the candidate of a request that changes only the attributes.
+    fn candidate_from_latest(&self, subject: &str, attributes: Attributes) -> Result<Candidate, ApiError> {
+        let latest = match self.version(subject, "latest", false) {
+            Ok(latest) if attributes.iter().any(Option::is_some) => latest,
+            _ => return Err(Code::InvalidSchema.error("Empty schema")),
+        };
+
+        let Schema { schema_type, text, references, .. } = &*latest.schema;
+        let given = Schema::new(*schema_type, Arc::clone(text), references.clone(), attributes);
+        Ok(Candidate {
+            text: Arc::clone(text),
+            ..self.parse_candidate(latest.context(), given, Form::Declared)
+        })
+    }
+
+    fn parse_candidate(&self, context: &str, given: Schema, form: Form) -> Candidate {
+        let parse = || -> Result<_, ApiError> {
+            if given.references.len() > IMPORT_COUNT_MAX {
+                return Err(Fault::limit(format!("a schema may have {IMPORT_COUNT_MAX} references")).into());
+            }
+            let source = self.state.source(context, &given)?;
+            Ok((self.workers.print(&source, form)?, source))
+        };
+
+        let (text, parsed) = match parse() {
+            Ok((printed, source)) => (printed.text.into(), Ok((source, printed.fingerprint))),
+            Err(error) if given.schema_type == SchemaType::Protobuf => (Arc::clone(&given.text), Err(error)),
+            // Other registries store compact JSON, but a client may send the text of a file.
+            Err(error) => (compact_json(&given.text).into(), Err(error)),
+        };
+        Candidate { given, text, parsed, is_normalized: matches!(form, Form::Normalized) }
+    }
+
+    /// Returns the one of `versions` that a registration of the candidate results in. It has the default and
+    /// overriding attributes, so a changed config takes effect when a producer starts.
+    pub(super) fn find_registered(
+        &self,
+        candidate: &Candidate,
+        versions: &[&'a Version],
+        config: &Config,
+    ) -> Result<Option<&'a Version>, WorkError> {
+        if !config.has_attributes() {
+            return self.find(candidate, versions);
+        }
+
+        self.find_with(candidate, versions, &|version| {
+            let [metadata, rule_set] = config.complete(&candidate.given, Some(&version.schema));
+            candidate.is_satisfied_by(version, [metadata.as_deref(), rule_set.as_deref()])
+        })
+    }
+
+    /// Returns the one of `versions` that is the candidate: with exactly its attributes, or else with further
+    /// ones, which it may have inherited.
+    pub(super) fn find(
+        &self,
+        candidate: &Candidate,
+        versions: &[&'a Version],
+    ) -> Result<Option<&'a Version>, WorkError> {
+        let metadata = candidate.given.metadata.as_deref();
+        let rule_set = candidate.given.rule_set.as_deref();
+
+        let is_exact = |version: &Version| candidate.is_satisfied_by(version, [metadata, rule_set]);
+        if let Some(found) = self.find_with(candidate, versions, &is_exact)? {
+            return Ok(Some(found));
+        }
+
+        self.find_with(candidate, versions, &|version| {
+            let stored = &version.schema;
+            let inherited =
+                [metadata.or(stored.metadata.as_deref()), rule_set.or(stored.rule_set.as_deref())];
+            candidate.is_satisfied_by(version, inherited)
+        })
+    }
+
+    /// Returns the newest of `versions` that `is_wanted` and has the candidate's text, or else its meaning.
+    pub(super) fn find_with(
+        &self,
+        candidate: &Candidate,
+        versions: &[&'a Version],
+        is_wanted: &dyn Fn(&Version) -> bool,
+    ) -> Result<Option<&'a Version>, WorkError> {
+        if let Some(found) =
+            versions.iter().copied().rfind(|version| candidate.has_text_of(version) && is_wanted(version))
+        {
+            return Ok(Some(found));
+        }
+
+        // A generated Avro class has its references written out.
+        let own = &candidate.given;
+        let may_be_resolved = own.schema_type == SchemaType::Avro && own.references.is_empty();
+
+        for &version in versions.iter().rev() {
+            if version.schema.schema_type == own.schema_type
+                && (may_be_resolved || candidate.has_references_of(version))
+                && has_same_fingerprint(self.state, candidate, version, self.workers)?
+                && is_wanted(version)
+            {
+                return Ok(Some(version));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns a version of any subject in `context` that is `schema`, the completed candidate.
+    pub(super) fn find_anywhere(
+        &self,
+        context: &str,
+        candidate: &Candidate,
+        schema: &Schema,
+    ) -> Option<&'a Version> {
+        let is_similar =
+            |version: &Version| version.context() == context && version.schema.has_same_attributes(schema);
+        let mut same_guid =
+            self.state.with_guid(schema.guid).chain(self.state.with_guid(candidate.given.guid));
+        if let Some(found) = same_guid.find(|version| candidate.has_text_of(version) && is_similar(version)) {
+            return Some(found);
+        }
+
+        // Another printer's texts must be parsed. If there are too many for one request, the content gets a
+        // second id, which harms no client, and the next request continues.
+        let workers = self.workers.with_timeout(FOREIGN_SEARCH_TIMEOUT);
+        for version in self.state.foreign() {
+            if version.context() == context
+                && version.schema.schema_type == schema.schema_type
+                && version.schema.references == schema.references
+                && has_same_fingerprint(self.state, candidate, version, &workers).ok()?
+                && is_similar(version)
+            {
+                return Some(version);
+            }
+        }
+        None
+    }
+}
+
+/// Returns `true` if both parse, and Ottla prints them alike. Errors: no worker is available.
+fn has_same_fingerprint(
+    state: &State,
+    candidate: &Candidate,
+    version: &Version,
+    workers: &Workers,
+) -> Result<bool, WorkError> {
+    let Ok((_, own)) = &candidate.parsed else { return Ok(false) };
+
+    // Another registry normalizes differently, so its text is normalized again.
+    let schema = &version.schema;
+    let (form, cache) = if candidate.is_normalized && !candidate.may_move_indexes_of(schema) {
+        (Form::Normalized, &schema.normalized_fingerprint)
+    } else {
+        (Form::Declared, &schema.fingerprint)
+    };
+    if let Some(known) = cache.get() {
+        return Ok(*known == Some(*own));
+    }
+
+    let Ok(source) = state.source(version.context(), schema) else { return Ok(false) };
+    let computed = match workers.fingerprint(&source, form) {
+        Err(error @ WorkError::Unavailable(_)) => return Err(error),
+        // The pool remembers this for a while, and then tries again.
+        Err(WorkError::Schema(fault) | WorkError::Input(fault)) if fault.is_limit => return Ok(false),
+        result => result.ok(),
+    };
+    Ok(*cache.get_or_init(|| computed) == Some(*own))
+}
