@@ -20,6 +20,7 @@ pub mod import;
 mod readable;
 pub mod record;
 mod response_body;
+pub mod review;
 pub mod schema;
 pub mod state;
 pub mod subject;

@@ -29,6 +29,7 @@ use ottla_mirror::Assignment;
 use ottla_mirror::sync::{Synchronizer, describe, synchronizer};
 use ottla_monitor::{Monitor, Route, Sources};
 use ottla_protocol::messages::Request;
+use ottla_registry::workers::WorkerPool;
 use ottla_reports::report::{MirrorProgress, SourceQuery, SourceReply, SourceTask};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::task::{JoinSet, LocalSet};
@@ -44,7 +45,11 @@ pub(super) const SERVICE: super::Definition = super::Definition {
             && !(sources.config.mirrors.definitions_dir.is_empty()
                 && sources.image().configs.mirrors().is_empty())
     },
-    run: |context| Box::pin(async { LocalSet::new().run_until(run(context.monitor)).await }),
+    run: |context| {
+        Box::pin(async move {
+            LocalSet::new().run_until(run(context.monitor, context.registry.workers.clone())).await
+        })
+    },
 };
 
 /// Timeout of a call of either cluster, with its retries.
@@ -60,6 +65,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// The node, as its mirrors use it.
 struct Node {
     monitor: Arc<Monitor>,
+    workers: WorkerPool,
     client: CachedClient,
 }
 
@@ -92,10 +98,10 @@ impl Drop for Reporter {
     }
 }
 
-async fn run(monitor: Arc<Monitor>) {
+async fn run(monitor: Arc<Monitor>, workers: WorkerPool) {
     let reporter = Reporter(Arc::clone(&monitor));
     let mut queries = monitor.serve_mirror_sources();
-    let node = Rc::new(Node { monitor, client: Mutex::default() });
+    let node = Rc::new(Node { monitor, workers, client: Mutex::default() });
     let mut images = node.sources().images.clone();
     images.mark_changed();
     // Dropping a set aborts its tasks.

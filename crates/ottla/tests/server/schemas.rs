@@ -410,3 +410,21 @@ async fn commands_use_the_registry_of_a_broker_that_is_not_in_safe_mode() {
     wait_for_finding(&cluster.nodes[1], "safe_mode").await;
     cluster.shell.run(REGISTER, ORDER).unwrap();
 }
+
+#[tokio::test]
+async fn migrate_check_lists_only_what_the_registry_cannot_use() {
+    let cluster = Cluster::start([node()]).await;
+    cluster.create("_schemas", "--partitions 1 -c cleanup.policy=compact").await;
+    let records = [
+        r#"{"keytype":"SCHEMA","subject":"usable","version":1}@{"id":1,"schema":"\"int\""}"#,
+        r#"{"keytype":"SCHEMA","subject":"unusable","version":1}@{"id":2,"schema":"{}"}"#,
+        r#"{"keytype":"CONFIG"}@{"validateFields":true}"#,
+    ];
+    cluster.shell.run("produce _schemas --key-separator @", &records.join("\n")).unwrap();
+
+    let warnings = cluster.json("migrate check")["warnings"].to_string();
+
+    assert!(warnings.contains("version 1 of unusable (id 2) can be served"), "{warnings}");
+    assert!(warnings.contains("validateFields of the registry has no effect"), "{warnings}");
+    assert!(!warnings.contains("(id 1)"), "{warnings}");
+}

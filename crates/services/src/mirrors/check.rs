@@ -18,7 +18,7 @@ use ottla_reports::format::{counted, list_partitions};
 use ottla_reports::report::{CheckedTopic, MirrorSelection, PartitionEnd, SourceCheck};
 
 use super::host::ClientHost;
-use super::{Mirror, describe, unselected};
+use super::{Mirror, describe, schemas, unselected};
 
 /// The bit of the operation READ in a topic's authorized operations.
 const READ: i32 = 1 << 3;
@@ -94,6 +94,12 @@ pub(super) async fn check(mirror: &Mirror, selection: &MirrorSelection) -> anyho
         notes.push(format!("these keys of the file have no effect: {}", definition.unused_keys.join(", ")));
     }
     check_access(mirror, &source, selection, &mut report).await?;
+    match schemas::review(mirror, &source).await {
+        Ok(remarks) => report.notes.extend(remarks),
+        Err(error) => {
+            report.notes.push(format!("the source's schemas were not checked: {}", describe(&error)))
+        }
+    }
     report.notes.extend(left_behind(mirror, selection).await?);
 
     let record_counts = record_counts(&source, &matching).await;

@@ -2,21 +2,27 @@
 //! and sends the changes of [`Plan`].
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use futures_util::future::join_all;
+use ottla_client::Client;
 use ottla_metadata::config::mirrors::MirrorSettings;
 use ottla_metadata::inventory::StateKind;
 use ottla_metadata::topic_name::SCHEMAS;
 use ottla_mirror::sync::SchemaImport;
+use ottla_protocol::budget::Tenant;
 use ottla_protocol::collect::CollectTree;
 use ottla_registry::import::{
     Change, Contents, Import, ListedSetting, ListedVersion, Plan, identity_of, import_path, setting_path,
 };
 use ottla_registry::record::Setting;
+use ottla_registry::review::Review;
+use ottla_registry::workers::Workers;
 use ottla_registry::{Entry, Registry, RegistryError, RequestPath, subject};
 use ottla_reports::Cluster;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::Mirror;
 
@@ -27,6 +33,10 @@ const VERSIONS_SIZE_MAX: usize = 256 << 20;
 const SETTINGS_SIZE_MAX: usize = 64 << 20;
 /// Maximum number of concurrent requests for settings.
 const READS_MAX: usize = 12;
+/// Maximum time of a review for reading the schemas, and again for parsing them. It is part of one query.
+const REVIEW_TIMEOUT: Duration = Duration::from_secs(6);
+/// Maximum decompressed size in bytes of a batch of the source's `_schemas`.
+const BATCH_SIZE_MAX: usize = 16 << 20;
 
 /// Runs one import. Errors: a registry is unavailable. Some changes may have been made.
 pub(super) async fn import(mirror: &Mirror, source: &Registry) -> anyhow::Result<SchemaImport> {
@@ -87,6 +97,26 @@ pub(super) async fn import(mirror: &Mirror, source: &Registry) -> anyhow::Result
         }
     }
     Ok(SchemaImport { version_count, verdicts })
+}
+
+/// Returns the [remarks](Review::remarks) on the source's registry, or else on its topic `_schemas`.
+pub(super) async fn review(mirror: &Mirror, source: &Client) -> anyhow::Result<Vec<String>> {
+    let definition = mirror.definition()?;
+    let reading = async {
+        if let Some(registry) = &definition.registry {
+            let entries = list_versions(registry, &["deleted"]).await?.into_values().collect();
+            Ok(tokio::task::spawn_blocking(move || Review::of_entries(entries)).await?)
+        } else if source.cluster().topics.contains_key(SCHEMAS) {
+            let reader = mirror.node.sources().budgets.record_reader(&Tenant::Cluster, BATCH_SIZE_MAX);
+            Review::of_topic(&source.with_own_connections(), reader).await.map_err(|error| anyhow!(error))
+        } else {
+            Ok(Review::default())
+        }
+    };
+    let review = timeout(REVIEW_TIMEOUT, reading).await.context("they were not read in time")??;
+
+    let workers = Workers::new(&mirror.node.workers, Tenant::Cluster).with_timeout(REVIEW_TIMEOUT);
+    Ok(tokio::task::spawn_blocking(move || review.remarks(&workers)).await?)
 }
 
 /// Only compares the registries. A pattern such as `.*` has selected `_schemas`, which is read-only.

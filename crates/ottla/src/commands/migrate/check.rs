@@ -12,6 +12,7 @@ mod identity;
 mod inventory;
 mod plan;
 mod report;
+mod schemas;
 mod settings;
 
 use std::fmt::Display;
@@ -131,9 +132,16 @@ async fn examine(client: &Client, node: Option<&LocalNode>) -> LiveCluster {
     let own = &client.options().connection;
     let controller_options = node.and_then(|node| node.controller_connection.as_ref()).unwrap_or(own);
     let inventory = Inventory::collect(client, &surveyor, &survey, controller_options).await;
+    let schema_warnings = schemas::warnings(client, &survey).await;
     close(client).await;
     let is_secured = own.tls.is_some() || own.sasl.is_some();
-    LiveCluster { cluster_id: client.cluster().cluster_id.clone(), survey, inventory, is_secured }
+    LiveCluster {
+        cluster_id: client.cluster().cluster_id.clone(),
+        survey,
+        inventory,
+        schema_warnings,
+        is_secured,
+    }
 }
 
 /// Returns the options that describe the node, as they are repeated in the plan.

@@ -43,6 +43,8 @@ pub struct LiveCluster {
     pub survey: Survey,
     /// The configs.
     pub inventory: Inventory,
+    /// The warnings about the contents of `_schemas`.
+    pub schema_warnings: Vec<Problem>,
     /// Whether the connection needed TLS or a login.
     pub is_secured: bool,
 }
@@ -160,6 +162,7 @@ impl Facts {
                 let file = self.node().map(|node| (node.id, &node.static_config));
                 let known = Known { file, has_znodes: self.summary().is_some() };
                 problems.extend(settings::problems(survey, inventory, known));
+                problems.extend(live.schema_warnings.iter().cloned());
                 problems
                     .extend(health::blockers(survey).into_iter().chain(inventory.failures.iter().cloned()));
                 // The import reports the reassignments in ZooKeeper.
@@ -280,6 +283,7 @@ mod tests {
                 cluster_id: Some("ours".into()),
                 survey,
                 inventory,
+                schema_warnings: Vec::new(),
                 is_secured: false,
             })),
             node_options: NodeOptions::default(),
