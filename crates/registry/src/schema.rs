@@ -69,6 +69,17 @@ pub enum JsonStyle {
     Avro,
 }
 
+/// The order of the elements in a printed schema.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Form {
+    /// The order of the source.
+    Declared,
+    /// A fixed order, wherever the order has no meaning. Every Protobuf message keeps its index.
+    Sorted,
+    /// Sorted, and the entries of Protobuf's maps have no index. Java counts so with `normalize.schemas`.
+    Normalized,
+}
+
 /// The text of a schema, with those of all schemas that it refers to.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Source {
@@ -150,19 +161,22 @@ impl Parsed {
     ///
     /// Errors: a serialized Protobuf descriptor has no text form, or the text would exceed a limit.
     pub fn text(&self) -> Result<String, Fault> {
-        match &self.0 {
-            Format::Avro(schema) => schema.text(),
-            Format::Protobuf(schema) => schema.text(protobuf::Order::Declared),
-            Format::Json(schema) => Ok(schema.text.clone()),
-        }
+        self.print(Form::Declared)
     }
 
     /// Like [`Self::text`], with a fixed order wherever the order has no meaning.
     pub fn normalized_text(&self) -> Result<String, Fault> {
-        match &self.0 {
-            Format::Avro(schema) => schema.normalized_text(),
-            Format::Protobuf(schema) => schema.text(protobuf::Order::Sorted),
-            Format::Json(schema) => Ok(schema.sorted_text()),
+        self.print(Form::Normalized)
+    }
+
+    /// Like [`Self::text`], in any form.
+    pub(crate) fn print(&self, form: Form) -> Result<String, Fault> {
+        match (&self.0, form) {
+            (Format::Avro(schema), Form::Declared) => schema.text(),
+            (Format::Avro(schema), _) => schema.normalized_text(),
+            (Format::Protobuf(schema), _) => schema.text(form),
+            (Format::Json(schema), Form::Declared) => Ok(schema.text.clone()),
+            (Format::Json(schema), _) => Ok(schema.sorted_text()),
         }
     }
 
@@ -173,11 +187,11 @@ impl Parsed {
         if let Format::Avro(schema) = &self.0 { schema.resolved_text().map(Some) } else { Ok(None) }
     }
 
-    /// Returns the text that equal schemas share, given the text that was `printed` for this one.
-    pub(crate) fn identity(&self, printed: &str) -> Result<String, Fault> {
+    /// Returns the text that all schemas share which are equal in `form`.
+    pub(crate) fn identity(&self, form: Form) -> Result<String, Fault> {
         match &self.0 {
             Format::Avro(schema) => schema.identity(),
-            Format::Protobuf(_) => Ok(printed.to_owned()),
+            Format::Protobuf(schema) => Ok(schema.identity(form)),
             Format::Json(_) => self.normalized_text(),
         }
     }
@@ -216,13 +230,14 @@ impl Parsed {
         Ok(problems)
     }
 
-    /// Returns the full name of the record, or of the Protobuf message at `indexes`; for JSON the title.
+    /// Returns the full name of the record, or of each Protobuf message that `indexes` can mean; for JSON the
+    /// title.
     #[must_use]
-    pub fn record_name(&self, indexes: &[usize]) -> Option<String> {
+    pub fn record_names(&self, indexes: &[usize]) -> Vec<String> {
         match &self.0 {
-            Format::Avro(schema) => schema.name().map(str::to_owned),
-            Format::Protobuf(schema) => schema.message(indexes).ok().map(|it| it.full_name().to_owned()),
-            Format::Json(schema) => schema.title.clone(),
+            Format::Avro(schema) => Vec::from_iter(schema.name().map(str::to_owned)),
+            Format::Protobuf(schema) => schema.message_names(indexes),
+            Format::Json(schema) => Vec::from_iter(schema.title.clone()),
         }
     }
 

@@ -205,9 +205,9 @@ impl<'a> Checker<'a> {
         let schema = schema.map_err(|fault| work_failure(first, WorkError::Schema(fault)))?;
 
         if self.rule.strategy != SubjectStrategy::Topic {
-            let name =
-                workers.record_name(&schema, message_indexes).map_err(|error| work_failure(first, error))?;
-            self.check_record_name(id, name).map_err(|rejection| failure(first, rejection))?;
+            let names =
+                workers.record_names(&schema, message_indexes).map_err(|error| work_failure(first, error))?;
+            self.check_record_names(id, names).map_err(|rejection| failure(first, rejection))?;
         }
 
         let rule_set = version.schema.rule_set.as_deref();
@@ -221,18 +221,24 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    /// Errors: the schema is not in the subject that the strategy derives from its record name.
-    fn check_record_name(&self, id: SchemaId, name: Option<String>) -> Result<(), Rejection> {
-        let Some(name) = name.filter(|name| !name.is_empty()) else {
+    /// Errors: the schema is in no subject that the strategy derives from one of the record's possible names.
+    fn check_record_names(&self, id: SchemaId, names: Vec<String>) -> Result<(), Rejection> {
+        if names.is_empty() {
             return Err(Rejection::Invalid(format!("has the schema {id}, which names no record")));
-        };
+        }
+
         let is_prefixed = self.rule.strategy == SubjectStrategy::TopicRecord;
-        let subject = if is_prefixed { format!("{}-{name}", self.topic) } else { name };
+        for name in names {
+            let subject = if is_prefixed { format!("{}-{name}", self.topic) } else { name };
+            if self.find(id, &subject).is_ok() {
+                return Ok(());
+            }
+        }
 
         // The message omits the name, which may be a secret of another topic.
-        self.find(id, &subject).map(drop).map_err(|_| {
-            Rejection::Unknown(format!("has the schema {id}, which is not in the subject of its record name"))
-        })
+        Err(Rejection::Unknown(format!(
+            "has the schema {id}, which is not in the subject of its record name"
+        )))
     }
 
     /// Returns a live version of `subject`, or of any subject if that is empty.

@@ -29,8 +29,8 @@ pub use self::outputs::Outputs;
 pub use self::pool::{Isolation, PoolSize, WorkerPool};
 pub use self::serve::run_if_worker;
 use self::wire::Operation;
-pub(crate) use self::wire::{Form, Printed};
-use crate::schema::{Fault, JsonStyle, Policy, SchemaType, Source};
+pub(crate) use self::wire::Printed;
+use crate::schema::{Fault, Form, JsonStyle, Policy, SchemaType, Source};
 
 /// Time for which a request should wait for workers. It is below the default `request.timeout.ms` of Kafka's
 /// clients. Without a deadline, it applies to each slice of an operation.
@@ -157,13 +157,14 @@ impl Workers {
         self.run_on_schemas(Operation::Compare(policy), &[reader, writer])
     }
 
-    /// Returns the full name of the record, or of the Protobuf message at `indexes`; for JSON the title.
-    pub(crate) fn record_name(
+    /// Returns the full name of the record, or of each Protobuf message that `indexes` can mean; for JSON the
+    /// title.
+    pub(crate) fn record_names(
         &self,
         schema: &HashedSource,
         indexes: &[usize],
-    ) -> Result<Option<String>, WorkError> {
-        self.run_on_schemas(Operation::RecordName { indexes: indexes.to_vec() }, &[schema])
+    ) -> Result<Vec<String>, WorkError> {
+        self.run_on_schemas(Operation::RecordNames { indexes: indexes.to_vec() }, &[schema])
     }
 
     /// Checks payloads. The output for a valid one is empty. `indexes` select a Protobuf message.

@@ -184,18 +184,16 @@ async fn worker_that_other_schemas_have_filled_refuses_nothing() {
 }
 
 #[tokio::test]
-async fn stored_schema_that_overflows_the_stack_fails_only_that_operation() {
+async fn option_that_would_overflow_the_stack_is_not_stored() {
     let cluster = Cluster::start([with_listeners(node())]).await;
     let node = &cluster.nodes[0];
     let nested = "nested_type{".repeat(40_000) + &"}".repeat(40_000);
     let schema =
         format!("option (confluent.file_meta) = {{[a/google.protobuf.DescriptorProto]{{{nested}}}}};");
-    assert_eq!(register(node, "deep", "PROTOBUF", &schema).await.status, 200);
 
-    let refused = listener(node, "registry").get("/schemas/ids/1?format=serialized").await;
+    let refused = register(node, "deep", "PROTOBUF", &schema).await;
     assert_eq!(refused.status, 422);
-    assert!(refused.body.contains("nested too deeply"), "{refused:?}");
-    assert_eq!(register(node, "deep", "PROTOBUF", &schema).await.status, 200);
+    assert!(refused.body.contains("128 levels deep"), "{refused:?}");
 }
 
 #[tokio::test]

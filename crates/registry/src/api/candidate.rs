@@ -16,10 +16,10 @@ use super::settings::Config;
 use super::{ApiError, Call, Code};
 use crate::attributes::{Attributes, is_equivalent};
 use crate::record::{Reference, Schema, Version};
-use crate::schema::{Fault, IMPORT_COUNT_MAX, SchemaType, compact_json};
+use crate::schema::{Fault, Form, IMPORT_COUNT_MAX, SchemaType, compact_json};
 use crate::state::{State, referenced};
 use crate::subject;
-use crate::workers::{Form, HashedSource, WorkError, Workers};
+use crate::workers::{HashedSource, WorkError, Workers};
 
 /// Maximum time that a registration spends on finding its schema among those that another registry has
 /// printed.
@@ -59,7 +59,7 @@ pub(super) struct Candidate {
     pub text: Arc<str>,
     /// The source and its fingerprint, or the error for the case that the schema is not stored already.
     parsed: Result<(HashedSource, [u8; 32]), ApiError>,
-    pub is_normalized: bool,
+    pub form: Form,
 }
 
 impl Candidate {
@@ -110,7 +110,9 @@ impl Candidate {
     /// readers. A Java serializer that normalizes skips the entries of maps, but a deserializer counts those
     /// that the text declares.
     fn may_move_indexes_of(&self, stored: &Schema) -> bool {
-        self.is_normalized && stored.schema_type == SchemaType::Protobuf && stored.text.contains("map_entry")
+        self.form == Form::Normalized
+            && stored.schema_type == SchemaType::Protobuf
+            && stored.text.contains("map_entry")
     }
 
     /// Returns `true` if `version` has these attributes, and the number that the request's metadata names.
@@ -134,7 +136,15 @@ impl<'a> Call<'a> {
         config: &Config,
     ) -> Result<Candidate, ApiError> {
         let context = subject::split(subject).0;
-        let is_normalized = config.normalize || self.target.is_set("normalize");
+
+        // A serializer does not know of the config, and still counts the messages of its own text.
+        let form = if self.target.is_set("normalize") {
+            Form::Normalized
+        } else if config.normalize {
+            Form::Sorted
+        } else {
+            Form::Declared
+        };
 
         let attributes = [body.metadata.clone(), body.rule_set.clone()];
         if attributes.iter().flatten().any(|value| !value.is_object()) {
@@ -162,16 +172,12 @@ impl<'a> Call<'a> {
                     self.version(&name, "latest", false).map_or(LATEST, |latest| latest.number);
             }
         }
-        if is_normalized {
+        if form != Form::Declared {
             references.sort_by(|one, other| one.name.cmp(&other.name));
         }
 
         let given = Schema::new(schema_type, text.into(), references, attributes);
-        Ok(self.parse_candidate(
-            context,
-            given,
-            if is_normalized { Form::Normalized } else { Form::Declared },
-        ))
+        Ok(self.parse_candidate(context, given, form))
     }
 
     /// Returns the candidate of a request that changes only the attributes.
@@ -189,7 +195,7 @@ impl<'a> Call<'a> {
         })
     }
 
-    fn parse_candidate(&self, context: &str, given: Schema, form: Form) -> Candidate {
+    pub(super) fn parse_candidate(&self, context: &str, given: Schema, form: Form) -> Candidate {
         let parse = || -> Result<_, ApiError> {
             if given.references.len() > IMPORT_COUNT_MAX {
                 return Err(Fault::limit(format!("a schema may have {IMPORT_COUNT_MAX} references")).into());
@@ -204,7 +210,7 @@ impl<'a> Call<'a> {
             // Other registries store compact JSON, but a client may send the text of a file.
             Err(error) => (compact_json(&given.text).into(), Err(error)),
         };
-        Candidate { given, text, parsed, is_normalized: matches!(form, Form::Normalized) }
+        Candidate { given, text, parsed, form }
     }
 
     /// Returns the one of `versions` that a registration of the candidate results in. It has the default and
@@ -318,10 +324,10 @@ fn has_same_fingerprint(
 ) -> Result<bool, WorkError> {
     let Ok((_, own)) = &candidate.parsed else { return Ok(false) };
 
-    // Another registry normalizes differently, so its text is normalized again.
+    // Another registry normalizes differently, so its text is sorted again. Its messages keep their indexes.
     let schema = &version.schema;
-    let (form, cache) = if candidate.is_normalized && !candidate.may_move_indexes_of(schema) {
-        (Form::Normalized, &schema.normalized_fingerprint)
+    let (form, cache) = if candidate.form != Form::Declared {
+        (Form::Sorted, &schema.normalized_fingerprint)
     } else {
         (Form::Declared, &schema.fingerprint)
     };

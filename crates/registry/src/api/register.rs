@@ -12,7 +12,7 @@ use super::settings::{Config, Level, Mode};
 use super::{ApiError, Call, Code};
 use crate::attributes::{self, VERSION_PROPERTY};
 use crate::record::{Schema, Version, memory_of};
-use crate::schema::{Fault, TEXT_SIZE_MAX};
+use crate::schema::{Fault, Form, SchemaType, TEXT_SIZE_MAX};
 use crate::state::referenced;
 use crate::subject;
 use crate::workers::WorkError;
@@ -34,6 +34,18 @@ impl<'a> Call<'a> {
         }
 
         candidate.source()?;
+
+        // Operators set the config `normalize` so that a compiled class finds the `.proto` file that they
+        // have registered. Such a producer cannot register a text with its own message indexes.
+        if candidate.form == Form::Sorted && candidate.given.schema_type == SchemaType::Protobuf {
+            let normalized =
+                self.parse_candidate(subject::split(&subject).0, candidate.given, Form::Normalized);
+            if let Some(found) = self.find(&normalized, &versions)? {
+                return self.described(found);
+            }
+            normalized.source()?;
+        }
+
         Err(Code::SchemaNotFound.error("Schema not found"))
     }
 
@@ -242,7 +254,7 @@ impl<'a> Call<'a> {
 
         // Many Avro schemas in use have a default of the wrong type, because Confluent's registry refuses
         // that only when it normalizes.
-        if candidate.is_normalized {
+        if candidate.form != Form::Declared {
             self.workers.check_defaults(source)?;
         }
         Ok(())

@@ -1,34 +1,45 @@
 //! Protobuf schemas, as `.proto` text or as a serialized `FileDescriptorProto`.
 //!
-//! `protox-parse` parses the text, and `prost-reflect` resolves the names and converts payloads.
+//! Both forms are read into a [`Definition`], which is printed and serialized. `prost-reflect` resolves its
+//! names, and decodes payloads. See decision 0079.
 
 mod built_in;
 mod compatibility;
+mod definition;
 mod elements;
 mod from_json;
+mod indexes;
+mod link;
+mod options;
+mod parse;
 mod print;
+mod scanner;
 mod to_json;
 mod well_known;
 mod wire;
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use prost_reflect::prost::Message;
 use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
 
-use self::elements::Options;
-pub(super) use self::print::Order;
+use self::definition::{Definition, ImportKind, for_each_scope, move_last, qualify};
+use self::indexes::Messages;
+use self::link::{add_file, as_descriptor};
 use self::print::{Names, print};
 pub(crate) use self::wire::{read_indexes, without_schema};
 use super::document::Document;
-use super::{Fault, Source, write_zigzag};
+use super::{Fault, Form, Source};
 
 /// The name of the schema's own file in its pool.
 const FILE_NAME: &str = "default";
 
 pub(super) struct Protobuf {
+    /// The relaxed file (see [`link`]).
     file: FileDescriptor,
-    options: Options,
+    definition: Definition,
+    messages: Messages,
     /// The pool before the file was added.
     imports: DescriptorPool,
     /// `true` if a file may redefine a well-known type, whose fields the library takes for granted.
@@ -37,88 +48,121 @@ pub(super) struct Protobuf {
 
 impl Protobuf {
     pub fn parse(source: &Source) -> Result<Self, Fault> {
-        let mut pool = DescriptorPool::new();
-        let mut has_own = false;
+        let mut imports = DescriptorPool::new();
+        let mut imported_messages = BTreeMap::new();
+        let mut has_own_well_known_types = false;
         for (name, text) in &source.imports {
-            if pool.get_file_by_name(name).is_none() && !built_in::add(&mut pool, name)? {
+            if !built_in::add(&mut imports, name)? {
                 let in_import = |fault| Fault::new(format!("in the reference `{name}`: {fault}"));
-                has_own |= is_well_known(&add_file(&mut pool, name, text).map_err(in_import)?.0);
+                let (file, definition) = add_file(&mut imports, name, text).map_err(in_import)?;
+                has_own_well_known_types |= is_well_known(&file);
+                imported_messages.insert(name.clone(), Messages::new(file, &definition));
             }
         }
-        Self::with_imports(pool, has_own, &source.text)
-    }
 
-    fn with_imports(imports: DescriptorPool, has_own: bool, text: &str) -> Result<Self, Fault> {
         let mut pool = imports.clone();
-        let (file, original) = add_file(&mut pool, FILE_NAME, text)?;
-        let has_own_well_known_types = has_own || is_well_known(&file);
-        // Only the pool knows the extensions that serialized options use.
-        let options = Options::read(&original, Some(&pool).filter(|_| !has_own_well_known_types))?;
-        Ok(Self { file, options, imports, has_own_well_known_types })
+        let (file, mut definition) = add_file(&mut pool, FILE_NAME, &source.text)?;
+        has_own_well_known_types |= is_well_known(&file);
+        if let Some(descriptor) = as_descriptor(&source.text) {
+            // Only the pool knows the extensions that serialized options use.
+            let extensions = (!has_own_well_known_types).then_some(&pool);
+            definition.options = elements::read_options(&descriptor, extensions)?;
+        }
+
+        // For Java, a file that only passes on one other file has the messages of that file.
+        let passed_on = match &definition.imports[..] {
+            [(ImportKind::Public, name)] if definition.file.message_type.is_empty() => {
+                pool.get_file_by_name(name)
+            }
+            _ => None,
+        };
+        let messages = match passed_on {
+            Some(other) => imported_messages
+                .remove(other.name())
+                .unwrap_or_else(|| Messages::new(other, &Definition::default())),
+            None => Messages::new(file.clone(), &definition),
+        };
+
+        Ok(Self { file, definition, messages, imports, has_own_well_known_types })
     }
 
     /// Returns the text, with short type names unless one of them would mean another type.
-    pub fn text(&self, order: Order) -> Result<String, Fault> {
-        let structure = |it: &Self| print(&it.file, &Options::default(), Names::Full, order);
-        let parse_again = |names| {
-            let text = print(&self.file, &self.options, names, order);
-            let parsed = Self::with_imports(self.imports.clone(), self.has_own_well_known_types, &text)?;
-            if structure(&parsed) != structure(self)
-                || message_order(&parsed.file) != message_order(&self.file)
-            {
-                return Err(Fault::new("the descriptor has no equivalent .proto text"));
+    pub fn text(&self, form: Form) -> Result<String, Fault> {
+        let arranged = self.definition.arranged(form);
+        let expected = canonical_text(arranged.clone());
+
+        for names in [Names::Short, Names::Full] {
+            let text = print(&arranged, names);
+            let parsed = add_file(&mut self.imports.clone(), FILE_NAME, &text);
+            if parsed.is_ok_and(|(_, definition)| canonical_text(definition) == expected) {
+                return Ok(text);
             }
-            // This gives options the same spelling, whether they came as text or serialized.
-            Ok(print(&parsed.file, &parsed.options, names, order))
-        };
-        parse_again(Names::Short).or_else(|_| parse_again(Names::Full))
+        }
+        Err(Fault::new("the descriptor has no equivalent .proto text"))
     }
 
+    /// Returns a text that all spellings of the schema share, if their messages have the same indexes.
+    pub fn identity(&self, form: Form) -> String {
+        let mut arranged = self.definition.arranged(form);
+        if form != Form::Declared {
+            arranged.sort_all_enum_values();
+        }
+        canonical_text(arranged)
+    }
+
+    /// Returns the descriptor in base64. The implicit messages come last, so that every other message has the
+    /// same index as in the text.
     pub fn serialized(&self) -> String {
-        STANDARD.encode(self.options.serialize(self.file.file_descriptor_proto()))
+        let definition = &self.definition;
+        let mut file =
+            definition.descriptor(&|name| self.file.dependencies().any(|import| import.name() == name));
+        for_each_scope(&mut file, &mut |name, scope| {
+            move_last(&mut scope.nested_type, |nested| {
+                definition.implicit.contains(&qualify(name, nested.name()))
+            });
+        });
+
+        STANDARD.encode(elements::serialize(&file, &definition.options))
     }
 
-    /// Returns the message at the position `indexes` among the file's messages and their nested ones.
-    pub fn message(&self, indexes: &[usize]) -> Result<MessageDescriptor, Fault> {
-        let (first, rest) = indexes.split_first().unwrap_or((&0, &[]));
-        let top = self.file.messages().nth(*first);
-        let found =
-            top.and_then(|top| rest.iter().try_fold(top, |it, index| it.child_messages().nth(*index)));
-        found.ok_or_else(|| Fault::new(format!("the schema has no message at the indexes {indexes:?}")))
+    /// Returns the full name of each message for which some client writes `indexes`.
+    pub fn message_names(&self, indexes: &[usize]) -> Vec<String> {
+        self.messages.all_at(indexes).iter().map(|message| message.full_name().to_owned()).collect()
     }
 
     pub fn validate(&self, indexes: &[usize], mut payload: &[u8]) -> Result<(), Fault> {
-        wire::check_message(&self.message(indexes)?, &mut payload, None, 0)
+        let messages = self.messages.resolve(indexes, payload)?;
+        wire::check_message(&messages[0], &mut payload, None, 0)
     }
 
+    /// Errors: also if the record may have either of two messages, which would be shown differently.
     pub fn decode(&self, indexes: &[usize], payload: &[u8]) -> Result<String, Fault> {
         self.check_convertible()?;
-        to_json::to_json(&self.message(indexes)?, payload)
+        let messages = self.messages.resolve(indexes, payload)?;
+
+        let text = decode_as(&messages[0], payload)?;
+        if let [first, second] = &messages[..]
+            && decode_as(second, payload)? != text
+        {
+            return Err(Fault::new(format!(
+                "its message is ambiguous: the indexes {indexes:?} mean {} in Java, but {} in Python, Go and \
+                 .NET; declare nested messages before maps",
+                first.full_name(),
+                second.full_name()
+            )));
+        }
+        Ok(text)
     }
 
     pub fn encode(&self, name: Option<&str>, value: &Document, out: &mut Vec<u8>) -> Result<(), Fault> {
         self.check_convertible()?;
-        let descriptor = name.map_or_else(|| self.message(&[]), |name| self.find(name))?;
-        let payload = from_json::from_json(&descriptor, value)?;
+        let message = self.messages.find(name)?;
+        let payload = from_json::from_json(&message, value)?;
+        wire::check_message(&message, &mut &*payload, None, 0)?;
 
-        // The path alternates between the number of a list in the descriptor and an index in that list.
-        let indexes: Vec<_> = descriptor.path().iter().skip(1).step_by(2).collect();
-        if indexes == [&0] {
-            out.push(0);
-        } else {
-            write_zigzag(indexes.len() as i64, out);
-            indexes.into_iter().for_each(|index| write_zigzag((*index).into(), out));
-        }
-        wire::check_message(&descriptor, &mut &*payload, None, 0)?;
+        self.messages.write_indexes(&message, out)?;
         out.extend(payload);
         Ok(())
-    }
-
-    fn find(&self, name: &str) -> Result<MessageDescriptor, Fault> {
-        let names = [name.to_owned(), format!("{}.{name}", self.file.package_name())];
-        let mut found = names.iter().filter_map(|name| self.file.parent_pool().get_message_by_name(name));
-        let own = found.find(|message| message.parent_file() == self.file);
-        own.ok_or_else(|| Fault::new(format!("the schema has no message `{name}`")))
     }
 
     fn check_convertible(&self) -> Result<(), Fault> {
@@ -129,37 +173,18 @@ impl Protobuf {
     }
 }
 
-/// Adds a file and the built-in files that it imports. Returns it with its serialized descriptor as given.
-fn add_file(pool: &mut DescriptorPool, name: &str, text: &str) -> Result<(FileDescriptor, Vec<u8>), Fault> {
-    // Every definition in a text has a `{` or a `;`, which base64 lacks.
-    let original = match STANDARD.decode(text.trim()) {
-        Ok(bytes) if !bytes.is_empty() => bytes,
-        _ => {
-            let mut file = protox_parse::parse(name, text).map_err(|error| {
-                let line =
-                    error.span().map(|span| text.bytes().take(span.start).filter(|it| *it == b'\n').count());
-                Fault::new(format!("line {}: {error}", line.unwrap_or(0) + 1))
-            })?;
-            file.source_code_info = None;
-            file.encode_to_vec()
+fn canonical_text(mut definition: Definition) -> String {
+    definition.canonicalize();
+    print(&definition, Names::Full)
+}
+
+fn decode_as(message: &MessageDescriptor, mut payload: &[u8]) -> Result<String, Fault> {
+    to_json::to_json(message, payload).or_else(|fault| {
+        match wire::with_declared_framing(message, &mut payload, None, 0) {
+            Ok(reframed) if !fault.is_limit => to_json::to_json(message, &reframed),
+            _ => Err(fault),
         }
-    };
-    let mut file = elements::checked_structure(&original)?;
-    file.name = Some(name.to_owned());
-    for import in &file.dependency {
-        if pool.get_file_by_name(import).is_none() && !built_in::add(pool, import)? {
-            return Err(Fault::new(format!("the import `{import}` needs a reference with that name")));
-        }
-    }
-    elements::check_import_paths(pool, &file.dependency)?;
-    let duplicate = || Fault::new(format!("there are two files with the name `{name}`"));
-    if pool.get_file_by_name(name).is_some() {
-        return Err(duplicate());
-    }
-    pool.add_file_descriptor_proto(file).map_err(Fault::new)?;
-    let file = pool.get_file_by_name(name).ok_or_else(duplicate)?;
-    elements::check_resolved(&file)?;
-    Ok((file, original))
+    })
 }
 
 fn is_well_known(file: &FileDescriptor) -> bool {
@@ -177,10 +202,4 @@ fn all_messages(file: &FileDescriptor) -> Vec<MessageDescriptor> {
         next += 1;
     }
     all
-}
-
-/// Returns the names that the indexes in records stand for.
-fn message_order(file: &FileDescriptor) -> Vec<(String, Vec<i32>)> {
-    let messages = all_messages(file).into_iter().filter(|it| !it.is_map_entry());
-    messages.map(|it| (it.full_name().to_owned(), it.path().to_vec())).collect()
 }

@@ -17,10 +17,8 @@ use rustix::time::{ClockId, clock_gettime};
 use sha2::{Digest, Sha256};
 
 use super::Hash;
-use super::wire::{
-    self, Command, Form, Message, OUTPUT_SIZE_MAX, Operation, Printed, SLICE_SIZE_MAX, to_json,
-};
-use crate::schema::{Fault, Parsed};
+use super::wire::{self, Command, Message, OUTPUT_SIZE_MAX, Operation, Printed, SLICE_SIZE_MAX, to_json};
+use crate::schema::{Fault, Form, Parsed};
 
 /// The first argument of a worker process. The second is its memory limit in bytes.
 pub(super) const ARGUMENT: &str = "schema-worker";
@@ -204,9 +202,10 @@ fn run(operation: &Operation, schemas: &[&Parsed], input: &[u8]) -> Result<Vec<u
         Operation::CheckNew => schema.check_new().map(|()| to_json(&())),
         Operation::CheckDefaults => schema.check_defaults().map(|()| to_json(&())),
         Operation::Compare(policy) => Ok(to_json(&schema.read_problems(schemas[1], *policy)?)),
-        Operation::RecordName { indexes } => {
-            let name = schema.record_name(indexes).filter(|name| name.len() <= RECORD_NAME_SIZE_MAX);
-            Ok(to_json(&name))
+        Operation::RecordNames { indexes } => {
+            let mut names = schema.record_names(indexes);
+            names.retain(|name| (1..=RECORD_NAME_SIZE_MAX).contains(&name.len()));
+            Ok(to_json(&names))
         }
         Operation::Validate { indexes } => schema.validate(indexes, input).map(|()| Vec::new()),
         Operation::Decode { indexes, style } => schema.decode(indexes, input, *style).map(String::into_bytes),
@@ -219,11 +218,8 @@ fn run(operation: &Operation, schemas: &[&Parsed], input: &[u8]) -> Result<Vec<u
 }
 
 fn print(schema: &Parsed, form: Form) -> Result<Printed, Fault> {
-    let text = match form {
-        Form::Declared => schema.text()?,
-        Form::Normalized => schema.normalized_text()?,
-    };
-    let fingerprint = Sha256::digest(schema.identity(&text)?);
+    let text = schema.print(form)?;
+    let fingerprint = Sha256::digest(schema.identity(form)?);
 
     Ok(Printed { text, fingerprint: fingerprint.into() })
 }

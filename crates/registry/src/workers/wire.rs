@@ -14,7 +14,7 @@ use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};
 
 use super::Hash;
-use crate::schema::{Fault, JsonStyle, PAYLOAD_SIZE_MAX, Policy, Source};
+use crate::schema::{Fault, Form, JsonStyle, PAYLOAD_SIZE_MAX, Policy, Source};
 
 /// Maximum size in bytes of the entries of a message that has more than one input or output.
 pub(super) const SLICE_SIZE_MAX: usize = 256 << 10;
@@ -47,19 +47,10 @@ pub(super) enum Operation {
     CheckNew,
     CheckDefaults,
     Compare(Policy),
-    RecordName { indexes: Vec<usize> },
+    RecordNames { indexes: Vec<usize> },
     Validate { indexes: Vec<usize> },
     Decode { indexes: Vec<usize>, style: JsonStyle },
     Encode { message: Option<String>, style: JsonStyle },
-}
-
-/// The order of the elements in a printed schema.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Form {
-    /// The order of the source.
-    Declared,
-    /// A fixed order, wherever the order has no meaning.
-    Normalized,
 }
 
 /// A schema as Ottla prints it.

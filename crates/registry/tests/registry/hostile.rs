@@ -40,7 +40,7 @@ fn protobuf_that_the_library_would_panic_on_is_refused() {
         "import 'google/protobuf/descriptor.proto'; message A {{ optional A a = 1; }}
          extend google.protobuf.FileOptions {{ optional A a = 5000; }} option (a) = {{ {deep} }};"
     );
-    assert!(parse(SchemaType::Protobuf, &options).unwrap().serialized().is_some());
+    assert!(parse(SchemaType::Protobuf, &options).err().unwrap().is_limit);
     let entry =
         "message A { message E { option map_entry = true; optional int32 key = 1; } repeated E e = 1; }";
     assert!(parse(SchemaType::Protobuf, entry).is_err());

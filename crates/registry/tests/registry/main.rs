@@ -14,6 +14,7 @@ mod log;
 mod lost_ids;
 mod memory;
 mod payloads;
+mod protobuf_clients;
 mod protobuf_rules;
 mod values;
 

@@ -78,17 +78,16 @@ message Order {
   reserved "old";
   message First {
   }
-  map<string, Line> lines = 1;
-  optional int32 count = 2 [deprecated = true, json_name = "n"];
-  oneof payment {
-    string card = 3 [(confluent.field_meta) = { tags : [ "PII" ] }];
-    Status status = 4;
-  }
-  repeated google.protobuf.Timestamp times = 5;
-
   message Line {
     Order parent = 1;
   }
+  map<string, Line> lines = 1;
+  optional int32 count = 2 [deprecated = true, json_name = "n"];
+  oneof payment {
+    string card = 3 [(confluent.field_meta) = { tags: ["PII"] }];
+    Status status = 4;
+  }
+  repeated google.protobuf.Timestamp times = 5;
 }
 enum Status {
   option allow_alias = true;

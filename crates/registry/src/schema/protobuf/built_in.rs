@@ -2,7 +2,7 @@
 
 use prost_reflect::DescriptorPool;
 
-use super::add_file;
+use super::link::add_file;
 use crate::schema::Fault;
 
 /// The file with the options `confluent.field_meta` and its siblings.
@@ -10,11 +10,13 @@ pub(super) const META: &str = "confluent/meta.proto";
 
 /// The name of each file without `.proto`, the well-known file that it imports, and its definitions. Its
 /// package is its directory.
-const FILES: [(&str, &str, &str); 19] = [
+const FILES: [(&str, &str, &str); 21] = [
     (
         "confluent/meta",
         "descriptor",
-        "message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; }
+        "message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3;
+         repeated Rule rules = 4; }
+         message Rule { string name = 1; string doc = 2; string expr = 3; string sql = 4; }
          extend google.protobuf.FileOptions { Meta file_meta = 1088; }
          extend google.protobuf.MessageOptions { Meta message_meta = 1088; }
          extend google.protobuf.FieldOptions { Meta field_meta = 1088; }
@@ -22,6 +24,8 @@ const FILES: [(&str, &str, &str); 19] = [
          extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }",
     ),
     ("confluent/type/decimal", "", "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }"),
+    ("confluent/type/variant", "", "message Variant { bytes metadata = 1; bytes value = 2; }"),
+    ("confluent/types/decimal", "", "import public 'confluent/type/decimal.proto';"),
     (
         "google/type/calendar_period",
         "",

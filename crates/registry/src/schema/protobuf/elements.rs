@@ -1,19 +1,18 @@
 //! The elements of a file descriptor: their checks, and their options.
 //!
 //! `prost-reflect` trusts a descriptor as if `protoc` had produced it, and panics on others. So it gets only
-//! a checked structure. Options are kept beside that as text, as they were written.
+//! a checked structure. Options are kept beside that.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
-use prost_reflect::prost_types::{
-    DescriptorProto, FieldDescriptorProto, FileDescriptorProto, UninterpretedOption,
-};
-use prost_reflect::text_format::FormatOptions;
+use prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, Kind, ReflectMessage, Value};
 
+use super::definition::qualify;
+use super::options::{Assignment, Options};
 use super::{all_messages, built_in};
 use crate::schema::{Fault, NESTING_MAX};
 
@@ -30,11 +29,10 @@ const LISTS: [&str; 9] = [
     "method",
 ];
 /// The options that change the meaning of a structure.
-const STRUCTURAL_OPTIONS: [&str; 3] = ["map_entry", "packed", "allow_alias"];
+const STRUCTURAL_OPTIONS: [&str; 2] = ["map_entry", "packed"];
 const ELEMENT_COUNT_MAX: usize = 20_000;
 /// Maximum number of imports, and of the reserved ranges and names of one element.
 const LIST_LENGTH_MAX: usize = 500;
-const IMPORT_PATH_COUNT_MAX: usize = 2_000;
 /// Maximum size in bytes of a package, and of an element's name with those of its parents.
 const NAME_SIZE_MAX: usize = 512;
 
@@ -45,56 +43,37 @@ static TRUSTED: LazyLock<DescriptorPool> = LazyLock::new(|| {
     pool
 });
 
-/// The name and the value of each option, by the name of its element within the package. The name of an
-/// enum's value includes that of the enum, and the name of the file is empty.
-#[derive(Default)]
-pub(super) struct Options(BTreeMap<String, Vec<(String, String)>>);
+/// Reads the options of a serialized file. Extensions that neither `pool` nor Confluent define are dropped.
+pub(super) fn read_options(file: &[u8], pool: Option<&DescriptorPool>) -> Result<Options, Fault> {
+    let mut file =
+        pool.and_then(|pool| decode(pool, file).ok()).map_or_else(|| decode(&TRUSTED, file), Ok)?;
 
-impl Options {
-    /// Reads the options of a serialized file. Extensions that neither `pool` nor Confluent define are
-    /// dropped.
-    pub fn read(file: &[u8], pool: Option<&DescriptorPool>) -> Result<Self, Fault> {
-        let mut all = Self::default();
-        let mut file =
-            pool.and_then(|pool| decode(pool, file).ok()).map_or_else(|| decode(&TRUSTED, file), Ok)?;
-        visit(&mut file, "", 0, &mut |name, element| {
-            let options = options_of(element).map(|options| as_text(&options)).unwrap_or_default();
-            if !options.is_empty() {
-                all.0.insert(name.to_owned(), options);
-            }
-            Ok(())
-        })?;
-        Ok(all)
-    }
+    let mut all = Options::default();
+    visit(&mut file, "", &mut |name, element| {
+        if let Some(options) = options_of(element) {
+            Assignment::all_in(&options)?.into_iter().for_each(|option| all.add(name, option));
+        }
+        Ok(())
+    })?;
+    Ok(all)
+}
 
-    pub fn of(&self, name: &str) -> &[(String, String)] {
-        self.0.get(name).map_or(&[], Vec::as_slice)
-    }
+/// Returns the file with its standard options and Confluent's. Other options exist only in its text.
+pub(super) fn serialize(file: &FileDescriptorProto, options: &Options) -> Vec<u8> {
+    let plain = file.encode_to_vec();
+    let Ok(mut file) = decode(&TRUSTED, &plain) else { return plain };
 
-    /// Returns the file with its standard options and Confluent's. Other options exist only in its text.
-    pub fn serialize(&self, file: &FileDescriptorProto) -> Vec<u8> {
-        let plain = file.encode_to_vec();
-        let Ok(mut file) = decode(&TRUSTED, &plain) else { return plain };
-        let _ = visit(&mut file, "", 0, &mut |name, element| {
-            for (option, value) in self.of(name).iter().filter(|(it, _)| !STRUCTURAL_OPTIONS.contains(&&**it))
+    let _ = visit(&mut file, "", &mut |name, element| {
+        for option in options.of(name) {
+            let Some(Value::Message(target)) = element.get_field_by_name_mut("options") else { break };
+            if let Ok(parsed) = DynamicMessage::parse_text_format(target.descriptor(), &option.text_format())
             {
-                let Some(Value::Message(options)) = element.get_field_by_name_mut("options") else { break };
-                let text = match option.strip_prefix('(').and_then(|rest| rest.split_once(')')) {
-                    Some((extension, "")) => format!("[{}]: {value}", extension.trim_start_matches('.')),
-                    Some((extension, field)) => {
-                        let [extension, field] = [extension, field].map(|it| it.trim_start_matches('.'));
-                        format!("[{extension}] {{ {field}: {value} }}")
-                    }
-                    None => format!("{option}: {value}"),
-                };
-                if let Ok(parsed) = DynamicMessage::parse_text_format(options.descriptor(), &text) {
-                    let _ = options.merge(&*parsed.encode_to_vec());
-                }
+                let _ = target.merge(&*parsed.encode_to_vec());
             }
-            Ok(())
-        });
-        file.encode_to_vec()
-    }
+        }
+        Ok(())
+    });
+    file.encode_to_vec()
 }
 
 /// Returns a serialized file without its options. Errors: it is malformed, or exceeds a limit.
@@ -102,15 +81,16 @@ pub(super) fn checked_structure(file: &[u8]) -> Result<FileDescriptorProto, Faul
     let mut file = decode(&DescriptorPool::global(), file)?;
     let mut count = 0;
     file.clear_field_by_name("source_code_info");
-    visit(&mut file, "", 0, &mut |_, element| {
+    visit(&mut file, "", &mut |_, element| {
         count += 1;
-        let is_long = |name| list(element, name).is_some_and(|length| length > LIST_LENGTH_MAX);
-        let lists = ["dependency", "public_dependency", "reserved_range", "reserved_name", "extension_range"];
-        if count > ELEMENT_COUNT_MAX || lists.into_iter().any(is_long) {
-            return Err(Fault::limit(format!(
-                "a schema may have {ELEMENT_COUNT_MAX} elements, and {LIST_LENGTH_MAX} imports or ranges in one"
-            )));
+        if count > ELEMENT_COUNT_MAX {
+            return Err(Fault::limit(format!("a schema may have {ELEMENT_COUNT_MAX} elements")));
         }
+        for name in ["dependency", "public_dependency", "reserved_range", "reserved_name", "extension_range"]
+        {
+            check_list_length(list(element, name).unwrap_or(0))?;
+        }
+
         if let Some(Value::List(ranges)) = element.get_field_by_name_mut("extension_range") {
             ranges
                 .iter_mut()
@@ -119,22 +99,27 @@ pub(super) fn checked_structure(file: &[u8]) -> Result<FileDescriptorProto, Faul
         }
         let Some(options) = options_of(element) else { return Ok(()) };
         let mut kept = DynamicMessage::new(options.descriptor());
-        for name in STRUCTURAL_OPTIONS {
-            let text = as_text(&options).into_iter().find_map(|(it, value)| (it == name).then_some(value));
-            let given = options.has_field_by_name(name).then(|| options.get_field_by_name(name)?.as_bool());
-            if let Some(flag) = given.flatten().or_else(|| text?.parse().ok()) {
-                let _ = kept.try_set_field_by_name(name, Value::Bool(flag));
+        for option in Assignment::all_in(&options)? {
+            if let Some(name) = STRUCTURAL_OPTIONS.into_iter().find(|name| option.has_name(name)) {
+                let _ = kept.try_set_field_by_name(name, Value::Bool(option.value.is_true()));
             }
         }
         element.set_field_by_name("options", Value::Message(kept));
         Ok(())
     })?;
-    let file: FileDescriptorProto = file.transcode_to().map_err(Fault::new)?;
-    if let Some(syntax) = file.syntax.as_deref().filter(|it| !matches!(*it, "proto2" | "proto3")) {
+
+    // As in Confluent's registry, an edition becomes proto2, which can read all of its payloads.
+    let mut file: FileDescriptorProto = file.transcode_to().map_err(Fault::new)?;
+    file.syntax.take_if(|syntax| matches!(syntax.as_str(), "" | "proto2" | "editions"));
+    if let Some(syntax) = file.syntax.as_deref().filter(|syntax| *syntax != "proto3") {
         return Err(Fault::new(format!("the syntax is `{syntax}`, but must be proto2 or proto3")));
     }
+
+    // Wire allows hyphens.
     let package = file.package();
-    if !package.is_empty() && (package.len() > NAME_SIZE_MAX || !package.split('.').all(is_identifier)) {
+    if !package.is_empty()
+        && (package.len() > NAME_SIZE_MAX || !package.replace('-', "_").split('.').all(is_identifier))
+    {
         return Err(Fault::new(format!("invalid package `{package}`")));
     }
     let is_import = |index: &i32| usize::try_from(*index).is_ok_and(|index| index < file.dependency.len());
@@ -168,14 +153,20 @@ pub(super) fn check_resolved(file: &FileDescriptor) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Bounds the paths through public imports, each of which the library follows. `pool` has all `imports`.
-pub(super) fn check_import_paths(pool: &DescriptorPool, imports: &[String]) -> Result<(), Fault> {
-    let mut pending: Vec<_> = imports.iter().filter_map(|name| pool.get_file_by_name(name)).collect();
-    for _ in 0..=IMPORT_PATH_COUNT_MAX {
-        let Some(file) = pending.pop() else { return Ok(()) };
-        pending.extend(file.public_dependencies());
+/// Errors: an element has too many imports, ranges or reserved names.
+pub(super) fn check_list_length(length: usize) -> Result<(), Fault> {
+    if length > LIST_LENGTH_MAX {
+        return Err(Fault::limit(format!("an element may have {LIST_LENGTH_MAX} imports or ranges")));
     }
-    Err(Fault::limit(format!("the public imports may have {IMPORT_PATH_COUNT_MAX} paths")))
+    Ok(())
+}
+
+/// Errors: a local name is too long, or nested too deeply.
+pub(super) fn check_name_size(name: &str) -> Result<(), Fault> {
+    if name.len() > NAME_SIZE_MAX || name.split('.').count() > NESTING_MAX {
+        return Err(Fault::limit(format!("a name may have {NESTING_MAX} levels and {NAME_SIZE_MAX} bytes")));
+    }
+    Ok(())
 }
 
 fn check_message(message: &DescriptorProto) -> Result<(), Fault> {
@@ -217,15 +208,8 @@ fn decode(pool: &DescriptorPool, file: &[u8]) -> Result<DynamicMessage, Fault> {
 type Visitor<'a> = dyn FnMut(&str, &mut DynamicMessage) -> Result<(), Fault> + 'a;
 
 /// Calls `visitor` for `element` and all elements within it. Errors: also an invalid name.
-fn visit(
-    element: &mut DynamicMessage,
-    name: &str,
-    depth: usize,
-    visitor: &mut Visitor<'_>,
-) -> Result<(), Fault> {
-    if depth > NESTING_MAX || name.len() > NAME_SIZE_MAX {
-        return Err(Fault::limit(format!("a name may have {NESTING_MAX} levels and {NAME_SIZE_MAX} bytes")));
-    }
+fn visit(element: &mut DynamicMessage, name: &str, visitor: &mut Visitor<'_>) -> Result<(), Fault> {
+    check_name_size(name)?;
     visitor(name, element)?;
     for list in LISTS {
         let Some(Value::List(children)) = element.get_field_by_name_mut(list) else { continue };
@@ -234,7 +218,7 @@ fn visit(
             let own = own
                 .filter(|it| is_identifier(it))
                 .ok_or_else(|| Fault::new("a name is not an identifier"))?;
-            visit(child, &if name.is_empty() { own } else { format!("{name}.{own}") }, depth + 1, visitor)?;
+            visit(child, &qualify(name, &own), visitor)?;
         }
     }
     Ok(())
@@ -253,77 +237,4 @@ fn options_of(element: &DynamicMessage) -> Option<DynamicMessage> {
     element
         .has_field_by_name("options")
         .then(|| element.get_field_by_name("options")?.as_message().cloned())?
-}
-
-/// Returns the options of one element, without `map_entry`, which the syntax of a map implies.
-fn as_text(options: &DynamicMessage) -> Vec<(String, String)> {
-    let standard = options.fields().map(|(field, value)| (field.name().to_owned(), field.kind(), value));
-    let extensions =
-        options.extensions().map(|(it, value)| (format!("({})", it.full_name()), it.kind(), value));
-    let mut texts = Vec::new();
-    for (name, kind, value) in standard.chain(extensions).filter(|(name, ..)| name != "map_entry") {
-        for value in value.as_list().unwrap_or(std::slice::from_ref(value)) {
-            texts.extend(match value {
-                Value::Message(it) if name == "uninterpreted_option" => {
-                    it.transcode_to().ok().map(uninterpreted)
-                }
-                _ => literal(value, &kind).map(|text| (name.clone(), text)),
-            });
-        }
-    }
-    texts
-}
-
-fn uninterpreted(option: UninterpretedOption) -> (String, String) {
-    let parts = option
-        .name
-        .into_iter()
-        .map(|it| if it.is_extension { format!("({})", it.name_part) } else { it.name_part });
-    let value = (option.identifier_value)
-        .or(option.positive_int_value.map(|it| it.to_string()))
-        .or(option.negative_int_value.map(|it| it.to_string()))
-        .or(option.double_value.map(float))
-        .or(option.string_value.map(|it| quoted(&it)))
-        .unwrap_or_else(|| format!("{{ {} }}", option.aggregate_value.unwrap_or_default()));
-    (parts.collect::<Vec<_>>().join("."), value)
-}
-
-fn literal(value: &Value, kind: &Kind) -> Option<String> {
-    Some(match value {
-        Value::Bool(it) => it.to_string(),
-        Value::I32(it) => it.to_string(),
-        Value::I64(it) => it.to_string(),
-        Value::U32(it) => it.to_string(),
-        Value::U64(it) => it.to_string(),
-        Value::F32(it) => float((*it).into()),
-        Value::F64(it) => float(*it),
-        Value::String(it) => quoted(it.as_bytes()),
-        Value::Bytes(it) => quoted(it),
-        Value::EnumNumber(number) => kind.as_enum()?.get_value(*number)?.name().to_owned(),
-        Value::Message(it) => {
-            let format = FormatOptions::new().expand_any(false).skip_unknown_fields(true);
-            format!("{{ {} }}", it.to_text_format_with_options(&format))
-        }
-        Value::List(_) | Value::Map(_) => return None,
-    })
-}
-
-fn float(number: f64) -> String {
-    format!("{number:?}").to_lowercase()
-}
-
-/// Returns a string literal of the Protobuf language.
-pub(super) fn quoted(bytes: &[u8]) -> String {
-    let mut text = String::from('"');
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            match character {
-                '"' | '\\' => text.extend(['\\', character]),
-                _ if character.is_ascii_control() => text += &format!("\\{:03o}", u32::from(character)),
-                _ => text.push(character),
-            }
-        }
-        text.extend(chunk.invalid().iter().map(|byte| format!("\\{byte:03o}")));
-    }
-    text + "\""
 }

@@ -14,6 +14,7 @@ use prost_reflect::{
     OneofDescriptor,
 };
 
+use super::link::has_presence;
 use super::well_known::{self, BYTES_MEMBER, Form, NULL_VALUE, TYPE_MEMBER, TimeFields};
 use crate::decimal::Decimal;
 use crate::schema::document::{Document, Member, parse_finite};
@@ -49,7 +50,7 @@ impl Field {
             is_map: field.is_map(),
             is_packed: field.is_packed(),
             is_group: field.is_group(),
-            has_presence: field.supports_presence(),
+            has_presence: has_presence(field),
             oneof: field.containing_oneof(),
         }
     }

@@ -1,26 +1,25 @@
-//! The printer of `.proto` text.
+//! The printer of `.proto` text, which Java's clients read with Square's Wire.
 //!
-//! A record names its message by position, so the order of messages never changes. That includes the hidden
-//! messages of maps and groups, which take their position from their field.
+//! A record names its message by position, so the order of messages never changes. For `protoc` an implicit
+//! message has the position of its field, so the messages before it are printed before that field.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::ops::RangeInclusive;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ottla_protocol::collect::CollectTree;
-use prost_reflect::prost_types::FieldDescriptorProto;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
-use prost_reflect::{EnumDescriptor, ExtensionDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax};
+use prost_reflect::prost_types::{
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, ServiceDescriptorProto,
+};
 
-use super::elements::{Options, quoted};
+use super::definition::{
+    Definition, FIELD_NUMBER_MAX, ImportKind, camel_case, is_group_of, is_map_entry, oneof_index, qualify,
+    take_root, type_name,
+};
+use super::parse::scalar_type;
+use super::scanner::{escape, quoted, unescape};
 
-const FIELD_NUMBER_MAX: i64 = (1 << 29) - 1;
-
-/// The order of fields, imports and options.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::schema) enum Order {
-    Declared,
-    Sorted,
-}
+/// The words that some parser does not take for the start of a type's name.
+const KEYWORDS: &str =
+    "enum extend extensions group map message oneof option optional repeated required reserved stream";
 
 /// The spelling of type names.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,229 +29,251 @@ pub(super) enum Names {
     Full,
 }
 
-pub(super) fn print(file: &FileDescriptor, options: &Options, names: Names, order: Order) -> String {
-    let mut printer = Printer { file, options, names, order, text: String::new(), depth: 0 };
+/// Returns the text of a file whose type names are resolved.
+pub(super) fn print(definition: &Definition, names: Names) -> String {
+    let mut printer = Printer { definition, names, text: String::new(), depth: 0 };
     printer.file();
     printer.text
 }
 
 struct Printer<'a> {
-    file: &'a FileDescriptor,
-    options: &'a Options,
+    definition: &'a Definition,
     names: Names,
-    order: Order,
     text: String,
     depth: usize,
 }
 
-/// A field or an extension.
-struct Field<'a> {
-    full_name: &'a str,
-    proto: &'a FieldDescriptorProto,
-    kind: Kind,
+/// The file or the message whose content is being printed.
+struct Scope<'a> {
+    local_name: &'a str,
+    /// The implicit messages, by their type names.
+    implicit: BTreeMap<String, &'a DescriptorProto>,
+    /// The messages that remain to be printed, with `None` at the position of an implicit one.
+    pending: VecDeque<Option<&'a DescriptorProto>>,
+}
+
+impl<'a> Scope<'a> {
+    fn new(definition: &Definition, local_name: &'a str, content: &'a DescriptorProto) -> Self {
+        let mut scope = Self { local_name, implicit: BTreeMap::new(), pending: VecDeque::new() };
+        for nested in &content.nested_type {
+            let name = qualify(local_name, nested.name());
+            if definition.implicit.contains(&name) {
+                scope.implicit.insert(type_name(definition.file.package(), &name), nested);
+                scope.pending.push_back(None);
+            } else {
+                scope.pending.push_back(Some(nested));
+            }
+        }
+        scope
+    }
+
+    /// Returns the implicit message that `field` declares.
+    fn declared_by(&self, field: &FieldDescriptorProto) -> Option<&'a DescriptorProto> {
+        let message = *self.implicit.get(field.type_name())?;
+        (is_map_entry(message) || is_group_of(field, message)).then_some(message)
+    }
 }
 
 impl Printer<'_> {
     fn file(&mut self) {
-        let file = self.file;
-        let proto = self.file.file_descriptor_proto();
-        self.line(if file.syntax() == Syntax::Proto3 {
-            r#"syntax = "proto3";"#
-        } else {
-            r#"syntax = "proto2";"#
-        });
-        if !file.package_name().is_empty() {
-            self.line(&format!("package {};", file.package_name()));
+        let definition = self.definition;
+        let syntax = if definition.is_proto3() { "proto3" } else { "proto2" };
+        self.line(&format!("syntax = \"{syntax}\";"));
+        if !definition.file.package().is_empty() {
+            self.line(&format!("package {};", definition.file.package()));
         }
-        let imports = proto.dependency.iter().zip(0..).map(|(name, index)| {
-            let modifiers = [(&proto.public_dependency, "public "), (&proto.weak_dependency, "weak ")];
-            let modifier = modifiers.into_iter().find(|(indexes, _)| indexes.contains(&index));
-            format!("import {}{};", modifier.map_or("", |it| it.1), quoted(name.as_bytes()))
-        });
-        let options = self.options_of("").into_iter().map(|option| format!("option {option};")).collect();
-        for lines in [self.ordered(imports.collect()), options] {
-            self.text += if lines.is_empty() { "" } else { "\n" };
-            lines.iter().for_each(|line| self.line(line));
-        }
-        self.text.push('\n');
-        let extensions: Vec<_> = file.extensions().collect();
-        let mut messages = declared(file.messages(), extensions.iter().map(|it| (it.is_group(), it.kind())));
-        messages.drain(..).for_each(|message| self.message(&message));
-        file.enums().for_each(|it| self.enumeration(&it));
-        extensions.iter().for_each(|extension| self.extension(extension));
-        for service in file.services() {
-            self.open(&format!("service {}", service.name()), service.full_name());
-            for method in service.methods() {
-                let [input, output] = [
-                    (method.input(), method.is_client_streaming()),
-                    (method.output(), method.is_server_streaming()),
-                ]
-                .map(|(it, is_stream)| {
-                    let name = self.type_name(it.full_name(), service.full_name());
-                    if is_stream { format!("stream {name}") } else { name }
-                });
-                let head = format!("rpc {} ({input}) returns ({output})", method.name());
-                if self.options_of(method.full_name()).is_empty() {
-                    self.line(&format!("{head};"));
-                } else {
-                    self.open(&head, method.full_name());
-                    self.close();
-                }
-            }
-            self.close();
-        }
-    }
 
-    fn message(&mut self, message: &MessageDescriptor) {
-        self.open(&format!("message {}", message.name()), message.full_name());
-        self.body(message);
-    }
-
-    fn body(&mut self, message: &MessageDescriptor) {
-        let proto = message.descriptor_proto();
-        let widen = |range: std::ops::Range<u32>| i64::from(range.start)..=i64::from(range.end) - 1;
-        self.ranges("reserved", message.reserved_ranges().map(widen), FIELD_NUMBER_MAX);
-        self.reserved_names(&proto.reserved_name);
-        self.ranges("extensions", message.extension_ranges().map(widen), FIELD_NUMBER_MAX);
-        let mut fields: Vec<_> =
-            proto.field.iter().filter_map(|it| message.get_field_by_name(it.name())).collect();
-        let extensions: Vec<_> = message.child_extensions().collect();
-        let hidden = fields.iter().map(|it| (it.is_map() || it.is_group(), it.kind()));
-        let hidden = hidden.chain(extensions.iter().map(|it| (it.is_group(), it.kind())));
-        let mut nested = declared(message.child_messages(), hidden);
-        let has_only_maps = nested.is_empty() && fields.iter().all(|it| !it.is_group());
-        if self.order == Order::Sorted && (has_only_maps || nested.len() == proto.nested_type.len()) {
-            fields.sort_by_key(|field| field.number());
-        }
-        let mut printed_oneofs = BTreeSet::new();
-        for field in &fields {
-            let oneof =
-                field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional());
-            if oneof.as_ref().is_some_and(|it| !printed_oneofs.insert(it.name().to_owned())) {
-                continue;
-            }
-            let mut members = oneof.as_ref().map_or_else(|| vec![field.clone()], |it| it.fields().collect());
-            if self.order == Order::Sorted && members.iter().all(|it| !it.is_group()) {
-                members.sort_by_key(|field| field.number());
-            }
-            if let Some(Kind::Message(hidden)) =
-                members.iter().find(|it| it.is_map() || it.is_group()).map(|it| it.kind())
-            {
-                while let Some(earlier) = nested.pop_front_if(|it| it.path() < hidden.path()) {
-                    self.message(&earlier);
-                }
-            }
-            oneof.iter().for_each(|it| self.open(&format!("oneof {}", it.name()), it.full_name()));
-            for it in &members {
-                self.field(&Field {
-                    full_name: it.full_name(),
-                    proto: it.field_descriptor_proto(),
-                    kind: it.kind(),
-                });
-            }
-            oneof.iter().for_each(|_| self.close());
-        }
-        if !fields.is_empty() && (!nested.is_empty() || !proto.enum_type.is_empty()) {
+        if !definition.imports.is_empty() {
             self.text.push('\n');
         }
-        nested.iter().for_each(|it| self.message(it));
-        message.child_enums().for_each(|it| self.enumeration(&it));
-        extensions.iter().for_each(|extension| self.extension(extension));
+        for (kind, name) in &definition.imports {
+            let modifier = match kind {
+                ImportKind::Plain => "",
+                ImportKind::Public => "public ",
+                ImportKind::Weak => "weak ",
+            };
+            self.line(&format!("import {modifier}{};", quoted(name.as_bytes())));
+        }
+
+        if !definition.options.of("").is_empty() {
+            self.text.push('\n');
+        }
+        self.option_statements("");
+
+        self.text.push('\n');
+        self.content("", &take_root(&mut definition.file.clone()));
+        definition.file.service.iter().for_each(|service| self.service(service));
+    }
+
+    fn message(&mut self, scope: &str, message: &DescriptorProto) {
+        self.message_block(&format!("message {}", message.name()), scope, message);
+    }
+
+    fn message_block(&mut self, head: &str, scope: &str, message: &DescriptorProto) {
+        let local_name = qualify(scope, message.name());
+        self.open(head);
+        self.option_statements(&local_name);
+        if is_map_entry(message) {
+            self.line("option map_entry = true;");
+        }
+
+        let reserved =
+            message.reserved_range.iter().map(|range| (range.start(), range.end().saturating_sub(1)));
+        self.ranges("reserved", reserved.collect(), FIELD_NUMBER_MAX);
+        self.reserved_names(&message.reserved_name);
+        let extensions =
+            message.extension_range.iter().map(|range| (range.start(), range.end().saturating_sub(1)));
+        self.ranges("extensions", extensions.collect(), FIELD_NUMBER_MAX);
+
+        self.content(&local_name, message);
         self.close();
     }
 
-    fn field(&mut self, Field { full_name, proto, kind }: &Field<'_>) {
-        let name = proto.name();
-        let number = proto.number();
-        let mut options = self.options_of(full_name);
-        if let Some(default) = &proto.default_value {
-            options.insert(
-                0,
-                match kind {
-                    Kind::String => format!("default = {}", quoted(default.as_bytes())),
-                    // The descriptor holds it with its escapes.
-                    Kind::Bytes => format!("default = \"{default}\""),
-                    _ => format!(
-                        "default = {}",
-                        if kind.as_enum().is_some() { default.clone() } else { default.to_lowercase() }
-                    ),
-                },
-            );
+    fn content(&mut self, local_name: &str, content: &DescriptorProto) {
+        let mut scope = Scope::new(self.definition, local_name, content);
+
+        let mut printed_oneofs = BTreeSet::new();
+        for field in &content.field {
+            match oneof_index(field) {
+                None => {
+                    self.messages_before(&mut scope, field);
+                    self.field(&scope, field);
+                }
+                Some(index) if printed_oneofs.insert(index) => self.oneof(&mut scope, content, index),
+                Some(_) => {}
+            }
         }
-        if let Some(json_name) = proto.json_name.as_ref().filter(|it| **it != camel_case(name)) {
-            options.push(format!("json_name = {}", quoted(json_name.as_bytes())));
+
+        // Extensions come last, except that a group among them must keep its position.
+        let last_group = content.extension.iter().rposition(|field| scope.declared_by(field).is_some());
+        let (early, late) = content.extension.split_at(last_group.map_or(0, |index| index + 1));
+        early.iter().for_each(|extension| self.extension(&mut scope, extension));
+
+        let has_types = !scope.pending.is_empty() || !content.enum_type.is_empty();
+        if has_types && !content.field.is_empty() {
+            self.text.push('\n');
         }
-        let options = if options.is_empty() { String::new() } else { format!(" [{}]", options.join(", ")) };
-        let label = match proto.label() {
+        scope.pending.drain(..).flatten().for_each(|message| self.message(local_name, message));
+        content.enum_type.iter().for_each(|enumeration| self.enumeration(local_name, enumeration));
+        late.iter().for_each(|extension| self.extension(&mut scope, extension));
+    }
+
+    /// Prints the messages up to the next implicit one, if `field` declares one.
+    fn messages_before(&mut self, scope: &mut Scope<'_>, field: &FieldDescriptorProto) {
+        if scope.declared_by(field).is_some() {
+            while let Some(Some(message)) = scope.pending.pop_front() {
+                self.message(scope.local_name, message);
+            }
+        }
+    }
+
+    fn oneof(&mut self, scope: &mut Scope<'_>, message: &DescriptorProto, index: usize) {
+        let members = message.field.iter().filter(|field| oneof_index(field) == Some(index));
+        members.clone().for_each(|field| self.messages_before(scope, field));
+
+        let name = message.oneof_decl[index].name();
+        self.open(&format!("oneof {name}"));
+        self.option_statements(&qualify(scope.local_name, name));
+        members.for_each(|field| self.field(scope, field));
+        self.close();
+    }
+
+    fn extension(&mut self, scope: &mut Scope<'_>, field: &FieldDescriptorProto) {
+        self.messages_before(scope, field);
+
+        self.open(&format!("extend {}", self.reference(field.extendee(), scope.local_name)));
+        self.field(scope, field);
+        self.close();
+    }
+
+    fn field(&mut self, scope: &Scope<'_>, field: &FieldDescriptorProto) {
+        let name = field.name();
+        let label = match field.label() {
             Label::Repeated => "repeated ",
             Label::Required => "required ",
-            _ if proto.proto3_optional() => "optional ",
-            _ if self.file.syntax() == Syntax::Proto3 || proto.oneof_index.is_some() => "",
+            _ if field.proto3_optional() => "optional ",
+            _ if self.definition.is_proto3() || field.oneof_index.is_some() => "",
             Label::Optional => "optional ",
         };
-        let type_name = |kind: &Kind| match kind {
-            Kind::Message(it) => self.type_name(it.full_name(), full_name),
-            Kind::Enum(it) => self.type_name(it.full_name(), full_name),
-            scalar => format!("{scalar:?}"),
-        };
-        match kind {
-            Kind::Message(entry) if entry.is_map_entry() => {
-                let [key, value] = [entry.map_entry_key_field(), entry.map_entry_value_field()]
-                    .map(|it| type_name(&it.kind()));
-                self.line(&format!("map<{key}, {value}> {name} = {number}{options};"));
+
+        let mut options = Vec::from_iter(default_literal(field).map(|value| format!("default = {value}")));
+        options.extend(self.options_of(&qualify(scope.local_name, name)));
+        if field.json_name() != camel_case(name) {
+            options.push(format!("json_name = {}", quoted(field.json_name().as_bytes())));
+        }
+        let tail = format!("= {}{}", field.number(), bracketed(&options));
+
+        match scope.declared_by(field) {
+            Some(entry) if is_map_entry(entry) => {
+                let key = self.field_type(&entry.field[0], scope.local_name);
+                let value = self.field_type(&entry.field[1], scope.local_name);
+                self.line(&format!("map<{key}, {value}> {name} {tail};"));
             }
-            // A group that is not defined by its field could contain itself.
-            Kind::Message(group) if proto.r#type() == Type::Group && is_defined_by(group, full_name) => {
-                self.open(&format!("{label}group {} = {number}{options}", group.name()), group.full_name());
-                self.body(group);
+            Some(group) => {
+                self.message_block(&format!("{label}group {} {tail}", group.name()), scope.local_name, group)
             }
-            _ => self.line(&format!("{label}{} {name} = {number}{options};", type_name(kind))),
+            None => self.line(&format!("{label}{} {name} {tail};", self.field_type(field, scope.local_name))),
         }
     }
 
-    fn extension(&mut self, it: &ExtensionDescriptor) {
-        self.line(&format!(
-            "extend {} {{",
-            self.type_name(it.containing_message().full_name(), it.full_name())
-        ));
-        self.depth += 1;
-        self.field(&Field { full_name: it.full_name(), proto: it.field_descriptor_proto(), kind: it.kind() });
-        self.close();
-    }
+    fn enumeration(&mut self, scope: &str, enumeration: &EnumDescriptorProto) {
+        let local_name = qualify(scope, enumeration.name());
+        self.open(&format!("enum {}", enumeration.name()));
+        self.option_statements(&local_name);
 
-    fn enumeration(&mut self, enumeration: &EnumDescriptor) {
-        let proto = enumeration.enum_descriptor_proto();
-        self.open(&format!("enum {}", enumeration.name()), enumeration.full_name());
-        let ranges = enumeration.reserved_ranges().map(|it| i64::from(*it.start())..=i64::from(*it.end()));
-        self.ranges("reserved", ranges, i32::MAX.into());
-        self.reserved_names(&proto.reserved_name);
-        let mut values: Vec<_> = proto.value.iter().collect();
-        // The first value is the default.
-        if let (Order::Sorted, [_, rest @ ..]) = (self.order, &mut *values) {
-            rest.sort_by_key(|value| value.number());
-        }
-        for value in values {
-            let options = self.options_of(&format!("{}.{}", enumeration.full_name(), value.name()));
-            let options =
-                if options.is_empty() { String::new() } else { format!(" [{}]", options.join(", ")) };
-            self.line(&format!("{} = {}{options};", value.name(), value.number()));
+        let reserved = enumeration.reserved_range.iter().map(|range| (range.start(), range.end()));
+        self.ranges("reserved", reserved.collect(), i32::MAX);
+        self.reserved_names(&enumeration.reserved_name);
+
+        for value in &enumeration.value {
+            let options = self.options_of(&qualify(&local_name, value.name()));
+            self.line(&format!("{} = {}{};", value.name(), value.number(), bracketed(&options)));
         }
         self.close();
     }
 
-    fn ranges(&mut self, keyword: &str, ranges: impl Iterator<Item = RangeInclusive<i64>>, max: i64) {
-        let mut ranges: Vec<_> = ranges.map(RangeInclusive::into_inner).collect();
+    fn service(&mut self, service: &ServiceDescriptorProto) {
+        self.open(&format!("service {}", service.name()));
+        self.option_statements(service.name());
+
+        for method in &service.method {
+            let argument = |type_name: &str, is_stream| {
+                let mut name = self.reference(type_name, "");
+                // For `protoc`, a method hides the message with its name.
+                if service.method.iter().any(|other| other.name() == name) {
+                    name = type_name.to_owned();
+                }
+                if is_stream { format!("stream {name}") } else { name }
+            };
+            let input = argument(method.input_type(), method.client_streaming());
+            let output = argument(method.output_type(), method.server_streaming());
+            let head = format!("rpc {} ({input}) returns ({output})", method.name());
+
+            let local_name = qualify(service.name(), method.name());
+            if self.definition.options.of(&local_name).is_empty() {
+                self.line(&format!("{head};"));
+            } else {
+                self.open(&head);
+                self.option_statements(&local_name);
+                self.close();
+            }
+        }
+        self.close();
+    }
+
+    /// Prints ranges, each of which is given as its first and its last number.
+    fn ranges(&mut self, keyword: &str, mut ranges: Vec<(i32, i32)>, max: i32) {
         ranges.sort_unstable();
         let texts = ranges.into_iter().map(|(first, last)| match last {
             _ if last == first => first.to_string(),
             _ if last >= max => format!("{first} to max"),
             _ => format!("{first} to {last}"),
         });
-        self.statement(keyword, &texts.collect::<Vec<_>>());
+        self.statement(keyword, &Vec::from_iter(texts));
     }
 
     fn reserved_names(&mut self, names: &[String]) {
-        self.statement("reserved", &self.ordered(names.iter().map(|name| quoted(name.as_bytes())).collect()));
+        self.statement("reserved", &Vec::from_iter(names.iter().map(|name| quoted(name.as_bytes()))));
     }
 
     fn statement(&mut self, keyword: &str, items: &[String]) {
@@ -261,40 +282,41 @@ impl Printer<'_> {
         }
     }
 
-    /// Returns the name under which the element `user` refers to the type `name`.
-    fn type_name(&self, name: &str, user: &str) -> String {
-        if self.names == Names::Full {
-            return format!(".{name}");
+    fn field_type(&self, field: &FieldDescriptorProto, scope: &str) -> String {
+        match field.type_name() {
+            "" => field.r#type().as_str_name().trim_start_matches("TYPE_").to_lowercase(),
+            name => self.reference(name, scope),
         }
-        let package = self.file.package_name();
-        let mut scopes =
-            user.rmatch_indices('.').map(|(at, _)| &user[..=at]).filter(|it| it.len() > package.len());
-        scopes.find_map(|scope| name.strip_prefix(scope)).unwrap_or(name).to_owned()
     }
 
-    fn options_of(&self, full_name: &str) -> Vec<String> {
-        let name =
-            full_name.strip_prefix(self.file.package_name()).unwrap_or(full_name).trim_start_matches('.');
-        let mut options: Vec<_> = self.options.of(name).iter().collect();
-        if self.order == Order::Sorted {
-            // The values of a repeated option keep their order.
-            options.sort_by_key(|(name, _)| name);
-        }
-        options.into_iter().map(|(name, value)| format!("{name} = {value}")).collect()
+    /// Returns the name under which an element of `scope` refers to the type with the resolved name `target`.
+    fn reference(&self, target: &str, scope: &str) -> String {
+        let package_prefix = type_name(self.definition.file.package(), "");
+        let short = match target.strip_prefix(&package_prefix) {
+            Some(local_name) => {
+                let inner = format!("{scope}.");
+                let mut prefixes = inner.rmatch_indices('.').map(|(at, _)| &inner[..=at]);
+                prefixes.find_map(|prefix| local_name.strip_prefix(prefix)).unwrap_or(local_name)
+            }
+            None => target.trim_start_matches('.'),
+        };
+
+        let first = short.split('.').next().unwrap_or_default();
+        let is_keyword = KEYWORDS.split(' ').any(|keyword| keyword == first) || scalar_type(first).is_some();
+        if self.names == Names::Full || is_keyword { target.to_owned() } else { short.to_owned() }
     }
 
-    fn ordered(&self, mut items: Vec<String>) -> Vec<String> {
-        if self.order == Order::Sorted {
-            items.sort();
-        }
-        items
+    fn options_of(&self, element: &str) -> Vec<String> {
+        self.definition.options.of(element).iter().map(ToString::to_string).collect()
     }
 
-    /// Starts the block of an element, with its options.
-    fn open(&mut self, head: &str, full_name: &str) {
+    fn option_statements(&mut self, element: &str) {
+        self.options_of(element).iter().for_each(|option| self.line(&format!("option {option};")));
+    }
+
+    fn open(&mut self, head: &str) {
         self.line(&format!("{head} {{"));
         self.depth += 1;
-        self.options_of(full_name).iter().for_each(|option| self.line(&format!("option {option};")));
     }
 
     fn close(&mut self) {
@@ -307,27 +329,20 @@ impl Printer<'_> {
     }
 }
 
-/// Returns the messages that are not the type of a map or a group. `fields` tells which fields are those.
-fn declared(
-    messages: impl Iterator<Item = MessageDescriptor>,
-    fields: impl Iterator<Item = (bool, Kind)>,
-) -> VecDeque<MessageDescriptor> {
-    let kinds = fields.filter_map(|(is_hidden, kind)| kind.as_message().filter(|_| is_hidden).cloned());
-    let hidden = kinds.map(|it| it.full_name().to_owned()).collect_set();
-    messages.filter(|it| !hidden.contains(it.full_name())).collect()
+fn bracketed(options: &[String]) -> String {
+    if options.is_empty() { String::new() } else { format!(" [{}]", options.join(", ")) }
 }
 
-/// Returns `true` if `group` is in the scope of the field, and has its name.
-fn is_defined_by(group: &MessageDescriptor, field: &str) -> bool {
-    let scope = group.full_name().strip_suffix(group.name()).unwrap_or_default();
-    field.strip_prefix(scope) == Some(&group.name().to_lowercase())
-}
-
-/// Returns the name that a field has in JSON by default.
-fn camel_case(name: &str) -> String {
-    let mut parts = name.split('_');
-    let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |text, part| {
-        text + &part.get(..1).unwrap_or_default().to_uppercase() + part.get(1..).unwrap_or_default()
+fn default_literal(field: &FieldDescriptorProto) -> Option<String> {
+    let default = field.default_value.as_ref()?;
+    Some(match field.r#type() {
+        Type::String => quoted(default.as_bytes()),
+        // The descriptor holds it with escapes, which differ between compilers.
+        Type::Bytes => format!("\"{}\"", escape(&unescape(default.as_bytes()))),
+        // A large number gets an exponent, without the `+` that Wire refuses.
+        Type::Float | Type::Double => {
+            format!("{:?}", default.parse::<f64>().ok()?).trim_end_matches(".0").to_lowercase()
+        }
+        _ => default.clone(),
     })
 }

@@ -10,6 +10,7 @@ use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
 };
 
+use super::link::has_presence;
 use super::well_known::{self, BYTES_MEMBER, Form, NULL_VALUE, TYPE_MEMBER, TimeFields};
 use crate::schema::document::JsonText;
 use crate::schema::{Fault, check_depth};
@@ -71,7 +72,7 @@ impl Printer<'_> {
 
     fn members(&mut self, message: &DynamicMessage, depth: usize) -> Result<(), Fault> {
         for field in message.descriptor().fields() {
-            if !field.supports_presence() || message.has_field(&field) {
+            if !has_presence(&field) || message.has_field(&field) {
                 self.out.start_member(field.name());
                 self.value(&message.get_field(&field), &field.kind(), depth)?;
             }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use prost_reflect::prost::encoding::WireType;
+use prost_reflect::prost::encoding::{WireType, encode_key, encode_varint};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Value, json};
 
@@ -49,7 +49,7 @@ pub(super) fn check_message(
                 check_field(&field, wire_type, bytes, depth).map_err(|it| it.within(field.name()))?
             }
             None if message.extension_ranges().any(|it| it.contains(&number)) => {
-                read_value(wire_type, bytes)?;
+                skip_value(number, wire_type, bytes, depth)?;
             }
             None => {
                 return Err(Fault::new(format!(
@@ -82,15 +82,77 @@ fn check_field(
         return Ok(());
     }
     match &kind {
+        // A text that was printed from a descriptor may declare a group as a message.
+        Kind::Message(it) if wire_type == WireType::StartGroup && may_be_group(field) => {
+            check_message(it, bytes, Some(field.number()), depth + 1)
+        }
         _ if wire_type != expected => {
             Err(Fault::new(format!("the wire type {wire_type:?} does not fit {kind:?}")))
         }
-        Kind::Message(it) if field.is_group() => check_message(it, bytes, Some(field.number()), depth + 1),
         Kind::Message(it) => check_message(it, &mut read_sized(bytes)?, None, depth + 1),
         Kind::String => {
             str::from_utf8(read_sized(bytes)?).map(drop).map_err(|_| Fault::new("a string is not UTF-8"))
         }
         _ => read_value(wire_type, bytes).map(drop),
+    }
+}
+
+fn may_be_group(field: &FieldDescriptor) -> bool {
+    field.is_group() || (field.parent_file().syntax() == prost_reflect::Syntax::Proto2 && !field.is_map())
+}
+
+/// Returns the fields of a message, with a size before each group that the schema declares as a message.
+/// It reads as far as [`check_message`].
+pub(super) fn with_declared_framing(
+    message: &MessageDescriptor,
+    bytes: &mut &[u8],
+    group: Option<u32>,
+    depth: usize,
+) -> Result<Vec<u8>, Fault> {
+    check_depth(depth)?;
+
+    let mut out = Vec::new();
+    while !bytes.is_empty() || group.is_some() {
+        let start = *bytes;
+        let (number, wire_type) = read_tag(bytes)?;
+        if wire_type == WireType::EndGroup && group == Some(number) {
+            break;
+        }
+
+        let kind = message.get_field(number).filter(|field| !field.is_group()).map(|field| field.kind());
+        let content = match (kind, wire_type) {
+            (Some(Kind::Message(inner)), WireType::StartGroup) => {
+                with_declared_framing(&inner, bytes, Some(number), depth + 1)?
+            }
+            (Some(Kind::Message(inner)), WireType::LengthDelimited) => {
+                with_declared_framing(&inner, &mut read_sized(bytes)?, None, depth + 1)?
+            }
+            _ => {
+                skip_value(number, wire_type, bytes, depth)?;
+                out.extend(&start[..start.len() - bytes.len()]);
+                continue;
+            }
+        };
+
+        encode_key(number, WireType::LengthDelimited, &mut out);
+        encode_varint(content.len() as u64, &mut out);
+        out.extend(content);
+    }
+    Ok(out)
+}
+
+/// Consumes the value after a tag, which may be a group.
+fn skip_value(number: u32, wire_type: WireType, bytes: &mut &[u8], depth: usize) -> Result<(), Fault> {
+    check_depth(depth)?;
+    if wire_type != WireType::StartGroup {
+        return read_value(wire_type, bytes).map(drop);
+    }
+
+    loop {
+        match read_tag(bytes)? {
+            (inner, WireType::EndGroup) if inner == number => return Ok(()),
+            (inner, inner_type) => skip_value(inner, inner_type, bytes, depth + 1)?,
+        }
     }
 }
 

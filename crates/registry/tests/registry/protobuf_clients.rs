@@ -1,0 +1,164 @@
+//! The Protobuf texts and message indexes that clients send and expect.
+
+use ottla_registry::schema::{JsonStyle, Parsed, SchemaType, Source};
+use serde_json::{Value, json};
+
+use crate::{Registry, parse};
+
+const MAP: &str = "map<string, string> labels = 1;";
+/// The same map, as Java's serializer registers it.
+const WRITTEN_OUT: &str = "repeated .Events.LabelsEntry labels = 1;
+    message LabelsEntry { option map_entry = true; string key = 1; string value = 2; }";
+
+fn events(map: &str) -> String {
+    let nested = "message Created { int32 id = 1; } message Deleted { string reason = 1; }";
+    format!("syntax = 'proto3'; message Events {{ {map} {nested} }}")
+}
+
+fn protobuf(text: &str) -> Parsed {
+    parse(SchemaType::Protobuf, text).unwrap_or_else(|fault| panic!("{text}: {fault}"))
+}
+
+fn body(text: &str) -> Value {
+    json!({ "schemaType": "PROTOBUF", "schema": text })
+}
+
+/// Returns the names of the `message` declarations, which Java counts.
+fn declarations(text: &str) -> String {
+    let names = text.split("message ").skip(1).filter_map(|rest| rest.split(' ').next());
+    Vec::from_iter(names).join(" ")
+}
+
+#[test]
+fn text_and_descriptor_keep_the_registered_positions() {
+    for (map, expected) in
+        [(MAP, "Events Created Deleted"), (WRITTEN_OUT, "Events LabelsEntry Created Deleted")]
+    {
+        let schema = protobuf(&events(map));
+        let descriptor = protobuf(&schema.serialized().unwrap());
+
+        assert_eq!(declarations(&schema.text().unwrap()), expected);
+        assert_eq!(declarations(&descriptor.text().unwrap()), expected);
+        assert_eq!(declarations(&schema.normalized_text().unwrap()), "Events Created Deleted");
+    }
+}
+
+#[test]
+fn producers_that_count_differently_get_different_ids() {
+    let mut registry = Registry::new();
+    let java = body(&events(WRITTEN_OUT));
+    assert_eq!(registry.register("s", &java), 1);
+    assert_eq!(registry.send("POST /subjects/s/versions?normalize=true", &java)["id"], 2);
+    assert_eq!(registry.register("s", &body(&events(MAP))), 2);
+
+    // The producer does not know of this config, and still counts the entry.
+    registry.send("PUT /config/s", &json!({ "normalize": true }));
+    assert_eq!(registry.register("s", &java), 1);
+}
+
+#[test]
+fn lookup_accepts_other_positions_only_with_the_config() {
+    let mut registry = Registry::new();
+    let java = body(&events(WRITTEN_OUT));
+    assert_eq!(registry.register("s", &body(&events(MAP))), 1);
+    assert_eq!(registry.send("POST /subjects/s", &java), 40403);
+
+    registry.send("PUT /config/s", &json!({ "normalize": true }));
+    assert_eq!(registry.send("POST /subjects/s", &java)["id"], 1);
+}
+
+#[test]
+fn payload_decides_between_the_countings_of_clients() {
+    let schema = protobuf(&events(MAP));
+    let decode = |index, payload: &[u8]| schema.decode(&[0, index], payload, JsonStyle::Plain);
+
+    for shift in [0, 1] {
+        assert_eq!(decode(shift, b"\x08\x07").unwrap(), r#"{"id":7}"#);
+        assert_eq!(decode(shift + 1, b"\x0a\x01x").unwrap(), r#"{"reason":"x"}"#);
+    }
+    assert!(schema.validate(&[0, 0], b"\x0a\x01x").is_err());
+
+    // An empty payload fits both messages.
+    assert_eq!(schema.validate(&[0, 1], b""), Ok(()));
+    assert!(decode(1, b"").unwrap_err().to_string().contains("ambiguous"));
+
+    let mut record = Vec::new();
+    schema.encode(b"{}", Some("Events.Deleted"), JsonStyle::Plain, &mut record).unwrap();
+    assert_eq!(record, [4, 0, 2]);
+}
+
+#[test]
+fn field_is_printed_as_wire_reads_it() {
+    let table = r#"
+        int32 a = 1 [(r) = { gte : - 90.0 [ p . x ] : 0x10 }] | [(r) = { gte: -90.0, [p.x]: 16 }]
+        int32 a = 1 [(r) = { m < n: 1e+30f; o: 017 > }]       | [(r) = { m: { n: 1e30, o: 15 } }]
+        int32 a = 1 [(r) = { s: "\xc3\xa9" '\u00e9\.' }]      | [(r) = { s: "éé." }]
+        int32 a = 1 [(r).(p.x) = -inf, (l) = [1, 2,]]         | [(r).(p.x) = -inf, (l) = 1, (l) = 2]
+        float a = 1 [default = 3.4e+38]                       | [default = 3.4e38]
+        int32 a = 1 [default = "5"]                           | [default = 5]
+        bytes a = 1 [default = 007]                           | [default = "007"]"#;
+
+    for line in table.trim().lines() {
+        let (field, expected) = line.split_once('|').unwrap();
+        let text = protobuf(&format!("message M {{ optional {field}; }}")).text().unwrap();
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
+fn schemas_that_confluent_accepts_are_printed() {
+    for content in [
+        "message M { string user_id = 1; string userId = 2; optional int32 _id = 3; optional int32 id = 4; }",
+        "enum E { LOW = -1; NONE = 0; ZERO = 0; }",
+        "message M { reserved 1, 'a'; int32 b = 1; oneof empty {} }",
+        "package my-shop; import 'unused.proto'; message M {}",
+        "package stream; message map {} message M { stream.map a = 1; repeated.stream.map b = 2; }",
+        "import 'confluent/types/decimal.proto'; message M { confluent.type.Decimal a = 1; }",
+    ] {
+        let text = protobuf(&format!("syntax = 'proto3'; {content}")).text().unwrap();
+        assert_eq!(protobuf(&text).text().unwrap(), text);
+    }
+}
+
+#[test]
+fn similar_field_names_keep_the_rules_of_proto3() {
+    let schema = protobuf("syntax = 'proto3'; message M { int32 _id = 1; repeated int32 id = 2; }");
+    let json = r#"{"_id":0,"id":[7]}"#;
+
+    let mut record = Vec::new();
+    schema.encode(json.as_bytes(), None, JsonStyle::Plain, &mut record).unwrap();
+    assert_eq!(record, b"\0\x12\x01\x07");
+    assert_eq!(schema.decode(&[], &record[1..], JsonStyle::Plain).unwrap(), json);
+}
+
+#[test]
+fn texts_of_other_printers_are_the_same_schema() {
+    let mut registry = Registry::new();
+    for fields in [
+        "oneof o { int32 a = 1; } int32 b = 2 [(r).min = -1, (r).tags = 'x', deprecated = true];",
+        "int32 b = 2 [deprecated = true, (p.r) = { tags : [ 'x' ] min : - 1.0 }]; oneof o { int32 a = 1; }",
+    ] {
+        let text = format!("syntax = 'proto3'; package p; message M {{ {fields} }}");
+        assert_eq!(registry.register("s", &body(&text)), 1);
+    }
+}
+
+#[test]
+fn group_that_is_declared_as_a_message_is_read() {
+    let schema = protobuf("message M { optional G g = 1; message G { optional int32 a = 2; } }");
+    let payload = b"\x0b\x10\x07\x0c";
+
+    assert_eq!(schema.validate(&[], payload), Ok(()));
+    assert_eq!(schema.decode(&[], payload, JsonStyle::Plain).unwrap(), r#"{"g":{"a":7}}"#);
+}
+
+#[test]
+fn public_imports_pass_on_their_messages() {
+    let imports = [("a", "message A {}"), ("b", "import public 'a';"), ("c", "import public 'b';")];
+
+    for (text, name) in [("import 'c'; message M { optional A a = 1; }", "M"), ("import public 'a';", "A")] {
+        let mut source = Source::new(SchemaType::Protobuf, text);
+        source.imports = imports.map(|(file, text)| (file.to_owned(), text.into())).into();
+        assert_eq!(source.parse().unwrap().record_names(&[]), [name]);
+    }
+}
