@@ -81,7 +81,7 @@ const SUITES: &[Suite] = &[
     Suite::new("tools", 15, "Kafka's command-line tools", &["pytest compat/ottla_compat/tools -m compat"]),
     Suite::new(
         "schemas",
-        15,
+        35,
         "the schema registry, with the serializers of three clients",
         &["pytest compat/ottla_compat/schemas -m compat"],
     ),

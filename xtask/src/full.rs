@@ -159,7 +159,11 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/combinations -m full"],
     ),
     long("mirror", "mirrors of Kafka 2.4 and 2.8", &["pytest compat/ottla_compat/mirror -m full"]),
-    long("schemas", "10,000 pairs of Avro schemas", &["pytest compat/ottla_compat/schemas -m full"]),
+    long(
+        "schemas",
+        "2,000 Protobuf and 2,000 Avro schemas in other parsers, and 10,000 Avro verdicts",
+        &["pytest compat/ottla_compat/schemas -m full"],
+    ),
     long("acls", "ACL requests in mixed clusters", &["pytest compat/ottla_compat/acls -m full"]),
     long(
         "security",

@@ -1,4 +1,4 @@
-"""A node with a schema registry, which the tests of this package share."""
+"""A node with a schema registry and a JVM with the oracles, which the tests of this package share."""
 
 import tempfile
 
@@ -6,6 +6,7 @@ import pytest
 
 from ottla_compat.console.node import Node
 from ottla_compat.lib import broker
+from ottla_compat.schemas.oracles import Java
 
 
 @pytest.fixture(scope="package")
@@ -17,4 +18,10 @@ def node():
     with tempfile.TemporaryDirectory(prefix="ottla-schemas-") as path, Node(path, configs) as started:
         started.registry = f"http://{address}"
         started.rest = configs["ottla.rest.listener"]
+        yield started
+
+
+@pytest.fixture(scope="package")
+def java():
+    with Java() as started:
         yield started

@@ -4,19 +4,16 @@ A reader is made from the same sequence of choices as its writer, with a few of 
 """
 
 import json
-import os
 import random
-import subprocess
 
 import pytest
 
-from ottla_compat.lib import clients, paths
+from ottla_compat.schemas.generated import Failures, Subject, seeds
 from ottla_compat.schemas.registry import Registry
 from ottla_compat.tiers import compat_tier, full_tier
 
 pytestmark = pytest.mark.ottla_only
 
-HERE = os.path.dirname(os.path.abspath(__file__))
 READERS_OF_EACH = 25
 PRIMITIVES = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"]
 DEFAULTS = dict(zip(PRIMITIVES, [None, True, 1, 1, 1.5, 1.5, "", ""], strict=True)) | {"array": [], "map": {}}
@@ -92,45 +89,26 @@ class Generator:
         return schema | {"fields": fields}
 
 
-def java_verdicts(pairs):
-    pom, source = (os.path.join(HERE, name) for name in ("pom.xml", "AvroVerdicts.java"))
-
-    def build(directory):
-        goal = ["dependency:copy-dependencies", f"-DoutputDirectory={directory}"]
-        clients.run(paths.need("mvn"), "--quiet", "--batch-mode", "--file", pom, *goal)
-        clients.javac(f"{directory}/*", directory, source)
-
-    directory = clients.once("avro", [pom, source], build)
-    command = [paths.java(), "-cp", f"{directory}:{directory}/*", "AvroVerdicts"]
-    text = "".join(f"{reader}\t{writer}\n" for _, reader, writer in pairs)
-    done = subprocess.run(command, input=text, capture_output=True, text=True, timeout=120)
-    assert done.returncode == 0, done.stderr
-    return [line.split("\t") for line in done.stdout.splitlines()]
-
-
 @pytest.mark.parametrize("writers", [compat_tier(80), full_tier(400)])
-def test_verdicts_and_texts_equal_those_of_java(writers, node, options):
-    changes, pairs = random.Random(options.seed), []
-    for seed in range(options.seed * writers, (options.seed + 1) * writers):
+def test_verdicts_equal_those_of_java(writers, node, java, options):
+    registry = Registry(node.registry)
+    changes = random.Random(options.seed)
+    failures = Failures()
+
+    compatible_count = 0
+    for seed in seeds(options, writers):
         writer = json.dumps(Generator(seed).schema())
-        pairs += [
-            (seed, json.dumps(Generator(seed, changes).schema()), writer) for _ in range(READERS_OF_EACH)
-        ]
-    verdicts, registry, differences = java_verdicts(pairs), Registry(node.registry), []
-    for index, ((seed, reader, writer), (verdict, text)) in enumerate(zip(pairs, verdicts, strict=True)):
-        if index % READERS_OF_EACH == 0:
-            assert registry.call("POST", f"/subjects/w{seed}/versions", {"schema": writer})[0] == 200, writer
-            registry.call("POST", f"/subjects/r{seed}/versions", {"schema": reader})
-            assert (
-                registry.call("GET", f"/subjects/r{seed}/versions/1")[1]["schema"] == text
-                or "aliases" in text
-            )
-        _, result = registry.call(
-            "POST", f"/compatibility/subjects/w{seed}/versions/1?verbose=true", {"schema": reader}
-        )
-        if result.get("is_compatible") != (verdict == "COMPATIBLE"):
-            differences.append((verdict, result, reader, writer))
-    compatible = sum(verdict == "COMPATIBLE" for verdict, _ in verdicts)
-    print(f"{len(pairs)} pairs, {compatible} compatible, {len(differences)} differences")
-    assert sorted(differences, key=lambda it: len(it[2] + it[3]))[:3] == []
-    assert 0.2 < compatible / len(pairs) < 0.8
+        Subject(registry, f"w{seed}", "AVRO").register(writer)
+        path = f"/compatibility/subjects/w{seed}/versions/1?verbose=true"
+
+        for _ in range(READERS_OF_EACH):
+            reader = json.dumps(Generator(seed, changes).schema())
+            is_compatible = java.call("avro-verdict", reader, writer=writer)
+            compatible_count += is_compatible
+
+            _, result = registry.call("POST", path, {"schema": reader})
+            with failures.rule("the verdict is Java's", f"reader {reader}, writer {writer}"):
+                assert result.get("is_compatible") == is_compatible, result
+
+    failures.report()
+    assert 0.2 < compatible_count / (writers * READERS_OF_EACH) < 0.8
