@@ -49,7 +49,8 @@ impl Avro {
     fn stored_text(&self, style: Style) -> Result<String, Fault> {
         let imported = self.nodes[..self.imported_count].iter().filter_map(Node::name);
         let defined = imported.map(|name| name.full.as_str()).collect_set();
-        let mut printer = Printer { schema: self, style, defined, nesting_max: NESTING_MAX };
+        let mut printer =
+            Printer { schema: self, style, defined, open: Vec::new(), nesting_max: NESTING_MAX };
         let text = json::print(&printer.node(self.root, "", 0)?);
 
         // A deep default moves with its record, and may then exceed the nesting of JSON.
@@ -58,8 +59,13 @@ impl Avro {
     }
 
     fn resolved(&self, style: Style) -> Result<Document, Fault> {
-        let mut printer =
-            Printer { schema: self, style, defined: BTreeSet::new(), nesting_max: RESOLVED_NESTING_MAX };
+        let mut printer = Printer {
+            schema: self,
+            style,
+            defined: BTreeSet::new(),
+            open: Vec::new(),
+            nesting_max: RESOLVED_NESTING_MAX,
+        };
         printer.node(self.root, "", 0)
     }
 
@@ -105,6 +111,8 @@ struct Printer<'a> {
     style: Style,
     /// The full names that a parser knows at this point of the text.
     defined: BTreeSet<&'a str>,
+    /// The full names of the records that enclose this point.
+    open: Vec<&'a str>,
     nesting_max: usize,
 }
 
@@ -139,8 +147,11 @@ impl Printer<'_> {
             Node::Record { name, fields, is_error } => {
                 let kind = if *is_error && self.style == Style::Declared { "error" } else { "record" };
                 self.add_header(&mut object, kind, name, namespace);
+
+                self.open.push(&name.full);
                 let fields = fields.iter().map(|field| self.field(field, split_name(&name.full).0, depth));
                 object.add("fields", Document::Array(fields.collect::<Result<_, _>>()?));
+                self.open.pop();
             }
             Node::Enum { name, symbols, default } => {
                 self.add_header(&mut object, "enum", name, namespace);
@@ -201,6 +212,14 @@ impl Printer<'_> {
         if !full.contains('.') && !self.defined.contains(qualify(full, namespace).as_str()) {
             return full.to_owned();
         }
+
+        // Within the record `a.Node`, Java takes `Node` for a type without a namespace, if it knows one.
+        let (own_namespace, simple) = split_name(full);
+        let is_recursive = !own_namespace.is_empty() && self.open.contains(&full);
+        if is_recursive && self.defined.contains(simple) && !self.open.contains(&simple) {
+            return full.to_owned();
+        }
+
         relative(full, namespace)
     }
 
