@@ -18,7 +18,7 @@ use self::document::Document;
 pub use self::fault::Fault;
 pub use self::json::compact_json;
 pub(crate) use self::json::indent_json;
-pub(crate) use self::protobuf::{read_indexes, without_schema};
+pub(crate) use self::protobuf::{is_descriptor, read_indexes, without_schema};
 
 /// Maximum size in bytes of a schema's text.
 pub const TEXT_SIZE_MAX: usize = 1_000_000;

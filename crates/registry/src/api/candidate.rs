@@ -16,7 +16,7 @@ use super::settings::Config;
 use super::{ApiError, Call, Code};
 use crate::attributes::{Attributes, is_equivalent};
 use crate::record::{Reference, Schema, Version};
-use crate::schema::{Fault, Form, IMPORT_COUNT_MAX, SchemaType, compact_json};
+use crate::schema::{Fault, Form, IMPORT_COUNT_MAX, SchemaType, compact_json, is_descriptor};
 use crate::state::{State, referenced};
 use crate::subject;
 use crate::workers::{HashedSource, WorkError, Workers};
@@ -137,10 +137,12 @@ impl<'a> Call<'a> {
     ) -> Result<Candidate, ApiError> {
         let context = subject::split(subject).0;
 
-        // A serializer does not know of the config, and still counts the messages of its own text.
-        let form = if self.target.is_set("normalize") {
+        // Only a Java serializer that asks for normalization skips the entries of maps. A serializer does not
+        // know of the config, and one that sends a descriptor always counts the messages of that.
+        let is_requested = self.target.is_set("normalize");
+        let form = if is_requested && !body.schema.as_deref().is_some_and(is_descriptor) {
             Form::Normalized
-        } else if config.normalize {
+        } else if is_requested || config.normalize {
             Form::Sorted
         } else {
             Form::Declared

@@ -173,6 +173,11 @@ impl Protobuf {
     }
 }
 
+/// Returns `true` if `text` is base64, as a serialized descriptor is. It does not parse the content.
+pub(crate) fn is_descriptor(text: &str) -> bool {
+    as_descriptor(text).is_some()
+}
+
 fn canonical_text(mut definition: Definition) -> String {
     definition.canonicalize();
     print(&definition, Names::Full)
