@@ -81,7 +81,7 @@ pub(crate) enum Form {
 }
 
 /// The text of a schema, with those of all schemas that it refers to.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Source {
     /// The format.
     pub schema_type: SchemaType,
@@ -194,6 +194,11 @@ impl Parsed {
             Format::Protobuf(schema) => Ok(schema.identity(form)),
             Format::Json(_) => self.normalized_text(),
         }
+    }
+
+    /// Returns the identity of the text that an earlier Ottla stored for an Avro schema.
+    pub(crate) fn former_identity(&self) -> Option<String> {
+        if let Format::Avro(schema) = &self.0 { schema.former_identity() } else { None }
     }
 
     /// Errors: the schema breaks a rule that applies only to new input, such as the syntax of Avro's names.

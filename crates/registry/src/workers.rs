@@ -127,6 +127,11 @@ impl Workers {
         self.run_on_schemas(Operation::Fingerprint(form), &[schema])
     }
 
+    /// Returns the fingerprint of the text that an earlier Ottla stored for an Avro schema.
+    pub(crate) fn former_fingerprint(&self, schema: &HashedSource) -> Result<Option<Hash>, WorkError> {
+        self.run_on_schemas(Operation::FormerFingerprint, &[schema])
+    }
+
     /// Returns a Protobuf schema as a `FileDescriptorProto` in base64, and `None` for other formats.
     pub(crate) fn serialized(&self, schema: &HashedSource) -> Result<Option<String>, WorkError> {
         self.run_on_schemas(Operation::Serialize, &[schema])

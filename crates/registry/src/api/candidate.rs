@@ -324,8 +324,23 @@ fn has_same_fingerprint(
     version: &Version,
     workers: &Workers,
 ) -> Result<bool, WorkError> {
-    let Ok((_, own)) = &candidate.parsed else { return Ok(false) };
+    let Ok((source, own)) = &candidate.parsed else { return Ok(false) };
+    let Some(stored) = stored_fingerprint(state, candidate, version, workers)? else { return Ok(false) };
+    if stored == *own {
+        return Ok(true);
+    }
 
+    // An earlier Ottla may have rounded the numbers of this very schema.
+    Ok(source.schema_type() == SchemaType::Avro && workers.former_fingerprint(source)? == Some(stored))
+}
+
+/// Returns the fingerprint of `version` to compare with the candidate's, or `None` if it does not parse.
+fn stored_fingerprint(
+    state: &State,
+    candidate: &Candidate,
+    version: &Version,
+    workers: &Workers,
+) -> Result<Option<[u8; 32]>, WorkError> {
     // Another registry normalizes differently, so its text is sorted again. Its messages keep their indexes.
     let schema = &version.schema;
     let (form, cache) = if candidate.form != Form::Declared {
@@ -334,15 +349,15 @@ fn has_same_fingerprint(
         (Form::Declared, &schema.fingerprint)
     };
     if let Some(known) = cache.get() {
-        return Ok(*known == Some(*own));
+        return Ok(*known);
     }
 
-    let Ok(source) = state.source(version.context(), schema) else { return Ok(false) };
+    let Ok(source) = state.source(version.context(), schema) else { return Ok(None) };
     let computed = match workers.fingerprint(&source, form) {
         Err(error @ WorkError::Unavailable(_)) => return Err(error),
         // The pool remembers this for a while, and then tries again.
-        Err(WorkError::Schema(fault) | WorkError::Input(fault)) if fault.is_limit => return Ok(false),
+        Err(WorkError::Schema(fault) | WorkError::Input(fault)) if fault.is_limit => return Ok(None),
         result => result.ok(),
     };
-    Ok(*cache.get_or_init(|| computed) == Some(*own))
+    Ok(*cache.get_or_init(|| computed))
 }

@@ -14,8 +14,8 @@ mod text;
 use std::collections::BTreeMap;
 
 use self::logical::Logical;
-use super::Fault;
 use super::document::{Document, Member};
+use super::{Fault, Source};
 
 /// The index of a [`Node`].
 type NodeId = usize;
@@ -32,6 +32,8 @@ pub(super) struct Avro {
     logical_types: BTreeMap<NodeId, Logical>,
     /// The first reason why this is not valid as a new schema.
     violation: Option<Fault>,
+    /// The texts that were parsed.
+    source: Source,
 }
 
 enum Node {

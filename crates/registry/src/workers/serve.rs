@@ -197,6 +197,10 @@ fn run(operation: &Operation, schemas: &[&Parsed], input: &[u8]) -> Result<Vec<u
     match operation {
         Operation::Print(form) => Ok(to_json(&print(schema, *form)?)),
         Operation::Fingerprint(form) => Ok(to_json(&print(schema, *form)?.fingerprint)),
+        Operation::FormerFingerprint => {
+            let fingerprint: Option<Hash> = schema.former_identity().map(|text| Sha256::digest(text).into());
+            Ok(to_json(&fingerprint))
+        }
         Operation::Serialize => Ok(to_json(&schema.serialized())),
         Operation::Resolve => Ok(to_json(&schema.resolved_text()?)),
         Operation::CheckNew => schema.check_new().map(|()| to_json(&())),

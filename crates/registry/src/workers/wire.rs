@@ -42,6 +42,7 @@ pub(super) enum Command {
 pub(super) enum Operation {
     Print(Form),
     Fingerprint(Form),
+    FormerFingerprint,
     Serialize,
     Resolve,
     CheckNew,

@@ -37,6 +37,7 @@ impl Avro {
         parser.schema.imported_count = parser.schema.nodes.len();
 
         parser.schema.root = parser.text(&source.text)?;
+        parser.schema.source = source.clone();
         Ok(parser.schema)
     }
 }

@@ -8,7 +8,7 @@ use ottla_protocol::collect::CollectTree;
 use super::logical::{BinaryType, Logical};
 use super::{Avro, Field, Name, Node, NodeId, Order, json, qualify, split_name};
 use crate::schema::document::{Document, Member};
-use crate::schema::{Fault, NESTING_MAX};
+use crate::schema::{Fault, NESTING_MAX, Source};
 
 /// Maximum nesting of the types in a text that includes its imports.
 const RESOLVED_NESTING_MAX: usize = 500;
@@ -44,6 +44,14 @@ impl Avro {
     /// Returns the text that equal schemas share, with or without references.
     pub fn identity(&self) -> Result<String, Fault> {
         Ok(json::print(&self.resolved(Style::Normalized)?))
+    }
+
+    /// Returns the identity of the text that an earlier Ottla stored for this schema, if it could. It parsed
+    /// numbers with `serde_json`, which changes the last digit of some doubles, and rounds large integers.
+    pub fn former_identity(&self) -> Option<String> {
+        let rounded = ottla_security::json::parse_unbounded(self.source.text.as_bytes()).ok()?;
+        let source = Source { text: rounded.to_string().into(), ..self.source.clone() };
+        Self::parse(&source).ok()?.identity().ok()
     }
 
     fn stored_text(&self, style: Style) -> Result<String, Fault> {
