@@ -8,6 +8,7 @@ mod contexts;
 mod external;
 mod hostile;
 mod import;
+mod java_serializers;
 mod json_rules;
 mod json_trees;
 mod log;
@@ -24,6 +25,7 @@ use ottla_metadata::authorizer::{AclOperation, ResourceType};
 use ottla_metadata::config::schemas::{FieldRule, SchemaRules, SubjectStrategy, ValidationLevel, Verdict};
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::record::RecordView;
+use ottla_protocol::record::records::Headers;
 use ottla_protocol::time::Timestamp;
 use ottla_registry::api::{Caller, Decision, Request, decide};
 use ottla_registry::record::Record;
@@ -124,6 +126,10 @@ impl Registry {
 
     /// Returns `true` if `value` passes the validation of payloads.
     fn accepts(&self, topic: &str, value: &[u8]) -> bool {
+        self.accepts_with_headers(topic, value, &Headers::default())
+    }
+
+    fn accepts_with_headers(&self, topic: &str, value: &[u8], headers: &Headers) -> bool {
         let rule = FieldRule { level: ValidationLevel::Payload, strategy: SubjectStrategy::Topic };
         let rules = SchemaRules { topic: topic.into(), key: rule, value: rule };
         let record = RecordView {
@@ -133,7 +139,7 @@ impl Registry {
             offset_delta: 0,
             key: None,
             value: Some(value),
-            headers: Default::default(),
+            headers: headers.iter(),
         };
 
         let workers = || Workers::new(&POOL, Tenant::Unknown);
