@@ -74,6 +74,31 @@ impl Decimal {
         if self.is_negative { absolute.reverse() } else { absolute }
     }
 
+    /// Returns `true` if the number has no fraction, however it was written.
+    pub fn is_integer(&self) -> bool {
+        self.signum() == 0 || self.exponent() >= 0
+    }
+
+    /// Returns whether the number is `factor` times an integer, or `None` if `factor` is zero or its
+    /// significant digits exceed 64 bits.
+    pub fn is_multiple_of(&self, factor: &Self) -> Option<bool> {
+        let divisor: u64 = factor.significant_digits().parse().ok()?;
+        let Ok(zero_count) = usize::try_from(self.exponent() - factor.exponent()) else {
+            return Some(self.signum() == 0);
+        };
+
+        // A zero adds the prime factors 2 and 5, and the divisor has fewer than 64 of each.
+        let zeros = std::iter::repeat_n(0, zero_count.min(64));
+        let digits = self.significant_digits().bytes().map(|digit| u128::from(digit - b'0')).chain(zeros);
+        let remainder = digits.fold(0, |remainder, digit| (remainder * 10 + digit) % u128::from(divisor));
+        Some(remainder == 0)
+    }
+
+    /// Returns the power of ten of the last significant digit: 2 for 1200, and -2 for 0.05.
+    fn exponent(&self) -> i64 {
+        self.magnitude() - self.significant_digits().len() as i64
+    }
+
     fn signum(&self) -> i8 {
         if self.digits.is_empty() {
             return 0;

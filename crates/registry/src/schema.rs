@@ -176,7 +176,7 @@ impl Parsed {
             (Format::Avro(schema), _) => schema.normalized_text(),
             (Format::Protobuf(schema), _) => schema.text(form),
             (Format::Json(schema), Form::Declared) => Ok(schema.text.clone()),
-            (Format::Json(schema), _) => Ok(schema.sorted_text()),
+            (Format::Json(schema), _) => schema.sorted_text(),
         }
     }
 
@@ -192,7 +192,7 @@ impl Parsed {
         match &self.0 {
             Format::Avro(schema) => schema.identity(),
             Format::Protobuf(schema) => Ok(schema.identity(form)),
-            Format::Json(_) => self.normalized_text(),
+            Format::Json(schema) => schema.identity(),
         }
     }
 
@@ -253,7 +253,7 @@ impl Parsed {
         match &self.0 {
             Format::Avro(schema) => schema.decode(payload, None).map(drop),
             Format::Protobuf(schema) => schema.validate(indexes, payload),
-            Format::Json(schema) => schema.validate(&json::parse_payload(payload)?),
+            Format::Json(schema) => schema.validate(payload),
         }
     }
 
@@ -264,7 +264,7 @@ impl Parsed {
             Format::Avro(schema) => schema.decode(payload, Some(style)),
             Format::Protobuf(schema) => schema.decode(indexes, payload),
             Format::Json(_) => {
-                json::parse_payload(payload)?;
+                json::check_syntax(payload)?;
                 Ok(compact_json(&String::from_utf8_lossy(payload)))
             }
         }
@@ -285,7 +285,7 @@ impl Parsed {
             Format::Avro(schema) => schema.encode(&Document::parse(text)?, style, out),
             Format::Protobuf(schema) => schema.encode(message, &Document::parse(text)?, out),
             Format::Json(schema) => {
-                schema.validate(&json::parse_payload(text)?)?;
+                schema.validate(text)?;
                 out.extend(compact_json(&String::from_utf8_lossy(text)).bytes());
                 Ok(())
             }

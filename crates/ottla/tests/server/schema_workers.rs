@@ -175,8 +175,8 @@ async fn worker_that_other_schemas_have_filled_refuses_nothing() {
     let node = &cluster.nodes[0];
 
     for number in 0..20 {
-        let default = vec![json!({ "": number }); 5_000];
-        let schema = json!({ "default": default }).to_string();
+        let constant = vec![json!({ "": number }); 5_000];
+        let schema = json!({ "const": constant }).to_string();
         let response = register(node, &format!("s{number}"), "JSON", &schema).await;
         assert_eq!(response.status, 200, "{response:?}");
     }

@@ -1,115 +1,122 @@
-//! JSON Schema, in the drafts 4, 6, 7 (the default), 2019-09 and 2020-12. `boon` validates.
+//! JSON Schema, in the drafts 4, 6, 7 (the default), 2019-09 and 2020-12 (docs/decisions/0082).
+//!
+//! ```text
+//! texts ── value ── resources ── compile ── graph ─┬─ enforced ── validators
+//!                                                  └─ compatibility
+//! ```
 
-mod bundle;
 mod compatibility;
+mod compile;
 mod enforced;
+mod graph;
+mod pattern;
+mod payload;
+mod resources;
+mod site;
+mod validators;
+mod value;
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 
-use boon::{Compiler, Draft, SchemaIndex, Schemas, SchemeUrlLoader, ValidationError};
-use ottla_security::json;
-use serde_json::{Value, json};
-
-use self::bundle::Bundle;
-use super::{Fault, PAYLOAD_SIZE_MAX, Source};
-
-/// The URL under which the validator knows the bundle.
-const URL: &str = "ottla://registry/schema";
+use self::enforced::Reading;
+use self::graph::Graph;
+use self::pattern::Alphabet;
+use self::payload::Payload;
+use self::resources::Draft;
+use self::validators::Validators;
+use self::value::Json;
+use super::{Fault, Policy, Source};
 
 pub(super) struct JsonSchema {
     /// The text without white space.
     pub text: String,
     pub title: Option<String>,
-    bundle: Bundle,
-    draft: Draft,
-    /// The validator, which is compiled for the first payload.
-    validator: OnceCell<Result<(Schemas, SchemaIndex), Fault>>,
+    source: Source,
+    graph: Graph,
+    /// The result of [`Self::compile_mixed`], which is needed only once `graph` rejects a payload.
+    mixed_graph: OnceCell<Option<Graph>>,
+    validators: RefCell<Validators>,
 }
 
 impl JsonSchema {
     pub fn parse(source: &Source) -> Result<Self, Fault> {
-        let root = json::parse_unbounded(source.text.as_bytes()).map_err(Fault::new)?;
-        let declared = root.get("$schema").and_then(Value::as_str).unwrap_or_default();
-        let drafts = [
-            ("draft-04", Draft::V4),
-            ("draft-06", Draft::V6),
-            ("2019-09", Draft::V2019_09),
-            ("2020-12", Draft::V2020_12),
-        ];
-        let draft = drafts.into_iter().find(|(name, _)| declared.contains(name)).map_or(Draft::V7, |it| it.1);
-        let title = root.get("title").and_then(Value::as_str).map(str::to_owned);
+        let root = Json::parse(source.text.as_bytes())?;
+        let draft = Draft::declared_by(&root).unwrap_or(Draft::V7);
 
-        let bundle = Bundle::new(&root, &source.imports, draft)?;
-        compile(enforced::for_schema_check(bundle.definitions.clone()), draft)?;
-
-        Ok(Self { text: compact_json(&source.text), title, bundle, draft, validator: OnceCell::new() })
+        Ok(Self {
+            text: compact_json(&source.text),
+            title: root.get_str("title").map(str::to_owned),
+            source: source.clone(),
+            graph: compile::compile(&root, &parse_imports(source)?, draft)?,
+            mixed_graph: OnceCell::new(),
+            validators: RefCell::default(),
+        })
     }
 
     /// Returns the text with the keys of each object in order.
-    pub fn sorted_text(&self) -> String {
-        json::parse_unbounded(self.text.as_bytes())
-            .map_or_else(|_| self.text.clone(), |value| value.to_string())
+    pub fn sorted_text(&self) -> Result<String, Fault> {
+        Ok(Json::parse(self.text.as_bytes())?.to_string())
     }
 
-    pub fn validate(&self, document: &Value) -> Result<(), Fault> {
-        let compile_validator =
-            || compile(enforced::for_payloads(self.bundle.definitions.clone()), self.draft);
-        let (schemas, root) = self.validator.get_or_init(compile_validator).as_ref().map_err(Fault::clone)?;
-
-        schemas.validate(document, *root).map_err(|error| {
-            let cause = first_cause(&error);
-            Fault::new(&cause.kind).at(cause.instance_location.to_string())
-        })
-    }
-}
-
-/// Errors: the definitions are no valid schema of `draft`.
-fn compile(definitions: Vec<Value>, draft: Draft) -> Result<(Schemas, SchemaIndex), Fault> {
-    let mut compiler = Compiler::new();
-    let mut schemas = Schemas::new();
-    compiler.set_default_draft(draft);
-    // The default loader reads files.
-    compiler.use_loader(Box::new(SchemeUrlLoader::new()));
-
-    let named = definitions.into_iter().enumerate().map(|(index, schema)| (index.to_string(), schema));
-    let definitions: Value = named.collect();
-    let document = json!({ "definitions": definitions, "allOf": [bundle::reference_to(0)] });
-    let index = match compiler.add_resource(URL, document) {
-        Ok(()) => compiler.compile(URL, &mut schemas),
-        Err(error) => Err(error),
-    };
-
-    let index = index.map_err(|error| match &error {
-        boon::CompileError::ValidationError { src, .. } => {
-            let cause = first_cause(src);
-            let path = cause.instance_location.to_string();
-            let path = path.splitn(4, '/').nth(3).unwrap_or_default();
-            Fault::new(format!("`{path}` is invalid: {}", cause.kind))
+    /// Returns the text that equal schemas share. Its fractions are doubles, because clients and registries
+    /// print a schema again in that way, and the stored version must still be found.
+    pub fn identity(&self) -> Result<String, Fault> {
+        match ottla_security::json::parse_unbounded(self.text.as_bytes()) {
+            Ok(rounded) => Ok(rounded.to_string()),
+            Err(_) => self.sorted_text(),
         }
-        _ => Fault::new(error),
-    })?;
-    Ok((schemas, index))
-}
+    }
 
-/// Returns the first error that is neither a mere container nor one of several alternatives.
-fn first_cause<'a, 's, 'v>(error: &'a ValidationError<'s, 'v>) -> &'a ValidationError<'s, 'v> {
-    let deepest = |it: &&ValidationError<'_, '_>| std::cmp::Reverse(it.instance_location.tokens.len());
-    match (&error.kind, error.causes.iter().map(first_cause).min_by_key(deepest)) {
-        (boon::ErrorKind::AnyOf | boon::ErrorKind::OneOf(_), Some(cause))
-            if deepest(&cause) == deepest(&error) =>
-        {
-            error
+    pub fn read_problems(&self, writer: &Self, policy: Policy) -> Result<Vec<String>, Fault> {
+        let problems = compatibility::read_problems(&self.graph, &writer.graph, policy)?;
+        Ok(problems.iter().map(Fault::to_string).collect())
+    }
+
+    /// Errors: the payload is not JSON, or is invalid in each way in which serializers read the schema.
+    pub fn validate(&self, text: &[u8]) -> Result<(), Fault> {
+        let payload = Payload::parse(text)?;
+        let check =
+            |graph: &Graph, reading| self.validators.borrow_mut().validate(graph, reading, &payload.value);
+
+        let plain = Reading { asserts_formats: false, alphabet: Alphabet::Ascii, loss: payload.loss };
+        let Err(fault) = check(&self.graph, plain) else { return Ok(()) };
+
+        // A format can make a payload valid, by telling the branches of a `oneOf` apart.
+        let as_in_java = Reading { asserts_formats: true, ..plain };
+        if check(&self.graph, as_in_java).is_ok() {
+            return Ok(());
         }
-        (_, cause) => cause.unwrap_or(error),
+
+        // Unicode's classes are costly to compile, and make no difference for ASCII.
+        let as_in_python =
+            if payload.is_ascii { plain } else { Reading { alphabet: Alphabet::Unicode, ..plain } };
+        let mixed_graph = self.mixed_graph.get_or_init(|| self.compile_mixed());
+        check(mixed_graph.as_ref().unwrap_or(&self.graph), as_in_python).or(Err(fault))
+    }
+
+    /// Compiles a schema that names no draft with the newest keywords, as Python's serializer does.
+    fn compile_mixed(&self) -> Option<Graph> {
+        let root = Json::parse(self.text.as_bytes()).ok()?;
+        if root.get_str("$schema").is_some_and(|url| url.contains("draft")) {
+            return None;
+        }
+
+        compile::compile(&root, &parse_imports(&self.source).ok()?, Draft::Mixed).ok()
     }
 }
 
-pub(super) fn parse_payload(bytes: &[u8]) -> Result<Value, Fault> {
-    if bytes.len() > PAYLOAD_SIZE_MAX {
-        return Err(Fault::limit(format!("it has more than {PAYLOAD_SIZE_MAX} bytes")));
+fn parse_imports(source: &Source) -> Result<Vec<(&str, Json)>, Fault> {
+    let mut imports = Vec::new();
+    for (name, text) in &source.imports {
+        let in_import = |fault| Fault::new(format!("in the reference `{name}`: {fault}"));
+        imports.push((name.as_str(), Json::parse(text.as_bytes()).map_err(in_import)?));
     }
-    json::parse_unbounded(bytes)
-        .map_err(|error| Fault::new(format!("it is not JSON, in which a string has quotes: {error}")))
+    Ok(imports)
+}
+
+/// Errors: the payload is not JSON, or exceeds a limit.
+pub(super) fn check_syntax(payload: &[u8]) -> Result<(), Fault> {
+    value::parse_document(payload).map(drop)
 }
 
 /// Removes the white space between the tokens of valid JSON. The order of keys and the digits of numbers

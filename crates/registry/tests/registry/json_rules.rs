@@ -2,10 +2,12 @@
 
 use ottla_registry::schema::{Policy, SchemaType};
 
+use crate::json_validation::DRAFT_2020;
 use crate::parse;
 
 /// Each line is a verdict, the old schema and the new one. `looser` means that the new one reads the old
-/// one's data but not the reverse; `lenient` that it does so only with that policy.
+/// one's data but not the reverse; `lenient` that it does so only with that policy. `NEW` declares
+/// draft 2020-12.
 const RULES: &str = r##"
     looser | {"maxLength":3} | {"maxLength":4}
     looser | {"maxLength":3} | {}
@@ -50,7 +52,7 @@ const RULES: &str = r##"
     looser | {"additionalProperties":{"type":"integer"}} | {"additionalProperties":{"type":"integer"},"properties":{"a":{"type":"number"}}}
     neither | {"additionalProperties":{"type":"integer"}} | {"additionalProperties":{"type":"integer"},"properties":{"a":{"type":"string"}}}
     both | {"patternProperties":{"^a":{"type":"null"}}} | {"patternProperties":{"^a":{"type":"null"}},"properties":{"ab":{"type":"null"}}}
-    neither | {"patternProperties":{"^a":{"type":"null"}}} | {"patternProperties":{"^a":{"type":"null"}},"properties":{"ab":{"type":"string"}}}
+    stricter | {"patternProperties":{"^a":{"type":"null"}}} | {"patternProperties":{"^a":{"type":"null"}},"properties":{"ab":{"type":"string"}}}
     looser | {"items":{"type":"integer"}} | {"items":{"type":"number"}}
     looser | {"items":[{},{"type":"string"}]} | {"items":[{}]}
     both | {"items":[{}]} | {"items":[{},{}]}
@@ -58,23 +60,48 @@ const RULES: &str = r##"
     looser | {"items":[{}],"additionalItems":{"type":"integer"}} | {"items":[{},{"type":"number"}],"additionalItems":{"type":"integer"}}
     both | {"title":"a","description":"b"} | {"title":"c"}
     looser | {"properties":{"n":{"$ref":"#"},"v":{"type":"integer"}}} | {"properties":{"n":{"$ref":"#"},"v":{"type":"number"}}}
-    both | {"items":{"type":"null"}} | {"items":{"$ref":"#/definitions/n"},"definitions":{"n":{"type":"null"}}}"##;
+    both | {"items":{"type":"null"}} | {"items":{"$ref":"#/definitions/n"},"definitions":{"n":{"type":"null"}}}
+    looser | {"maximum":9007199254740992} | {"maximum":9007199254740993}
+    looser | {"multipleOf":0.3} | {"multipleOf":0.1}
+    neither | {"multipleOf":1.0000000001} | {"multipleOf":1}
+    both | {"enum":[1.0]} | {"enum":[1]}
+    neither | {"type":"null"} | {"type":["null","string"],"enum":["a"]}
+    neither | {"oneOf":[{"properties":{"a":{"type":"string"}}}]} | {"oneOf":[{"properties":{"a":{"type":"null"}}}]}
+    neither | {"allOf":[{"properties":{"a":{"type":"string"}}}]} | {"allOf":[{"properties":{"a":{"type":"null"}}}]}
+    neither | {"anyOf":[{"properties":{"a":{"const":1}}},{"properties":{"b":{"const":1}}}]} | {"anyOf":[{"properties":{"a":{"const":2}}},{"properties":{"b":{"const":1}}}]}
+    lenient | {"anyOf":[{"properties":{"a":{"const":1}}},{"type":"null"}]} | {"anyOf":[{"properties":{"a":{"const":1},"b":{"const":1}}},{"type":"null"}]}
+    stricter | {"anyOf":[{"properties":{"a":{"const":1}}},{"properties":{"b":{"const":1}}}]} | {"anyOf":[{"properties":{"a":{"const":1}}}]}
+    neither | {"additionalProperties":false,"properties":{"a":{}},"required":["a"]} | {"additionalProperties":false}
+    stricter | {"anyOf":[{"type":"integer"},{"type":"number"}]} | {"oneOf":[{"type":"integer"},{"type":"number"}]}
+    both | {"anyOf":[{"type":"null"},{"type":"number"}]} | {"oneOf":[{"type":"null"},{"type":"number"}]}
+    stricter | {"not":{"properties":{"a":{"const":1}}}} | {"not":{}}
+    neither | {"properties":{"a":{"const":2}},"additionalProperties":false} | {"properties":{"a":{"const":2}},"patternProperties":{"^a":{"const":1}},"additionalProperties":false}
+    looser | {"if":{"required":["a"]},"then":{"required":["b","c"]}} | {"if":{"required":["a"]},"then":{"required":["b"]}}
+    looser | {NEW,"unevaluatedProperties":false} | {NEW,"unevaluatedProperties":false,"properties":{"a":{"const":1}}}
+    looser | {NEW,"unevaluatedProperties":false} | {NEW,"unevaluatedProperties":false,"allOf":[{"properties":{"a":{}}}]}
+    looser | {NEW,"unevaluatedProperties":false,"anyOf":[{"properties":{"a":{}}}]} | {NEW,"unevaluatedProperties":false,"anyOf":[{"properties":{"a":{},"b":{"const":1}}}]}
+    both | {NEW,"unevaluatedProperties":false,"properties":{"a":{}}} | {"additionalProperties":false,"properties":{"a":{}}}
+    looser | {NEW,"unevaluatedItems":false,"prefixItems":[{}]} | {NEW,"unevaluatedItems":false,"prefixItems":[{},{"const":1}]}
+    looser | {NEW,"contains":{"const":1}} | {NEW,"contains":{"const":1},"minContains":0}
+    neither | {NEW,"contains":{"const":1},"maxContains":1} | {NEW,"contains":{"enum":[1,2]},"maxContains":1}"##;
 
 #[test]
 fn each_change_has_its_verdict_in_both_directions() {
     for line in RULES.trim().lines() {
         let [verdict, old, new] = Vec::from_iter(line.split('|').map(str::trim)).try_into().unwrap();
-        let [old, new] = [old, new].map(|text| parse(SchemaType::Json, text).unwrap());
+        let [old, new] =
+            [old, new].map(|text| parse(SchemaType::Json, &text.replace("NEW", DRAFT_2020)).unwrap());
         let reads = |reader: &ottla_registry::schema::Parsed, writer, policy| {
             reader.read_problems(writer, policy).unwrap().is_empty()
         };
         let actual = match (reads(&new, &old, Policy::Strict), reads(&old, &new, Policy::Strict)) {
             (true, true) => "both",
             (true, false) => "looser",
-            (false, true) if reads(&new, &old, Policy::Lenient) => "lenient",
+            (false, _) if reads(&new, &old, Policy::Lenient) => "lenient",
             (false, true) => "stricter",
             (false, false) => "neither",
         };
         assert_eq!(actual, verdict, "{line}");
+        assert!(reads(&new, &new, Policy::Strict), "{line}");
     }
 }

@@ -11,6 +11,7 @@ mod import;
 mod java_serializers;
 mod json_rules;
 mod json_trees;
+mod json_validation;
 mod log;
 mod lost_ids;
 mod memory;

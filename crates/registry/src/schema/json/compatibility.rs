@@ -1,204 +1,193 @@
 //! The comparison of JSON schemas: the reader must accept every document that the writer accepts.
 //!
-//! That is undecidable in practice, so this follows the rules of Confluent's registry, keyword by keyword. A
-//! schema is the conjunction of its *parts*: its plain keywords, each schema of its `allOf`, its `anyOf` and
-//! its `oneOf`. Each part of the reader must follow from some part of the writer.
+//! The reader is a conjunction of [`Requirement`]s. Each must follow from the writer's keywords, or else from
+//! every branch of one of the writer's unions. A change is refused if no such proof is found.
+//!
+//! As in Confluent's registry, the rule has three exceptions: `format` is ignored, a property with a default
+//! may become required, and the new or loosened branches of a `oneOf` may overlap.
 
+mod children;
+mod conjunction;
 mod keywords;
+mod slot;
+mod unevaluated;
+mod unions;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
-use serde_json::Value;
-
-use super::JsonSchema;
-use super::bundle::Bundle;
+use self::conjunction::Conjunction;
+use super::graph::{ANYTHING, Graph, NodeId, Types, Union};
 use crate::schema::{Fault, MESSAGE_COUNT_MAX, Policy, check_depth};
-
-/// The schema that accepts everything.
-static ANY: Value = Value::Bool(true);
 
 /// The problems of a comparison, or the limit that it has exceeded.
 type Problems = Result<Vec<Fault>, Fault>;
-type Pair = (*const Value, *const Value);
 
-impl JsonSchema {
-    pub fn read_problems(&self, writer: &Self, policy: Policy) -> Result<Vec<String>, Fault> {
-        let mut comparison = Comparison {
-            bundles: [&self.bundle, &writer.bundle],
-            policy,
-            depth: 0,
-            assumed: Default::default(),
-            refuted: BTreeMap::new(),
-            patterns: BTreeMap::new(),
-        };
-        Ok(comparison
-            .compare(self.bundle.root(), writer.bundle.root())?
-            .iter()
-            .map(Fault::to_string)
-            .collect())
-    }
+/// Returns the reasons why `reader` may reject a document of `writer`.
+///
+/// Errors: the comparison is nested too deeply.
+pub(super) fn read_problems(reader: &Graph, writer: &Graph, policy: Policy) -> Problems {
+    let rules = match policy {
+        Policy::Strict => Rules::Strict,
+        Policy::Lenient => Rules::Lenient,
+    };
+    let mut comparison = Comparison {
+        reader,
+        writer,
+        rules,
+        depth: 0,
+        assumed: BTreeSet::new(),
+        assumed_in_order: Vec::new(),
+        refuted: BTreeMap::new(),
+        last_branches: BTreeMap::new(),
+    };
+    comparison.compare(reader.root, &Conjunction::of(writer, [writer.root]))
+}
+
+/// The exceptions that apply, from the fewest to the most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rules {
+    /// Not even that for defaults. This is for the schemas of `not` and `if`, which only test a document.
+    Exact,
+    Strict,
+    Lenient,
+}
+
+/// The statement that a node of the reader accepts all documents of a conjunction of the writer.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Claim {
+    reader: NodeId,
+    /// The graph of `reader`, because the two change places within `not`.
+    graph: *const Graph,
+    rules: Rules,
+    written: Conjunction,
+}
+
+/// A part of the reader that is proved on its own.
+#[derive(Clone, Copy)]
+enum Requirement<'a> {
+    /// The keywords of a node, except for `all_of` and `unions`.
+    Keywords(NodeId),
+    Union(&'a Union),
 }
 
 struct Comparison<'a> {
-    /// Those of the reader and of the writer.
-    bundles: [&'a Bundle; 2],
-    policy: Policy,
+    reader: &'a Graph,
+    writer: &'a Graph,
+    rules: Rules,
     depth: usize,
-    /// The pairs that are being compared or have no problem, in order and as a set. Each may rely on those
-    /// before it.
-    assumed: (Vec<Pair>, BTreeSet<Pair>),
-    /// The first problem of the other pairs.
-    refuted: BTreeMap<Pair, Fault>,
-    patterns: BTreeMap<&'a str, Option<regex::Regex>>,
-}
-
-/// One part of the reader.
-#[derive(Clone, Copy)]
-enum Part<'a> {
-    Keywords(&'a Value),
-    Alternatives(&'a [Value]),
+    /// The claims that are proved or being proved. Assuming the latter ends the recursion of a schema.
+    assumed: BTreeSet<Claim>,
+    /// The same claims. The proof of each may rely on those before it.
+    assumed_in_order: Vec<Claim>,
+    /// The first problem of the other claims.
+    refuted: BTreeMap<Claim, Fault>,
+    /// The index of the branch that has matched last, for each union of the reader.
+    last_branches: BTreeMap<*const Union, usize>,
 }
 
 impl<'a> Comparison<'a> {
-    fn compare(&mut self, reader: &'a Value, writer: &'a Value) -> Problems {
-        let reader = self.resolve(0, reader)?;
-        let writer = self.resolve(1, writer)?;
-        let pair = (std::ptr::from_ref(reader), std::ptr::from_ref(writer));
-        if reader == true || writer == false || self.assumed.1.contains(&pair) {
+    fn compare(&mut self, reader: NodeId, written: &Conjunction) -> Problems {
+        if reader == ANYTHING || written.types == Types::NONE {
             return Ok(Vec::new());
         }
-        if let Some(problem) = self.refuted.get(&pair) {
+
+        let claim = Claim { reader, graph: self.reader, rules: self.rules, written: written.clone() };
+        if self.assumed.contains(&claim) {
+            return Ok(Vec::new());
+        }
+        if let Some(problem) = self.refuted.get(&claim) {
             return Ok(vec![problem.clone()]);
         }
-        let assumed_count = self.assumed.0.len();
-        self.assumed.0.push(pair);
-        self.assumed.1.insert(pair);
-        let problems = self.nested(|this| this.compare_parts(reader, writer, None))?;
+
+        let assumed_count = self.assumed_in_order.len();
+        self.assumed_in_order.push(claim.clone());
+        self.assumed.insert(claim.clone());
+
+        self.depth += 1;
+        check_depth(self.depth)?;
+        let problems = self.compare_requirements(reader, written)?;
+        self.depth -= 1;
+
         if let Some(problem) = problems.first() {
-            for pair in self.assumed.0.drain(assumed_count..) {
-                self.assumed.1.remove(&pair);
+            for dependent in self.assumed_in_order.drain(assumed_count..) {
+                self.assumed.remove(&dependent);
             }
-            self.refuted.insert(pair, problem.clone());
+            self.refuted.insert(claim, problem.clone());
         }
         Ok(problems)
     }
 
-    /// `only` restricts the writer to one of its types.
-    fn compare_parts(
-        &mut self,
-        reader: &'a Value,
-        writer: &'a Value,
-        only: Option<&'static str>,
-    ) -> Problems {
-        if reader == false {
-            return Ok(vec![Fault::new("the reader does not allow it")]);
-        }
-        let mut problems = self.follows(Part::Keywords(reader), writer, only)?;
-        for branches in alternatives(reader) {
-            problems.extend(self.follows(Part::Alternatives(branches), writer, only)?);
-        }
-        for part in list(reader, "allOf") {
-            problems.extend(self.compare_restricted(part, writer, only)?);
+    fn compare_requirements(&mut self, reader: NodeId, written: &Conjunction) -> Problems {
+        let mut problems = Vec::new();
+
+        for id in Conjunction::of(self.reader, [reader]).parts {
+            problems.extend(self.prove(Requirement::Keywords(id), written)?);
+            for union in &self.reader[id].unions {
+                problems.extend(self.compare_union(union, written)?);
+            }
             problems.truncate(MESSAGE_COUNT_MAX);
         }
         Ok(problems)
     }
 
-    fn compare_restricted(
-        &mut self,
-        reader: &'a Value,
-        writer: &'a Value,
-        only: Option<&'static str>,
-    ) -> Problems {
-        if only.is_none() {
-            return self.compare(reader, writer);
-        }
-        let reader = self.resolve(0, reader)?;
-        self.nested(|this| this.compare_parts(reader, writer, only))
-    }
-
-    /// Returns no problem if `part` follows from `writer`, and otherwise those of the closest attempt.
-    fn follows(&mut self, part: Part<'a>, writer: &'a Value, only: Option<&'static str>) -> Problems {
-        let writer = self.resolve(1, writer)?;
-        let mut problems = match part {
-            _ if writer == false => Vec::new(),
-            Part::Keywords(reader) => self.compare_keywords(reader, writer, only)?,
-            Part::Alternatives(branches) => self.find_branch(branches, writer, only)?,
+    /// Returns no problem if `requirement` follows from `written`, and otherwise those of the last attempt.
+    fn prove(&mut self, requirement: Requirement<'a>, written: &Conjunction) -> Problems {
+        let mut problems = match requirement {
+            _ if written.types == Types::NONE => Vec::new(),
+            Requirement::Keywords(id) => self.compare_keywords(id, written)?,
+            Requirement::Union(union) => self.find_branch(union, written)?,
         };
-        for conjunct in list(writer, "allOf") {
-            if !problems.is_empty() && self.nested(|this| this.follows(part, conjunct, only))?.is_empty() {
-                problems.clear();
-            }
-        }
-        for branches in alternatives(writer) {
+
+        for union_id in &written.open_unions {
             if problems.is_empty() {
                 break;
             }
-            problems.clear();
-            for branch in branches {
-                problems.extend(self.nested(|this| this.follows(part, branch, only))?);
-                problems.truncate(MESSAGE_COUNT_MAX);
-            }
+            problems = self.prove_for_each_branch(requirement, written, *union_id)?;
         }
         Ok(problems)
     }
 
-    fn find_branch(
-        &mut self,
-        branches: &'a [Value],
-        writer: &'a Value,
-        only: Option<&'static str>,
-    ) -> Problems {
-        let types = keywords::types(writer, only);
-        let mut closest = None;
-        for branch in branches {
-            let problems = self.compare_restricted(branch, writer, only)?;
-            if problems.is_empty() {
-                return Ok(problems);
-            }
-            if keywords::types(self.resolve(0, branch)?, None) == types {
-                closest.get_or_insert(problems);
-            }
-        }
-        if only.is_none() && writer.get("type").is_some_and(Value::is_array) {
-            let mut problems = Vec::new();
-            for only in types {
-                problems.extend(self.find_branch(branches, writer, Some(only))?);
-            }
-            return Ok(problems);
-        }
-        let missing = || {
-            Fault::new(format!("no alternative of the reader accepts the writer's {}", types.join(" or ")))
-        };
-        Ok(closest.unwrap_or_else(|| vec![missing()]))
+    fn accepts(&mut self, reader: NodeId, written: &Conjunction) -> Result<bool, Fault> {
+        Ok(self.compare(reader, written)?.is_empty())
     }
 
-    fn resolve(&mut self, side: usize, mut schema: &'a Value) -> Result<&'a Value, Fault> {
-        for depth in 0.. {
-            check_depth(depth)?;
-            let Some(target) = self.bundles[side].target(schema) else { break };
-            schema = target;
-        }
-        Ok(schema)
+    /// Returns `true` if every document of the writer's node passes the test of the reader's node.
+    fn is_superset(&mut self, reader: NodeId, writer: NodeId) -> Result<bool, Fault> {
+        self.limited_to(Rules::Exact, |this| this.accepts(reader, &Conjunction::of(this.writer, [writer])))
     }
 
-    fn nested(&mut self, compare: impl FnOnce(&mut Self) -> Problems) -> Problems {
-        self.depth += 1;
-        check_depth(self.depth)?;
-        let mut problems = compare(self)?;
-        self.depth -= 1;
-        problems.truncate(MESSAGE_COUNT_MAX);
-        Ok(problems)
+    /// Returns `true` if every document of the reader's node passes the test of the writer's node.
+    fn is_subset(&mut self, reader: NodeId, writer: NodeId) -> Result<bool, Fault> {
+        mem::swap(&mut self.reader, &mut self.writer);
+        let result = self.is_superset(writer, reader);
+        mem::swap(&mut self.reader, &mut self.writer);
+        result
+    }
+
+    fn is_equivalent(&mut self, reader: NodeId, writer: NodeId) -> Result<bool, Fault> {
+        Ok(self.is_superset(reader, writer)? && self.is_subset(reader, writer)?)
+    }
+
+    /// Runs `compare` with no more exceptions than `rules` has.
+    fn limited_to<T>(&mut self, rules: Rules, compare: impl FnOnce(&mut Self) -> T) -> T {
+        let outer_rules = self.rules;
+        self.rules = outer_rules.min(rules);
+        let result = compare(self);
+        self.rules = outer_rules;
+        result
     }
 }
 
-fn list<'a>(schema: &'a Value, keyword: &str) -> &'a [Value] {
-    schema.get(keyword).and_then(Value::as_array).map_or(&[], Vec::as_slice)
-}
-
-fn alternatives(schema: &Value) -> impl Iterator<Item = &[Value]> {
-    ["anyOf", "oneOf"]
-        .into_iter()
-        .map(|keyword| list(schema, keyword))
-        .filter(|branches| !branches.is_empty())
+/// Like [`Iterator::any`], for a test that can exceed a limit.
+fn try_any<T>(
+    items: impl IntoIterator<Item = T>,
+    mut test: impl FnMut(T) -> Result<bool, Fault>,
+) -> Result<bool, Fault> {
+    for item in items {
+        if test(item)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

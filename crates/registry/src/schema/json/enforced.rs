@@ -1,189 +1,319 @@
-//! The changes that make the definitions of a JSON schema fit for the validator.
+//! The schema that the validator enforces: a [`Graph`], printed in draft 2020-12.
 //!
-//! Keywords that the validator would get wrong are removed, so the result accepts at least what the schema
-//! does. Patterns with a counted repetition, which compile to megabytes, get an equivalent cheaper form.
+//! A keyword that the validator would get wrong is *relaxed*, so that it accepts more. `not`, `if`, `oneOf`
+//! and `maxContains` would turn that into a rejection, so they are relaxed too if they contain such a
+//! keyword.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
-use regex_syntax::ast::{self, AssertionKind, Ast, RepetitionKind, RepetitionRange};
 use serde_json::{Map, Value, json};
 
-use super::bundle::{reference_to, visit_mut};
+use super::graph::{ANYTHING, Bound, Conditional, Counts, Graph, Node, NodeId, Types};
+use super::pattern::{Alphabet, Pattern};
+use super::payload::{LARGE_INTEGER_MIN, Loss, Payload};
+use super::value::Number;
 
-/// Maximum size in bytes of a compiled pattern. The validator refuses 10 MiB, and translates a pattern
-/// slightly differently from [`is_supported`].
-const PATTERN_SIZE_MAX: usize = 8 << 20;
-/// Highest count of a repetition that is left as it is, because a failed pattern gives the clearer message.
-const SMALL_COUNT_MAX: u32 = 16;
-/// The keywords that would reject a valid value if a schema within them accepted too much.
-const NEGATING: [&str; 7] =
-    ["not", "if", "then", "else", "maxContains", "unevaluatedItems", "unevaluatedProperties"];
+/// Maximum nesting of the printed schemas. A deeper one becomes a definition, which bounds the recursion.
+const INLINE_DEPTH_MAX: usize = 8;
+/// The validator would compile a `regex` from each record, and refuses the operators of a `uri-template`.
+const UNSUPPORTED_FORMATS: [&str; 2] = ["regex", "uri-template"];
 
-/// Returns the definitions that payloads are validated with.
-pub(super) fn for_payloads(mut definitions: Vec<Value>) -> Vec<Value> {
-    visit_mut(&mut definitions, &mut |keywords| {
-        if let Some(Value::String(pattern)) = keywords.get_mut("pattern")
-            && regex_syntax::parse(pattern).is_err()
-        {
-            *pattern = escape_literals(pattern);
+/// One way to read a schema.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Reading {
+    pub asserts_formats: bool,
+    pub alphabet: Alphabet,
+    /// The loss in the payload's numbers that must not cause a rejection.
+    pub loss: Loss,
+}
+
+/// Returns a schema that accepts at least the payloads that `graph` does.
+pub(super) fn print(graph: &Graph, reading: Reading) -> Value {
+    let mut parents = vec![Vec::new(); graph.nodes.len()];
+    for (id, node) in graph.nodes.iter().enumerate() {
+        node.children().into_iter().for_each(|child| parents[child].push(id));
+    }
+
+    let mut relaxed = BTreeSet::new();
+    let mut pending =
+        Vec::from_iter((0..graph.nodes.len()).filter(|id| has_relaxed_keyword(&graph[*id], reading)));
+    while let Some(id) = pending.pop() {
+        if relaxed.insert(id) {
+            pending.extend(&parents[id]);
         }
-    });
-    share_counted_patterns(&mut definitions);
+    }
 
-    let mut is_relaxed = false;
-    visit_mut(&mut definitions, &mut |keywords| is_relaxed |= remove_unsupported(keywords));
+    let mut printer = Printer {
+        graph,
+        reading,
+        parents,
+        relaxed,
+        depth: 0,
+        referenced: Vec::new(),
+        pattern_indexes: BTreeMap::new(),
+        definitions: Map::new(),
+    };
+    let mut document = printer.reference(graph.root);
+    while let Some(id) = printer.referenced.pop() {
+        if !printer.definitions.contains_key(&id.to_string()) {
+            let definition = printer.node(&graph[id]);
+            printer.definitions.insert(id.to_string(), definition);
+        }
+    }
 
-    if is_relaxed {
-        visit_mut(&mut definitions, &mut |keywords| {
-            keywords.retain(|keyword, _| !NEGATING.contains(&&**keyword));
-            if let Some(alternatives) = keywords.remove("oneOf") {
-                keywords.entry("anyOf").or_insert(alternatives);
+    document["$defs"] = printer.definitions.into();
+    document
+}
+
+/// Returns `true` if a keyword of `node` itself may accept a value that the schema does not.
+fn has_relaxed_keyword(node: &Node, reading: Reading) -> bool {
+    let may_confuse_values = |value| reading.loss.max(rounded(value).loss) == Loss::Digits;
+    let is_only_integer = node.types.intersection(Types::NUMBER) == Types::INTEGER;
+    let is_format_unsupported =
+        node.format.as_deref().is_some_and(|name| UNSUPPORTED_FORMATS.contains(&name));
+
+    node.meta_schema.is_some()
+        || (reading.asserts_formats && is_format_unsupported)
+        || node.pattern.iter().any(|pattern| pattern.for_strings(reading.alphabet).is_none())
+        || node.pattern_properties.iter().any(|(pattern, _)| pattern.for_names(reading.alphabet).is_none())
+        || (is_only_integer && reading.loss >= Loss::Notation)
+        || node.minimum.iter().chain(&node.maximum).any(|bound| !is_exact_bound(bound, reading))
+        || node.multiple_of.iter().any(|factor| !is_small_factor(factor) || reading.loss >= Loss::Arithmetic)
+        || (node.has_unique_items && reading.loss == Loss::Digits)
+        || node
+            .values
+            .iter()
+            .flatten()
+            .filter(|value| Types::of(value) != Types::STRING)
+            .any(may_confuse_values)
+}
+
+/// Returns `true` if no other number is rounded to the limit.
+fn is_exact_bound(bound: &Bound, reading: Reading) -> bool {
+    rounded(&bound.limit).loss < Loss::Arithmetic && reading.loss < Loss::Digits
+}
+
+/// Returns `true` if the validator can check the factor. It finds that 19.99 is no multiple of 0.01.
+fn is_small_factor(factor: &Number) -> bool {
+    factor.is_integer() && (1.0..LARGE_INTEGER_MIN).contains(&factor.to_f64().abs())
+}
+
+/// Rounds a value of the schema in the same way as a payload.
+fn rounded(value: &impl fmt::Display) -> Payload {
+    Payload::parse(value.to_string().as_bytes()).expect("the value was parsed from a larger document")
+}
+
+struct Printer<'a> {
+    graph: &'a Graph,
+    reading: Reading,
+    /// The nodes that use each node, once for each use.
+    parents: Vec<Vec<NodeId>>,
+    /// The nodes that contain a relaxed keyword at any depth.
+    relaxed: BTreeSet<NodeId>,
+    depth: usize,
+    /// The nodes that need a definition.
+    referenced: Vec<NodeId>,
+    pattern_indexes: BTreeMap<&'a str, usize>,
+    definitions: Map<String, Value>,
+}
+
+impl<'a> Printer<'a> {
+    /// Prints a nested schema in place if possible, because compiling takes quadratic time in their number.
+    fn child(&mut self, id: NodeId) -> Value {
+        let node = &self.graph[id];
+        if id == ANYTHING || node.types == Types::NONE {
+            return Value::Bool(id == ANYTHING);
+        }
+        if self.parents[id].len() > 1 || id == self.graph.root || self.depth == INLINE_DEPTH_MAX {
+            return self.reference(id);
+        }
+
+        self.depth += 1;
+        let printed = self.node(node);
+        self.depth -= 1;
+        printed
+    }
+
+    fn children(&mut self, ids: &[NodeId]) -> Value {
+        ids.iter().map(|id| self.child(*id)).collect()
+    }
+
+    fn reference(&mut self, id: NodeId) -> Value {
+        self.referenced.push(id);
+        json!({ "$ref": format!("#/$defs/{id}") })
+    }
+
+    fn node(&mut self, node: &'a Node) -> Value {
+        let has_no_value = node.values.as_ref().is_some_and(BTreeSet::is_empty);
+        let has_no_branch = node.unions.iter().any(|union| union.branches.is_empty());
+        if node.types == Types::NONE || has_no_value || has_no_branch {
+            return Value::Bool(false);
+        }
+
+        let mut out = json!({});
+        if node.types != Types::ALL {
+            out["type"] = node.types.names().into();
+        }
+        if let Some(values) = &node.values {
+            out["enum"] = values.iter().map(|value| rounded(value).value).collect();
+        }
+
+        for (keyword, schema) in [
+            ("items", node.items),
+            ("unevaluatedItems", node.unevaluated_items),
+            ("additionalProperties", node.additional_properties),
+            ("propertyNames", node.property_names),
+            ("unevaluatedProperties", node.unevaluated_properties),
+        ] {
+            if let Some(id) = schema {
+                out[keyword] = self.child(id);
             }
-        });
-    }
-    definitions
-}
-
-/// Returns the definitions with which the schema itself is checked. They have no `pattern`, so a schema can
-/// be registered, compared and used for decoding whatever its patterns cost.
-pub(super) fn for_schema_check(mut definitions: Vec<Value>) -> Vec<Value> {
-    visit_mut(&mut definitions, &mut |keywords| {
-        if keywords.get("pattern").is_some_and(Value::is_string) {
-            keywords.remove("pattern");
-        }
-        remove_unsupported(keywords);
-    });
-    definitions
-}
-
-/// Escapes the characters that JavaScript takes literally, but the validator rejects: a hyphen after a class,
-/// as in `[\w-.]`, and a brace that starts no count, as in `^{[a-z]+}$`. Source: ECMA-262, annex B.1.2.
-fn escape_literals(pattern: &str) -> String {
-    let is_count = |text: &str| {
-        text.starts_with(|first: char| first.is_ascii_digit())
-            && text.chars().all(|character| character.is_ascii_digit() || character == ',')
-    };
-
-    let mut out = String::new();
-    let mut characters = pattern.chars();
-    // The previous character, if a backslash preceded it.
-    let mut escaped = None;
-
-    while let Some(character) = characters.next() {
-        let is_literal = match (escaped.take(), character) {
-            (Some('w' | 'W' | 'd' | 'D' | 's' | 'S'), '-') => true,
-            (Some('p' | 'P' | 'u' | 'x'), '{') => false,
-            (_, '{') => !characters.as_str().split_once('}').is_some_and(|(inside, _)| is_count(inside)),
-            _ => false,
-        };
-        if is_literal {
-            out.push('\\');
         }
 
-        out.push(character);
-        if character == '\\' {
-            escaped = characters.next();
-            out.extend(escaped);
-        }
+        self.add_number_keywords(node, &mut out);
+        self.add_string_keywords(node, &mut out);
+        self.add_array_keywords(node, &mut out);
+        self.add_object_keywords(node, &mut out);
+        self.add_combinations(node, &mut out);
+        out
     }
-    out
-}
 
-/// Moves each pattern with a counted repetition to a definition of its own. The validator then compiles it
-/// once, and not once for each property that uses it.
-fn share_counted_patterns(definitions: &mut Vec<Value>) {
-    let first_index = definitions.len();
-    let mut indexes = BTreeMap::new();
-    let mut shared = Vec::new();
-
-    visit_mut(definitions, &mut |keywords| {
-        let Some(Value::String(pattern)) = keywords.get("pattern") else { return };
-        if !pattern.contains('{') {
-            return;
+    fn add_number_keywords(&self, node: &Node, out: &mut Value) {
+        for (bound, inclusive, exclusive) in
+            [(&node.minimum, "minimum", "exclusiveMinimum"), (&node.maximum, "maximum", "exclusiveMaximum")]
+        {
+            let Some(bound) = bound else { continue };
+            let keyword =
+                if bound.is_exclusive && is_exact_bound(bound, self.reading) { exclusive } else { inclusive };
+            out[keyword] = rounded(&bound.limit).value;
         }
 
-        let index = *indexes.entry(pattern.clone()).or_insert_with(|| {
-            shared.push(as_length_limits(pattern).unwrap_or_else(|| json!({ "pattern": pattern })));
-            first_index + shared.len() - 1
-        });
-
-        if let Value::Array(parts) = keywords.entry("allOf").or_insert_with(|| json!([])) {
-            parts.push(reference_to(index));
-            keywords.remove("pattern");
+        let Some(factor) = node.multiple_of.as_ref().filter(|factor| is_small_factor(factor)) else { return };
+        let multiple = json!({ "multipleOf": factor.to_f64().abs() as u64 });
+        if self.reading.loss < Loss::Arithmetic {
+            add_part(out, multiple);
+        } else {
+            let small =
+                json!({ "exclusiveMinimum": -LARGE_INTEGER_MIN, "exclusiveMaximum": LARGE_INTEGER_MIN });
+            add_part(out, json!({ "if": small, "then": multiple }));
         }
-    });
+    }
 
-    definitions.extend(shared);
-}
+    fn add_string_keywords(&mut self, node: &'a Node, out: &mut Value) {
+        add_counts(out, "minLength", "maxLength", node.length);
 
-/// Returns the equivalent schema for a pattern that only repeats one class of characters many times. For
-/// example, `^[a-z]{1,500}$` becomes `^[a-z]*$` with a `minLength` of 1 and a `maxLength` of 500.
-fn as_length_limits(pattern: &str) -> Option<Value> {
-    let tree = ast::parse::Parser::new().parse(pattern).ok()?;
-    let Ast::Concat(concat) = &tree else { return None };
-    let [Ast::Assertion(start), Ast::Repetition(repetition), Ast::Assertion(end)] = &*concat.asts else {
-        return None;
-    };
-    let (count_min, count_max) = match repetition.op.kind {
-        RepetitionKind::Range(RepetitionRange::Bounded(count_min, count_max)) => (count_min, count_max),
-        RepetitionKind::Range(RepetitionRange::Exactly(count)) => (count, count),
-        RepetitionKind::Range(RepetitionRange::AtLeast(count)) if count > SMALL_COUNT_MAX => {
-            (count, u32::MAX)
+        if let Some(format) = node.format.as_deref()
+            && self.reading.asserts_formats
+            && !UNSUPPORTED_FORMATS.contains(&format)
+        {
+            out["format"] = format.into();
         }
-        _ => return None,
-    };
-
-    let is_anchored = start.kind == AssertionKind::StartLine && end.kind == AssertionKind::EndLine;
-    let is_one_character = matches!(
-        *repetition.ast,
-        Ast::Dot(_) | Ast::ClassBracketed(_) | Ast::ClassPerl(_) | Ast::ClassUnicode(_)
-    );
-    if !is_anchored || !is_one_character || count_max <= SMALL_COUNT_MAX {
-        return None;
+        if let Some(pattern) = &node.pattern {
+            self.add_pattern(pattern, out);
+        }
     }
 
-    let before_count = &pattern[..repetition.op.span.start.offset];
-    Some(json!({ "pattern": format!("{before_count}*$"), "minLength": count_min, "maxLength": count_max }))
+    /// Refers to a definition, so that a pattern is compiled once however many properties use it.
+    fn add_pattern(&mut self, pattern: &'a Pattern, out: &mut Value) {
+        let Some((text, lengths)) = pattern.for_strings(self.reading.alphabet) else { return };
+        let mut definition = json!({ "pattern": text });
+        add_counts(&mut definition, "minLength", "maxLength", *lengths);
+
+        let next_index = self.pattern_indexes.len();
+        let name = format!("pattern{}", self.pattern_indexes.entry(&pattern.text).or_insert(next_index));
+        out["$ref"] = format!("#/$defs/{name}").into();
+        self.definitions.insert(name, definition);
+    }
+
+    fn add_array_keywords(&mut self, node: &Node, out: &mut Value) {
+        add_counts(out, "minItems", "maxItems", node.item_count);
+
+        if node.has_unique_items && self.reading.loss < Loss::Digits {
+            out["uniqueItems"] = true.into();
+        }
+        if !node.prefix_items.is_empty() {
+            out["prefixItems"] = self.children(&node.prefix_items);
+        }
+
+        if let Some((contained, counts)) = node.contains {
+            out["contains"] = self.child(contained);
+            out["minContains"] = counts.min.into();
+            if counts.max < usize::MAX && !self.relaxed.contains(&contained) {
+                out["maxContains"] = counts.max.into();
+            }
+        }
+    }
+
+    fn add_object_keywords(&mut self, node: &Node, out: &mut Value) {
+        add_counts(out, "minProperties", "maxProperties", node.property_count);
+
+        if !node.required.is_empty() {
+            out["required"] = json!(node.required);
+        }
+        for (name, schema) in &node.properties {
+            out["properties"][name] = self.child(*schema);
+        }
+        for (name, schema) in &node.dependencies {
+            add_part(out, json!({ "dependentSchemas": { name: self.child(*schema) } }));
+        }
+
+        for (pattern, schema) in &node.pattern_properties {
+            match pattern.for_names(self.reading.alphabet) {
+                Some(text) => out["patternProperties"][text] = self.child(*schema),
+                // Any property may match the pattern.
+                None => out["additionalProperties"] = true.into(),
+            }
+        }
+    }
+
+    fn add_combinations(&mut self, node: &Node, out: &mut Value) {
+        for part in &node.all_of {
+            add_part(out, self.child(*part));
+        }
+
+        for union in &node.unions {
+            let is_relaxed = union.branches.iter().any(|branch| self.relaxed.contains(branch));
+            let keyword = if union.is_exclusive && !is_relaxed { "oneOf" } else { "anyOf" };
+            add_part(out, json!({ keyword: self.children(&union.branches) }));
+        }
+
+        if let Some(excluded) = node.not.filter(|excluded| !self.relaxed.contains(excluded)) {
+            out["not"] = self.child(excluded);
+        }
+
+        let Some(Conditional { condition, then, otherwise }) = node.conditional else { return };
+        if self.relaxed.contains(&condition) {
+            let if_met = json!({ "allOf": self.children(&[condition, then]) });
+            add_part(out, json!({ "anyOf": [if_met, self.child(otherwise)] }));
+        } else {
+            out["if"] = self.child(condition);
+            out["then"] = self.child(then);
+            out["else"] = self.child(otherwise);
+        }
+    }
 }
 
-/// Removes patterns that the validator cannot compile, such as those with lookahead, and a `multipleOf` with
-/// a fraction, which it checks in floating point. Returns `true` if there was any.
-fn remove_unsupported(keywords: &mut Map<String, Value>) -> bool {
-    let count_before = keywords.len();
-
-    if let Some(Value::String(pattern)) = keywords.get("pattern")
-        && !is_supported(pattern)
-    {
-        keywords.remove("pattern");
+fn add_counts(out: &mut Value, min_keyword: &str, max_keyword: &str, counts: Counts) {
+    if counts.min > 0 {
+        out[min_keyword] = counts.min.into();
     }
-
-    if let Some(Value::Object(by_pattern)) = keywords.get("patternProperties")
-        && !by_pattern.keys().all(|pattern| is_supported(pattern))
-    {
-        keywords.remove("patternProperties");
-        keywords.remove("additionalProperties");
+    if counts.max < usize::MAX {
+        out[max_keyword] = counts.max.into();
     }
-
-    if keywords.get("multipleOf").and_then(Value::as_f64).is_some_and(|factor| factor.fract() > 0.0) {
-        keywords.remove("multipleOf");
-    }
-
-    keywords.len() < count_before
 }
 
-/// Returns `true` if the validator can compile `pattern`.
-fn is_supported(pattern: &str) -> bool {
-    // The replacements below would hide an invalid range, such as that in `[\w-.]`.
-    if regex_syntax::parse(pattern).is_err() {
-        return false;
+/// Adds a schema that a value must match too.
+fn add_part(out: &mut Value, part: Value) {
+    // A mere reference needs no schema of its own.
+    let is_reference = part.as_object().is_some_and(|keywords| keywords.keys().eq(["$ref"]));
+    if is_reference && out.get("$ref").is_none() {
+        out["$ref"] = part["$ref"].clone();
+        return;
     }
 
-    // In JSON Schema these classes are defined by ASCII characters, which makes them much smaller.
-    let mut translated = pattern.to_owned();
-    for (class, ascii) in [(r"\w", "[[:word:]]"), (r"\d", "[0-9]"), (r"\W", "[[:^word:]]"), (r"\D", "[^0-9]")]
-    {
-        translated = translated.replace(class, ascii);
+    match &mut out["allOf"] {
+        Value::Array(parts) => parts.push(part),
+        absent => *absent = Value::Array(vec![part]),
     }
-
-    regex::RegexBuilder::new(&translated).size_limit(PATTERN_SIZE_MAX).build().is_ok()
 }

@@ -1,264 +1,208 @@
-//! The comparison of the plain keywords of two schemas.
+//! The comparison of the keywords that restrict a value as a whole.
 
-use ottla_protocol::collect::CollectTree;
-use serde_json::{Map, Value};
+use super::conjunction::Conjunction;
+use super::unions::are_disjoint;
+use super::{Comparison, Problems, Rules, try_any};
+use crate::schema::json::graph::{Conditional, Counts, Node, NodeId, Types};
+use crate::schema::json::value::Number;
+use crate::schema::{Fault, MESSAGE_COUNT_MAX};
 
-use super::{ANY, Comparison, Problems, list};
-use crate::schema::{Fault, MESSAGE_COUNT_MAX, Policy};
+impl Comparison<'_> {
+    pub(super) fn compare_keywords(&mut self, id: NodeId, written: &Conjunction) -> Problems {
+        let reader = &self.reader[id];
+        if reader.types == Types::NONE {
+            return Ok(vec![Fault::new("the reader does not allow it")]);
+        }
+        if !reader.types.contains(written.types) {
+            let reason = format!("the reader allows {}, but the writer {}", reader.types, written.types);
+            return Ok(vec![Fault::new(reason)]);
+        }
 
-const TYPES: [&str; 7] = ["array", "boolean", "integer", "null", "number", "object", "string"];
-/// The keywords for the least and the greatest size of each type.
-const SIZES: [(&str, &str, &str); 4] = [
-    ("string", "minLength", "maxLength"),
-    ("array", "minItems", "maxItems"),
-    ("array", "minContains", "maxContains"),
-    ("object", "minProperties", "maxProperties"),
-];
-/// The keywords with a schema that may only be loosened or dropped, each with its type.
-const CONSTRAINTS: [(&str, &str); 6] = [
-    ("array", "contains"),
-    ("array", "unevaluatedItems"),
-    ("object", "propertyNames"),
-    ("object", "unevaluatedProperties"),
-    ("", "then"),
-    ("", "else"),
-];
+        let parts = Vec::from_iter(written.nodes(self.writer));
+        let mut stricter = stricter_counts(reader, &parts, written.types);
+        stricter.extend(stricter_assertions(reader, &parts, written.types));
+        stricter.extend(self.stricter_tests(reader, written)?);
 
-/// Returns the types that the plain keywords allow, or only the type `only`.
-pub(super) fn types(schema: &Value, only: Option<&'static str>) -> Vec<&'static str> {
-    let is_allowed = |name: &&str| match (only, schema.get("type"), values(schema)) {
-        (Some(only), ..) => only == *name,
-        (_, Some(Value::Array(names)), _) => names.iter().any(|it| it == name),
-        (_, Some(declared), _) => declared == name,
-        (_, None, Some(values)) => values.iter().any(|value| type_of(value) == *name),
-        (_, None, None) => true,
-    };
-    TYPES.into_iter().filter(is_allowed).collect()
-}
-
-impl<'a> Comparison<'a> {
-    pub(super) fn compare_keywords(
-        &mut self,
-        reader: &'a Value,
-        writer: &'a Value,
-        only: Option<&'static str>,
-    ) -> Problems {
-        let own = types(reader, None);
-        let written = types(writer, only);
-        let has = |name: &str| name.is_empty() || written.contains(&name);
-        let is_read = |name: &str| own.contains(&name) || (name == "integer" && own.contains(&"number"));
-        if !written.iter().all(|name| is_read(name)) {
-            let written =
-                if written.len() == TYPES.len() { "any type".to_owned() } else { written.join(" or ") };
-            return Ok(vec![Fault::new(format!(
-                "the reader allows {}, but the writer {written}",
-                own.join(" or ")
-            ))]);
-        }
-        let mut stricter = Vec::new();
-        for (_, min, max) in SIZES.into_iter().filter(|(name, ..)| has(name)) {
-            let [own, other] = [reader, writer].map(|it| [min, max].map(|keyword| number(it, keyword)));
-            stricter.extend((own[0].unwrap_or(0.0) > other[0].unwrap_or(0.0)).then_some(min));
-            stricter.extend(own[1].is_some_and(|own| other[1].is_none_or(|it| own < it)).then_some(max));
-        }
-        if has("number") || has("integer") {
-            for (keyword, exclusive, sign) in
-                [("minimum", "exclusiveMinimum", 1.0), ("maximum", "exclusiveMaximum", -1.0)]
-            {
-                let [own, other] = [reader, writer].map(|it| bound(it, keyword, exclusive, sign));
-                stricter.extend((own > other).then_some(keyword));
-            }
-            let step = number(writer, "multipleOf").or((!has("number")).then_some(1.0));
-            let divides =
-                |own: f64| step.is_some_and(|it| (it / own - (it / own).round()).abs() < 1e-9 && it >= own);
-            stricter.extend(number(reader, "multipleOf").filter(|own| !divides(*own)).map(|_| "multipleOf"));
-        }
-        for (name, keyword) in [("string", "pattern"), ("array", "uniqueItems")] {
-            let differs =
-                reader.get(keyword).is_some_and(|own| own != false && Some(own) != writer.get(keyword));
-            stricter.extend((has(name) && differs).then_some(keyword));
-        }
-        if !self.has_no_new_condition(reader, writer)? {
-            stricter.push(if reader.get("not").is_some() { "not" } else { "if" });
-        }
         let message = |keyword| Fault::new(format!("the reader's `{keyword}` is stricter than the writer's"));
-        let mut problems: Vec<_> = stricter.into_iter().map(message).collect();
-        problems.extend(missing_value(reader, writer, only));
-        for (_, keyword) in CONSTRAINTS.into_iter().filter(|(name, _)| has(name)) {
-            if !self.compare(or_any(reader, keyword), or_any(writer, keyword))?.is_empty() {
-                problems.push(message(keyword));
-            }
+        let mut problems = Vec::from_iter(stricter.into_iter().map(message));
+        problems.extend(self.missing_value(reader, written));
+
+        if let Some(conditional) = reader.conditional {
+            problems.extend(self.compare_conditional(conditional, written)?);
         }
-        if has("object") {
-            problems.extend(self.compare_properties(reader, writer)?);
-            problems.extend(self.compare_requirements(reader, writer)?);
+        if written.types.contains(Types::OBJECT) {
+            let objects = written.only(Types::OBJECT);
+            problems.extend(self.compare_properties(id, &objects)?);
+            problems.extend(self.compare_required(reader, &parts));
+            problems.extend(self.compare_dependencies(reader, &objects)?);
         }
-        if has("array") {
-            problems.extend(self.compare_items(reader, writer)?);
+        if written.types.contains(Types::ARRAY) {
+            problems.extend(self.compare_items(id, &written.only(Types::ARRAY))?);
         }
         Ok(problems)
     }
 
-    /// Returns `true` if the reader's `not` excludes no more than the writer's, and its `if` is the same.
-    fn has_no_new_condition(&mut self, reader: &'a Value, writer: &'a Value) -> Result<bool, Fault> {
-        for keyword in ["not", "if"] {
-            let Some(own) = reader.get(keyword) else { continue };
-            let Some(other) = writer.get(keyword) else { return Ok(false) };
-            self.bundles.reverse();
-            let is_within = self.compare(other, own)?.is_empty();
-            self.bundles.reverse();
-            if !is_within || (keyword == "if" && !self.compare(own, other)?.is_empty()) {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
-    fn compare_properties(&mut self, reader: &'a Value, writer: &'a Value) -> Problems {
-        let mut problems = Vec::new();
-        for keyword in ["properties", "patternProperties"] {
-            let names =
-                [reader, writer].into_iter().flat_map(|it| members(it, keyword)).map(|it| it.0).collect_set();
-            for name in names {
-                let listed = [reader, writer].map(|it| it.get(keyword).and_then(|it| it.get(name)));
-                let [own, other] =
-                    [(listed[0], reader), (listed[1], writer)].map(|(listed, object)| match listed {
-                        Some(schema) => Ok(schema),
-                        None => self.unlisted(object, Some(name).filter(|_| keyword == "properties")),
-                    });
-                let own = own?;
-                let other = other?;
-                let is_added = listed[1].is_none() && other == true;
-                let is_removed = listed[0].is_none() && own == false;
-                if self.policy == Policy::Lenient && (is_added || is_removed) {
-                    continue;
-                }
-                let mut found = self.compare(own, other)?;
-                if is_added && !found.is_empty() {
-                    found = vec![Fault::new(
-                        "it is new in the reader, but the writer allows any value under its name; \
-                         register a version with `additionalProperties: false` once at the level NONE",
-                    )];
-                }
-                problems.extend(found.into_iter().map(|problem| problem.within(name)));
-                problems.truncate(MESSAGE_COUNT_MAX);
-            }
-        }
-        let others =
-            self.compare(or_any(reader, "additionalProperties"), or_any(writer, "additionalProperties"))?;
-        problems.extend(others.into_iter().map(|problem| problem.within("(additional properties)")));
-        Ok(problems)
-    }
-
-    /// Returns the schema for a property that `object` does not list.
-    fn unlisted(&mut self, object: &'a Value, name: Option<&String>) -> Result<&'a Value, Fault> {
-        for (pattern, schema) in members(object, "patternProperties") {
-            let compile = || regex::RegexBuilder::new(pattern).size_limit(256 << 10).build().ok();
-            let regex = self.patterns.entry(pattern).or_insert_with(compile);
-            if regex.as_ref().zip(name).is_some_and(|(regex, name)| regex.is_match(name)) {
-                return Ok(schema);
-            }
-        }
-        Ok(or_any(object, "additionalProperties"))
-    }
-
-    fn compare_requirements(&mut self, reader: &'a Value, writer: &'a Value) -> Problems {
-        let has_default = |name: &str| reader["properties"][name].get("default").is_some();
-        let required =
-            missing(list(reader, "required"), list(writer, "required")).filter(|name| !has_default(name));
-        let problem = |name| {
-            Fault::new("the reader requires it and has no default, but the writer does not").within(name)
+    /// Returns the problem of a value that the reader's `enum` or `const` lacks.
+    fn missing_value(&self, reader: &Node, written: &Conjunction) -> Option<Fault> {
+        let allowed = reader.values.as_ref()?;
+        let Some(values) = written.values(self.writer) else {
+            return Some(Fault::new("the reader allows only listed values, but the writer allows any"));
         };
-        let mut problems: Vec<_> = required.take(MESSAGE_COUNT_MAX).map(problem).collect();
-        let keywords = ["dependencies", "dependentRequired", "dependentSchemas"];
-        for (name, own) in keywords.into_iter().flat_map(|keyword| members(reader, keyword)) {
-            let mut others = keywords.into_iter().filter_map(|keyword| writer.get(keyword)?.get(name));
-            let is_kept = match (own, others.find(|other| other.is_array() == own.is_array())) {
-                (Value::Array(own), other) => {
-                    let other = other.and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
-                    missing(own, other).next().is_none()
-                }
-                (_, other) => self.compare(own, other.unwrap_or(&ANY))?.is_empty(),
-            };
-            if !is_kept {
+
+        let missing = values.into_iter().find(|value| !allowed.contains(value))?;
+        Some(Fault::new(format!("the reader does not allow the writer's value {missing}")))
+    }
+
+    /// Returns those of `not`, `contains` and `propertyNames` that do not follow from the writer.
+    fn stricter_tests(&mut self, reader: &Node, written: &Conjunction) -> Result<Vec<&'static str>, Fault> {
+        let graph = self.writer;
+        let mut stricter = Vec::new();
+
+        if let Some(excluded) = reader.not {
+            let is_never_written =
+                are_disjoint((self.reader, &Conjunction::of(self.reader, [excluded])), (graph, written));
+            let others = written.nodes(graph).filter_map(|node| node.not);
+            if !is_never_written && !try_any(others, |other| self.is_subset(excluded, other))? {
+                stricter.push("not");
+            }
+        }
+
+        if let Some(contains) = reader.contains
+            && written.types.contains(Types::ARRAY)
+        {
+            let others = written.nodes(graph).filter_map(|node| node.contains);
+            if !try_any(others, |other| self.is_looser_contains(contains, other))? {
+                stricter.push("contains");
+            }
+        }
+
+        if let Some(names) = reader.property_names
+            && written.types.contains(Types::OBJECT)
+        {
+            let others = Conjunction::of(graph, written.nodes(graph).filter_map(|node| node.property_names));
+            if !self.accepts(names, &others.only(Types::STRING))? {
+                stricter.push("propertyNames");
+            }
+        }
+        Ok(stricter)
+    }
+
+    fn is_looser_contains(
+        &mut self,
+        (own, own_counts): (NodeId, Counts),
+        (other, other_counts): (NodeId, Counts),
+    ) -> Result<bool, Fault> {
+        if own_counts.min > other_counts.min || own_counts.max < other_counts.max {
+            return Ok(false);
+        }
+
+        // A looser schema matches more items, which may then exceed the maximum.
+        if own_counts.max == usize::MAX {
+            self.is_superset(own, other)
+        } else {
+            self.is_equivalent(own, other)
+        }
+    }
+
+    fn compare_conditional(&mut self, own: Conditional, written: &Conjunction) -> Problems {
+        let graph = self.writer;
+        let mut if_met = written.clone();
+        let mut if_not_met = written.clone();
+
+        for other in written.nodes(graph).filter_map(|node| node.conditional) {
+            if self.is_equivalent(own.condition, other.condition)? {
+                if_met = if_met.and(graph, [other.condition, other.then]);
+                if_not_met = if_not_met.and(graph, [other.otherwise]);
+            }
+        }
+
+        // A new condition often tests for a new kind of event, which the writer does not have.
+        let condition = Conjunction::of(self.reader, [own.condition]);
+        let mut problems = self.compare(own.otherwise, &if_not_met)?;
+        if !are_disjoint((self.reader, &condition), (graph, written)) {
+            problems.extend(self.compare(own.then, &if_met)?);
+        }
+        Ok(problems)
+    }
+
+    fn compare_required(&self, reader: &Node, parts: &[&Node]) -> Vec<Fault> {
+        let is_written = |name: &str| parts.iter().any(|part| part.required.contains(name));
+        let has_default = |name: &str| {
+            self.rules != Rules::Exact
+                && reader.properties.get(name).is_some_and(|id| self.reader[*id].has_default)
+        };
+
+        let missing = reader.required.iter().filter(|name| !is_written(name) && !has_default(name));
+        let reason = "the reader requires it and has no default, but the writer does not";
+        missing.take(MESSAGE_COUNT_MAX).map(|name| Fault::new(reason).within(name)).collect()
+    }
+
+    fn compare_dependencies(&mut self, reader: &Node, written: &Conjunction) -> Problems {
+        let mut problems = Vec::new();
+
+        for (name, own) in &reader.dependencies {
+            let all = written.nodes(self.writer).flat_map(|node| &node.dependencies);
+            let others = all.filter(|(other_name, _)| other_name == name).map(|(_, schema)| *schema);
+            if !self.accepts(*own, &written.and(self.writer, others))? {
                 problems
                     .push(Fault::new("the reader has more dependencies of it than the writer").within(name));
             }
         }
         Ok(problems)
     }
+}
 
-    fn compare_items(&mut self, reader: &'a Value, writer: &'a Value) -> Problems {
-        let [(own, own_rest), (other, other_rest)] =
-            [reader, writer].map(|schema| match schema.get("items") {
-                Some(Value::Array(tuple)) => (&**tuple, or_any(schema, "additionalItems")),
-                _ => (list(schema, "prefixItems"), or_any(schema, "items")),
-            });
-        let mut problems = Vec::new();
-        for index in 0..own.len().max(other.len()) {
-            let found =
-                self.compare(own.get(index).unwrap_or(own_rest), other.get(index).unwrap_or(other_rest))?;
-            problems.extend(found.into_iter().map(|problem| problem.within(index)));
-            problems.truncate(MESSAGE_COUNT_MAX);
+/// Returns the reader's limits on sizes that none of the writer's `parts` implies.
+fn stricter_counts(reader: &Node, parts: &[&Node], types: Types) -> Vec<&'static str> {
+    let mut stricter = Vec::new();
+    let mut compare = |counted_type, min_keyword, max_keyword, counts: fn(&Node) -> Counts| {
+        if !types.contains(counted_type) {
+            return;
         }
-        problems
-            .extend(self.compare(own_rest, other_rest)?.into_iter().map(|problem| problem.within("(items)")));
-        Ok(problems)
-    }
-}
 
-/// Returns the problem of a value that only the writer's `enum` or `const` allows.
-fn missing_value(reader: &Value, writer: &Value, only: Option<&str>) -> Option<Fault> {
-    let own = values(reader)?.iter().map(Value::to_string).collect_set();
-    let Some(written) = values(writer) else {
-        let is_null = types(writer, None) == ["null"] || only == Some("null");
-        return (!is_null)
-            .then(|| Fault::new("the reader allows only listed values, but the writer allows any"));
+        if counts(reader).min > parts.iter().map(|part| counts(part).min).max().unwrap_or(0) {
+            stricter.push(min_keyword);
+        }
+        if counts(reader).max < parts.iter().map(|part| counts(part).max).min().unwrap_or(usize::MAX) {
+            stricter.push(max_keyword);
+        }
     };
-    let written =
-        written.iter().filter(|value| only.is_none_or(|only| only == type_of(value) || value.is_number()));
-    let missing = written.map(Value::to_string).find(|value| !own.contains(value))?;
-    Some(Fault::new(format!("the reader does not allow the writer's value {missing}")))
+
+    compare(Types::STRING, "minLength", "maxLength", |node| node.length);
+    compare(Types::ARRAY, "minItems", "maxItems", |node| node.item_count);
+    compare(Types::OBJECT, "minProperties", "maxProperties", |node| node.property_count);
+    stricter
 }
 
-/// Returns the names in `own` that `other` lacks.
-fn missing<'a>(own: &'a [Value], other: &'a [Value]) -> impl Iterator<Item = &'a str> {
-    let other = other.iter().filter_map(Value::as_str).collect_set();
-    own.iter().filter_map(Value::as_str).filter(move |name| !other.contains(name))
-}
+/// Returns the reader's other keywords without a schema that none of the writer's `parts` implies.
+fn stricter_assertions(reader: &Node, parts: &[&Node], types: Types) -> Vec<&'static str> {
+    let mut stricter = Vec::new();
+    let mut require = |keyword, restricted_types, is_implied_by: &dyn Fn(&Node) -> bool| {
+        if types.overlaps(restricted_types) && !parts.iter().any(|part| is_implied_by(part)) {
+            stricter.push(keyword);
+        }
+    };
 
-/// Returns a bound in a form in which the greater one is stricter. `sign` is -1 for a maximum.
-fn bound(schema: &Value, keyword: &str, exclusive: &str, sign: f64) -> Option<(f64, bool)> {
-    // Draft 4 has a flag where the later drafts have a number.
-    let inclusive = number(schema, keyword).map(|it| (sign * it, schema[exclusive] == true));
-    let exclusive = number(schema, exclusive).map(|it| (sign * it, true));
-    if exclusive > inclusive { exclusive } else { inclusive }
-}
-
-fn values(schema: &Value) -> Option<&[Value]> {
-    schema.get("const").map(std::slice::from_ref).or_else(|| Some(schema.get("enum")?.as_array()?))
-}
-
-fn type_of(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "null",
-        Value::Bool(_) => "boolean",
-        Value::Number(number) if number.as_f64().is_some_and(|it| it.fract() == 0.0) => "integer",
-        Value::Number(_) => "number",
-        Value::String(_) => "string",
-        Value::Array(_) => "array",
-        Value::Object(_) => "object",
+    if let Some(own) = &reader.minimum {
+        require("minimum", Types::NUMBER, &|part| part.minimum.iter().any(|other| own.is_minimum_of(other)));
     }
-}
+    if let Some(own) = &reader.maximum {
+        require("maximum", Types::NUMBER, &|part| part.maximum.iter().any(|other| own.is_maximum_of(other)));
+    }
+    if let Some(own) = &reader.multiple_of {
+        let divides = |other: &Number| other == own || other.is_multiple_of(own) == Some(true);
+        let restricted_types = if divides(&Number::one()) { Types::FRACTION } else { Types::NUMBER };
+        require("multipleOf", restricted_types, &|part| part.multiple_of.iter().any(divides));
+    }
 
-fn number(schema: &Value, keyword: &str) -> Option<f64> {
-    schema.get(keyword)?.as_f64()
-}
-
-fn or_any<'a>(schema: &'a Value, keyword: &str) -> &'a Value {
-    schema.get(keyword).unwrap_or(&ANY)
-}
-
-fn members<'a>(schema: &'a Value, keyword: &str) -> impl Iterator<Item = (&'a String, &'a Value)> + use<'a> {
-    schema.get(keyword).and_then(Value::as_object).into_iter().flat_map(Map::iter)
+    if let Some(own) = &reader.pattern {
+        require("pattern", Types::STRING, &|part| part.pattern.iter().any(|other| other.text == own.text));
+    }
+    if reader.has_unique_items {
+        require("uniqueItems", Types::ARRAY, &|part| part.has_unique_items);
+    }
+    if reader.meta_schema.is_some() {
+        require("$ref", Types::ALL, &|part| part.meta_schema == reader.meta_schema);
+    }
+    stricter
 }

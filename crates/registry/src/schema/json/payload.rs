@@ -1,0 +1,90 @@
+//! Payloads in the form that the validator takes, in which a number has 64 bits.
+
+use serde_json::{Map, Value};
+
+use super::value::parse_document;
+use crate::decimal::Decimal;
+use crate::schema::Fault;
+use crate::schema::document::Document;
+
+/// Magnitude from which the validator's division of doubles may be wrong for integers.
+pub(super) const LARGE_INTEGER_MIN: f64 = (1_u64 << 52) as f64;
+
+/// The loss when the validator reads a number, in ascending order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Loss {
+    None,
+    /// Only the notation: `1.0` becomes an integer, which it is not for Java's validator.
+    Notation,
+    /// A large integer keeps its identity, but is rounded for bounds and for `multipleOf`.
+    Arithmetic,
+    /// The number becomes equal to others.
+    Digits,
+}
+
+pub(super) struct Payload {
+    pub value: Value,
+    /// The greatest loss among its numbers.
+    pub loss: Loss,
+    /// `true` if all strings and names are ASCII.
+    pub is_ascii: bool,
+}
+
+impl Payload {
+    /// Errors: the text is not JSON, or exceeds a limit.
+    pub fn parse(text: &[u8]) -> Result<Self, Fault> {
+        let mut payload = Self { value: Value::Null, loss: Loss::None, is_ascii: true };
+        payload.value = payload.convert(parse_document(text)?);
+        Ok(payload)
+    }
+
+    fn convert(&mut self, document: Document) -> Value {
+        match document {
+            Document::Null => Value::Null,
+            Document::Bool(flag) => flag.into(),
+            Document::Number(text) => {
+                let (number, loss) = round(&text);
+                self.loss = self.loss.max(loss);
+                number
+            }
+            Document::String(text) => {
+                self.is_ascii &= text.is_ascii();
+                text.into()
+            }
+            Document::Array(items) => items.into_iter().map(|item| self.convert(item)).collect(),
+            Document::Object(members) => {
+                let mut converted = Map::new();
+                for (name, value) in members {
+                    self.is_ascii &= name.is_ascii();
+                    converted.insert(name, self.convert(value));
+                }
+                converted.into()
+            }
+        }
+    }
+}
+
+/// Returns the nearest value of a JSON number. Unlike the rounding of `serde_json`, this never reverses the
+/// order of two numbers, so a number that is within an inclusive bound stays within it.
+fn round(text: &str) -> (Value, Loss) {
+    let nearest: f64 = text.parse().expect("Rust parses every number of JSON");
+    let double = nearest.clamp(f64::MIN, f64::MAX);
+    let is_large = double.abs() >= LARGE_INTEGER_MIN;
+
+    if let Some(integer) = text.parse().ok().and_then(serde_json::Number::from_i128) {
+        return (integer.into(), if is_large { Loss::Arithmetic } else { Loss::None });
+    }
+
+    let is_preserved = match (Decimal::parse(text), Decimal::parse(&format!("{double:e}"))) {
+        (Some(written), Some(printed)) => written.compare(&printed).is_eq(),
+        _ => false,
+    };
+    let loss = if is_large || !is_preserved {
+        Loss::Digits
+    } else if double.fract() == 0.0 {
+        Loss::Notation
+    } else {
+        Loss::None
+    };
+    (double.into(), loss)
+}

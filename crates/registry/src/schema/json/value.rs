@@ -1,0 +1,181 @@
+//! JSON values with the equality of JSON Schema: numbers by their exact value, and objects in any order.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::LazyLock;
+
+use regex::bytes::{Captures, Regex};
+
+use crate::decimal::Decimal;
+use crate::schema::Fault;
+use crate::schema::document::Document;
+
+/// The members of an object.
+pub(super) type Members = BTreeMap<String, Json>;
+
+/// A JSON value. It is displayed as compact JSON with sorted names.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Json {
+    Null,
+    Bool(bool),
+    Number(Number),
+    String(String),
+    Array(Vec<Self>),
+    Object(Members),
+}
+
+impl Json {
+    /// Errors: the text is not JSON, or exceeds a limit.
+    pub fn parse(text: &[u8]) -> Result<Self, Fault> {
+        Self::from_document(parse_document(text)?)
+    }
+
+    fn from_document(document: Document) -> Result<Self, Fault> {
+        Ok(match document {
+            Document::Null => Self::Null,
+            Document::Bool(flag) => Self::Bool(flag),
+            Document::Number(text) => Self::Number(Number::new(text)?),
+            Document::String(text) => Self::String(text),
+            Document::Array(items) => {
+                Self::Array(items.into_iter().map(Self::from_document).collect::<Result<_, _>>()?)
+            }
+            Document::Object(written) => {
+                let mut members = Members::new();
+                for (name, value) in written {
+                    members.insert(name, Self::from_document(value)?);
+                }
+                Self::Object(members)
+            }
+        })
+    }
+
+    /// Returns the member `name` of an object.
+    pub fn get(&self, name: &str) -> Option<&Self> {
+        if let Self::Object(members) = self { members.get(name) } else { None }
+    }
+
+    /// Returns the member `name` of an object, if it is a string.
+    pub fn get_str(&self, name: &str) -> Option<&str> {
+        if let Some(Self::String(text)) = self.get(name) { Some(text) } else { None }
+    }
+
+    /// Returns a short form for a message.
+    pub fn summary(&self) -> String {
+        match self {
+            Self::Array(_) => "an array".to_owned(),
+            Self::Object(_) => "an object".to_owned(),
+            _ => self.to_string(),
+        }
+    }
+}
+
+impl fmt::Display for Json {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let quoted = |text: &str| serde_json::Value::from(text);
+        let separator = |index: usize| if index == 0 { "" } else { "," };
+
+        match self {
+            Self::Null => f.write_str("null"),
+            Self::Bool(flag) => write!(f, "{flag}"),
+            Self::Number(number) => write!(f, "{number}"),
+            Self::String(text) => write!(f, "{}", quoted(text)),
+            Self::Array(items) => {
+                f.write_str("[")?;
+                for (index, item) in items.iter().enumerate() {
+                    write!(f, "{}{item}", separator(index))?;
+                }
+                f.write_str("]")
+            }
+            Self::Object(members) => {
+                f.write_str("{")?;
+                for (index, (name, value)) in members.iter().enumerate() {
+                    write!(f, "{}{}:{value}", separator(index), quoted(name))?;
+                }
+                f.write_str("}")
+            }
+        }
+    }
+}
+
+/// A number as it was written. [`Decimal::parse`] accepts the text.
+#[derive(Clone)]
+pub(super) struct Number(String);
+
+impl Number {
+    fn new(text: String) -> Result<Self, Fault> {
+        if Decimal::parse(&text).is_none() {
+            return Err(Fault::limit("the exponent of a number has more than 32 bits"));
+        }
+        Ok(Self(text))
+    }
+
+    pub fn one() -> Self {
+        Self("1".to_owned())
+    }
+
+    pub fn is_integer(&self) -> bool {
+        self.decimal().is_integer()
+    }
+
+    /// See [`Decimal::is_multiple_of`].
+    pub fn is_multiple_of(&self, factor: &Self) -> Option<bool> {
+        self.decimal().is_multiple_of(&factor.decimal())
+    }
+
+    /// Returns the nearest double, which may be infinite.
+    pub fn to_f64(&self) -> f64 {
+        self.0.parse().expect("Rust parses every number of JSON")
+    }
+
+    fn decimal(&self) -> Decimal {
+        Decimal::parse(&self.0).expect("the constructor has checked the text")
+    }
+}
+
+impl fmt::Display for Number {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl Ord for Number {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.decimal().compare(&other.decimal())
+    }
+}
+
+impl PartialOrd for Number {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Number {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Number {}
+
+/// Parses a text as the clients do. Errors: it is not JSON, or exceeds a limit.
+pub(super) fn parse_document(text: &[u8]) -> Result<Document, Fault> {
+    Document::parse_lenient(text).or_else(|_| Document::parse_lenient(&replace_lone_surrogates(text)))
+}
+
+/// Replaces each escape of half a surrogate pair with that of U+FFFD. Java and JavaScript write one for a
+/// string that was cut within an emoji. That is valid JSON, but no `String` can hold it.
+fn replace_lone_surrogates(text: &[u8]) -> Cow<'_, [u8]> {
+    static ESCAPE: LazyLock<Regex> = LazyLock::new(|| {
+        let pair = r"\\ud[89ab][0-9a-f]{2}\\ud[c-f][0-9a-f]{2}";
+        let half = r"\\(?-i:u)d[89a-f][0-9a-f]{2}";
+        Regex::new(&format!(r"(?i-u){pair}|(?<half>{half})|\\\\")).expect("the pattern is valid")
+    });
+
+    ESCAPE.replace_all(text, |escape: &Captures<'_>| match escape.name("half") {
+        Some(_) => br"\ufffd".to_vec(),
+        None => escape[0].to_vec(),
+    })
+}
