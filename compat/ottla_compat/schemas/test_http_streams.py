@@ -37,7 +37,7 @@ class Stream(contextlib.AbstractContextManager):
         self.connection.send("".join(f"{len(chunk):x}\r\n{chunk}\r\n" for chunk in chunks).encode())
 
     def receipts(self, count=None):
-        """Returns the offset or else the error code of the next receipts, by default until the response ends."""
+        """Returns the offset or else the error code of the next receipts, by default of all."""
         lines = self.response if count is None else [self.response.readline() for _ in range(count)]
         return [receipt.get("offset", receipt["error_code"]) for receipt in map(json.loads, lines)]
 

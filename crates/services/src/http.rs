@@ -124,7 +124,7 @@ pub trait Api: Send + Sync + 'static {
 /// The handler of one *stream*: a request whose body is a sequence of JSON objects of any length. Each object
 /// gets a *receipt* while the request is open.
 pub trait StreamHandler: Send {
-    /// Returns a receipt for each of the next `objects`, in their order. Its body is JSON without line breaks.
+    /// Returns a receipt for each of the next `objects`, in their order. Its body is one line of JSON.
     fn handle<'a>(
         &'a mut self,
         objects: &'a [Vec<u8>],
