@@ -93,7 +93,7 @@ impl Review {
 
             // This is the cheapest operation that parses the schema.
             let source = self.state.source(version.context(), &version.schema).map_err(WorkError::Schema);
-            match source.and_then(|source| workers.record_name(&source, &[0])) {
+            match source.and_then(|source| workers.record_names(&source, &[0])) {
                 Ok(_) | Err(WorkError::Input(_)) => {}
                 Err(WorkError::Schema(fault)) => remarks.push(format!(
                     "version {} of {:.200} (id {}) can be served, but not decoded, validated or compared: {fault}",
