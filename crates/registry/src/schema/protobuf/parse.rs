@@ -301,7 +301,7 @@ impl Parser<'_> {
         Ok(EnumValueDescriptorProto { name: Some(name.to_owned()), number: Some(number), options: None })
     }
 
-    /// Returns the reserved ranges, and adds the reserved names to `names`. Wire lets one statement have both.
+    /// Returns the reserved ranges, and adds the reserved names to `names`. Wire allows both at once.
     fn reserved(&mut self, max: i32, names: &mut Vec<String>) -> Result<Vec<(i32, i32)>, Fault> {
         let mut ranges = Vec::new();
         loop {
