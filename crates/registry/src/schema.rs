@@ -121,7 +121,7 @@ impl Source {
 
         Ok(Parsed(match self.schema_type {
             SchemaType::Avro => Format::Avro(avro::Avro::parse(self)?),
-            SchemaType::Protobuf => Format::Protobuf(protobuf::Protobuf::parse(self)?),
+            SchemaType::Protobuf => Format::Protobuf(Box::new(protobuf::Protobuf::parse(self)?)),
             SchemaType::Json => Format::Json(json::JsonSchema::parse(self)?),
         }))
     }
@@ -132,7 +132,7 @@ pub struct Parsed(Format);
 
 enum Format {
     Avro(avro::Avro),
-    Protobuf(protobuf::Protobuf),
+    Protobuf(Box<protobuf::Protobuf>),
     Json(json::JsonSchema),
 }
 
