@@ -18,9 +18,9 @@ use ottla_protocol::budget::Tenant;
 use ottla_protocol::record::RecordHeader;
 use ottla_protocol::record::records::Headers;
 use ottla_registry::framing::{Framed, Part};
-use ottla_registry::readable::{Decoder, Guessing, RecordFields};
 use ottla_registry::schema::{JsonStyle, SchemaType};
 use ottla_registry::workers::Workers;
+use ottla_registry::{Decoder, Guessing, RecordFields};
 use serde_json::Value;
 
 use crate::{POOL, Registry};
