@@ -120,8 +120,8 @@ impl Encoder<'_> {
         };
         let Document::String(text) = value else { return binary_type.parse(value) };
 
-        // A string is either the logical type's text, or has one character for each byte. A UUID's length tells
-        // which. But "12" can be both for a decimal, so the style decides.
+        // A string is either the logical type's text, or has one character for each byte. A UUID's length
+        // tells which. But "12" can be both for a decimal, so the style decides.
         match input {
             Input::Data(_)
                 if matches!(binary_type, BinaryType::Uuid) && text.chars().count() != size_of::<u128>() =>

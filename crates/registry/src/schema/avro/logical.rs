@@ -47,8 +47,8 @@ pub(super) enum BinaryType {
 }
 
 impl Logical {
-    /// Returns the logical type in the definition `object` of `node`. An unknown or invalid one is ignored, as
-    /// the specification requires.
+    /// Returns the logical type in the definition `object` of `node`. An unknown or invalid one is ignored,
+    /// as the specification requires.
     pub fn parse(node: &Node, object: &Document) -> Option<Self> {
         let Document::String(name) = object.get("logicalType")? else { return None };
 
