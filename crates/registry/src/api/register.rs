@@ -320,10 +320,7 @@ impl<'a> Call<'a> {
     /// Returns the response to a registration. A serializer runs the rules of the schema in it, and without
     /// one only those that it has sent.
     fn registered(&self, version: &Version, candidate: &Candidate) -> Result<Value, ApiError> {
-        // Java also counts its message indexes in that schema. Normalization can move them, and the config may
-        // turn it on without the serializer's knowledge.
-        let may_have_moved = candidate.is_normalized && version.schema.schema_type == SchemaType::Protobuf;
-        if !version.schema.has_attributes() && !may_have_moved {
+        if !version.schema.has_attributes() {
             return Ok(
                 json!({ "id": version.id, "version": version.number, "guid": version.schema.guid.to_string() }),
             );

@@ -283,14 +283,3 @@ fn read_only_node_returns_only_stored_versions() {
     assert_eq!(registry.register("a", &json!({ "schema": r#"{"type": "int"}"# })), 1);
     assert_eq!(registry.register("b", &stored), 42205);
 }
-
-#[test]
-fn registration_returns_the_protobuf_text_that_a_config_has_normalized() {
-    let mut registry = Registry::new();
-    registry.send("PUT /config/p", &json!({ "normalize": true }));
-    let body = json!({ "schemaType": "PROTOBUF", "schema": "syntax = 'proto3'; message M {}" });
-
-    let response = registry.send("POST /subjects/p/versions", &body);
-
-    assert_eq!(response, registry.call("GET /subjects/p/versions/1"));
-}
