@@ -43,7 +43,7 @@ impl Document {
             return Err(Fault::limit(format!("it has more than {PAYLOAD_SIZE_MAX} bytes")));
         }
 
-        let checked: &RawValue = serde_json::from_slice(text)
+        let checked = serde_json::from_slice::<&RawValue>(text)
             .map_err(|error| Fault::new(format!("it is not JSON, in which a string has quotes: {error}")))?;
         Reader { rest: checked.get(), repeated_names }.value(0)
     }

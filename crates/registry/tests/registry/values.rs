@@ -1,4 +1,4 @@
-//! Values on their way from JSON to a payload and back. `compat` compares random ones with other libraries.
+//! Conversions from JSON to a payload and back. `compat` compares random ones with other libraries.
 
 use ottla_registry::schema::{JsonStyle, Parsed, SchemaType};
 
