@@ -39,8 +39,8 @@ impl Decimal {
         self.scale
     }
 
-    /// Returns the sign and the digits of the number × 10^`scale`, or `None` if that product has a fraction or
-    /// more than `digit_count_max` digits.
+    /// Returns the sign and the digits of the number × 10^`scale`, or `None` if that product has a fraction
+    /// or more than `digit_count_max` digits.
     pub fn unscaled(&self, scale: i64, digit_count_max: usize) -> Option<String> {
         let significant = self.significant_digits();
         if significant.is_empty() {

@@ -59,8 +59,8 @@ impl Document {
         members.iter().find(|(key, _)| key == name).map(|(_, value)| value)
     }
 
-    /// Returns the nearest `f32` or `f64` of a number, unless that overflows. A string can name the values that
-    /// JSON lacks.
+    /// Returns the nearest `f32` or `f64` of a number, unless that overflows. A string can name the values
+    /// that JSON lacks.
     pub fn to_float<T: FromStr + Into<f64> + Copy>(&self) -> Option<T> {
         match self {
             Self::Number(text) => parse_finite(text),

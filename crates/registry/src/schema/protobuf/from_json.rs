@@ -68,7 +68,8 @@ impl Field {
         }
     }
 
-    /// Finds a field. Declared names go first, because `fooBar` may be one, and also the JSON name of `foo_bar`.
+    /// Finds a field. Declared names go first, because `fooBar` may be one, and also the JSON name of
+    /// `foo_bar`.
     fn named(message: &MessageDescriptor, name: &str) -> Option<Self> {
         match message.get_field_by_name(name).or_else(|| message.get_field_by_json_name(name)) {
             Some(field) => Some(Self::declared(&field)),

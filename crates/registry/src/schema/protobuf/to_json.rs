@@ -1,8 +1,8 @@
 //! Protobuf payloads as JSON. Source: <https://protobuf.dev/programming-guides/json/>.
 //!
-//! Fields have their declared names, 64-bit integers have no quotes, and a field without presence is shown even
-//! if it is zero. Every parser of the mapping accepts that. Where the mapping has no form for a value, the
-//! value's fields or bytes are shown, so that it does not hide the rest of its record.
+//! Fields have their declared names, 64-bit integers have no quotes, and a field without presence is shown
+//! even if it is zero. Every parser of the mapping accepts that. Where the mapping has no form for a value,
+//! the value's fields or bytes are shown, so that it does not hide the rest of its record.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
