@@ -109,6 +109,9 @@ fn field_is_printed_as_wire_reads_it() {
 fn schemas_that_confluent_accepts_are_printed() {
     for content in [
         "message M { string user_id = 1; string userId = 2; optional int32 _id = 3; optional int32 id = 4; }",
+        "message M { oneof a { int32 a = 1; } }",
+        "import 'google/protobuf/descriptor.proto';
+         extend google.protobuf.FieldOptions { int32 a = 50000; string b = 50000; }",
         "enum E { LOW = -1; NONE = 0; ZERO = 0; }",
         "message M { reserved 1, 'a'; int32 b = 1; oneof empty {} }",
         "package my-shop; import 'unused.proto'; message M {}",
@@ -161,4 +164,19 @@ fn public_imports_pass_on_their_messages() {
         source.imports = imports.map(|(file, text)| (file.to_owned(), text.into())).into();
         assert_eq!(source.parse().unwrap().record_names(&[]), [name]);
     }
+}
+
+#[test]
+fn enums_may_have_values_with_the_same_name() {
+    let text =
+        "enum A { X = 1; } enum B { X = 2; } message M { optional A a = 1; optional B b = 2 [default = X]; }";
+    let schema = protobuf(text);
+    let json = r#"{"a":"X","b":"X"}"#;
+
+    let mut record = Vec::new();
+    schema.encode(json.as_bytes(), None, JsonStyle::Plain, &mut record).unwrap();
+    assert_eq!(record, b"\0\x08\x01\x10\x02");
+    assert_eq!(schema.decode(&[], &record[1..], JsonStyle::Plain).unwrap(), json);
+
+    assert!(parse(SchemaType::Protobuf, &text.replace("= X", "= Y")).is_err());
 }

@@ -146,7 +146,11 @@ pub(super) fn check_resolved(file: &FileDescriptor) -> Result<(), Fault> {
     for extension in file.parent_pool().all_extensions() {
         let message = extension.containing_message();
         let number = extension.number();
-        if message.get_field(number).is_some() || !numbers.insert((message.full_name().to_owned(), number)) {
+
+        // Unrelated libraries give their options the same number, and `protoc` only warns of that.
+        let is_option = message.parent_file().name() == "google/protobuf/descriptor.proto";
+        let is_repeated = !numbers.insert((message.full_name().to_owned(), number));
+        if message.get_field(number).is_some() || (is_repeated && !is_option) {
             return Err(Fault::new(format!("`{}` has two fields with the number {number}", message.name())));
         }
     }

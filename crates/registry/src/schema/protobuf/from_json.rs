@@ -14,7 +14,7 @@ use prost_reflect::{
     OneofDescriptor,
 };
 
-use super::link::has_presence;
+use super::link::{find_value, has_presence};
 use super::well_known::{self, BYTES_MEMBER, Form, NULL_VALUE, TYPE_MEMBER, TimeFields};
 use crate::decimal::Decimal;
 use crate::schema::document::{Document, Member, parse_finite};
@@ -338,7 +338,7 @@ fn enum_number(values: &EnumDescriptor, value: &Document) -> Option<i32> {
     match value {
         Document::Null if values.full_name() == NULL_VALUE => Some(0),
         Document::String(name) => {
-            values.get_value_by_name(name).map(|known| known.number()).or_else(|| integer(value))
+            find_value(values, name).map(|known| known.number()).or_else(|| integer(value))
         }
         _ => integer(value),
     }

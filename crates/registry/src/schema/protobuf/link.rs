@@ -9,9 +9,9 @@ use ottla_protocol::collect::CollectTree;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::field_descriptor_proto::Label;
 use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
-use prost_reflect::{DescriptorPool, FieldDescriptor, FileDescriptor};
+use prost_reflect::{DescriptorPool, EnumDescriptor, EnumValueDescriptor, FieldDescriptor, FileDescriptor};
 
-use super::definition::{Definition, ImportKind, camel_case, for_each_field, for_each_scope};
+use super::definition::{Definition, ImportKind, camel_case, for_each_field, for_each_scope, qualify};
 use super::{built_in, elements, parse};
 use crate::schema::Fault;
 
@@ -60,7 +60,21 @@ pub(super) fn add_file(
     elements::check_resolved(&file)?;
 
     copy_resolved_names(file.file_descriptor_proto().clone(), &mut definition.file);
+    check_enum_defaults(pool, &mut definition.file)?;
     Ok((file, definition))
+}
+
+/// Returns the declared name of an enum's value.
+pub(super) fn value_name(value: &EnumValueDescriptor) -> &str {
+    value.name().rsplit('.').next().unwrap_or_default()
+}
+
+/// Returns the value with the declared `name`.
+pub(super) fn find_value(values: &EnumDescriptor, name: &str) -> Option<EnumValueDescriptor> {
+    // The well-known files are not relaxed.
+    let found =
+        values.get_value_by_name(&qualify(values.name(), name)).or_else(|| values.get_value_by_name(name));
+    found.filter(|value| value_name(value) == name)
 }
 
 /// Returns `true` if a payload distinguishes the absence of `field` from its default.
@@ -109,11 +123,18 @@ fn relax(file: &mut FileDescriptorProto) {
     for_each_scope(file, &mut |_, scope| {
         needs_proto2 |= is_refused_in_proto3(scope);
         separate_json_names(scope);
+        separate_oneof_names(scope);
 
         scope.reserved_range.clear();
         for enumeration in &mut scope.enum_type {
             enumeration.reserved_range.clear();
             enumeration.options.get_or_insert_default().allow_alias = Some(true);
+
+            // In Java the scope of a value is its enum, so two enums may both have `UNKNOWN`.
+            let enum_name = enumeration.name().to_owned();
+            for value in &mut enumeration.value {
+                value.name = Some(qualify(&enum_name, value.name()));
+            }
         }
     });
 
@@ -122,6 +143,11 @@ fn relax(file: &mut FileDescriptorProto) {
         file.syntax = None;
     }
     for_each_field(file, &mut |field| {
+        // The library would not find the renamed value.
+        if !field.type_name().is_empty() {
+            field.default_value = None;
+        }
+
         // An explicit `false` is reserved for `has_presence`.
         field.proto3_optional.take_if(|is_optional| !*is_optional);
 
@@ -152,6 +178,30 @@ fn separate_json_names(message: &mut DescriptorProto) {
             field.json_name = field.name.clone();
         }
     }
+}
+
+/// Renames a oneof that has the name of a field, which Java allows.
+fn separate_oneof_names(message: &mut DescriptorProto) {
+    let taken = message.field.iter().map(|field| field.name().to_owned()).collect_set();
+    for oneof in &mut message.oneof_decl {
+        if taken.contains(oneof.name()) {
+            oneof.name = Some(format!("({})", oneof.name()));
+        }
+    }
+}
+
+/// Checks the defaults that the relaxed file lacks. The type names must be resolved.
+fn check_enum_defaults(pool: &DescriptorPool, file: &mut FileDescriptorProto) -> Result<(), Fault> {
+    let mut result = Ok(());
+    for_each_field(file, &mut |field| {
+        if let Some(default) = &field.default_value
+            && let Some(type_name) = field.type_name().strip_prefix('.')
+            && pool.get_enum_by_name(type_name).and_then(|values| find_value(&values, default)).is_none()
+        {
+            result = Err(Fault::new(format!("the default `{default}` is not a value of `{type_name}`")));
+        }
+    });
+    result
 }
 
 fn copy_resolved_names(mut resolved: FileDescriptorProto, declared: &mut FileDescriptorProto) {

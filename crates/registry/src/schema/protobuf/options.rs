@@ -7,6 +7,7 @@ use std::fmt;
 use prost_reflect::prost_types::UninterpretedOption;
 use prost_reflect::{DynamicMessage, Kind, Value};
 
+use super::link::value_name;
 use super::scanner::{Scanner, decimal, into_string, quoted};
 use crate::schema::{Fault, check_depth};
 
@@ -186,7 +187,7 @@ impl Constant {
             Value::String(text) => Self::String(text.clone().into_bytes()),
             Value::Bytes(bytes) => Self::String(bytes.to_vec()),
             Value::EnumNumber(number) => match kind.as_enum().and_then(|values| values.get_value(*number)) {
-                Some(named) => Self::Literal(named.name().to_owned()),
+                Some(named) => Self::Literal(value_name(&named).to_owned()),
                 None => literal(number),
             },
             Value::Message(message) => Self::Message(members_of(message)),

@@ -10,7 +10,7 @@ use prost_reflect::{
     DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
 };
 
-use super::link::has_presence;
+use super::link::{has_presence, value_name};
 use super::well_known::{self, BYTES_MEMBER, Form, NULL_VALUE, TYPE_MEMBER, TimeFields};
 use crate::schema::document::JsonText;
 use crate::schema::{Fault, check_depth};
@@ -132,7 +132,7 @@ impl Printer<'_> {
             Value::Bytes(bytes) => self.out.print(STANDARD.encode(bytes)),
             Value::EnumNumber(number) => match kind.as_enum().and_then(|values| values.get_value(*number)) {
                 Some(known) if known.parent_enum().full_name() == NULL_VALUE => self.out.push("null"),
-                Some(known) => self.out.print(known.name()),
+                Some(known) => self.out.print(value_name(&known)),
                 None => self.out.print(number),
             },
             Value::Message(message) => self.message(message, depth + 1)?,
