@@ -91,7 +91,7 @@ class Comparison:
             with self.failures.rule("the schema is registered", name):
                 subject.register(schema.text if form == "text" else descriptor)
                 self.check_text(subject, schema, written, facts, parsed["strings"])
-                self.check_serialized(subject, schema, written, facts)
+                self.check_serialized(subject, schema, compiled, facts)
                 self.add_records(subject, schema, written)
 
                 # A Python producer with `use.latest.version` counts in its class, whatever was registered.
@@ -116,11 +116,11 @@ class Comparison:
         with self.failures.rule("the text finds its version", subject.name):
             assert subject.look_up(text) == subject.id
 
-    def check_serialized(self, subject, schema, written, facts):
+    def check_serialized(self, subject, schema, compiled, facts):
         with self.failures.rule("protobuf-java links the descriptor", subject.name):
             linked = self.link(subject.fetch("?format=serialized"))
-            with self.failures.rule("the descriptor has the producer's indexes", subject.name):
-                assert_same(indexes(schema, linked["messages"]), written)
+            with self.failures.rule("the descriptor has the indexes of the class", subject.name):
+                assert_same(indexes(schema, linked["messages"]), compiled)
             with self.failures.rule("the descriptor has the same facts", subject.name):
                 assert_same(without_custom_options(linked["facts"]), without_custom_options(facts))
 

@@ -67,6 +67,8 @@ pub(crate) struct Schema {
     pub fingerprint: OnceLock<Option<[u8; 32]>>,
     /// The same after normalization.
     pub normalized_fingerprint: OnceLock<Option<[u8; 32]>>,
+    /// The same with the message indexes of `protoc`.
+    pub compiled_fingerprint: OnceLock<Option<[u8; 32]>>,
 }
 
 impl Schema {
@@ -95,6 +97,7 @@ impl Schema {
             guid,
             fingerprint: OnceLock::new(),
             normalized_fingerprint: OnceLock::new(),
+            compiled_fingerprint: OnceLock::new(),
         }
     }
 

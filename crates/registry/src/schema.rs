@@ -78,6 +78,17 @@ pub(crate) enum Form {
     Sorted,
     /// Sorted, and the entries of Protobuf's maps have no index. Java counts so with `normalize.schemas`.
     Normalized,
+    /// Sorted, and Protobuf's messages have the indexes that `protoc` gives them. It serves only to compare.
+    Compiled,
+}
+
+/// The position of the types of `map<>` and `group` fields in a Protobuf descriptor.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ImplicitPosition {
+    /// That of the field, as in `protoc`.
+    AtField,
+    /// After the declared messages, as in Confluent's registry.
+    Last,
 }
 
 /// The text of a schema, with those of all schemas that it refers to.
@@ -209,7 +220,12 @@ impl Parsed {
     /// Returns a Protobuf schema as a `FileDescriptorProto` in base64, and `None` for other formats.
     #[must_use]
     pub fn serialized(&self) -> Option<String> {
-        if let Format::Protobuf(schema) = &self.0 { Some(schema.serialized()) } else { None }
+        self.serialized_with(ImplicitPosition::AtField)
+    }
+
+    /// Like [`Self::serialized`], in either order.
+    pub(crate) fn serialized_with(&self, position: ImplicitPosition) -> Option<String> {
+        if let Format::Protobuf(schema) = &self.0 { Some(schema.serialized(position)) } else { None }
     }
 
     /// Errors: a default of Avro does not fit its field.

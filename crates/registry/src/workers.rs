@@ -30,7 +30,7 @@ pub use self::pool::{Isolation, PoolSize, WorkerPool};
 pub use self::serve::run_if_worker;
 use self::wire::Operation;
 pub(crate) use self::wire::Printed;
-use crate::schema::{Fault, Form, JsonStyle, Policy, SchemaType, Source};
+use crate::schema::{Fault, Form, ImplicitPosition, JsonStyle, Policy, SchemaType, Source};
 
 /// Time for which a request should wait for workers. It is below the default `request.timeout.ms` of Kafka's
 /// clients. Without a deadline, it applies to each slice of an operation.
@@ -133,8 +133,12 @@ impl Workers {
     }
 
     /// Returns a Protobuf schema as a `FileDescriptorProto` in base64, and `None` for other formats.
-    pub(crate) fn serialized(&self, schema: &HashedSource) -> Result<Option<String>, WorkError> {
-        self.run_on_schemas(Operation::Serialize, &[schema])
+    pub(crate) fn serialized(
+        &self,
+        schema: &HashedSource,
+        position: ImplicitPosition,
+    ) -> Result<Option<String>, WorkError> {
+        self.run_on_schemas(Operation::Serialize(position), &[schema])
     }
 
     /// Returns an Avro schema with the definitions of its imports, and `None` for other formats.

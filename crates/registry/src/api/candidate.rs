@@ -233,6 +233,39 @@ impl<'a> Call<'a> {
         })
     }
 
+    /// Returns the one of `versions` that Ottla has printed, and that `protoc` compiles to the candidate's class.
+    /// An earlier Ottla stored every class so, although Java counts the messages of that text differently.
+    pub(super) fn find_source_of_class(
+        &self,
+        candidate: &Candidate,
+        versions: &[&'a Version],
+        config: &Config,
+    ) -> Result<Option<&'a Version>, ApiError> {
+        let Schema { schema_type, text, references, metadata, rule_set, .. } = &candidate.given;
+        let counts_entries =
+            candidate.is_serialized() || (text.contains("map_entry") && candidate.form != Form::Normalized);
+        if *schema_type != SchemaType::Protobuf || !counts_entries {
+            return Ok(None);
+        }
+
+        let mut sources = versions.to_vec();
+        sources.retain(|version| {
+            let stored = &version.schema.text;
+            !version.user.is_empty() && (stored.contains("map<") || stored.contains("group "))
+        });
+        let Some(first) = sources.first() else { return Ok(None) };
+
+        let given = Schema::new(
+            *schema_type,
+            Arc::clone(text),
+            references.clone(),
+            [metadata.clone(), rule_set.clone()],
+        );
+        let compiled = self.parse_candidate(first.context(), given, Form::Compiled);
+        compiled.check_searched()?;
+        Ok(self.find_registered(&compiled, &sources, config)?)
+    }
+
     /// Returns the one of `versions` that is the candidate: with exactly its attributes, or else with further
     /// ones, which it may have inherited.
     pub(super) fn find(
@@ -343,10 +376,10 @@ fn stored_fingerprint(
 ) -> Result<Option<[u8; 32]>, WorkError> {
     // Another registry normalizes differently, so its text is sorted again. Its messages keep their indexes.
     let schema = &version.schema;
-    let (form, cache) = if candidate.form != Form::Declared {
-        (Form::Sorted, &schema.normalized_fingerprint)
-    } else {
-        (Form::Declared, &schema.fingerprint)
+    let (form, cache) = match candidate.form {
+        Form::Declared => (Form::Declared, &schema.fingerprint),
+        Form::Sorted | Form::Normalized => (Form::Sorted, &schema.normalized_fingerprint),
+        Form::Compiled => (Form::Compiled, &schema.compiled_fingerprint),
     };
     if let Some(known) = cache.get() {
         return Ok(*known);

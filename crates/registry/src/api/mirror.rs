@@ -293,6 +293,7 @@ fn with_moved_reference(referrer: &Version, from: &Version, to: &Version) -> Ver
         guid: old.guid,
         fingerprint: OnceLock::new(),
         normalized_fingerprint: OnceLock::new(),
+        compiled_fingerprint: OnceLock::new(),
     };
     Version { schema: Arc::new(schema), ..referrer.clone() }
 }

@@ -10,7 +10,7 @@ use super::{ApiError, Call, Code, LIST_SIZE_MAX};
 use crate::attributes;
 use crate::framing::SchemaId;
 use crate::record::{OWNER_FIELD, Version};
-use crate::schema::SchemaType;
+use crate::schema::{ImplicitPosition, SchemaType};
 use crate::state::referenced;
 use crate::subject::{self, DEFAULT_CONTEXT};
 
@@ -171,7 +171,12 @@ impl<'a> Call<'a> {
     pub(super) fn text_in_format(&self, version: &Version, format: &str) -> Result<Option<String>, ApiError> {
         let source = || self.state.source(version.context(), &version.schema);
         match (format, version.schema.schema_type) {
-            ("serialized", SchemaType::Protobuf) => Ok(self.workers.serialized(&source()?)?),
+            ("serialized", SchemaType::Protobuf) => {
+                // Stored records depend on the order in which the id's first registry has returned it.
+                let is_foreign = version.user.is_empty();
+                let position = if is_foreign { ImplicitPosition::Last } else { ImplicitPosition::AtField };
+                Ok(self.workers.serialized(&source()?, position)?)
+            }
             ("ignore_extensions", SchemaType::Protobuf) => {
                 Err(Code::Unprocessable.error("format=ignore_extensions is not supported: omit it"))
             }

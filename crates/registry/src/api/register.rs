@@ -35,6 +35,13 @@ impl<'a> Call<'a> {
 
         candidate.source()?;
 
+        // The descriptor that is returned for such a version has the sender's message indexes.
+        if candidate.is_serialized()
+            && let Some(found) = self.find_source_of_class(&candidate, &versions, &config)?
+        {
+            return self.described(found);
+        }
+
         // Operators set the config `normalize` so that a compiled class finds the `.proto` file that they
         // have registered. Such a producer cannot register a text with its own message indexes.
         if candidate.form == Form::Sorted && candidate.given.schema_type == SchemaType::Protobuf {
@@ -104,18 +111,31 @@ impl<'a> Call<'a> {
         }
 
         candidate.check_searched()?;
-        if let Some(error) = read_only_error {
-            return Err(error);
-        }
-        mode.check_writable(&subject)?;
-
-        let version = if mode == Mode::Import {
-            self.imported_version(&subject, &body, &candidate)?
-        } else {
-            self.new_version(&subject, &body, &candidate, &config)?
+        let created = match read_only_error.or_else(|| mode.check_writable(&subject).err()) {
+            Some(error) => Err(error),
+            None if mode == Mode::Import => self.imported_version(&subject, &body, &candidate),
+            None => self.new_version(&subject, &body, &candidate, &config),
         };
-        self.store(&version)?;
-        self.registered(&version, &candidate)
+
+        match created {
+            Ok(version) => {
+                self.store(&version)?;
+                self.registered(&version, &candidate)
+            }
+            // A producer that cannot get a version with its own message indexes keeps the one that it had.
+            Err(error) if error.status() < 500 && body.id.is_none() && body.version.is_none() => {
+                let live = self.versions(&subject, false).unwrap_or_default();
+                let known = self.find_source_of_class(&candidate, &live, &config)?.ok_or(error)?;
+
+                // Java counts in the text of the response, if that has one.
+                if candidate.is_serialized() {
+                    self.registered(known, &candidate)
+                } else {
+                    self.described(known)
+                }
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns the live version that a registration asks for. Errors: it has another id than `body`.

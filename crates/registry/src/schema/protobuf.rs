@@ -30,7 +30,7 @@ use self::link::{add_file, as_descriptor};
 use self::print::{Names, print};
 pub(crate) use self::wire::{read_indexes, without_schema};
 use super::document::Document;
-use super::{Fault, Form, Source};
+use super::{Fault, Form, ImplicitPosition, Source};
 
 /// The name of the schema's own file in its pool.
 const FILE_NAME: &str = "default";
@@ -110,17 +110,18 @@ impl Protobuf {
         canonical_text(arranged)
     }
 
-    /// Returns the descriptor in base64. The implicit messages come last, so that every other message has the
-    /// same index as in the text.
-    pub fn serialized(&self) -> String {
+    /// Returns the descriptor in base64.
+    pub fn serialized(&self, position: ImplicitPosition) -> String {
         let definition = &self.definition;
         let mut file =
             definition.descriptor(&|name| self.file.dependencies().any(|import| import.name() == name));
-        for_each_scope(&mut file, &mut |name, scope| {
-            move_last(&mut scope.nested_type, |nested| {
-                definition.implicit.contains(&qualify(name, nested.name()))
+        if position == ImplicitPosition::Last {
+            for_each_scope(&mut file, &mut |name, scope| {
+                move_last(&mut scope.nested_type, |nested| {
+                    definition.implicit.contains(&qualify(name, nested.name()))
+                });
             });
-        });
+        }
 
         STANDARD.encode(elements::serialize(&file, &definition.options))
     }

@@ -201,7 +201,7 @@ fn run(operation: &Operation, schemas: &[&Parsed], input: &[u8]) -> Result<Vec<u
             let fingerprint: Option<Hash> = schema.former_identity().map(|text| Sha256::digest(text).into());
             Ok(to_json(&fingerprint))
         }
-        Operation::Serialize => Ok(to_json(&schema.serialized())),
+        Operation::Serialize(position) => Ok(to_json(&schema.serialized_with(*position))),
         Operation::Resolve => Ok(to_json(&schema.resolved_text()?)),
         Operation::CheckNew => schema.check_new().map(|()| to_json(&())),
         Operation::CheckDefaults => schema.check_defaults().map(|()| to_json(&())),

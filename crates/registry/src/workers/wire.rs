@@ -14,7 +14,7 @@ use bytes::{Buf, Bytes};
 use serde::{Deserialize, Serialize};
 
 use super::Hash;
-use crate::schema::{Fault, Form, JsonStyle, PAYLOAD_SIZE_MAX, Policy, Source};
+use crate::schema::{Fault, Form, ImplicitPosition, JsonStyle, PAYLOAD_SIZE_MAX, Policy, Source};
 
 /// Maximum size in bytes of the entries of a message that has more than one input or output.
 pub(super) const SLICE_SIZE_MAX: usize = 256 << 10;
@@ -43,7 +43,7 @@ pub(super) enum Operation {
     Print(Form),
     Fingerprint(Form),
     FormerFingerprint,
-    Serialize,
+    Serialize(ImplicitPosition),
     Resolve,
     CheckNew,
     CheckDefaults,

@@ -31,14 +31,13 @@ fn declarations(text: &str) -> String {
 
 #[test]
 fn text_and_descriptor_keep_the_registered_positions() {
-    for (map, expected) in
-        [(MAP, "Events Created Deleted"), (WRITTEN_OUT, "Events LabelsEntry Created Deleted")]
-    {
+    let compiled = "Events LabelsEntry Created Deleted";
+    for (map, expected) in [(MAP, "Events Created Deleted"), (WRITTEN_OUT, compiled)] {
         let schema = protobuf(&events(map));
         let descriptor = protobuf(&schema.serialized().unwrap());
 
         assert_eq!(declarations(&schema.text().unwrap()), expected);
-        assert_eq!(declarations(&descriptor.text().unwrap()), expected);
+        assert_eq!(declarations(&descriptor.text().unwrap()), compiled);
         assert_eq!(declarations(&schema.normalized_text().unwrap()), "Events Created Deleted");
     }
 }
@@ -179,4 +178,38 @@ fn enums_may_have_values_with_the_same_name() {
     assert_eq!(schema.decode(&[], &record[1..], JsonStyle::Plain).unwrap(), json);
 
     assert!(parse(SchemaType::Protobuf, &text.replace("= X", "= Y")).is_err());
+}
+
+#[test]
+fn descriptor_has_the_order_of_the_registry_that_stored_the_text() {
+    let mut registry = Registry::new();
+    assert_eq!(registry.register("own", &body(&events(MAP))), 1);
+    registry.adopt("adopted", 2, &body(&events(MAP)));
+
+    for (id, expected) in [(1, "Events LabelsEntry Created Deleted"), (2, "Events Created Deleted")] {
+        let response = registry.call(&format!("GET /schemas/ids/{id}?format=serialized"));
+        let descriptor = protobuf(response["schema"].as_str().unwrap());
+        assert_eq!(declarations(&descriptor.text().unwrap()), expected);
+    }
+}
+
+#[test]
+fn class_keeps_the_version_that_an_earlier_ottla_stored_for_it() {
+    let mut registry = Registry::new();
+    assert_eq!(registry.register("s", &body(&events(MAP))), 1);
+    assert_eq!(registry.register("s", &body(&(events(MAP) + "message Added {}"))), 2);
+
+    let python = body(&protobuf(&events(WRITTEN_OUT)).serialized().unwrap());
+    assert_eq!(registry.send("POST /subjects/s", &python)["id"], 1);
+
+    // A new version would be incompatible with the second one.
+    assert_eq!(registry.register("s", &python), 1);
+    let java = registry.send("POST /subjects/s/versions", &body(&events(WRITTEN_OUT)));
+    assert_eq!(java["id"], 1);
+    assert_eq!(declarations(java["schema"].as_str().unwrap()), "Events Created Deleted");
+
+    // In this text, the entry has another position than in the class.
+    let map_last = events("").replace("} }", &format!("}} {MAP} }}"));
+    assert_eq!(registry.register("other", &body(&map_last)), 3);
+    assert_eq!(registry.send("POST /subjects/other", &python), 40403);
 }

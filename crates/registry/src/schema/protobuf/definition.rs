@@ -61,6 +61,9 @@ impl Definition {
     /// Returns the file as it is printed. Its type names must be resolved.
     pub fn arranged(&self, form: Form) -> Self {
         let mut arranged = self.clone();
+        if form == Form::Compiled {
+            arranged.implicit.clear();
+        }
         arranged.choose_implicit_messages(form);
         if form != Form::Declared {
             arranged.sort();
