@@ -81,7 +81,6 @@ class Comparison:
             facts = linked["facts"]
             if form == "descriptor":
                 written = compiled
-                facts = facts | written_out_groups(linked["messages"], facts["file: package"], facts)
             elif normalize:
                 # A Java producer expects that normalization turns each entry into a `map<>` field.
                 written = indexes(schema, without_map_entries(parsed["messages"]))
@@ -166,26 +165,6 @@ def indexes(schema, declarations):
 def without_map_entries(declarations):
     kept = [declaration for declaration in declarations if not declaration["mapEntry"]]
     return [declaration | {"nested": without_map_entries(declaration["nested"])} for declaration in kept]
-
-
-def written_out_groups(siblings, scope, facts):
-    """Returns the facts that differ because a descriptor has a group before a message.
-
-    Wire does not count a `group`, so the text must declare such a group as a `message` (decision 0079).
-    """
-    prefix = f"{scope}." if scope else ""
-    changed = {}
-    precedes_message = False
-
-    for declaration in reversed(siblings):
-        field_type = f"{prefix}{declaration['name'].lower()}: type"
-        if facts.get(field_type) == "GROUP":
-            if precedes_message:
-                changed[field_type] = "MESSAGE"
-        elif not declaration["mapEntry"]:
-            precedes_message = True
-            changed |= written_out_groups(declaration["nested"], prefix + declaration["name"], facts)
-    return changed
 
 
 def without_custom_options(facts):

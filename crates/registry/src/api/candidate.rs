@@ -233,7 +233,7 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Returns the one of `versions` that Ottla has printed, and that `protoc` compiles to the candidate's class.
+    /// Returns the one of `versions` that Ottla has printed, and that `protoc` compiles to the candidate.
     /// An earlier Ottla stored every class so, although Java counts the messages of that text differently.
     pub(super) fn find_source_of_class(
         &self,

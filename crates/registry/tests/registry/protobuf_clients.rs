@@ -213,3 +213,18 @@ fn class_keeps_the_version_that_an_earlier_ottla_stored_for_it() {
     assert_eq!(registry.register("other", &body(&map_last)), 3);
     assert_eq!(registry.send("POST /subjects/other", &python), 40403);
 }
+
+#[test]
+fn group_before_a_message_keeps_its_position_and_its_encoding() {
+    let source = protobuf("message M { optional group G = 1 { optional int32 a = 2; } message N {} }");
+    let descriptor = source.serialized().unwrap();
+    let text = protobuf(&descriptor).text().unwrap();
+    assert_eq!(declarations(&text), "M G N");
+
+    let stored = protobuf(&text);
+    assert_eq!(stored.serialized().unwrap(), descriptor);
+
+    let mut record = Vec::new();
+    stored.encode(br#"{"g":{"a":7}}"#, None, JsonStyle::Plain, &mut record).unwrap();
+    assert_eq!(record, b"\0\x0b\x10\x07\x0c");
+}

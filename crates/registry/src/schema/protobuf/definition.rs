@@ -24,6 +24,8 @@ pub(super) struct Definition {
     pub options: Options,
     /// The local names of the implicit messages. A descriptor has none.
     pub implicit: BTreeSet<String>,
+    /// `true` if it was read from `.proto` text.
+    pub is_text: bool,
 }
 
 /// The modifier of an import.
@@ -63,6 +65,7 @@ impl Definition {
         let mut arranged = self.clone();
         if form == Form::Compiled {
             arranged.implicit.clear();
+            arranged.is_text = false;
         }
         arranged.choose_implicit_messages(form);
         if form != Form::Declared {
@@ -105,6 +108,7 @@ impl Definition {
         });
 
         let package = self.file.package().to_owned();
+        let is_text = self.is_text;
         let implicit = &mut self.implicit;
         for_each_scope(&mut self.file, &mut |scope_name, scope| {
             if form == Form::Normalized {
@@ -124,8 +128,10 @@ impl Definition {
                 let mut fields = scope.field.iter().chain(&scope.extension);
                 let has_field = fields.any(|field| defines(field, nested, &type_name, &use_counts));
                 let is_counted = form != Form::Normalized || !is_map_entry(nested);
+                // Java ignores a `group`, so one that a text has written out stays so.
+                let may_be_implicit = has_field && (is_map_entry(nested) || !is_text);
 
-                if has_field && !(precedes_declaration && is_counted) {
+                if may_be_implicit && !(precedes_declaration && is_counted) {
                     implicit.insert(name);
                 } else if !implicit.contains(&name) {
                     precedes_declaration = true;

@@ -97,6 +97,15 @@ impl Assignment {
         self.path == [name]
     }
 
+    /// Returns `true` if the option gives a message field the encoding of a group.
+    pub fn is_delimited_encoding(&self) -> bool {
+        let Constant::Message(members) = &self.value else { return false };
+        self.has_name("features")
+            && members
+                .iter()
+                .any(|(name, value)| name == "message_encoding" && value.content() == b"DELIMITED")
+    }
+
     /// Returns the option as a field of its message, in Protobuf's text format.
     pub fn text_format(&self) -> String {
         let names = Vec::from_iter(self.path.iter().map(|part| member_name(part)));

@@ -20,7 +20,7 @@ use crate::schema::Fault;
 pub(super) fn parse(text: &str) -> Result<Definition, Fault> {
     let mut parser = Parser { scanner: Scanner::new(text), definition: Definition::default() };
     parser.file()?;
-    Ok(parser.definition)
+    Ok(Definition { is_text: true, ..parser.definition })
 }
 
 /// Returns the type for a name such as `int32`.
@@ -253,6 +253,9 @@ impl Parser<'_> {
         field.number = Some(self.scanner.integer()?);
 
         for option in self.bracketed_options()? {
+            if option.is_delimited_encoding() && field.type_name.is_some() {
+                field.set_type(Type::Group);
+            }
             if option.has_name("packed") {
                 field.options.get_or_insert_default().packed = Some(option.value.is_true());
             }

@@ -201,6 +201,10 @@ impl Printer<'_> {
         if field.json_name() != camel_case(name) {
             options.push(format!("json_name = {}", quoted(field.json_name().as_bytes())));
         }
+        // Java's clients honor this option of editions in any text, but only in this spelling.
+        if field.r#type() == Type::Group && scope.declared_by(field).is_none() {
+            options.push("features = { message_encoding: DELIMITED }".to_owned());
+        }
         let tail = format!("= {}{}", field.number(), bracketed(&options));
 
         match scope.declared_by(field) {
