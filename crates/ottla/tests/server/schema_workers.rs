@@ -184,6 +184,25 @@ async fn worker_that_other_schemas_have_filled_refuses_nothing() {
 }
 
 #[tokio::test]
+async fn record_that_overflows_the_stack_is_refused() {
+    // Each level of a record passes through the whole chain of references.
+    const LINK_COUNT: usize = 500;
+    let mut schema = json!({ "$ref": "#/$defs/0" });
+    for link in 0..LINK_COUNT {
+        schema["$defs"][link.to_string()] = json!({ "$ref": format!("#/$defs/{}", link + 1) });
+    }
+    schema["$defs"][LINK_COUNT.to_string()] = json!({ "items": { "$ref": "#" } });
+
+    let cluster = start_validating(node(), &schema.to_string()).await;
+    let node = &cluster.nodes[0];
+    let hostile = "[".repeat(50) + &"]".repeat(50);
+
+    let refused = produce_with_retries(node, &[&hostile]).await;
+    assert!(refused.body.contains("too deeply for the stack"), "{refused:?}");
+    assert!(failure_count(node, "stack").await > 0);
+}
+
+#[tokio::test]
 async fn option_that_would_overflow_the_stack_is_not_stored() {
     let cluster = Cluster::start([with_listeners(node())]).await;
     let node = &cluster.nodes[0];
