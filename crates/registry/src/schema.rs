@@ -26,7 +26,7 @@ pub const TEXT_SIZE_MAX: usize = 1_000_000;
 pub const IMPORT_COUNT_MAX: usize = 100;
 /// Maximum size in bytes of a schema with all its imports.
 pub(crate) const SOURCE_SIZE_MAX: usize = 4_000_000;
-/// Maximum nesting of the definitions in a schema.
+/// Maximum nesting of the definitions in a Protobuf or a JSON schema.
 const NESTING_MAX: usize = 32;
 /// Maximum depth of a comparison, and of a payload.
 const DEPTH_MAX: usize = 128;

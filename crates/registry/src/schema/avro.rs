@@ -15,7 +15,10 @@ use std::collections::BTreeMap;
 
 use self::logical::Logical;
 use super::document::{Document, Member};
-use super::{Fault, Source};
+use super::{DEPTH_MAX, Fault, Source};
+
+/// Maximum nesting of types, where a union counts too. No payload could reach a deeper one.
+const NESTING_MAX: usize = DEPTH_MAX;
 
 /// The index of a [`Node`].
 type NodeId = usize;

@@ -9,7 +9,7 @@ use std::str::FromStr;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::{Fault, PAYLOAD_SIZE_MAX, check_depth};
+use super::{DEPTH_MAX, Fault, PAYLOAD_SIZE_MAX};
 
 /// A JSON value.
 #[derive(Clone)]
@@ -30,22 +30,27 @@ pub(super) type Member = (String, Document);
 impl Document {
     /// Errors: the text is not JSON, repeats a name within an object, or exceeds a limit.
     pub fn parse(text: &[u8]) -> Result<Self, Fault> {
-        Self::read(text, RepeatedNames::Reject)
+        Self::read(text, RepeatedNames::Reject, DEPTH_MAX)
     }
 
     /// Like [`Self::parse`], but a repeated name has its last value at its first position, as in Java.
     pub fn parse_lenient(text: &[u8]) -> Result<Self, Fault> {
-        Self::read(text, RepeatedNames::KeepLast)
+        Self::parse_lenient_to_depth(text, DEPTH_MAX)
     }
 
-    fn read(text: &[u8], repeated_names: RepeatedNames) -> Result<Self, Fault> {
+    /// Like [`Self::parse_lenient`], with another limit for the nesting.
+    pub fn parse_lenient_to_depth(text: &[u8], depth_max: usize) -> Result<Self, Fault> {
+        Self::read(text, RepeatedNames::KeepLast, depth_max)
+    }
+
+    fn read(text: &[u8], repeated_names: RepeatedNames, depth_max: usize) -> Result<Self, Fault> {
         if text.len() > PAYLOAD_SIZE_MAX {
             return Err(Fault::limit(format!("it has more than {PAYLOAD_SIZE_MAX} bytes")));
         }
 
         let checked = serde_json::from_slice::<&RawValue>(text)
             .map_err(|error| Fault::new(format!("it is not JSON, in which a string has quotes: {error}")))?;
-        Reader { rest: checked.get(), repeated_names }.value(0)
+        Reader { rest: checked.get(), repeated_names, depth_max }.value(0)
     }
 
     /// Returns the content of a string.
@@ -163,11 +168,14 @@ fn keep_last_values(members: Vec<Member>) -> Vec<Member> {
 struct Reader<'a> {
     rest: &'a str,
     repeated_names: RepeatedNames,
+    depth_max: usize,
 }
 
 impl Reader<'_> {
     fn value(&mut self, depth: usize) -> Result<Document, Fault> {
-        check_depth(depth)?;
+        if depth > self.depth_max {
+            return Err(Fault::limit(format!("it is nested more than {} levels deep", self.depth_max)));
+        }
 
         if self.skip('[') {
             return self.items(depth + 1).map(Document::Array);

@@ -1,6 +1,6 @@
 //! Parsing and printing of Avro schemas. The texts have `'` in place of `"`.
 
-use ottla_registry::schema::{Fault, JsonStyle, Parsed, SchemaType, Source};
+use ottla_registry::schema::{Fault, JsonStyle, Parsed, Policy, SchemaType, Source};
 use serde_json::json;
 
 use crate::{Registry, record};
@@ -80,7 +80,7 @@ fn repeated_definition_must_be_equal() {
 fn violation_prevents_only_a_new_registration() {
     for text in [
         holder("db-1.R", "'int'"),
-        holder("Größe", "'int'"),
+        holder("1st", "'int'"),
         holder("R", "['null','null']"),
         holder("R", "'int','order':'up'"),
         holder("R", "{'type':'enum','name':'E','symbols':['A','A']}"),
@@ -115,4 +115,20 @@ fn text_of_the_former_printer_is_found() {
         assert_eq!(registry.register("a", &json!({ "schema": quoted(&holder("R", given)) })), 7, "{given}");
         assert_eq!(registry.register("a", &record("f")), 8);
     }
+}
+
+#[test]
+fn name_may_have_any_letters() {
+    assert_eq!(parse(&[], &holder("日本.Größe", "'int'")).unwrap().check_new(), Ok(()));
+}
+
+#[test]
+fn deepest_schema_is_printed_compared_and_decoded() {
+    let wrap = |inner: String, level: usize| holder(&format!("R{level}"), &format!("['null',{inner}]"));
+    let text = (0..64).fold("'int'".to_owned(), wrap);
+    let schema = parse(&[], &text).unwrap();
+
+    assert_eq!(schema.text().unwrap(), quoted(&text));
+    assert_eq!(schema.read_problems(&schema, Policy::Strict), Ok(Vec::new()));
+    assert_eq!(schema.validate(&[], &[2; 65]), Ok(()));
 }

@@ -12,7 +12,7 @@ fn schemas_beyond_a_limit_are_refused() {
     };
     for (schema_type, text) in [
         (SchemaType::Avro, format!(r#"{{"type":"string","doc":"{}"}}"#, "x".repeat(1_000_000))),
-        (SchemaType::Avro, nested(r#"{"type":"array","items":"#, r#""int""#, "}", 50)),
+        (SchemaType::Avro, nested(r#"{"type":"array","items":"#, r#""int""#, "}", 129)),
         (
             SchemaType::Avro,
             format!(r#"{{"type":"fixed","size":1,"name":"a","namespace":"{}"}}"#, "x".repeat(600)),

@@ -23,7 +23,8 @@ struct Comparison<'a> {
 
 impl Comparison<'_> {
     fn compare(&mut self, reader: NodeId, writer: NodeId, depth: usize) -> Result<Vec<Fault>, Fault> {
-        check_depth(depth)?;
+        // One level of nesting takes up to two steps: the writer's union, and the reader's.
+        check_depth(depth / 2)?;
         let own = &self.reader.nodes[reader];
         let other = &self.writer.nodes[writer];
         let is_named = match (own.name(), other.name()) {

@@ -4,12 +4,16 @@ use std::fmt::{Debug, LowerExp, Write};
 
 use ottla_protocol::collect::CollectTree;
 
+use super::NESTING_MAX;
 use crate::schema::Fault;
 use crate::schema::document::Document;
 
+/// Maximum nesting of the JSON. A record takes three levels, and the rest is for defaults and properties.
+const JSON_DEPTH_MAX: usize = 4 * NESTING_MAX;
+
 /// Parses JSON that may have `//` and `/* */` comments.
 pub(super) fn parse(text: &str) -> Result<Document, Fault> {
-    Document::parse_lenient(&without_comments(text)?)
+    Document::parse_lenient_to_depth(&without_comments(text)?, JSON_DEPTH_MAX)
 }
 
 /// Replaces comments with spaces, so that an error still has the right line and column.

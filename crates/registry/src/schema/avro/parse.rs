@@ -10,9 +10,9 @@ use std::mem::discriminant;
 use ottla_protocol::collect::CollectTree;
 
 use super::logical::Logical;
-use super::{Avro, Field, Name, Node, NodeId, Order, json, qualify, split_name};
+use super::{Avro, Field, NESTING_MAX, Name, Node, NodeId, Order, json, qualify, split_name};
 use crate::schema::document::{Document, Member};
-use crate::schema::{Fault, NESTING_MAX, Source};
+use crate::schema::{Fault, Source};
 
 /// Maximum size in bytes of a full name.
 const NAME_SIZE_MAX: usize = 512;
@@ -356,14 +356,15 @@ fn check_union(branches: &[NodeId], nodes: &[Node]) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Source: Java `NameValidator.STRICT_VALIDATOR`, which Confluent's registry applies to new schemas.
+/// Source: Java `NameValidator.UTF_VALIDATOR`, the default. Confluent's registry 8 allows only ASCII.
 fn check_name(name: &str) -> Result<(), Fault> {
-    let has_valid_start = name.starts_with(|first: char| !first.is_ascii_digit());
-    if has_valid_start && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
+    let has_valid_start = name.starts_with(|first: char| !first.is_numeric());
+    if has_valid_start && name.chars().all(|character| character.is_alphanumeric() || character == '_') {
         return Ok(());
     }
     Err(Fault::new(format!(
-        "the name `{name}` must consist of A-Z, a-z, 0-9 and _, and not start with a digit"
+        "the name `{name}` must consist of letters, digits and _, and not start with a digit, unless the \
+         config `validateNewSchemas` is false"
     )))
 }
 

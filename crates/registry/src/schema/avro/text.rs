@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use ottla_protocol::collect::CollectTree;
 
 use super::logical::{BinaryType, Logical};
-use super::{Avro, Field, Name, Node, NodeId, Order, json, qualify, split_name};
+use super::{Avro, Field, NESTING_MAX, Name, Node, NodeId, Order, json, qualify, split_name};
 use crate::schema::document::{Document, Member};
-use crate::schema::{Fault, NESTING_MAX, Source};
+use crate::schema::{Fault, Source};
 
 /// Maximum nesting of the types in a text that includes its imports.
 const RESOLVED_NESTING_MAX: usize = 500;
