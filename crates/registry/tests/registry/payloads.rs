@@ -36,9 +36,6 @@ fn avro_round_trips_in_both_styles() {
     let decode = |style| schema.decode(&[], &bytes, style).unwrap();
     assert_eq!(decode(JsonStyle::Plain), plain);
     assert!(decode(JsonStyle::Avro).contains(r#""note":{"string":"é"},"price":"ÿj""#));
-    let quoted = br#"{"id":1,"price":"12.34"}"#;
-    let refused = schema.encode(quoted, None, JsonStyle::Avro, &mut Vec::new());
-    assert!(refused.unwrap_err().to_string().contains("write the decimal 12.34 without quotes"));
 }
 
 #[test]

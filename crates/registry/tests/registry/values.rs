@@ -68,6 +68,21 @@ fn avro_decimal_is_exact_or_refused() {
 }
 
 #[test]
+fn quoted_decimal_in_avro_style_is_converted_only_if_it_cannot_be_bytes() {
+    let schema = avro(r#"{"type":"bytes","logicalType":"decimal","precision":10,"scale":2}"#);
+    let stored = |text: &str| {
+        let mut out = Vec::new();
+        schema.encode(format!("{text:?}").as_bytes(), None, JsonStyle::Avro, &mut out).map(|()| out)
+    };
+
+    assert_eq!(stored("12.50").unwrap(), 1_250_i16.to_be_bytes());
+    assert_eq!(stored("12").unwrap(), b"12");
+    for text in ["1.5", "123456"] {
+        assert!(stored(text).unwrap_err().to_string().contains("without quotes"), "{text}");
+    }
+}
+
+#[test]
 fn avro_time_is_exact_or_refused() {
     let table = r#"
         -1 => "1969-12-31T23:59:59.999Z"

@@ -129,8 +129,8 @@ impl Encoder<'_> {
                 binary_type.parse(value)
             }
             Input::Data(JsonStyle::Plain) if binary_type.is_decimal() => binary_type.parse(value),
-            Input::Data(JsonStyle::Avro) if binary_type.is_decimal() && is_fraction(text) => {
-                Err(Fault::new(format!("write the decimal {text} without quotes: a string has its bytes")))
+            Input::Data(JsonStyle::Avro) if binary_type.is_decimal() && is_number(text) => {
+                quoted_decimal(binary_type, text)
             }
             _ => characters(value),
         }
@@ -249,6 +249,20 @@ fn characters(value: &Document) -> Result<Vec<u8>, Fault> {
     bytes.map_err(|_| Fault::new("bytes must be a string of the characters U+0000 to U+00FF"))
 }
 
-fn is_fraction(text: &str) -> bool {
-    text.contains('.') && text.parse::<serde_json::Number>().is_ok()
+fn is_number(text: &str) -> bool {
+    text.parse::<serde_json::Number>().is_ok()
+}
+
+/// Returns the bytes for a number in quotes, where Avro's JSON encoding expects a string of bytes.
+fn quoted_decimal(decimal: BinaryType, text: &str) -> Result<Vec<u8>, Fault> {
+    let may_be_bytes = decimal.is_valid_decimal(text.as_bytes());
+    let has_point = text.contains('.');
+
+    // The bytes of many small values are digits, so those must stay bytes. A longer integer is refused and not
+    // converted, because a client would conclude that short ones are converted too.
+    match (may_be_bytes, has_point) {
+        (true, false) => Ok(text.as_bytes().to_vec()),
+        (false, true) => decimal.parse(&Document::String(text.to_owned())),
+        _ => Err(Fault::new(format!("write the decimal {text} without quotes: a string has its bytes"))),
+    }
 }

@@ -130,6 +130,18 @@ impl BinaryType {
         matches!(self, Self::Decimal { .. } | Self::BigDecimal)
     }
 
+    /// Returns `true` if this is a decimal, and `bytes` have its size and are within its precision.
+    pub fn is_valid_decimal(self, bytes: &[u8]) -> bool {
+        match self {
+            Self::Decimal { size, .. } if size != 0 && size != bytes.len() => false,
+            Self::Decimal { precision, .. } => {
+                format_decimal(bytes, 0).is_some_and(|text| text.trim_start_matches('-').len() <= precision)
+            }
+            Self::BigDecimal => format_big_decimal(bytes).is_some(),
+            Self::Uuid | Self::Duration => false,
+        }
+    }
+
     /// Returns the JSON text of stored bytes, if they have one. A decimal has quotes, because most readers of
     /// JSON would round a number.
     pub fn format(self, bytes: &[u8]) -> Option<String> {
