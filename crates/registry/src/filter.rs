@@ -20,6 +20,8 @@ use crate::time::{self, WrittenTime};
 
 /// Number of bytes of a field that `contains` copies at a time.
 const WINDOW_SIZE: usize = 64 << 10;
+/// Maximum size in bytes of a field that counts as a number. No decoded decimal is longer.
+const NUMBER_SIZE_MAX: usize = 4 << 10;
 
 /// The parts of a record that a [`FieldPath`] can select.
 #[derive(Clone, Copy)]
@@ -168,11 +170,17 @@ impl Literal {
         }
     }
 
-    /// Returns the order of `field` relative to the literal, or `None` if only the literal is a number.
+    /// Returns the order of `field` relative to the literal, or `None` if they cannot be compared.
     fn order_of(&self, field: &[u8]) -> Option<Ordering> {
         let as_text = |literal: &str| field.cmp(literal.as_bytes());
 
         match self {
+            Self::Number(_) if field == b"Infinity" => Some(Ordering::Greater),
+            Self::Number(_) if field == b"-Infinity" => Some(Ordering::Less),
+            // As text, every object and every word would be later than any time.
+            Self::Time(..) | Self::TimeOfDay(..) if !matches!(field.first(), Some(b'0'..=b'9' | b'-')) => {
+                None
+            }
             Self::Number(literal) => Some(number_of(field)?.compare(literal)),
             Self::Time(literal, text) => {
                 Some(number_of(field).map_or_else(|| as_text(text), |number| number.compare(literal)))
@@ -189,6 +197,10 @@ impl Literal {
 /// Returns the value of a number, or the Unix time in milliseconds of a date or a time. Strings count too:
 /// headers are text, and decimals have quotes.
 fn number_of(field: &[u8]) -> Option<Decimal> {
+    if field.len() > NUMBER_SIZE_MAX {
+        return None;
+    }
+
     let text = str::from_utf8(field).ok()?;
     Decimal::parse(text).or_else(|| unix_milliseconds(text))
 }
@@ -254,6 +266,15 @@ mod tests {
         ] {
             assert!(matches(filter, value), "{filter} for {value}");
         }
+    }
+
+    #[test]
+    fn only_numbers_and_times_are_ordered_as_such() {
+        assert!(matches("value > 1e308", "Infinity") && matches("value < -1e308", "-Infinity"));
+
+        assert!(!matches("value > 2026-01-01", r#"{"long":"2020-01-01T00:00:00.000Z"}"#));
+        assert!(!matches("value > 2026-01-01", "null"));
+        assert!(!matches("value > 1", &"9".repeat(NUMBER_SIZE_MAX + 1)));
     }
 
     #[test]
