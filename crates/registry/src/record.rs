@@ -114,6 +114,11 @@ impl Schema {
         self.metadata.is_some() || self.rule_set.is_some()
     }
 
+    /// Returns `true` if one of its rules [prevents validation](attributes::prevents_validation).
+    pub fn prevents_validation(&self) -> bool {
+        self.rule_set.as_deref().is_some_and(|rules| attributes::prevents_validation(rules, self.schema_type))
+    }
+
     pub fn version_property(&self) -> Option<&str> {
         self.metadata.as_ref()?["properties"][attributes::VERSION_PROPERTY].as_str()
     }

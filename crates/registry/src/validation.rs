@@ -9,7 +9,6 @@ use ottla_metadata::config::schemas::{FieldRule, SchemaRules, SubjectStrategy, V
 use ottla_protocol::record::RecordView;
 use ottla_protocol::record::validate::RejectedRecord;
 
-use crate::attributes::prevents_validation;
 use crate::framing::{Framed, Part, SchemaId};
 use crate::record::Version;
 use crate::schema::Fault;
@@ -210,9 +209,7 @@ impl<'a> Checker<'a> {
             self.check_record_names(id, names).map_err(|rejection| failure(first, rejection))?;
         }
 
-        let rule_set = version.schema.rule_set.as_deref();
-        let is_opaque = rule_set.is_some_and(|rules| prevents_validation(rules, schema.schema_type()));
-        if self.rule.level == ValidationLevel::Payload && !is_opaque {
+        if self.rule.level == ValidationLevel::Payload && !version.schema.prevents_validation() {
             let mut outputs = workers.validate(&schema, message_indexes, payloads);
             for index in record_indexes {
                 outputs.next_output().map_err(|error| work_failure(index, error))?;

@@ -187,6 +187,7 @@ impl<'a> Call<'a> {
 
         let schema = self.complete(subject, body, candidate, config)?;
         let same = self.find_or_check(subject, candidate, &schema, config)?;
+        self.check_keeps_validation(subject, &schema, config)?;
 
         let problems = if self.target.is_set("force") {
             // Such a user could also set the level NONE.
@@ -217,6 +218,25 @@ impl<'a> Call<'a> {
             user: if is_foreign { Arc::default() } else { Arc::clone(&self.caller.user) },
             owner: None,
             size: 0,
+        })
+    }
+
+    /// Errors: the request itself adds a rule under which payloads cannot be validated, and its user could
+    /// not turn off the topic's validation.
+    fn check_keeps_validation(
+        &self,
+        subject: &str,
+        schema: &Schema,
+        config: &Config,
+    ) -> Result<(), ApiError> {
+        let is_approved = config.prevents_validation(schema.schema_type)
+            || self.version(subject, "latest", false).is_ok_and(|latest| latest.schema.prevents_validation());
+        if is_approved || !schema.prevents_validation() {
+            return Ok(());
+        }
+
+        self.caller.check(AclOperation::AlterConfigs, subject).map_err(|denial| {
+            Code::Forbidden.error(format!("{denial}, because a new rule prevents the validation of payloads"))
         })
     }
 

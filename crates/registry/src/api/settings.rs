@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{ApiError, Call, Code};
 use crate::attributes::{self, Attributes};
 use crate::record::{Key, OWNER_FIELD, Schema, Setting, memory_of_value};
-use crate::schema::Policy;
+use crate::schema::{Policy, SchemaType};
 use crate::state::State;
 use crate::subject;
 
@@ -75,6 +75,13 @@ impl Config {
     /// Returns `true` if there are default or overriding attributes.
     pub fn has_attributes(&self) -> bool {
         ATTRIBUTE_KEYS.as_flattened().iter().any(|key| self.fields.get(key).is_some())
+    }
+
+    /// Returns `true` if a default or overriding rule [prevents validation](attributes::prevents_validation).
+    pub fn prevents_validation(&self, schema_type: SchemaType) -> bool {
+        let [_, rule_set_keys] = ATTRIBUTE_KEYS;
+        let rule_set = self.complete_attribute(None, rule_set_keys);
+        rule_set.is_some_and(|rules| attributes::prevents_validation(&rules, schema_type))
     }
 
     /// Returns the final attributes of `schema`: the default ones, then its own or else those of `previous`,

@@ -1,5 +1,6 @@
 //! Metadata and rules.
 
+use ottla_metadata::authorizer::AclOperation;
 use ottla_registry::Encoder;
 use ottla_registry::schema::JsonStyle;
 use serde_json::{Value, json};
@@ -77,5 +78,23 @@ async fn transforms_prevent_encoding_and_those_of_payloads_also_validation() {
             "{list} {mode}"
         );
         assert_eq!(registry.accepts("t", b"\0\0\0\0\x01\xff"), is_opaque, "{list} {mode}");
+    }
+}
+
+#[test]
+fn producer_may_inherit_but_not_add_a_rule_that_prevents_validation() {
+    let mut registry = Registry::new();
+    let rules = json!({ "encodingRules": [rule("TRANSFORM", "WRITEREAD")] });
+    let opaque = json!({ "schema": record("x")["schema"], "ruleSet": rules });
+    registry.register("plain-value", &record("x"));
+    registry.register("encrypted-value", &opaque);
+    registry.send("PUT /config/default-value", &json!({ "defaultRuleSet": rules }));
+
+    registry.rights = |operation, _, _| operation != AclOperation::AlterConfigs;
+    for subject in ["plain-value", "new-value", ":.east:plain-value"] {
+        assert_eq!(registry.register(subject, &opaque), 40301, "{subject}");
+    }
+    for subject in ["encrypted-value", "default-value"] {
+        assert_eq!(registry.register(subject, &record("x y?")), 3, "{subject}");
     }
 }
