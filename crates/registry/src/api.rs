@@ -92,6 +92,8 @@ pub fn needs(request: &Request) -> Needs {
         (_, [] | ["associations" | "v1", ..] | ["schemas", "types"]) => Needs::Nothing,
         ("GET", ["schemas", "ids" | "guids", _]) if target.parameter("format").is_none() => Needs::Index,
         ("GET", ["schemas", "ids" | "guids", _]) | ("POST", ["subjects", _]) => Needs::AnyState,
+        // Only Ottla has this parameter. The HTTP producer must work while `_schemas` is unavailable.
+        ("GET", ["subjects" | "config", ..]) if target.is_set("cached") => Needs::AnyState,
         _ => Needs::CurrentState,
     }
 }

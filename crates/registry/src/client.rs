@@ -288,6 +288,24 @@ impl Registry {
         Ok(config["compatibilityLevel"].as_str().unwrap_or_default().to_owned())
     }
 
+    /// Checks that records of `subject` can be written without a serializer, whichever version they have.
+    ///
+    /// Errors: a rule of the latest version or of the config changes the data, or those cannot be read.
+    pub async fn check_writable(&self, subject: &str) -> Result<(), RegistryError> {
+        let registry = self.with_own_reservation();
+        let path = RequestPath::new(&["subjects", subject, "versions", "latest"]).with("cached", true);
+        let latest = default_if_missing(registry.entry(&path).await)?;
+
+        // The subject may be an alias, or stand for that of another context.
+        let subject = if latest.subject.is_empty() { subject } else { latest.subject.as_str() };
+        let path = config_path(subject).with("defaultToGlobal", true).with("cached", true);
+        let config = default_if_missing(registry.get::<Value>(&path).await)?;
+
+        let inherited = attributes::merge(&config["defaultRuleSet"], &latest.rule_set);
+        let rule_set = attributes::merge(&inherited, &config["overrideRuleSet"]);
+        check_no_transform(&rule_set, subject)
+    }
+
     /// Returns the schema that a record of `subject` names.
     pub async fn schema(&self, id: SchemaId, subject: &str) -> Result<Entry, RegistryError> {
         let (kind, number) = if let SchemaId::Number(number) = id { ("ids", number) } else { ("guids", 0) };
@@ -339,11 +357,7 @@ impl Entry {
     ///
     /// Errors: a rule changes the data. For example, a field would be stored without its encryption.
     pub fn check_writable(&self) -> Result<(), RegistryError> {
-        let Some(rule) = attributes::write_transform(&self.rule_set) else { return Ok(()) };
-        Err(Code::Unprocessable.error(format!(
-            "the rule {} of the schema {} changes the data, and Ottla runs no rules: produce with a serializer",
-            rule["name"], self.id
-        )))
+        check_no_transform(&self.rule_set, &format!("the schema {}", self.id))
     }
 
     /// Errors: a rule changes the encoded payload.
@@ -369,6 +383,22 @@ impl Entry {
 #[must_use]
 pub fn config_path(subject: &str) -> RequestPath {
     if subject.is_empty() { RequestPath::new(&["config"]) } else { RequestPath::new(&["config", subject]) }
+}
+
+/// Errors: a rule changes the data that is written. The message names `owner` as the rule's origin.
+fn check_no_transform(rule_set: &Value, owner: &str) -> Result<(), RegistryError> {
+    let Some(rule) = attributes::write_transform(rule_set) else { return Ok(()) };
+    Err(Code::Unprocessable.error(format!(
+        "the rule {} of {owner} changes the data, and Ottla runs no rules: produce with a serializer",
+        rule["name"]
+    )))
+}
+
+fn default_if_missing<T: Default>(result: Result<T, RegistryError>) -> Result<T, RegistryError> {
+    match result {
+        Err(error) if error.status() == 404 => Ok(T::default()),
+        result => result,
+    }
 }
 
 /// Sends a request to any broker. If that one is in safe mode, it tries the others.

@@ -178,6 +178,7 @@ impl Encoding {
         };
         let registry = session.registry();
         let entry = registry.version(&part.subject(topic), "latest").await?;
+        registry.check_writable(&entry.subject).await?;
         let encoder = Encoder::new(&registry, &entry, JsonStyle::Plain).await?;
         let workers = session.workers.with_timeout(ENCODING_TIMEOUT);
 

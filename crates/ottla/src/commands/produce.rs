@@ -151,6 +151,8 @@ async fn encoders(client: &Client, options: &ProduceOptions) -> anyhow::Result<[
             message.is_none() || entry.schema_type == SchemaType::Protobuf,
             "--message needs a Protobuf schema"
         );
+
+        registry.check_writable(subject).await?;
         slot.insert(Encoder::new(&registry, &entry, JsonStyle::Plain).await?).message = message;
     }
     Ok(encoders)

@@ -98,3 +98,24 @@ fn producer_may_inherit_but_not_add_a_rule_that_prevents_validation() {
         assert_eq!(registry.register(subject, &record("x y?")), 3, "{subject}");
     }
 }
+
+#[tokio::test]
+async fn later_transform_prevents_writing_with_any_version_of_its_subject() {
+    let rules = json!({ "domainRules": [rule("TRANSFORM", "WRITE")] });
+    for (line, key) in [
+        ("POST /subjects/a/versions", "ruleSet"),
+        ("PUT /config/a", "defaultRuleSet"),
+        ("PUT /config/a", "overrideRuleSet"),
+    ] {
+        let mut registry = Registry::new();
+        registry.register("a", &record("x"));
+        registry.register("other", &record("x"));
+        registry.send("PUT /config/alias", &json!({ "alias": "a" }));
+        registry.send(line, &json!({ key: rules }));
+
+        let client = registry.client();
+        for (subject, is_writable) in [("a", false), ("alias", false), ("other", true), ("new", true)] {
+            assert_eq!(client.check_writable(subject).await.is_ok(), is_writable, "{key} {subject}");
+        }
+    }
+}

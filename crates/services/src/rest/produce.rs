@@ -313,6 +313,8 @@ impl Call<'_> {
                 return Err(Code::Unprocessable
                     .error(format!("it is {actual}, but the request names another format")));
             }
+
+            registry.check_writable(subject).await?;
             Encoder::new(&registry, &entry, JsonStyle::Avro).await
         };
         loading.await.map(Some).map_err(|error| encoding.explain(&error))
