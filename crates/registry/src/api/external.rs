@@ -13,13 +13,14 @@ use crate::subject::{self, DEFAULT_CONTEXT};
 use crate::{Entry, Registry, ResponseBody};
 
 /// The parameters that are passed on. None of them selects a subject, or adds one to a response.
-const PASSED_PARAMETERS: [&str; 11] = [
+const PASSED_PARAMETERS: [&str; 12] = [
     "brief",
     "defaultToGlobal",
     "deleted",
     "deletedAsNegative",
     "deletedOnly",
     "fetchMaxId",
+    "format",
     "key",
     "latestOnly",
     "referenceFormat",
@@ -46,6 +47,13 @@ pub async fn read(
 
     let read = Read { registry, check_read, target: Target::parse(&request.path) };
     read.target.check_parameters()?;
+
+    // `resolved` would include the references, which the user may not be allowed to see.
+    if read.target.parameters("format").any(|format| !matches!(format, "" | "default" | "serialized")) {
+        let message = "only format=serialized is passed to the external registry: send this request to it";
+        return Err(Code::Unprocessable.error(message));
+    }
+
     Ok(Response { status: 200, body: read.route().await? })
 }
 
@@ -201,8 +209,7 @@ impl Read<'_> {
     fn path(&self, segments: &[&str]) -> RequestPath {
         let mut path = RequestPath::new(segments);
         for (name, value) in &self.target.parameters {
-            // `format=resolved` would include the references, which the user may not be allowed to see.
-            if PASSED_PARAMETERS.contains(&name.as_str()) || (name == "format" && value == "serialized") {
+            if PASSED_PARAMETERS.contains(&name.as_str()) {
                 path = path.with(name, value);
             }
         }

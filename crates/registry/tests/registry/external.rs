@@ -93,6 +93,8 @@ fn only_known_routes_and_parameters_are_sent() {
         assert!(read(&remote, path).1.is_empty(), "{path}");
     }
 
-    let (_, sent) = read(&remote, "/subjects/#;/versions/1?format=resolved&deleted=true#&x=y");
+    assert_eq!(read(&remote, "/schemas/ids/2?format=serialized&format=resolved").0.status, 422);
+
+    let (_, sent) = read(&remote, "/subjects/#;/versions/1?deleted=true#&x=y");
     assert_eq!(sent, ["/subjects/%23%3B/versions/1?deleted=true%23"]);
 }
