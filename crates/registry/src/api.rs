@@ -89,9 +89,11 @@ pub enum Needs {
 pub fn needs(request: &Request) -> Needs {
     let target = Target::parse(&request.path);
     match (&*request.method, &*target.segments()) {
-        (_, [] | ["associations" | "v1", ..] | ["schemas", "types"]) => Needs::Nothing,
+        (_, [] | ["v1", ..] | ["schemas", "types"]) => Needs::Nothing,
         ("GET", ["schemas", "ids" | "guids", _]) if target.parameter("format").is_none() => Needs::Index,
-        ("GET", ["schemas", "ids" | "guids", _]) | ("POST", ["subjects", _]) => Needs::AnyState,
+        ("GET", ["schemas", "ids" | "guids", _] | ["associations", ..]) | ("POST", ["subjects", _]) => {
+            Needs::AnyState
+        }
         // Only Ottla has this parameter. The HTTP producer must work while `_schemas` is unavailable.
         ("GET", ["subjects" | "config", ..]) if target.is_set("cached") => Needs::AnyState,
         _ => Needs::CurrentState,
@@ -255,8 +257,9 @@ impl<'a> Call<'a> {
         use crate::record::Setting::{Config, Mode};
         let value = match (method, &*self.target.segments()) {
             ("GET" | "POST", []) => json!({}),
-            // Serializers ask for these first, and accept an empty list.
-            ("GET", ["associations", ..]) => json!([]),
+            ("GET", ["associations", "resources", namespace, topic]) => {
+                return self.list_associations(namespace, topic).map(Reply::Text);
+            }
             ("GET", ["v1", "metadata", "id"]) => {
                 let clusters = json!({ "kafka-cluster": self.caller.cluster_id, "schema-registry-cluster": "schema-registry" });
                 json!({ "scope": { "path": [], "clusters": clusters } })

@@ -171,6 +171,9 @@ pub(crate) enum Key {
     Import(Arc<str>),
     /// The number of recoveries of the cluster with this id whose lost ids are skipped. It is a NOOP record.
     Recoveries(Arc<str>),
+    /// An *association*, which tells serializers the subject of a topic: the topic, and the whole key. Only
+    /// other registries write it.
+    Association(Arc<str>, Bytes),
 }
 
 // A new key does not compile until it names its row of the inventory.
@@ -180,7 +183,7 @@ const _: fn(&Key) -> StateKind = |key| match key {
     | Key::ClearSubject(_)
     | Key::HighestId(_)
     | Key::Recoveries(_) => StateKind::Schemas,
-    Key::Setting(Setting::Config | Setting::Mode, _) => StateKind::SchemaSettings,
+    Key::Setting(Setting::Config | Setting::Mode, _) | Key::Association(..) => StateKind::SchemaSettings,
     Key::Import(_) => StateKind::Mirrors,
 };
 
@@ -188,12 +191,14 @@ impl Key {
     /// Returns `None` for a type that has no effect here.
     pub fn parse(bytes: &[u8]) -> Result<Option<Self>, serde_json::Error> {
         #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
         struct Fields {
             keytype: String,
             subject: Option<String>,
             version: Option<i32>,
+            resource_name: Option<Arc<str>>,
         }
-        let Fields { keytype, subject, version } = serde_json::from_slice::<Fields>(bytes)?;
+        let Fields { keytype, subject, version, resource_name } = serde_json::from_slice::<Fields>(bytes)?;
         let name =
             || subject::qualify(subject::DEFAULT_CONTEXT, subject.as_deref().unwrap_or_default()).into();
         Ok(match (&*keytype, &subject, version) {
@@ -203,6 +208,9 @@ impl Key {
             ("MODE", ..) => Some(Self::Setting(Setting::Mode, name())),
             ("DELETE_SUBJECT", Some(_), _) => Some(Self::DeleteSubject(name())),
             ("CLEAR_SUBJECT", ..) => Some(Self::ClearSubject(name())),
+            ("ASSOC", ..) => {
+                resource_name.map(|topic| Self::Association(topic, Bytes::copy_from_slice(bytes)))
+            }
             ("NOOP", Some(subject), _) => Some(Self::of_noop(subject)),
             _ => None,
         })
@@ -229,6 +237,7 @@ impl Key {
                 )
                 .into();
             }
+            Self::Association(_, bytes) => return bytes.clone(),
             Self::Setting(Setting::Config, subject) => ("CONFIG", subject),
             Self::Setting(Setting::Mode, subject) => ("MODE", subject),
             Self::DeleteSubject(subject) => ("DELETE_SUBJECT", subject),

@@ -78,11 +78,12 @@ impl Review {
         review
     }
 
-    /// Returns one line for each version that Ottla cannot decode, for each config that it ignores, and for
-    /// what it has not checked. It blocks until the deadline of `workers` at most.
+    /// Returns one line for each version that Ottla cannot decode, for each config or association that it
+    /// ignores, and for what it has not checked. It blocks until the deadline of `workers` at most.
     #[must_use]
     pub fn remarks(&self, workers: &Workers) -> Vec<String> {
-        let mut remarks: Vec<_> = self.ignored_configs().take(REMARK_COUNT_MAX).collect();
+        let mut remarks: Vec<_> =
+            self.ignored_configs().chain(self.ignored_associations()).take(REMARK_COUNT_MAX).collect();
 
         for (index, version) in self.state.all().enumerate() {
             let rest = || counted(self.state.version_count() - index, "schema version");
@@ -119,6 +120,22 @@ impl Review {
         if self.state.replay(key, value, "").is_err() {
             self.skipped_count += 1;
         }
+    }
+
+    /// Omits those that only name the topic's usual subject.
+    fn ignored_associations(&self) -> impl Iterator<Item = String> {
+        self.state.associations_from("").filter_map(|(topic, association)| {
+            let subject = association["subject"].as_str()?;
+            let usual = format!("{topic}-{}", association["associationType"].as_str()?);
+            if subject == usual && association["frozen"] != true {
+                return None;
+            }
+
+            Some(format!(
+                "the association of the topic {topic:.200} with {subject:.200} is only served: Ottla itself \
+                 uses the subject {usual:.200} or its alias, and freezes none"
+            ))
+        })
     }
 
     fn ignored_configs(&self) -> impl Iterator<Item = String> {

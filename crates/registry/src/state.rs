@@ -46,6 +46,8 @@ pub struct State {
     /// `true` if the topic ends with its promotion, so the source may have assigned further ids.
     is_just_promoted: bool,
     settings: OrdMap<(Setting, Arc<str>), StoredSetting>,
+    /// By the fields of [`Key::Association`].
+    associations: OrdMap<(Arc<str>, Bytes), StoredSetting>,
     /// By the name of the mirror.
     imports: OrdMap<Arc<str>, Import>,
     /// The keys that were written in another form than Ottla's. Each needs its own tombstone.
@@ -154,6 +156,9 @@ impl State {
                         .insert((kind, subject), StoredSetting { value: Arc::new(value), user, size });
                 }
             }
+            (Key::Association(topic, bytes), value) => {
+                self.replay_association((topic, bytes), value, user)?
+            }
             (Key::DeleteSubject(subject), Some(value)) => {
                 let last = number(value, "version")?;
                 let numbers: Vec<_> =
@@ -181,6 +186,25 @@ impl State {
             }
             (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::HighestId(_) | Key::Recoveries(_), None) => {
             }
+        }
+        Ok(())
+    }
+
+    fn replay_association(
+        &mut self,
+        key: (Arc<str>, Bytes),
+        value: Option<&[u8]>,
+        user: Arc<str>,
+    ) -> Result<(), ReplayError> {
+        let value = value.map(|text| json::parse(text, RECORD_VALUE_COUNT_MAX)).transpose()?;
+        if let Some(old) = self.associations.remove(&key) {
+            self.release(&old.user, old.size);
+        }
+
+        if let Some(value) = value.filter(Value::is_object) {
+            let size = key.0.len() + key.1.len() + memory_of_value(&value);
+            *self.memory.entry(Arc::clone(&user)).or_default() += size;
+            self.associations.insert(key, StoredSetting { value: Arc::new(value), user, size });
         }
         Ok(())
     }
@@ -371,6 +395,12 @@ impl State {
     /// Returns the kind, the scope and the object of each stored setting.
     pub(crate) fn all_settings(&self) -> impl Iterator<Item = (Setting, &str, &Value)> {
         self.settings.iter().map(|((kind, scope), stored)| (*kind, &**scope, &*stored.value))
+    }
+
+    /// Returns the topic and the object of each association, in the order of topics from `first` on.
+    pub(crate) fn associations_from(&self, first: &str) -> impl Iterator<Item = (&str, &Value)> + use<'_> {
+        let stored = self.associations.range((Arc::<str>::from(first), Bytes::new())..);
+        stored.map(|((topic, _), association)| (&**topic, &*association.value))
     }
 
     pub(crate) fn import(&self, mirror: &str) -> Import {

@@ -419,6 +419,7 @@ async fn migrate_check_lists_only_what_the_registry_cannot_use() {
         r#"{"keytype":"SCHEMA","subject":"usable","version":1}@{"id":1,"schema":"\"int\""}"#,
         r#"{"keytype":"SCHEMA","subject":"unusable","version":1}@{"id":2,"schema":"{}"}"#,
         r#"{"keytype":"CONFIG"}@{"validateFields":true}"#,
+        r#"{"keytype":"ASSOC","resourceName":"t"}@{"associationType":"value","subject":"usable"}"#,
     ];
     cluster.shell.run("produce _schemas --key-separator @", &records.join("\n")).unwrap();
 
@@ -426,5 +427,6 @@ async fn migrate_check_lists_only_what_the_registry_cannot_use() {
 
     assert!(warnings.contains("version 1 of unusable (id 2) can be served"), "{warnings}");
     assert!(warnings.contains("validateFields of the registry has no effect"), "{warnings}");
+    assert!(warnings.contains("association of the topic t with usable"), "{warnings}");
     assert!(!warnings.contains("(id 1)"), "{warnings}");
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ottla_metadata::authorizer::AclOperation::Describe;
+use ottla_metadata::authorizer::ResourceType;
 use ottla_protocol::collect::CollectTree;
 use serde_json::{Value, json};
 
@@ -26,6 +27,26 @@ impl<'a> Call<'a> {
         let visible =
             self.state.contexts().filter(|context| *context == DEFAULT_CONTEXT || used.contains(context));
         self.target.page(visible.filter(|context| context.starts_with(prefix))).collect()
+    }
+
+    /// A serializer asks for these first. If there are none, it uses the subject that is named after `topic`.
+    /// The `namespace` is the id of a cluster, or `-` for any.
+    pub(super) fn list_associations(&self, namespace: &str, topic: &str) -> Result<String, ApiError> {
+        let is_visible = (self.caller.is_allowed)(Describe, ResourceType::Topic, topic);
+        let has_field = |association: &Value, name: &str| {
+            self.target.parameter(name).is_none()
+                || self.target.parameters(name).any(|value| association[name] == value)
+        };
+        let is_selected = |association: &&Value| {
+            is_visible
+                && (namespace == "-" || association["resourceNamespace"] == namespace)
+                && ["resourceType", "associationType", "lifecycle"]
+                    .into_iter()
+                    .all(|name| has_field(association, name))
+        };
+
+        let stored = self.state.associations_from(topic).take_while(|(name, _)| *name == topic);
+        self.list(stored.map(|(_, association)| association).filter(is_selected).cloned())
     }
 
     pub(super) fn list_subjects(&self) -> Result<String, ApiError> {

@@ -1,5 +1,6 @@
 //! Versions that another registry has accepted.
 
+use ottla_registry::record::Record;
 use serde_json::{Value, json};
 
 use crate::{Registry, record};
@@ -48,4 +49,28 @@ fn resolved_schema_finds_its_version_and_needs_rights_on_the_references() {
 
     registry.rights = |_, _, name| name != "secret";
     assert_eq!(registry.call("GET /schemas/ids/2?format=resolved"), 40301);
+}
+
+#[test]
+fn serializer_gets_the_association_of_its_topic_until_that_is_deleted() {
+    let mut registry = Registry::new();
+    let association = json!({ "resourceNamespace": "c", "associationType": "value", "subject": "shared" });
+    let key = r#"{"keytype":"ASSOC","resourceName":"orders"}"#;
+    let stored = Record { key: key.into(), value: Some(association.to_string().into()), user: "".into() };
+    registry.replay([stored.clone()]);
+    let ask =
+        |registry: &mut Registry, rest: &str| registry.call(&format!("GET /associations/resources/{rest}"));
+
+    for rest in ["-/orders", "c/orders?associationType=value"] {
+        assert_eq!(ask(&mut registry, rest), json!([association]), "{rest}");
+    }
+    for rest in ["-/order", "other/orders", "-/orders?associationType=key"] {
+        assert_eq!(ask(&mut registry, rest), json!([]), "{rest}");
+    }
+    let mut stranger = Registry { rights: |_, _, _| false, ..registry.clone() };
+    assert_eq!(ask(&mut stranger, "-/orders"), json!([]));
+
+    registry.replay([Record { value: None, ..stored }]);
+    assert_eq!(ask(&mut registry, "-/orders"), json!([]));
+    assert_eq!(registry.state.memory(), 0);
 }
