@@ -154,6 +154,7 @@ impl Command {
         let subject = file.subject.as_str();
         let look_up = RequestPath::new(&["subjects", subject]).with("normalize", file.normalize);
         let known = self.registry.call::<Entry>("POST", &look_up, &body).await.ok();
+        let is_stored = known.as_ref().is_some_and(|entry| entry.subject == subject);
 
         // The lookup may have found a version of another context, or one that lacks the default rules.
         let path = RequestPath::new(&["subjects", subject, "versions"]).with("normalize", file.normalize);
@@ -161,8 +162,12 @@ impl Command {
             Err(error) if error.status() == 409 => {
                 return self.report(file, &body).await.map(|_| ExitCode::FAILURE);
             }
-            result => result?,
-        };
+            // A known schema needs neither the right to write nor a registry that accepts changes.
+            Err(error) if is_stored && (error.status() == 403 || error.code == Code::NotPermitted as u32) => {
+            }
+            Err(error) => return Err(error.into()),
+            Ok(_) => {}
+        }
 
         // The response to a registration may have only the id.
         let entry: Entry = self.registry.call("POST", &look_up, &body).await?;

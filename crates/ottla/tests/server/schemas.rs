@@ -314,6 +314,9 @@ async fn secure_node_requires_a_login_and_applies_the_acls_of_topics() {
     );
     assert_eq!(rest.get("/topics/own/partitions/0/records?offset=0").await.status, 403);
 
+    admin.run("acl add eve --topic orders --operation describe", "").unwrap();
+    eve.prints(REGISTER, ORDER, "already registered").await;
+
     admin.run("quota set --user eve --produce 1", "").unwrap();
     eve.run("schema register own-key - --type avro", "\"int\"").unwrap();
     let error = eve.run("schema register own-key - --type avro", "\"long\"").unwrap_err();
