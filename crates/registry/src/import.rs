@@ -188,7 +188,9 @@ impl Change {
             (Self::Retire { subject, id, .. }, Ok(found)) => {
                 is_alias(subject, found) || found["id"].as_i64().is_some_and(|new| new != i64::from(*id))
             }
-            (Self::Set(setting), Ok(found)) => plan::followed(setting.kind, &setting.scope, found).is_null(),
+            (Self::Set(setting), Ok(found)) => {
+                plan::followed(setting.kind, &setting.scope, found, &Value::Null).is_null()
+            }
             (Self::Reserve(_), Ok(_)) => false,
         }
     }

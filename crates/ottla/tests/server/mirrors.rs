@@ -498,6 +498,8 @@ async fn schemas_keep_their_ids_through_the_topic_and_through_the_url() {
     source.shell.run("schema register first - --type avro", r#""int""#).unwrap();
     source.shell.run("schema register orders-value - --type avro", ORDER).unwrap();
     source.shell.run("produce orders --schema", "{\"id\": 7}\n").unwrap();
+    let unusable = r#"{"keytype":"SCHEMA","subject":":.old:a","version":1}@{"id":1,"schema":"{}"}"#;
+    source.shell.run("produce _schemas --key-separator @", unusable).unwrap();
     let output = source.nodes[0].output();
     let url = output.lines().find_map(|line| line.strip_prefix("registry ")).unwrap();
     let properties =
@@ -508,6 +510,7 @@ async fn schemas_keep_their_ids_through_the_topic_and_through_the_url() {
     both.run("mirror start prod --topic .*");
     for copy in [copy, importer, both] {
         copy.shell.prints("consume orders --from beginning", "", r#"{"id":7}"#).await;
+        copy.shell.prints("mirror check prod --topic orders", "", "version 1 of :.old:a (id 1)").await;
         assert!(copy.shell.run("schema register own - --type avro", r#""long""#).is_err());
         copy.run(PROMOTE);
         copy.shell.prints("schema register own - --type avro", r#""long""#, "with the id 3").await;

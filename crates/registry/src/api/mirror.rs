@@ -167,9 +167,11 @@ impl Call<'_> {
             [entry.metadata, entry.rule_set].map(|value| value.is_object().then(|| Box::new(value)));
         let mut schema = Schema::new(entry.schema_type, entry.schema.into(), entry.references, attributes);
 
-        // Copied records may have the source's GUID, and not every registry hashes attributes alike.
+        // Copied records may have the source's GUID, and not every registry hashes attributes alike. But the
+        // source must not take the GUID of another text.
         if schema.has_attributes()
             && let Some(guid) = entry.guid.and_then(|text| text.parse().ok())
+            && self.state.with_guid(guid).all(|known| known.schema.text == schema.text)
         {
             schema.guid = guid;
         }

@@ -160,8 +160,12 @@ impl<'a> Planner<'a> {
             let stored = ours.get(&key).copied().unwrap_or(&Value::Null);
             self.name_unsupported_fields(kind, scope, offered);
 
-            let wanted = followed(kind, scope, offered);
-            if wanted == followed(kind, scope, stored) {
+            // Each of the two global scopes overrides the other for some contexts.
+            let other_scope = if scope.is_empty() { subject::GLOBAL_SCOPE } else { "" };
+            let overridden = theirs.get(&(kind, other_scope)).copied().unwrap_or(&Value::Null);
+
+            let wanted = followed(kind, scope, offered, overridden);
+            if wanted == followed(kind, scope, stored, overridden) {
                 continue;
             }
 
@@ -201,14 +205,16 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Returns the fields of a setting that a mirror copies, or null if they change nothing.
-pub(super) fn followed(kind: Setting, scope: &str, setting: &Value) -> Value {
+/// Returns the fields of a setting that a mirror copies, or null if they change nothing. A global default
+/// changes something only if the setting `overridden` has another value.
+pub(super) fn followed(kind: Setting, scope: &str, setting: &Value, overridden: &Value) -> Value {
     // A registry returns its defaults for a global setting that it does not store.
     let defaults = if subject::is_global(scope) { default_setting(kind) } else { json!({}) };
 
     let mut fields = Map::new();
     for (key, value) in setting.as_object().into_iter().flatten() {
-        if is_importable(kind, scope, key, value) && defaults[key] != *value {
+        let is_override = overridden[key] != *value && is_importable(kind, scope, key, &overridden[key]);
+        if is_importable(kind, scope, key, value) && (defaults[key] != *value || is_override) {
             fields.insert(key.clone(), value.clone());
         }
     }

@@ -85,6 +85,33 @@ fn subject_that_is_registered_again_follows_and_old_ids_keep_their_meaning() {
 }
 
 #[test]
+fn source_cannot_take_the_guid_of_another_text() {
+    let (mut source, mut copy) = mirrored();
+    copy.adopt("own", 9, &json!({ "schema": "\"int\"", "md5": "AAAAAAAAAAAAAAAAAAAAAA==" }));
+    source.adopt("a", 2, &json!({ "schema": "\"long\"", "metadata": {}, "md5": "AAAAAAAAAAAAAAAAAAAAAA==" }));
+
+    import(&mut source, &mut copy);
+
+    assert_eq!(copy.call("GET /schemas/ids/2")["schema"], "\"long\"");
+    assert_eq!(copy.call("GET /schemas/guids/00000000-0000-0000-0000-000000000000")["schema"], "\"int\"");
+}
+
+#[test]
+fn default_level_follows_if_it_overrides_the_other_global_scope() {
+    for [lax, strict] in [["/config", "/config/:.__GLOBAL:"], ["/config/:.__GLOBAL:", "/config"]] {
+        let (mut source, mut copy) = mirrored();
+        source.send(&format!("PUT {lax}"), &json!({ "compatibility": "NONE" }));
+        source.send(&format!("PUT {strict}"), &json!({ "compatibility": "BACKWARD" }));
+
+        assert_eq!(import(&mut source, &mut copy), Verdict::Agrees);
+
+        for line in ["GET /config/a?defaultToGlobal=true", "GET /config/:.east:a?defaultToGlobal=true"] {
+            assert_eq!(copy.call(line), source.call(line), "{lax} {line}");
+        }
+    }
+}
+
+#[test]
 fn changes_and_removals_follow() {
     let (mut source, mut copy) = mirrored();
     let level = json!({ "compatibility": "NONE" });
