@@ -24,3 +24,16 @@ async fn request_is_divided_to_fit_the_limit_of_the_topic_or_of_its_leader() {
         assert_eq!(cluster.run(&format!("consume {topic} --print headers")), lines);
     }
 }
+
+#[tokio::test]
+async fn large_chunk_of_fluent_bit_gets_a_response_that_fits_its_buffer() {
+    let cluster = Cluster::start([with_listeners(node())]).await;
+    cluster.create("logs", "--partitions 1").await;
+    let rest = listener(&cluster.nodes[0], "rest").with("User-Agent", "Fluent-Bit");
+
+    let record = json!({ "value": { "@timestamp": "2026-01-01T00:00:00.000000000Z", "log": "line" } });
+    let response = post(&rest, "/topics/logs", "json", &json!({ "records": vec![record; 25_000] })).await;
+    assert_eq!(response.status, 200);
+    assert_eq!(response.json(), json!({ "offsets": [], "key_schema_id": null, "value_schema_id": null }));
+    assert_eq!(rest.json("/topics/logs/partitions/0/offsets").await["end_offset"], 25_000);
+}

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use axum::http::header::USER_AGENT;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ottla_client::{Header, Record, Timestamp, Topic};
@@ -21,8 +22,10 @@ use super::delivery::{Batch, Batches, Delivered};
 use super::{Call, FORMATS, Format, partition_index};
 use crate::http::combined_status;
 
-/// Maximum number of records, and of different schemas, in one request.
-const RECORD_COUNT_MAX: usize = 10_000;
+/// Maximum number of records in one request. Fluent Bit sends up to 2 MB of them at once, and drops them if
+/// they are rejected. The largest request still fits the default `ottla.http.request.memory.max.bytes`.
+const RECORD_COUNT_MAX: usize = 100_000;
+/// Maximum number of different schemas in one request.
 const SCHEMA_COUNT_MAX: usize = 16;
 /// The id of a schema of the request that is not registered yet.
 const UNREGISTERED: i32 = 0;
@@ -143,7 +146,14 @@ impl Call<'_> {
             timestamp: None,
         });
         let (ids, results) = self.produce(topic, &encodings, drafts.collect()).await?;
-        let offsets = results.iter().map(|result| match result {
+
+        // Fluent Bit reads no offsets. It takes a response above 4 KiB, which is about 60 records, for a
+        // failure, and would send the written records again.
+        let is_fluent_bit =
+            self.request.head.headers.get(USER_AGENT).is_some_and(|agent| agent == "Fluent-Bit");
+        let listed = if is_fluent_bit && results.iter().all(Result::is_ok) { &[][..] } else { &results[..] };
+
+        let offsets = listed.iter().map(|result| match result {
             Ok(Delivered { partition, offset, .. }) => {
                 format!(r#"{{"partition":{partition},"offset":{offset},"error_code":null,"error":null}}"#)
             }
