@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import json
+import socket
 
 import pytest
 
@@ -63,6 +64,16 @@ def test_stream_may_be_larger_than_a_request(node):
         assert stream.receipts() == list(range(11))
 
 
+def test_client_may_send_a_full_request_before_it_reads(node):
+    # Long receipts and small buffers, so that the kernel cannot hold either direction.
+    topic = "unread-" + "x" * 240
+    node.create_topic(topic)
+    with Stream(node, topic, record("first")) as stream:
+        stream.connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 16)
+        stream.send(record("x") * 9_980, *[record("x" * 500_000)] * 19, END)
+        assert stream.receipts() == list(range(10_000))
+
+
 def test_chunked_request_that_ends_at_once_has_the_status_of_its_failure(node):
     node.create_topic("short-stream")
     with Stream(node, "short-stream", record("a"), record("!", "BINARY"), END) as stream:
@@ -71,6 +82,6 @@ def test_chunked_request_that_ends_at_once_has_the_status_of_its_failure(node):
 
 
 def test_stream_to_a_missing_topic_ends(node):
-    with Stream(node, "no-such-topic", record("a")) as stream:
+    with Stream(node, "no-such-topic", "{}" * 3_000) as stream:
         assert stream.response.status == 404
-        assert stream.receipts() == [40401]
+        assert set(stream.receipts()) == {40401}

@@ -173,17 +173,23 @@ impl Call<'_> {
 
     /// The body may have several JSON objects. The response has one line for each.
     pub(super) async fn produce_v3(&mut self, name: &str) -> Result<Response, ApiError> {
-        let receipts = self.produce_objects(name).await?;
+        let topic = self.topic_v3(name).await?;
+        let receipts = self.produce_objects(&topic).await?;
         let status = combined_status(receipts.iter().map(|receipt| receipt.status));
         Ok(Response { status, body: receipts.into_iter().map(|receipt| receipt.body + "\n").collect() })
     }
 
-    /// Returns a receipt for each JSON object of the body. After an error, none has been written.
-    pub(super) async fn produce_objects(&mut self, name: &str) -> Result<Vec<Response>, ApiError> {
+    /// Returns the topic of a request of version 3. No error depends on the body.
+    pub(super) async fn topic_v3(&self, name: &str) -> Result<Arc<Topic>, ApiError> {
         if self.request.media_type("content-type") != "application/json" {
             return Err(unsupported("application/json"));
         }
-        let topic = self.topic(name).await?;
+        self.topic(name).await
+    }
+
+    /// Returns a receipt for each JSON object of the body. After an error, none has been written.
+    pub(super) async fn produce_objects(&mut self, topic: &Arc<Topic>) -> Result<Vec<Response>, ApiError> {
+        let name: &str = &topic.name;
         let bytes = self.request.body.clone();
         let own_name = name.to_owned();
         let (encodings, drafts) = self.run_job(move || parse_v3(&own_name, &bytes)).await?;
@@ -191,7 +197,7 @@ impl Call<'_> {
             .iter()
             .map(|it| it.fields.each_ref().map(|it| it.as_ref().map(|(index, _)| *index)))
             .collect();
-        let (ids, results) = self.produce(topic, &encodings, drafts).await?;
+        let (ids, results) = self.produce(Arc::clone(topic), &encodings, drafts).await?;
         let receipts = results.iter().zip(used).map(|(result, used)| match result {
             Ok(it) => {
                 let [key, value] = [0, 1].map(|part| used[part].map(|index| json!({ "size": it.sizes[part], "schema_id": ids[index] })));

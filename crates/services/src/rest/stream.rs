@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use axum::http::header::TRANSFER_ENCODING;
 use axum::http::request::Parts;
-use bytes::Bytes;
 use ottla_client::BoxFuture;
 use ottla_protocol::budget::Reservation;
 use ottla_registry::api::{ApiError, Response};
@@ -52,8 +51,15 @@ impl ProduceStream {
 
         while let Some(group) = groups.pop() {
             let texts: Vec<&[u8]> = group.iter().map(|index| objects[*index].as_slice()).collect();
-            let produced = self.produce_together(texts.concat().into(), reserved).await;
-            let results = produced.unwrap_or_else(|error| vec![error_receipt(error); group.len()]);
+            let results = match self.produce_together(&texts, reserved).await {
+                Ok(results) => results,
+                Err(receipt) => {
+                    for index in group {
+                        receipts[index].clone_from(&receipt);
+                    }
+                    continue;
+                }
+            };
 
             let mut rejected = Vec::new();
             for (index, receipt) in group.iter().zip(results) {
@@ -73,18 +79,28 @@ impl ProduceStream {
         }
     }
 
+    /// Returns a receipt for each of `texts`.
+    ///
+    /// Errors: the one receipt of all, if its cause is not in the records, so that halves would fail too.
     async fn produce_together(
         &self,
-        body: Bytes,
+        texts: &[&[u8]],
         reserved: &mut Reservation,
-    ) -> Result<Vec<Response>, ApiError> {
-        self.service.check_cluster_id(&self.cluster_id)?;
-        let client = self.service.client(&self.requester).await?;
+    ) -> Result<Vec<Response>, Response> {
+        self.service.check_cluster_id(&self.cluster_id).map_err(error_receipt)?;
+        let client = self.service.client(&self.requester).await.map_err(error_receipt)?;
 
+        let body = texts.concat().into();
         let request = ApiRequest { head: self.head.clone(), body, requester: self.requester.clone() };
-        Call { service: &self.service, request: &request, reserved, client }
-            .produce_objects(&self.topic)
-            .await
+        let mut call = Call { service: &self.service, request: &request, reserved, client };
+        let topic = call.topic_v3(&self.topic).await.map_err(error_receipt)?;
+
+        match call.produce_objects(&topic).await {
+            // The leaders have denied the user.
+            Ok(receipts) if receipts.iter().all(|receipt| receipt.status == 403) => Err(receipts[0].clone()),
+            Ok(receipts) => Ok(receipts),
+            Err(error) => Ok(vec![error_receipt(error); texts.len()]),
+        }
     }
 }
 

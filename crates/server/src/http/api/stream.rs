@@ -4,10 +4,10 @@
 //! ┌─► read a group of objects ─► login ─► handler ─► send the receipts ─┐
 //! └─────────────────────────────────────────────────────────────────────┘
 //! ```
-//! The response's body drives this loop. So a client that reads no receipts is not read from either, and a
-//! stream holds at most one group. While it waits for the client, a new connection may replace it.
+//! A task runs this loop until the response is dropped. Many libraries read nothing until they have sent
+//! their body, so the receipts wait in a queue. If that is full, the client is not read from either. While
+//! the stream waits for the client, a new connection may replace it.
 
-use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,8 @@ use futures_util::stream::unfold;
 use ottla_protocol::budget::Reservation;
 use ottla_registry::api::{self, ApiError, Code};
 use ottla_services::http::{RequestMemory, StreamHandler, combined_status};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::json_objects::JsonObjects;
 use super::{Gate, to_api};
@@ -30,15 +31,31 @@ use crate::http::gate::authenticate;
 
 /// Maximum time to wait for the next complete object.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// Time for which a group takes more objects after its first.
-const LINGER: Duration = Duration::from_millis(5);
-/// The same for the first group. Many libraries send every body in chunks, and their users check only the
-/// status. If such a body ends within this time, the status covers all of it.
-const FIRST_LINGER: Duration = Duration::from_millis(250);
-/// Maximum number of objects in a group.
-const OBJECT_COUNT_MAX: usize = 10_000;
+/// Maximum time to wait for memory, and the pause between two attempts.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(10);
+const MEMORY_BACKOFF: Duration = Duration::from_millis(50);
+/// Maximum number of receipts in the queue. It is that of the records in a request that is not a stream.
+const RECEIPT_COUNT_MAX: usize = 10_000;
 /// Estimated bytes for the state and the receipt of one object.
-const OBJECT_MEMORY: usize = 800;
+const OBJECT_MEMORY: usize = 1_200;
+
+/// Many libraries send every body in chunks, and their users check only the status. If such a body ends
+/// within these limits, the status covers all of it.
+const FIRST_GROUP: GroupLimits =
+    GroupLimits { linger: Duration::from_millis(250), count: RECEIPT_COUNT_MAX, size: usize::MAX };
+/// These are small, so that the handler finishes in time despite a quota or many invalid records.
+const LATER_GROUP: GroupLimits =
+    GroupLimits { linger: Duration::from_millis(5), count: 1_000, size: 256 << 10 };
+
+/// A group takes no more objects once it exceeds one of these.
+#[derive(Clone, Copy)]
+struct GroupLimits {
+    /// Time since its first object.
+    linger: Duration,
+    count: usize,
+    /// In bytes. The API's limit for a body applies too.
+    size: usize,
+}
 
 pub(super) struct Stream {
     gate: Arc<Gate>,
@@ -49,7 +66,7 @@ pub(super) struct Stream {
     objects: JsonObjects,
     handler: Box<dyn StreamHandler>,
     /// The unsent receipts of the last group. An error that has ended the stream follows them.
-    receipts: VecDeque<api::Response>,
+    receipts: Vec<api::Response>,
     reserved: Reservation,
 }
 
@@ -69,14 +86,14 @@ impl Stream {
             chunks: Some(body.into_data_stream()),
             objects: JsonObjects::default(),
             handler,
-            receipts: VecDeque::new(),
+            receipts: Vec::new(),
             reserved,
         }
     }
 
-    /// Handles the first group, which decides the status. The body of the result handles the others.
+    /// Handles the first group, which decides the status. The result has the receipts of all groups.
     pub async fn respond(mut self) -> Response {
-        self.handle_group(FIRST_LINGER).await;
+        self.handle_group(FIRST_GROUP).await;
 
         // The cause is probably in the request's head, such as a wrong topic or a user without rights.
         if self.receipts.iter().all(|receipt| receipt.status != 200) {
@@ -89,57 +106,83 @@ impl Stream {
         };
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
 
-        // Some clients parse each line, and others each chunk, so a receipt is both.
-        let lines = unfold(self, |mut stream| async move {
-            if stream.receipts.is_empty() {
-                stream.handle_group(LINGER).await;
+        let (sender, receiver) = mpsc::channel(RECEIPT_COUNT_MAX);
+        tokio::spawn(async move {
+            tokio::select! {
+                () = self.run(&sender) => {}
+                () = sender.closed() => {}
             }
-            let line = stream.receipts.pop_front()?.body + "\n";
-            Some((Ok::<_, Infallible>(line), stream))
+        });
+
+        // Some clients parse each line, and others each chunk, so a receipt is both.
+        let lines = unfold(receiver, |mut receiver| async move {
+            let (line, _reserved) = receiver.recv().await?;
+            Some((Ok::<_, Infallible>(line), receiver))
         });
         (status, [(CONTENT_TYPE, "application/json")], Body::from_stream(lines.fuse())).into_response()
     }
 
-    /// Replaces `receipts` with those of the next group. There are none only if the stream has ended.
-    async fn handle_group(&mut self, linger: Duration) {
-        self.receipts = VecDeque::new();
+    /// Queues the line of each receipt with its memory, and handles the next groups, until the stream ends.
+    async fn run(&mut self, queue: &mpsc::Sender<(String, Reservation)>) {
+        while !self.receipts.is_empty() {
+            for receipt in std::mem::take(&mut self.receipts) {
+                let line = receipt.body + "\n";
+                let reserved = self.reserved.budget().reserve(line.capacity());
+                if queue.send((line, reserved)).await.is_err() {
+                    return;
+                }
+            }
+            self.handle_group(LATER_GROUP).await;
+        }
+    }
+
+    /// Sets `receipts` to those of the next group. There are none only if the stream has ended.
+    async fn handle_group(&mut self, limits: GroupLimits) {
+        assert!(self.receipts.is_empty());
         self.reserved.resize(RequestMemory::BASE_SIZE + RequestMemory::BODY_FACTOR * self.objects.size());
 
         // The objects before an error are handled, as they would be if they had arrived earlier.
         let mut group = Vec::new();
-        let read = self.read_group(&mut group, linger).await;
+        let read = self.read_group(&mut group, limits).await;
         let handled = self.call_handler(&group).await;
 
         if let Err(error) = handled.and(read) {
-            self.receipts.push_back(error.into());
+            self.receipts.push(error.into());
             self.chunks = None;
         }
     }
 
-    /// Adds the next object to `group`, and those that follow it within `linger`.
+    /// Adds the next object to `group`, and those that follow it within `limits`.
     ///
-    /// Errors: the body is malformed, no object arrives in time, or the user's memory is used up.
-    async fn read_group(&mut self, group: &mut Vec<Vec<u8>>, linger: Duration) -> Result<(), ApiError> {
+    /// Errors: the body is malformed, no object arrives in time, or the user's memory stays used up.
+    async fn read_group(&mut self, group: &mut Vec<Vec<u8>>, limits: GroupLimits) -> Result<(), ApiError> {
         let size_max = self.gate.api.body_size_max();
         let mut deadline = Instant::now() + IDLE_TIMEOUT;
         let mut size = 0;
+        let mut memory_wait = Duration::ZERO;
 
         while let Some(chunks) = &mut self.chunks
-            && group.len() < OBJECT_COUNT_MAX
-            && size < size_max
+            && group.len() <= limits.count
+            && size <= limits.size.min(size_max)
         {
             let needed =
                 RequestMemory::BODY_FACTOR * (size + self.objects.size()) + OBJECT_MEMORY * group.len();
             match self.gate.api.memory().grow(&mut self.reserved, needed) {
                 Ok(()) => {}
-                Err(error) if group.is_empty() => return Err(error),
                 // Handling the group frees its memory.
-                Err(_) => break,
+                Err(_) if !group.is_empty() => break,
+                Err(error) if memory_wait >= MEMORY_TIMEOUT => return Err(error),
+                // The user's other streams free theirs after their groups.
+                Err(_) => {
+                    sleep(MEMORY_BACKOFF).await;
+                    memory_wait += MEMORY_BACKOFF;
+                    continue;
+                }
             }
 
             if let Some(object) = self.objects.pop(size_max)? {
                 if group.is_empty() {
-                    deadline = Instant::now() + linger;
+                    deadline = Instant::now() + limits.linger;
                 }
                 size += object.len();
                 group.push(object);
@@ -175,7 +218,7 @@ impl Stream {
         authenticate(logins, &monitor.sources, policy, &self.peer, &self.headers).await.map_err(to_api)?;
 
         let _busy = self.peer.activity.busy();
-        self.receipts = self.handler.handle(group, &mut self.reserved).await.into();
+        self.receipts = self.handler.handle(group, &mut self.reserved).await;
         Ok(())
     }
 }
