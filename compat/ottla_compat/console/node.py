@@ -14,6 +14,7 @@ from ottla_compat.lib import broker, cluster, paths, wire
 TIMEOUT_S = 60
 CONFIGS = {
     "ottla.http.listener": "127.0.0.1:0",
+    "ottla.registry.listener": "127.0.0.1:0",
     "ottla.monitor.interval.ms": "200",
     "offsets.topic.num.partitions": "3",
     "transaction.state.log.num.partitions": "3",

@@ -192,7 +192,8 @@ def test_completely_full_disk_rejects_only_writes(options):
 
 
 def test_diagnosis_forecasts_full_disk_and_clears(options):
-    with Harness(options, "forecast", [128 * MIB], {"ottla.monitor.interval.ms": "100"}) as env:
+    configs = {"ottla.monitor.interval.ms": "100", "ottla.registry.listener": "127.0.0.1:0"}
+    with Harness(options, "forecast", [128 * MIB], configs) as env:
         env.topic()
 
         def kinds():
