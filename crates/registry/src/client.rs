@@ -246,9 +246,10 @@ impl Registry {
             });
         }
         let error = Value::parse(&body).unwrap_or_default();
-        let message = error["message"]
-            .as_str()
-            .map_or_else(|| format!("the schema registry returned the status {status}"), str::to_owned);
+        let message = error["message"].as_str().map_or_else(
+            || format!("the schema registry returned the status {status}: check its URL and its log"),
+            str::to_owned,
+        );
         let code = error["error_code"]
             .as_u64()
             .and_then(|code| u32::try_from(code).ok())

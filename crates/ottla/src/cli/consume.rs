@@ -15,6 +15,7 @@ the end unless --from is given. --until ends the command before an offset or a t
 --filter compares fields with = != < <= > >= and contains, and joins conditions with and, or, not and
 parentheses. Fields: value, key, their JSON fields such as value.items[0].sku, headers.NAME, partition, offset
 and timestamp. A field alone must exist and not be null. Text with spaces or symbols needs quotes.
+Numbers, dates and times are compared by value, as in value.paid_at >= 2026-11-24T08:00+01:00.
 
 With --share-group, the topics are a queue: each record goes to one member of the group, and is acknowledged
 after it was written to standard output. A pipe buffers what its reader has not read, so take a few records

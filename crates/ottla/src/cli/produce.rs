@@ -52,7 +52,7 @@ pub struct ProduceOptions {
     /// The same for each key, with TOPIC-key
     #[arg(long, value_name = "SUBJECT[:VERSION]", num_args = 0..=1, require_equals = true, default_missing_value = "")]
     pub key_schema: Option<String>,
-    /// The Protobuf message of the values [default: the first of the schema]
+    /// The Protobuf message of the values, such as Order or Order.Item [default: the first of the schema]
     #[arg(long, value_name = "NAME", requires = "schema")]
     pub message: Option<String>,
     /// Header to add to every record; repeatable

@@ -33,7 +33,7 @@ const UNREGISTERED: i32 = 0;
 const RECORD_MEMORY: usize = 600;
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object with `records`")]
 struct BodyV2 {
     #[serde(deserialize_with = "bounded")]
     records: Vec<RecordV2>,
@@ -44,7 +44,7 @@ struct BodyV2 {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object with a `key` or a `value`")]
 struct RecordV2 {
     key: Option<Box<RawValue>>,
     value: Option<Box<RawValue>>,
@@ -54,7 +54,7 @@ struct RecordV2 {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object with a `key` or a `value`")]
 struct RecordV3 {
     key: Option<FieldV3>,
     value: Option<FieldV3>,
@@ -66,7 +66,7 @@ struct RecordV3 {
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object with the key or the value in `data`")]
 struct FieldV3 {
     #[serde(rename = "type")]
     kind: Option<String>,
@@ -79,6 +79,7 @@ struct FieldV3 {
 }
 
 #[derive(Clone, Deserialize)]
+#[serde(expecting = "an object with a `name` and a `value`")]
 struct NewHeader {
     #[serde(alias = "key")]
     name: String,
@@ -326,8 +327,9 @@ impl Call<'_> {
             };
             if schema_type.is_some_and(|wanted| wanted != entry.schema_type) {
                 let actual = entry.schema_type.name();
-                return Err(Code::Unprocessable
-                    .error(format!("it is {actual}, but the request names another format")));
+                return Err(Code::Unprocessable.error(format!(
+                    "it is {actual}, but the request names another format in its Content-Type or `type`"
+                )));
             }
 
             registry.check_writable(subject).await?;

@@ -263,6 +263,8 @@ fn quoted_decimal(decimal: BinaryType, text: &str) -> Result<Vec<u8>, Fault> {
     match (may_be_bytes, has_point) {
         (true, false) => Ok(text.as_bytes().to_vec()),
         (false, true) => decimal.parse(&Document::String(text.to_owned())),
-        _ => Err(Fault::new(format!("write the decimal {text} without quotes: a string has its bytes"))),
+        _ => {
+            Err(Fault::new(format!("write the decimal {text} without quotes: Avro reads a string as bytes")))
+        }
     }
 }

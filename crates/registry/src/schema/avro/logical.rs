@@ -100,7 +100,9 @@ impl TimeType {
         let nanoseconds = parsed.ok_or_else(|| Fault::new(format!("`{text}` is not {expected}")))?;
 
         if nanoseconds % self.unit() != 0 {
-            return Err(Fault::new(format!("`{text}` has more digits after the point than its type")));
+            return Err(Fault::new(format!(
+                "`{text}` has more digits after the point than its type: round it"
+            )));
         }
         i64::try_from(nanoseconds / self.unit())
             .map_err(|_| Fault::new(format!("`{text}` is outside the range of its type")))

@@ -84,7 +84,9 @@ impl Messages {
         let names = [name.to_owned(), format!("{}.{name}", self.file.package_name())];
         let mut found = names.iter().filter_map(|name| self.file.parent_pool().get_message_by_name(name));
         let own = found.find(|message| message.parent_file() == self.file && !message.is_map_entry());
-        own.ok_or_else(|| Fault::new(format!("the schema has no message `{name}`")))
+        own.ok_or_else(|| {
+            Fault::new(format!("the schema has no message `{name}`; write a nested one as `Outer.Inner`"))
+        })
     }
 
     /// Appends the indexes of `message` to `out`. Errors: it is a group or within one.
