@@ -20,7 +20,7 @@ use std::cell::{OnceCell, RefCell};
 
 use self::enforced::Reading;
 use self::graph::Graph;
-use self::pattern::Alphabet;
+use self::pattern::Dialect;
 use self::payload::Payload;
 use self::resources::Draft;
 use self::validators::Validators;
@@ -78,20 +78,25 @@ impl JsonSchema {
         let check =
             |graph: &Graph, reading| self.validators.borrow_mut().validate(graph, reading, &payload.value);
 
-        let plain = Reading { asserts_formats: false, alphabet: Alphabet::Ascii, loss: payload.loss };
+        let plain = Reading { asserts_formats: false, dialect: Dialect::Go, loss: payload.loss };
         let Err(fault) = check(&self.graph, plain) else { return Ok(()) };
 
+        // The dialects agree on printable ASCII, and Unicode's classes are costly to compile.
+        let [java, python] =
+            if payload.is_printable_ascii { [Dialect::Go; 2] } else { [Dialect::Java, Dialect::Python] };
+
         // A format can make a payload valid, by telling the branches of a `oneOf` apart.
-        let as_in_java = Reading { asserts_formats: true, ..plain };
+        let as_in_java = Reading { asserts_formats: true, dialect: java, ..plain };
         if check(&self.graph, as_in_java).is_ok() {
             return Ok(());
         }
 
-        // Unicode's classes are costly to compile, and make no difference for ASCII.
-        let as_in_python =
-            if payload.is_ascii { plain } else { Reading { alphabet: Alphabet::Unicode, ..plain } };
-        let mixed_graph = self.mixed_graph.get_or_init(|| self.compile_mixed());
-        check(mixed_graph.as_ref().unwrap_or(&self.graph), as_in_python).or(Err(fault))
+        check(self.python_graph(), Reading { dialect: python, ..plain }).or(Err(fault))
+    }
+
+    /// Returns the schema as Python's serializer reads it.
+    fn python_graph(&self) -> &Graph {
+        self.mixed_graph.get_or_init(|| self.compile_mixed()).as_ref().unwrap_or(&self.graph)
     }
 
     /// Compiles a schema that names no draft with the newest keywords, as Python's serializer does.

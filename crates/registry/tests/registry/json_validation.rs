@@ -73,6 +73,20 @@ fn payload_that_one_serializer_accepts_is_valid() {
 }
 
 #[test]
+fn end_of_a_pattern_matches_before_a_final_line_break() {
+    check(
+        r#"
+        {"pattern":"^a$"} | "a\r\n" | "a\n\n"
+        {"pattern":"^\\w[$]\\$$"} | "ë$$\n" | "ë$$\r"
+        {"pattern":"^[a-q]{17}$"} | "abcdefghijklmnopq\n" | "abcdefghijklmnop\n"
+        {"pattern":"^[a-q]{17}$"} | "abcdefghijklmnopq\r\n" | "abcdefghijklmnopqq\n"
+        {"patternProperties":{"^a$":{}},"additionalProperties":false} | {"a\n":1} | {"b\n":1}
+        {"not":{"pattern":"^a$"}} | "a\n" | "a"
+    "#,
+    );
+}
+
+#[test]
 fn rounding_rejects_no_valid_number() {
     check(
         r#"

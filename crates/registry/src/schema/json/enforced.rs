@@ -10,7 +10,7 @@ use std::fmt;
 use serde_json::{Map, Value, json};
 
 use super::graph::{ANYTHING, Bound, Conditional, Counts, Graph, Node, NodeId, Types};
-use super::pattern::{Alphabet, Pattern};
+use super::pattern::{Dialect, Pattern};
 use super::payload::{LARGE_INTEGER_MIN, Loss, Payload};
 use super::value::Number;
 
@@ -23,7 +23,7 @@ const UNSUPPORTED_FORMATS: [&str; 2] = ["regex", "uri-template"];
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Reading {
     pub asserts_formats: bool,
-    pub alphabet: Alphabet,
+    pub dialect: Dialect,
     /// The loss in the payload's numbers that must not cause a rejection.
     pub loss: Loss,
 }
@@ -75,8 +75,8 @@ fn has_relaxed_keyword(node: &Node, reading: Reading) -> bool {
 
     node.meta_schema.is_some()
         || (reading.asserts_formats && is_format_unsupported)
-        || node.pattern.iter().any(|pattern| pattern.for_strings(reading.alphabet).is_none())
-        || node.pattern_properties.iter().any(|(pattern, _)| pattern.for_names(reading.alphabet).is_none())
+        || node.pattern.iter().any(|pattern| pattern.for_strings(reading.dialect).is_none())
+        || node.pattern_properties.iter().any(|(pattern, _)| pattern.for_names(reading.dialect).is_none())
         || (is_only_integer && reading.loss >= Loss::Notation)
         || node.minimum.iter().chain(&node.maximum).any(|bound| !is_exact_bound(bound, reading))
         || node.multiple_of.iter().any(|factor| !is_small_factor(factor) || reading.loss >= Loss::Arithmetic)
@@ -216,9 +216,14 @@ impl<'a> Printer<'a> {
 
     /// Refers to a definition, so that a pattern is compiled once however many properties use it.
     fn add_pattern(&mut self, pattern: &'a Pattern, out: &mut Value) {
-        let Some((text, lengths)) = pattern.for_strings(self.reading.alphabet) else { return };
-        let mut definition = json!({ "pattern": text });
-        add_counts(&mut definition, "minLength", "maxLength", *lengths);
+        let Some(alternatives) = pattern.for_strings(self.reading.dialect) else { return };
+        let mut branches = Vec::new();
+        for (text, lengths) in alternatives {
+            let mut branch = json!({ "pattern": text });
+            add_counts(&mut branch, "minLength", "maxLength", *lengths);
+            branches.push(branch);
+        }
+        let definition = if branches.len() == 1 { branches.remove(0) } else { json!({ "anyOf": branches }) };
 
         let next_index = self.pattern_indexes.len();
         let name = format!("pattern{}", self.pattern_indexes.entry(&pattern.text).or_insert(next_index));
@@ -259,7 +264,7 @@ impl<'a> Printer<'a> {
         }
 
         for (pattern, schema) in &node.pattern_properties {
-            match pattern.for_names(self.reading.alphabet) {
+            match pattern.for_names(self.reading.dialect) {
                 Some(text) => out["patternProperties"][text] = self.child(*schema),
                 // Any property may match the pattern.
                 None => out["additionalProperties"] = true.into(),

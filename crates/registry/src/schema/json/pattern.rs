@@ -15,7 +15,7 @@ use super::graph::Counts;
 const COMPILED_SIZE_MAX: usize = 8 << 20;
 /// Highest count of a repetition that is left as it is, because a failed pattern gives the clearer message.
 const SMALL_COUNT_MAX: u32 = 16;
-/// The escapes of classes, with their meaning in each [`Alphabet`].
+/// The escapes of classes, with their meaning for ASCII and for Unicode.
 const CLASSES: [(&str, [&str; 2]); 6] = [
     (r"\d", ["[0-9]", r"\p{Nd}"]),
     (r"\D", ["[^0-9]", r"\P{Nd}"]),
@@ -28,20 +28,36 @@ const CLASSES: [(&str, [&str; 2]); 6] = [
 pub(super) struct Pattern {
     pub text: String,
     regex: OnceCell<Option<Regex>>,
-    /// The result of [`Self::for_strings`] for each alphabet.
-    string_forms: [OnceCell<Option<(String, Counts)>>; 2],
-    /// The result of [`Self::for_names`] for each alphabet.
-    name_forms: [OnceCell<Option<String>>; 2],
+    /// The result of [`Self::for_strings`] for each dialect.
+    string_forms: [OnceCell<Option<Vec<Alternative>>>; 3],
+    /// The result of [`Self::for_names`] for each dialect.
+    name_forms: [OnceCell<Option<String>>; 3],
 }
 
-/// The characters that `\d`, `\s`, `\w` and `\b` refer to.
+/// The engine that gives a pattern its meaning.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Alphabet {
-    /// As in Java and Go.
-    Ascii,
-    /// As in Python and .NET.
-    Unicode,
+pub(super) enum Dialect {
+    /// `\d`, `\s`, `\w` and `\b` refer to ASCII, and `$` matches only at the end.
+    Go,
+    /// The classes refer to ASCII, and `$` also matches before any final line break.
+    Java,
+    /// The classes refer to Unicode, and `$` also matches before a final `\n`. This holds for .NET too.
+    Python,
 }
+
+impl Dialect {
+    /// Returns the patterns of what may follow the position of `$`. The index of each is its length.
+    const fn endings(self) -> &'static [&'static str] {
+        match self {
+            Self::Go => &[""],
+            Self::Java => &["", r"[\n\r\x85\u2028\u2029]", r"\r\n"],
+            Self::Python => &["", r"\n"],
+        }
+    }
+}
+
+/// A pattern for the validator, and the lengths that a string must have besides.
+type Alternative = (String, Counts);
 
 impl Pattern {
     pub fn new(text: &str) -> Self {
@@ -53,25 +69,26 @@ impl Pattern {
         }
     }
 
-    /// Returns an equivalent `pattern` and lengths for the validator, or `None` if this one is unsupported.
-    pub fn for_strings(&self, alphabet: Alphabet) -> Option<&(String, Counts)> {
-        let form = self.string_forms[alphabet as usize].get_or_init(|| {
-            let translated = translate(&self.text, alphabet)?;
-            let (text, lengths) = split_off_count(&translated).unwrap_or((translated, Counts::default()));
-            compile(&text).is_some().then_some((text, lengths))
+    /// Returns the alternatives of which a string must match one, or `None` if this pattern is unsupported.
+    pub fn for_strings(&self, dialect: Dialect) -> Option<&[Alternative]> {
+        let form = self.string_forms[dialect as usize].get_or_init(|| {
+            let translated = translate(&self.text, dialect)?;
+            let alternatives = split_off_count(&translated, dialect)
+                .unwrap_or_else(|| vec![(translated, Counts::default())]);
+            alternatives.iter().all(|(text, _)| compile(text).is_some()).then_some(alternatives)
         });
-        form.as_ref()
+        form.as_deref()
     }
 
     /// Returns an equivalent key of `patternProperties`, or `None` if this pattern is unsupported.
-    pub fn for_names(&self, alphabet: Alphabet) -> Option<&str> {
-        let supported_form = || translate(&self.text, alphabet).filter(|text| compile(text).is_some());
-        self.name_forms[alphabet as usize].get_or_init(supported_form).as_deref()
+    pub fn for_names(&self, dialect: Dialect) -> Option<&str> {
+        let supported_form = || translate(&self.text, dialect).filter(|text| compile(text).is_some());
+        self.name_forms[dialect as usize].get_or_init(supported_form).as_deref()
     }
 
     /// Returns whether the pattern occurs in `name`, or `None` if it is unsupported.
     pub fn matches(&self, name: &str) -> Option<bool> {
-        let regex = self.regex.get_or_init(|| compile(&translate(&self.text, Alphabet::Ascii)?));
+        let regex = self.regex.get_or_init(|| compile(&translate(&self.text, Dialect::Go)?));
         Some(regex.as_ref()?.is_match(name))
     }
 
@@ -101,7 +118,7 @@ fn compile(pattern: &str) -> Option<Regex> {
 /// Returns a pattern in the syntax of `regex`, or `None` if the engines parse it differently.
 ///
 /// Source: ECMA-262, annex B.1.2; `java.util.regex.Pattern`.
-fn translate(pattern: &str, alphabet: Alphabet) -> Option<String> {
+fn translate(pattern: &str, dialect: Dialect) -> Option<String> {
     let is_class =
         |token: &str| CLASSES.iter().any(|(escape, _)| *escape == token) || token.starts_with(r"\p");
 
@@ -122,15 +139,24 @@ fn translate(pattern: &str, alphabet: Alphabet) -> Option<String> {
                 is_in_brackets = token == "[";
                 out += token;
             }
+            "$" if !is_in_brackets => out += &end_anchor(dialect),
             // These are literal in `[\w-.]` and `^{[a-z]+}$`.
             "-" if is_class(previous) || is_class(first_token(rest)) => out += r"\-",
             "{" if rest.starts_with(',') && !is_in_brackets => return None,
             "{" if !rest.starts_with(|first: char| first.is_ascii_digit()) => out += r"\{",
-            _ => out += &translate_escape(token, alphabet).unwrap_or_else(|| token.to_owned()),
+            _ => out += &translate_escape(token, dialect).unwrap_or_else(|| token.to_owned()),
         }
         previous = token;
     }
     Some(out)
+}
+
+/// Returns the translation of `$`.
+fn end_anchor(dialect: Dialect) -> String {
+    match dialect {
+        Dialect::Go => "$".to_owned(),
+        Dialect::Java | Dialect::Python => format!("(?:(?:{})$)", dialect.endings().join("|")),
+    }
 }
 
 /// Returns the first character of a pattern, or its first escape, such as `\d` or `\p{L}`.
@@ -147,12 +173,13 @@ fn first_token(pattern: &str) -> &str {
 }
 
 /// Returns the replacement of an escape that `regex` would read differently.
-fn translate_escape(token: &str, alphabet: Alphabet) -> Option<String> {
+fn translate_escape(token: &str, dialect: Dialect) -> Option<String> {
     match token.as_bytes() {
         [b'\\', b'<' | b'>'] => Some(token[1..].to_owned()),
         [b'\\', b'c', letter] => Some(format!(r"\x{:02x}", letter % 32)),
         [b'\\', b'a'] => Some(r"\x07".to_owned()),
-        [b'\\', b'b' | b'B'] if alphabet == Alphabet::Ascii => Some(format!("(?-u:{token})")),
+        [b'\\', b'b' | b'B'] if dialect != Dialect::Python => Some(format!("(?-u:{token})")),
+        [b'\\', b'v'] if dialect == Dialect::Java => Some(r"[\n-\r\x85\u2028\u2029]".to_owned()),
         // Java has the classes of POSIX under names such as `\p{Punct}`.
         [b'\\', letter @ (b'p' | b'P'), b'{', name @ .., b'}'] => {
             let name = String::from_utf8_lossy(name).to_ascii_lowercase();
@@ -162,16 +189,17 @@ fn translate_escape(token: &str, alphabet: Alphabet) -> Option<String> {
         _ => CLASSES
             .iter()
             .find(|(escape, _)| *escape == token)
-            .map(|(_, forms)| forms[alphabet as usize].to_owned()),
+            .map(|(_, forms)| forms[usize::from(dialect == Dialect::Python)].to_owned()),
     }
 }
 
 /// Splits a pattern that only repeats one class of characters, because a large count compiles to megabytes.
 /// For example, `^[a-z]{1,500}$` becomes `^[a-z]*$` and the lengths 1 to 500.
-fn split_off_count(pattern: &str) -> Option<(String, Counts)> {
-    let tree = ast::parse::Parser::new().parse(pattern).ok()?;
+fn split_off_count(pattern: &str, dialect: Dialect) -> Option<Vec<Alternative>> {
+    let before_end = pattern.strip_suffix(end_anchor(dialect).as_str())?;
+    let tree = ast::parse::Parser::new().parse(before_end).ok()?;
     let Ast::Concat(concat) = &tree else { return None };
-    let [Ast::Assertion(start), Ast::Repetition(repetition), Ast::Assertion(end)] = &*concat.asts else {
+    let [Ast::Assertion(start), Ast::Repetition(repetition)] = &*concat.asts else {
         return None;
     };
     let (count_min, count_max) = match repetition.op.kind {
@@ -181,7 +209,7 @@ fn split_off_count(pattern: &str) -> Option<(String, Counts)> {
         _ => return None,
     };
 
-    let is_anchored = start.kind == AssertionKind::StartLine && end.kind == AssertionKind::EndLine;
+    let is_anchored = start.kind == AssertionKind::StartLine;
     let is_one_character = matches!(
         *repetition.ast,
         Ast::Dot(_) | Ast::ClassBracketed(_) | Ast::ClassPerl(_) | Ast::ClassUnicode(_)
@@ -191,5 +219,9 @@ fn split_off_count(pattern: &str) -> Option<(String, Counts)> {
     }
 
     let before_count = &pattern[..repetition.op.span.start.offset];
-    Some((format!("{before_count}*$"), Counts { min: count_min as usize, max: count_max as usize }))
+    let alternatives = dialect.endings().iter().enumerate().map(|(length, ending)| {
+        let lengths = Counts { min: count_min as usize + length, max: count_max as usize + length };
+        (format!("{before_count}*{ending}$"), lengths)
+    });
+    Some(alternatives.collect())
 }

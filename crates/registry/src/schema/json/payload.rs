@@ -26,14 +26,14 @@ pub(super) struct Payload {
     pub value: Value,
     /// The greatest loss among its numbers.
     pub loss: Loss,
-    /// `true` if all strings and names are ASCII.
-    pub is_ascii: bool,
+    /// `true` if all strings and names are ASCII without control characters.
+    pub is_printable_ascii: bool,
 }
 
 impl Payload {
     /// Errors: the text is not JSON, or exceeds a limit.
     pub fn parse(text: &[u8]) -> Result<Self, Fault> {
-        let mut payload = Self { value: Value::Null, loss: Loss::None, is_ascii: true };
+        let mut payload = Self { value: Value::Null, loss: Loss::None, is_printable_ascii: true };
         payload.value = payload.convert(parse_document(text)?);
         Ok(payload)
     }
@@ -48,20 +48,24 @@ impl Payload {
                 number
             }
             Document::String(text) => {
-                self.is_ascii &= text.is_ascii();
+                self.is_printable_ascii &= is_printable_ascii(&text);
                 text.into()
             }
             Document::Array(items) => items.into_iter().map(|item| self.convert(item)).collect(),
             Document::Object(members) => {
                 let mut converted = Map::new();
                 for (name, value) in members {
-                    self.is_ascii &= name.is_ascii();
+                    self.is_printable_ascii &= is_printable_ascii(&name);
                     converted.insert(name, self.convert(value));
                 }
                 converted.into()
             }
         }
     }
+}
+
+fn is_printable_ascii(text: &str) -> bool {
+    text.bytes().all(|byte| (b' '..=b'~').contains(&byte))
 }
 
 /// Returns the nearest value of a JSON number. Unlike the rounding of `serde_json`, this never reverses the
