@@ -33,7 +33,7 @@ pub(super) struct JsonSchema {
     pub title: Option<String>,
     source: Source,
     graph: Graph,
-    /// The result of [`Self::compile_mixed`], which is needed only once `graph` rejects a payload.
+    /// The result of [`Self::compile_mixed`], which is needed for a comparison or a rejected payload.
     mixed_graph: OnceCell<Option<Graph>>,
     validators: RefCell<Validators>,
 }
@@ -68,7 +68,13 @@ impl JsonSchema {
     }
 
     pub fn read_problems(&self, writer: &Self, policy: Policy) -> Result<Vec<String>, Fault> {
-        let problems = compatibility::read_problems(&self.graph, &writer.graph, policy)?;
+        let mut problems = compatibility::read_problems(&self.graph, &writer.graph, policy)?;
+
+        // Pydantic, for example, writes `prefixItems` but no `$schema`.
+        let graphs = [self.python_graph(), writer.python_graph()];
+        if problems.is_empty() && graphs.iter().any(|graph| graph.draft == Draft::Mixed) {
+            problems = compatibility::read_problems(graphs[0], graphs[1], policy)?;
+        }
         Ok(problems.iter().map(Fault::to_string).collect())
     }
 

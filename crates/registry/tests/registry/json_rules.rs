@@ -82,6 +82,8 @@ const RULES: &str = r##"
     looser | {NEW,"unevaluatedProperties":false,"anyOf":[{"properties":{"a":{}}}]} | {NEW,"unevaluatedProperties":false,"anyOf":[{"properties":{"a":{},"b":{"const":1}}}]}
     both | {NEW,"unevaluatedProperties":false,"properties":{"a":{}}} | {"additionalProperties":false,"properties":{"a":{}}}
     looser | {NEW,"unevaluatedItems":false,"prefixItems":[{}]} | {NEW,"unevaluatedItems":false,"prefixItems":[{},{"const":1}]}
+    neither | {"prefixItems":[{"type":"string"}]} | {"prefixItems":[{"type":"integer"}]}
+    looser | {"unevaluatedProperties":false} | {}
     looser | {NEW,"contains":{"const":1}} | {NEW,"contains":{"const":1},"minContains":0}
     neither | {NEW,"contains":{"const":1},"maxContains":1} | {NEW,"contains":{"enum":[1,2]},"maxContains":1}"##;
 
