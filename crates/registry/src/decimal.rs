@@ -74,6 +74,16 @@ impl Decimal {
         if self.is_negative { absolute.reverse() } else { absolute }
     }
 
+    /// Returns the text that all equal numbers share: `15e-1` for 1.50.
+    pub fn canonical_text(&self) -> String {
+        if self.signum() == 0 {
+            return "0".to_owned();
+        }
+
+        let sign = if self.is_negative { "-" } else { "" };
+        format!("{sign}{}e{}", self.significant_digits(), self.exponent())
+    }
+
     /// Returns `true` if the number has no fraction, however it was written.
     pub fn is_integer(&self) -> bool {
         self.signum() == 0 || self.exponent() >= 0

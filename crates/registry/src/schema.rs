@@ -207,9 +207,13 @@ impl Parsed {
         }
     }
 
-    /// Returns the identity of the text that an earlier Ottla stored for an Avro schema.
+    /// Returns the identity of the text that an earlier Ottla stored for an Avro or JSON schema.
     pub(crate) fn former_identity(&self) -> Option<String> {
-        if let Format::Avro(schema) = &self.0 { schema.former_identity() } else { None }
+        match &self.0 {
+            Format::Avro(schema) => schema.former_identity(),
+            Format::Protobuf(_) => None,
+            Format::Json(schema) => schema.former_identity(),
+        }
     }
 
     /// Errors: the schema breaks a rule that applies only to new input, such as the syntax of Avro's names.

@@ -127,7 +127,7 @@ impl Workers {
         self.run_on_schemas(Operation::Fingerprint(form), &[schema])
     }
 
-    /// Returns the fingerprint of the text that an earlier Ottla stored for an Avro schema.
+    /// Returns the fingerprint of the text that an earlier Ottla stored for an Avro or JSON schema.
     pub(crate) fn former_fingerprint(&self, schema: &HashedSource) -> Result<Option<Hash>, WorkError> {
         self.run_on_schemas(Operation::FormerFingerprint, &[schema])
     }

@@ -364,7 +364,7 @@ fn has_same_fingerprint(
     }
 
     // An earlier Ottla may have rounded the numbers of this very schema.
-    Ok(source.schema_type() == SchemaType::Avro && workers.former_fingerprint(source)? == Some(stored))
+    Ok(source.schema_type() != SchemaType::Protobuf && workers.former_fingerprint(source)? == Some(stored))
 }
 
 /// Returns the fingerprint of `version` to compare with the candidate's, or `None` if it does not parse.

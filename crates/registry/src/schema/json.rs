@@ -58,13 +58,15 @@ impl JsonSchema {
         Ok(Json::parse(self.text.as_bytes())?.to_string())
     }
 
-    /// Returns the text that equal schemas share. Its fractions are doubles, because clients and registries
-    /// print a schema again in that way, and the stored version must still be found.
+    /// Returns the text that equal schemas share.
     pub fn identity(&self) -> Result<String, Fault> {
-        match ottla_security::json::parse_unbounded(self.text.as_bytes()) {
-            Ok(rounded) => Ok(rounded.to_string()),
-            Err(_) => self.sorted_text(),
-        }
+        identity_of(&self.text)
+    }
+
+    /// Returns the identity of the normalized text that an earlier Ottla stored, with its numbers rounded.
+    pub fn former_identity(&self) -> Option<String> {
+        let rounded = ottla_security::json::parse_unbounded(self.text.as_bytes()).ok()?;
+        identity_of(&rounded.to_string()).ok()
     }
 
     pub fn read_problems(&self, writer: &Self, policy: Policy) -> Result<Vec<String>, Fault> {
@@ -114,6 +116,10 @@ impl JsonSchema {
 
         compile::compile(&root, &parse_imports(&self.source).ok()?, Draft::Mixed).ok()
     }
+}
+
+fn identity_of(text: &str) -> Result<String, Fault> {
+    Ok(format!("{:#}", Json::parse(text.as_bytes())?))
 }
 
 fn parse_imports(source: &Source) -> Result<Vec<(&str, Json)>, Fault> {

@@ -1,8 +1,9 @@
 //! The JSON schemas that are accepted, and their verdicts on payloads.
 
 use ottla_registry::schema::SchemaType;
+use serde_json::json;
 
-use crate::parse;
+use crate::{Registry, parse};
 
 pub const DRAFT_2020: &str = r#""$schema":"https://json-schema.org/draft/2020-12/schema""#;
 
@@ -115,4 +116,17 @@ fn unsupported_keyword_relaxes_only_the_schemas_around_it() {
 fn normalization_keeps_the_digits_of_numbers() {
     let schema = parse(SchemaType::Json, r#"{ "title": "a", "maximum": 99999999999999999.99 }"#).unwrap();
     assert_eq!(schema.normalized_text().unwrap(), r#"{"maximum":99999999999999999.99,"title":"a"}"#);
+}
+
+#[test]
+fn versions_differ_by_the_exact_values_of_their_numbers() {
+    let body = |limit: &str| json!({ "schemaType": "JSON", "schema": format!(r#"{{"maximum":{limit}}}"#) });
+    let mut registry = Registry::new();
+
+    assert_eq!(registry.register("a", &body("99999999999999999.98")), 1);
+    assert_eq!(registry.register("a", &body("99999999999999999.99")), 2);
+    assert_eq!(registry.register("a", &body("9.9999999999999999980E+16")), 1);
+
+    registry.adopt("rounded", 7, &body("1.0"));
+    assert_eq!(registry.register("rounded", &body("1.000000000000000001")), 7);
 }

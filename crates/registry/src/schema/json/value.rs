@@ -15,7 +15,8 @@ use crate::schema::document::Document;
 /// The members of an object.
 pub(super) type Members = BTreeMap<String, Json>;
 
-/// A JSON value. It is displayed as compact JSON with sorted names.
+/// A JSON value. It is displayed as compact JSON with sorted names. With `{:#}`, equal numbers have the same
+/// notation, because clients and registries change that when they print a schema again.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Json {
     Null,
@@ -79,19 +80,22 @@ impl fmt::Display for Json {
         match self {
             Self::Null => f.write_str("null"),
             Self::Bool(flag) => write!(f, "{flag}"),
+            Self::Number(number) if f.alternate() => f.write_str(&number.decimal().canonical_text()),
             Self::Number(number) => write!(f, "{number}"),
             Self::String(text) => write!(f, "{}", quoted(text)),
             Self::Array(items) => {
                 f.write_str("[")?;
                 for (index, item) in items.iter().enumerate() {
-                    write!(f, "{}{item}", separator(index))?;
+                    f.write_str(separator(index))?;
+                    fmt::Display::fmt(item, f)?;
                 }
                 f.write_str("]")
             }
             Self::Object(members) => {
                 f.write_str("{")?;
                 for (index, (name, value)) in members.iter().enumerate() {
-                    write!(f, "{}{}:{value}", separator(index), quoted(name))?;
+                    write!(f, "{}{}:", separator(index), quoted(name))?;
+                    fmt::Display::fmt(value, f)?;
                 }
                 f.write_str("}")
             }
