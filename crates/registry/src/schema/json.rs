@@ -40,11 +40,12 @@ pub(super) struct JsonSchema {
 
 impl JsonSchema {
     pub fn parse(source: &Source) -> Result<Self, Fault> {
-        let root = Json::parse(source.text.as_bytes())?;
+        let text = value::quote_non_finite(&source.text);
+        let root = Json::parse(text.as_bytes())?;
         let draft = Draft::declared_by(&root).unwrap_or(Draft::V7);
 
         Ok(Self {
-            text: compact_json(&source.text),
+            text: compact_json(&text),
             title: root.get_str("title").map(str::to_owned),
             source: source.clone(),
             graph: compile::compile(&root, &parse_imports(source)?, draft)?,

@@ -130,3 +130,9 @@ fn versions_differ_by_the_exact_values_of_their_numbers() {
     registry.adopt("rounded", 7, &body("1.0"));
     assert_eq!(registry.register("rounded", &body("1.000000000000000001")), 7);
 }
+
+#[test]
+fn non_finite_numbers_of_a_schema_become_strings() {
+    let schema = parse(SchemaType::Json, r#"{"title":"\"NaN","default":[NaN,-Infinity]}"#).unwrap();
+    assert_eq!(schema.text().unwrap(), r#"{"title":"\"NaN","default":["NaN","-Infinity"]}"#);
+}

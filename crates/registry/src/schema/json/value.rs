@@ -164,6 +164,22 @@ impl PartialEq for Number {
 
 impl Eq for Number {}
 
+/// Turns `NaN` and `Infinity`, which Python writes for a default, into strings, as Confluent's registry does.
+pub(super) fn quote_non_finite(text: &str) -> Cow<'_, str> {
+    static TOKEN: LazyLock<regex::Regex> = LazyLock::new(|| {
+        regex::Regex::new(r#""(?:[^"\\]|\\.)*"|NaN|-?Infinity"#).expect("the pattern is valid")
+    });
+
+    if !text.contains("NaN") && !text.contains("Infinity") {
+        return Cow::Borrowed(text);
+    }
+
+    TOKEN.replace_all(text, |found: &regex::Captures<'_>| {
+        let token = &found[0];
+        if token.starts_with('"') { token.to_owned() } else { format!("\"{token}\"") }
+    })
+}
+
 /// Parses a text as the clients do. Errors: it is not JSON, or exceeds a limit.
 pub(super) fn parse_document(text: &[u8]) -> Result<Document, Fault> {
     Document::parse_lenient(text).or_else(|_| Document::parse_lenient(&replace_lone_surrogates(text)))
