@@ -108,14 +108,15 @@ impl JsonSchema {
         self.mixed_graph.get_or_init(|| self.compile_mixed()).as_ref().unwrap_or(&self.graph)
     }
 
-    /// Compiles a schema that names no draft with the newest keywords, as Python's serializer does.
+    /// Compiles a schema that names no draft with the newest keywords. Returns `None` if that changes nothing.
     fn compile_mixed(&self) -> Option<Graph> {
         let root = Json::parse(self.text.as_bytes()).ok()?;
         if root.get_str("$schema").is_some_and(|url| url.contains("draft")) {
             return None;
         }
 
-        compile::compile(&root, &parse_imports(&self.source).ok()?, Draft::Mixed).ok()
+        let mixed = compile::compile(&root, &parse_imports(&self.source).ok()?, Draft::Mixed).ok()?;
+        (mixed.nodes != self.graph.nodes).then_some(mixed)
     }
 }
 

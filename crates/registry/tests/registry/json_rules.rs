@@ -107,3 +107,21 @@ fn each_change_has_its_verdict_in_both_directions() {
         assert!(reads(&new, &new, Policy::Strict), "{line}");
     }
 }
+
+#[test]
+fn proof_that_relies_on_a_refuted_claim_is_forgotten() {
+    // The comparison of `a` fails within the union, after it has proved `b` by assuming `a`.
+    let template = r##"{
+        "properties": {"x": {"$ref":"#/$defs/x"}, "y": {"$ref":"#/$defs/b"}},
+        "$defs": {
+            "x": {"anyOf": [{"$ref":"#/$defs/a"}, {}]},
+            "a": {"properties": {"p": {"properties": {"b": {"$ref":"#/$defs/b"}, "v": {"type":"TYPE"}}}}},
+            "b": {"properties": {"a": {"$ref":"#/$defs/a"}}}
+        }
+    }"##;
+    let writer = template.replace("TYPE", "string").replace("$defs/x", "$defs/a");
+    let writer = parse(SchemaType::Json, &writer).unwrap();
+    let reader = parse(SchemaType::Json, &template.replace("TYPE", "null")).unwrap();
+
+    assert!(!reader.read_problems(&writer, Policy::Strict).unwrap().is_empty());
+}

@@ -36,8 +36,10 @@ pub(super) fn read_problems(reader: &Graph, writer: &Graph, policy: Policy) -> P
         writer,
         rules,
         depth: 0,
-        assumed: BTreeSet::new(),
+        proved: BTreeSet::new(),
+        assumed: BTreeMap::new(),
         assumed_in_order: Vec::new(),
+        oldest_used: usize::MAX,
         refuted: BTreeMap::new(),
         last_branches: BTreeMap::new(),
     };
@@ -76,10 +78,15 @@ struct Comparison<'a> {
     writer: &'a Graph,
     rules: Rules,
     depth: usize,
-    /// The claims that are proved or being proved. Assuming the latter ends the recursion of a schema.
-    assumed: BTreeSet<Claim>,
+    /// The claims whose proofs are complete.
+    proved: BTreeSet<Claim>,
+    /// The claims that are being proved or rely on one that is, with their indexes in `assumed_in_order`.
+    /// Assuming them ends the recursion of a schema.
+    assumed: BTreeMap<Claim, usize>,
     /// The same claims. The proof of each may rely on those before it.
     assumed_in_order: Vec<Claim>,
+    /// The lowest index of an assumed claim that the current proof has used.
+    oldest_used: usize,
     /// The first problem of the other claims.
     refuted: BTreeMap<Claim, Fault>,
     /// The index of the branch that has matched last, for each union of the reader.
@@ -93,7 +100,11 @@ impl<'a> Comparison<'a> {
         }
 
         let claim = Claim { reader, graph: self.reader, rules: self.rules, written: written.clone() };
-        if self.assumed.contains(&claim) {
+        if self.proved.contains(&claim) {
+            return Ok(Vec::new());
+        }
+        if let Some(&index) = self.assumed.get(&claim) {
+            self.oldest_used = self.oldest_used.min(index);
             return Ok(Vec::new());
         }
         if let Some(problem) = self.refuted.get(&claim) {
@@ -102,18 +113,29 @@ impl<'a> Comparison<'a> {
 
         let assumed_count = self.assumed_in_order.len();
         self.assumed_in_order.push(claim.clone());
-        self.assumed.insert(claim.clone());
+        self.assumed.insert(claim.clone(), assumed_count);
+        let outer_oldest_used = mem::replace(&mut self.oldest_used, usize::MAX);
 
         self.depth += 1;
         check_depth(self.depth)?;
         let problems = self.compare_requirements(reader, written)?;
         self.depth -= 1;
 
+        // A proof that has used an outer claim stays an assumption until that claim is decided.
+        let oldest_used = mem::replace(&mut self.oldest_used, outer_oldest_used);
+        if problems.is_empty() && oldest_used < assumed_count {
+            self.oldest_used = outer_oldest_used.min(oldest_used);
+            return Ok(problems);
+        }
+
+        let decided = self.assumed_in_order.split_off(assumed_count);
+        for dependent in &decided {
+            self.assumed.remove(dependent);
+        }
         if let Some(problem) = problems.first() {
-            for dependent in self.assumed_in_order.drain(assumed_count..) {
-                self.assumed.remove(&dependent);
-            }
             self.refuted.insert(claim, problem.clone());
+        } else {
+            self.proved.extend(decided);
         }
         Ok(problems)
     }

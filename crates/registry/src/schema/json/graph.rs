@@ -36,7 +36,7 @@ impl Index<NodeId> for Graph {
 }
 
 /// The keywords of one schema, named as in draft 2020-12. The default accepts everything.
-#[derive(Default)]
+#[derive(Default, PartialEq, Eq)]
 pub(super) struct Node {
     pub types: Types,
     /// The values that both `enum` and `const` allow.
@@ -106,6 +106,7 @@ impl Node {
 }
 
 /// An `anyOf` or a `oneOf`.
+#[derive(PartialEq, Eq)]
 pub(super) struct Union {
     pub branches: Vec<NodeId>,
     /// `true` for `oneOf`.
@@ -113,7 +114,7 @@ pub(super) struct Union {
 }
 
 /// The schemas of `if`, `then` and `else`.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Conditional {
     pub condition: NodeId,
     pub then: NodeId,
@@ -121,6 +122,7 @@ pub(super) struct Conditional {
 }
 
 /// A minimum or a maximum.
+#[derive(PartialEq, Eq)]
 pub(super) struct Bound {
     pub limit: Number,
     pub is_exclusive: bool,
@@ -143,7 +145,7 @@ impl Bound {
 }
 
 /// The allowed numbers of characters, items or properties. Both ends are inclusive.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Counts {
     pub min: usize,
     pub max: usize,

@@ -111,6 +111,14 @@ impl Pattern {
     }
 }
 
+impl PartialEq for Pattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for Pattern {}
+
 fn compile(pattern: &str) -> Option<Regex> {
     RegexBuilder::new(pattern).size_limit(COMPILED_SIZE_MAX).build().ok()
 }
