@@ -409,7 +409,9 @@ impl<'a> Call<'a> {
         for version in
             earlier.take(if is_transitive { usize::MAX } else { usize::from(is_backward || is_forward) })
         {
-            if candidate.has_text_of(version) {
+            // An Avro schema cannot read its own data if a field's alias names another field.
+            let is_parsed_avro = schema.schema_type == SchemaType::Avro && candidate.source().is_ok();
+            if candidate.has_text_of(version) && !is_parsed_avro {
                 continue;
             }
 
