@@ -74,6 +74,8 @@ const RULES: &str = r##"
     neither | {"additionalProperties":false,"properties":{"a":{}},"required":["a"]} | {"additionalProperties":false}
     stricter | {"anyOf":[{"type":"integer"},{"type":"number"}]} | {"oneOf":[{"type":"integer"},{"type":"number"}]}
     both | {"anyOf":[{"type":"null"},{"type":"number"}]} | {"oneOf":[{"type":"null"},{"type":"number"}]}
+    lenient | {"anyOf":[{"properties":{"a":{"const":1}}},{"properties":{"b":{"const":1}}}]} | {"properties":{"a":{"const":1}},"anyOf":[{"properties":{"a":{"const":1}}},{"properties":{"b":{"const":1}}}]}
+    neither | {"anyOf":[{"properties":{"a":{"const":1}}},{"required":["b"]}]} | {"properties":{"a":{"const":2}},"anyOf":[{},{"required":["b"]}]}
     stricter | {"not":{"properties":{"a":{"const":1}}}} | {"not":{}}
     neither | {"properties":{"a":{"const":2}},"additionalProperties":false} | {"properties":{"a":{"const":2}},"patternProperties":{"^a":{"const":1}},"additionalProperties":false}
     looser | {"if":{"required":["a"]},"then":{"required":["b","c"]}} | {"if":{"required":["a"]},"then":{"required":["b"]}}

@@ -34,7 +34,9 @@ impl<'a> Comparison<'a> {
 
         // By the lenient rules, a branch that was removed could pass for another one with other properties.
         let reader_branch_count = match requirement {
-            Requirement::Keywords(_) => 1,
+            Requirement::Keywords(id) => {
+                self.reader[id].unions.iter().map(|union| union.branches.len()).max().unwrap_or(1)
+            }
             Requirement::Union(union) => union.branches.len(),
         };
         let rules = if reader_branch_count < branches.len() { Rules::Strict } else { Rules::Lenient };
