@@ -73,6 +73,11 @@ class Subject:
         """Returns the id of a schema. `members` replace those of the request."""
         return self._post(self._path, self._body | {"schema": schema} | members)
 
+    def look_up_declared(self, schema):
+        """Returns the id of a schema, without normalization."""
+        plain = Subject(self.registry, self.name, self._body["schemaType"], self._body["references"])
+        return plain.look_up(schema)
+
     def fetch(self, query=""):
         """Returns the schema as a deserializer gets it."""
         status, result = self.registry.call("GET", f"/schemas/ids/{self.id}{query}")

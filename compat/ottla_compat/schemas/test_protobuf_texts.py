@@ -113,7 +113,11 @@ class Comparison:
                 assert_same(linked["facts"], facts)
 
         with self.failures.rule("the text finds its version", subject.name):
-            assert subject.look_up(text) == subject.id
+            assert subject.look_up_declared(text) == subject.id
+
+            # A Java producer that normalizes skips an entry that is written out, so it needs another id.
+            if "map_entry" not in text:
+                assert subject.look_up(text) == subject.id
 
     def check_serialized(self, subject, schema, compiled, facts):
         with self.failures.rule("protobuf-java links the descriptor", subject.name):
