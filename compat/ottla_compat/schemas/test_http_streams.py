@@ -7,8 +7,6 @@ import socket
 
 import pytest
 
-from ottla_compat.lib import broker
-
 pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
 
 END = ""
@@ -23,7 +21,10 @@ class Stream(contextlib.AbstractContextManager):
 
     def __init__(self, node, topic, *chunks):
         self.connection = http.client.HTTPConnection(node.rest, timeout=60)
-        self.connection.putrequest("POST", f"/kafka/v3/clusters/{broker.CLUSTER_ID}/topics/{topic}/records")
+        self.connection.request("GET", "/v3/clusters")
+        cluster_id = json.load(self.connection.getresponse())["data"][0]["cluster_id"]
+
+        self.connection.putrequest("POST", f"/kafka/v3/clusters/{cluster_id}/topics/{topic}/records")
         self.connection.putheader("Content-Type", "application/json")
         self.connection.putheader("Transfer-Encoding", "chunked")
         self.connection.endheaders()
