@@ -283,6 +283,19 @@ impl Registry {
         self.entry(&RequestPath::new(&["subjects", subject, "versions", version])).await
     }
 
+    /// Returns `true` if `subject` has a live version. Errors: the registry does not tell.
+    pub async fn has_subject(&self, subject: &str) -> Result<bool, RegistryError> {
+        // Any other 404 may come from a wrong URL.
+        let missing = [Code::SubjectNotFound as u32, Code::VersionNotFound as u32];
+
+        let path = RequestPath::new(&["subjects", subject, "versions", "latest"]).with("cached", true);
+        match self.with_own_reservation().entry(&path).await {
+            Ok(_) => Ok(true),
+            Err(error) if missing.contains(&error.code) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Returns the compatibility level that applies to a subject.
     pub async fn level(&self, subject: &str) -> Result<String, RegistryError> {
         let config: Value = self.get(&config_path(subject).with("defaultToGlobal", true)).await?;

@@ -271,6 +271,15 @@ async fn http_producer_never_returns_200_for_a_failed_record() {
     let mut consumer = Consumer::builder(&cluster.nodes[0].client().await).build();
     consumer.assign_topic("orders", StartOffset::At(ottla_client::Offset(1))).await.unwrap();
     assert_eq!(consumer.poll(TIMEOUT).await.unwrap()[0].timestamp.0, 1_767_225_600_000);
+
+    // Only the value has a subject.
+    let keyed = json!({ "records": [{ "key": "k", "value": { "id": 4 } }] });
+    assert!(post(&rest, "/topics/orders", "avro", &keyed).await.body.contains("STRING of version 3"));
+
+    let body = r#"{"key":{"data":"k"},"value":{"data":{"id":4}}}"#;
+    let response = rest.with("Content-Type", "application/json").try_send("POST", &path, body).await.unwrap();
+    assert_eq!(response.json()["key"], json!({ "size": 3, "schema_id": null }), "{}", response.body);
+    assert_eq!(response.json()["value"], json!({ "size": 6, "schema_id": 1 }));
 }
 
 #[tokio::test]

@@ -91,6 +91,8 @@ struct NewHeader {
 #[derive(Clone, PartialEq, Eq)]
 struct Encoding {
     format: Format,
+    /// `true` if the request names neither a format nor a schema. The subject then decides, if it exists.
+    is_default: bool,
     subject: String,
     id: Option<i32>,
     version: Option<i32>,
@@ -135,6 +137,7 @@ impl Call<'_> {
         ];
         let encodings = parts.map(|(part, id, text)| Encoding {
             format,
+            is_default: false,
             subject: part.subject(name),
             id,
             version: None,
@@ -193,7 +196,21 @@ impl Call<'_> {
         let name: &str = &topic.name;
         let bytes = self.request.body.clone();
         let own_name = name.to_owned();
-        let (encodings, drafts) = self.run_job(move || parse_v3(&own_name, &bytes)).await?;
+        let (mut encodings, drafts) = self.run_job(move || parse_v3(&own_name, &bytes)).await?;
+
+        // The lookup needs the right to describe the topic, which the right to write implies.
+        for encoding in &mut encodings {
+            if encoding.is_default
+                && self
+                    .registry()
+                    .has_subject(&encoding.subject)
+                    .await
+                    .map_err(|error| encoding.explain(&error))?
+            {
+                encoding.format = Format::Schema(None);
+            }
+        }
+
         let used: Vec<_> = drafts
             .iter()
             .map(|it| it.fields.each_ref().map(|it| it.as_ref().map(|(index, _)| *index)))
@@ -302,7 +319,8 @@ impl Call<'_> {
 
     /// Returns `None` for a format without a schema. It registers nothing.
     async fn encoder(&self, encoding: &Encoding) -> Result<Option<Encoder>, ApiError> {
-        let Encoding { format: Format::Schema(schema_type), subject, id, version, text } = encoding else {
+        let Encoding { format: Format::Schema(schema_type), subject, id, version, text, .. } = encoding
+        else {
             return Ok(None);
         };
         let registry = self.registry();
@@ -346,7 +364,11 @@ impl Encoding {
 
     /// Converts an error of the registry.
     fn explain(&self, error: &ApiError) -> ApiError {
-        let message = format!("the schema for {}: {error}", self.subject);
+        let mut message = format!("the schema for {}: {error}", self.subject);
+        if error.code == Code::SubjectNotFound as u32 && self.subject.ends_with("-key") {
+            message += " Give the key a schema too, or send a plain key with the type STRING of version 3.";
+        }
+
         match error.status() {
             403 | 409 | 429 => ApiError { message, code: error.code },
             500.. => super::unavailable(message),
@@ -435,6 +457,7 @@ impl FieldV3 {
         let has_schema = self.subject.is_some()
             || self.schema.is_some()
             || self.schema_id.or(self.schema_version).is_some();
+        let is_default = self.kind.is_none() && !has_schema;
         let format = match self.kind.map(|it| it.to_uppercase()).as_deref() {
             None if has_schema => Format::Schema(None),
             None | Some("JSON") if !has_schema => Format::Json,
@@ -454,7 +477,14 @@ impl FieldV3 {
         }
         let subject = self.subject.unwrap_or_else(|| part.subject(topic));
         Ok((
-            Encoding { format, subject, id: self.schema_id, version: self.schema_version, text: self.schema },
+            Encoding {
+                format,
+                is_default,
+                subject,
+                id: self.schema_id,
+                version: self.schema_version,
+                text: self.schema,
+            },
             self.data,
         ))
     }
