@@ -113,6 +113,15 @@ fn avro_uuid_and_duration_have_the_specified_bytes() {
 }
 
 #[test]
+fn avro_string_that_is_no_uuid_is_valid_but_not_written() {
+    let schema = logical("string", "uuid");
+
+    check(&schema, r#""123E4567-e89b-12d3-a456-426614174000""#);
+    check(&schema, r#""abc" => error: expected a UUID"#);
+    assert_eq!(schema.validate(&[], b"\x06abc"), Ok(()));
+}
+
+#[test]
 fn avro_union_prefers_the_branch_that_keeps_the_value() {
     let table = r#"
         9007199254740993 => {"long":9007199254740993}

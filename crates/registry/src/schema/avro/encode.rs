@@ -75,7 +75,13 @@ impl Encoder<'_> {
             (Node::Long, _) => write_zigzag(integer::<i64>(value).ok_or_else(mismatch)?, self.out),
             (Node::Float, _) => self.out.extend(value.to_float::<f32>().ok_or_else(mismatch)?.to_le_bytes()),
             (Node::Double, _) => self.out.extend(value.to_float::<f64>().ok_or_else(mismatch)?.to_le_bytes()),
-            (Node::String, Document::String(text)) => self.sized(text.as_bytes()),
+            (Node::String, Document::String(text)) => {
+                if let (Some(Logical::UuidText), Input::Data(_)) = (self.schema.logical_types.get(&id), input)
+                {
+                    BinaryType::Uuid.parse(value)?;
+                }
+                self.sized(text.as_bytes());
+            }
             (Node::Bytes, _) => self.sized(&self.bytes(id, value, input)?),
             (Node::Fixed { size, .. }, _) => {
                 let bytes = self.bytes(id, value, input)?;

@@ -20,6 +20,8 @@ const DURATION_PARTS: [&str; 3] = ["months", "days", "milliseconds"];
 pub(super) enum Logical {
     Time(TimeType),
     Binary(BinaryType),
+    /// A UUID that is stored as a string.
+    UuidText,
 }
 
 /// A logical type of an int or a long. The number is the count of digits of a second's fraction.
@@ -66,6 +68,7 @@ impl Logical {
             ("decimal", Node::Fixed { size, .. }) => Self::Binary(BinaryType::decimal(object, *size)?),
             ("big-decimal", Node::Bytes) => Self::Binary(BinaryType::BigDecimal),
             ("uuid", Node::Fixed { size: 16, .. }) => Self::Binary(BinaryType::Uuid),
+            ("uuid", Node::String) => Self::UuidText,
             ("duration", Node::Fixed { size: 12, .. }) => Self::Binary(BinaryType::Duration),
             _ => return None,
         })
