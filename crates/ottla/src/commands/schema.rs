@@ -146,6 +146,11 @@ impl Command {
         for it in &entry.references {
             eprintln!("note: it needs --reference {}={}:{}", it.name, it.subject, it.version);
         }
+        for (name, attribute) in [("metadata", &entry.metadata), ("rules", &entry.rule_set)] {
+            if attribute.as_object().is_some_and(|members| !members.is_empty()) {
+                eprintln!("note: it has {name}, which --json shows");
+            }
+        }
         Ok(print(&entry.indented())?)
     }
 
