@@ -311,6 +311,11 @@ impl<'a> Call<'a> {
                     _ => return Err(Code::MethodNotAllowed.error("HTTP 405 Method Not Allowed")),
                 }
             }
+            (_, ["dek-registry", ..]) => {
+                let message =
+                    "Ottla has no DEK Registry: rules that encrypt need a registry that stores their keys";
+                return Err(Code::NotFound.error(message));
+            }
             _ => return Err(Code::NotFound.error("HTTP 404 Not Found")),
         };
         Ok(Reply::Json(value))

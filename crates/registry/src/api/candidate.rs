@@ -179,7 +179,14 @@ impl<'a> Call<'a> {
         }
 
         let given = Schema::new(schema_type, text.into(), references, attributes);
-        Ok(self.parse_candidate(context, given, form))
+        let mut candidate = self.parse_candidate(context, given, form);
+        if body.schema_type.is_none()
+            && let Err(error) = &mut candidate.parsed
+            && error.code == Code::InvalidSchema as u32
+        {
+            error.message += " (it was read as Avro; for another format, set schemaType to JSON or PROTOBUF)";
+        }
+        Ok(candidate)
     }
 
     /// Returns the candidate of a request that changes only the attributes.

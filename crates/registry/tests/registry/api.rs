@@ -6,6 +6,17 @@ use serde_json::json;
 use crate::{Registry, record};
 
 #[test]
+fn errors_name_what_is_missing() {
+    let response =
+        |line: &str, text: &str| Registry::new().decide(line, &json!({ "schema": text })).response.body;
+
+    for text in [r#"{"type":"object"}"#, "message A {}"] {
+        assert!(response("POST /subjects/a/versions", text).contains("set schemaType"), "{text}");
+    }
+    assert!(response("GET /dek-registry/v1/keks", "").contains("no DEK Registry"));
+}
+
+#[test]
 fn equal_content_has_one_id_and_confluents_guid() {
     let mut registry = Registry::new();
     assert_eq!(registry.register("a", &json!({ "schema": "{ \"type\" : \"string\" }" })), 1);

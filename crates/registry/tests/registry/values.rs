@@ -166,6 +166,12 @@ fn protobuf_value_without_a_standard_form_does_not_hide_its_record() {
 }
 
 #[test]
+fn protobuf_error_lists_the_names_of_an_enum() {
+    let text = "syntax = 'proto3'; message A { Size size = 1; } enum Size { SMALL = 0; LARGE = 1; }";
+    check(&parse(SchemaType::Protobuf, text).unwrap(), r#"{"size":"BIG"} => error: Size (SMALL, LARGE)"#);
+}
+
+#[test]
 fn protobuf_value_is_exact_or_refused() {
     let table = r#"
         {"bigId":1.8446744073709551615e19} => {"big_id":18446744073709551615}

@@ -14,7 +14,7 @@ use prost_reflect::{
     OneofDescriptor,
 };
 
-use super::link::{find_value, has_presence};
+use super::link::{find_value, has_presence, value_name};
 use super::well_known::{self, BYTES_MEMBER, Form, NULL_VALUE, TYPE_MEMBER, TimeFields};
 use crate::decimal::Decimal;
 use crate::schema::document::{Document, Member, parse_finite};
@@ -268,6 +268,7 @@ impl Writer<'_> {
         let Kind::Message(message) = kind else {
             return write_scalar(kind, value, &mut self.out).ok_or_else(|| match kind {
                 Kind::Bytes => value.mismatch("base64"),
+                Kind::Enum(values) => value.mismatch(&list_names(values)),
                 _ => value.mismatch(&format!("{kind:?}")),
             });
         };
@@ -332,6 +333,16 @@ fn float<T: FromStr + Into<f64> + Copy>(value: &Document) -> Option<T> {
         Document::String(text) => parse_finite(text).or_else(|| value.to_float()),
         _ => value.to_float(),
     }
+}
+
+/// Returns the first names of an enum, for an error.
+fn list_names(values: &EnumDescriptor) -> String {
+    const NAME_COUNT_MAX: usize = 10;
+
+    let names: Vec<_> =
+        values.values().take(NAME_COUNT_MAX).map(|value| value_name(&value).to_owned()).collect();
+    let rest = if values.values().len() > NAME_COUNT_MAX { ", ..." } else { "" };
+    format!("{} ({}{rest})", values.full_name(), names.join(", "))
 }
 
 fn enum_number(values: &EnumDescriptor, value: &Document) -> Option<i32> {
