@@ -38,6 +38,7 @@ fn references_resolve_as_in_confluents_parsers() {
         {"$ref":"http://json-schema.org/draft-07/schema#"} | {"type":"string"} | 1
         {"$ref":"#/$defs/a+b","type":"unused","definitions":{"a b":{"const":1}}} | 1 | 2
         {"type":"array","items":{"$ref":"#/"}} | [[]] | [1]
+        {"$ref":"urn:a","a":{"$id":"urn:a","const":2},"items":{"$id":"urn:a","const":1}} | 1 | 2
         {"$ref":"urn:a","components":{"a":{"$id":"urn:a","const":1}}} | 1 | 2
         {"items":{"$id":"b","items":{"$ref":"#/definitions/a"}},"definitions":{"a":{"const":1}}} | [[1]] | [[2]]
     "##,
@@ -68,6 +69,7 @@ fn payload_that_one_serializer_accepts_is_valid() {
         {NEW,"type":"object","dependencies":{"a":["b"]}} | {"a":1} | 1
         {"pattern":"^\\w+$"} | "Zoë" | "Zoë!"
         {"pattern":"^\\<\\p{Punct}\\>$"} | "<$>" | "<a>"
+        {"pattern":"^\\p{digit}$"} | "٣" | "é"
         {"maxLength":2} | "\ud83d\ude00\ud83d" | "ab\ud83d"
     "#,
     );

@@ -24,6 +24,8 @@ const CLASSES: [(&str, [&str; 2]); 6] = [
     (r"\w", ["[A-Za-z0-9_]", r"[\p{L}\p{N}_]"]),
     (r"\W", ["[^A-Za-z0-9_]", r"[^\p{L}\p{N}_]"]),
 ];
+/// The classes of POSIX whose names are also properties of Unicode.
+const UNICODE_NAMES: [&str; 7] = ["alpha", "cntrl", "digit", "lower", "punct", "space", "upper"];
 
 pub(super) struct Pattern {
     pub text: String,
@@ -191,6 +193,10 @@ fn translate_escape(token: &str, dialect: Dialect) -> Option<String> {
         // Java has the classes of POSIX under names such as `\p{Punct}`.
         [b'\\', letter @ (b'p' | b'P'), b'{', name @ .., b'}'] => {
             let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+            if dialect == Dialect::Python && UNICODE_NAMES.contains(&name.as_str()) {
+                return None;
+            }
+
             let negation = if *letter == b'P' { "^" } else { "" };
             ClassAsciiKind::from_name(&name).is_some().then(|| format!("[[:{negation}{name}:]]"))
         }

@@ -3,7 +3,7 @@
 //! A reference means what the specification says. If that finds nothing, it means what it does in everit, the
 //! library of Confluent's registry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ptr;
 
 use percent_encoding::percent_decode_str;
@@ -15,6 +15,24 @@ use super::value::Json;
 const ROOT_URL: &str = "ottla://registry/schema";
 /// The name under which `$recursiveAnchor` is a dynamic anchor. It is the fragment of `"$recursiveRef": "#"`.
 const RECURSIVE_ANCHOR: &str = "";
+/// The keywords whose value is a schema or a list of schemas.
+const APPLICATORS: &[&str] = &[
+    "additionalItems",
+    "additionalProperties",
+    "allOf",
+    "anyOf",
+    "contains",
+    "else",
+    "if",
+    "items",
+    "not",
+    "oneOf",
+    "prefixItems",
+    "propertyNames",
+    "then",
+    "unevaluatedItems",
+    "unevaluatedProperties",
+];
 
 /// A version of JSON Schema, in the order in which keywords were added.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,6 +85,8 @@ pub(super) struct Resources<'a> {
     owners: BTreeMap<*const Json, ResourceId>,
     /// The resource around each nested schema that has an id, by the schema's address.
     parents: BTreeMap<*const Json, ResourceId>,
+    /// The values of unknown keywords that are still to be indexed, with the resource around each.
+    deferred: VecDeque<(&'a Json, ResourceId)>,
 }
 
 impl<'a> Resources<'a> {
@@ -86,6 +106,11 @@ impl<'a> Resources<'a> {
             let own_draft = Draft::declared_by(document).unwrap_or(draft);
             resources.add(document, name.trim_end_matches('#'), &base, own_draft, id);
             resources.index(document, id);
+        }
+
+        // The first use of an id wins, and one within an unknown keyword must not hide that of a schema.
+        while let Some((value, parent)) = resources.deferred.pop_front() {
+            resources.index(value, parent);
         }
         resources
     }
@@ -185,7 +210,8 @@ impl<'a> Resources<'a> {
                     | "properties",
                     Json::Object(named),
                 ) => named.values().for_each(|schema| self.index(schema, owner)),
-                _ => self.index(nested, owner),
+                (known, _) if APPLICATORS.contains(&known) => self.index(nested, owner),
+                _ => self.deferred.push_back((nested, owner)),
             }
         }
     }
