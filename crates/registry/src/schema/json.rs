@@ -108,7 +108,7 @@ impl JsonSchema {
         self.mixed_graph.get_or_init(|| self.compile_mixed()).as_ref().unwrap_or(&self.graph)
     }
 
-    /// Compiles a schema that names no draft with the newest keywords. Returns `None` if that changes nothing.
+    /// Compiles a schema that names no draft with the newest keywords, if that makes a difference.
     fn compile_mixed(&self) -> Option<Graph> {
         let root = Json::parse(self.text.as_bytes()).ok()?;
         if root.get_str("$schema").is_some_and(|url| url.contains("draft")) {
