@@ -21,5 +21,7 @@ def test_values_arrive_unchanged(name, count, node, options):
 
     addresses = [node.address, node.registry, f"http://{node.rest}"]
     arguments = [paths.ottla_binary(), *addresses, name, topic, str(options.seed), str(count)]
-    done = subprocess.run([clients.python(), PROGRAM, *arguments], capture_output=True, text=True, timeout=300)
+    done = subprocess.run(
+        [clients.python(), PROGRAM, *arguments], capture_output=True, text=True, timeout=300
+    )
     assert done.returncode == 0, done.stderr

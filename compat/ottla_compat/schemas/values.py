@@ -39,7 +39,9 @@ SPECIAL_FLOATS = {"inf": "Infinity", "-inf": "-Infinity", "nan": "NaN"}
 
 
 def unsigned(bits):
-    return random.choice([0, 2**bits - 1, random.getrandbits(bits), random.getrandbits(random.randrange(bits))])
+    return random.choice(
+        [0, 2**bits - 1, random.getrandbits(bits), random.getrandbits(random.randrange(bits))]
+    )
 
 
 def signed(bits):
@@ -224,7 +226,9 @@ class Protobuf:
 
 
 def call(url, media_type, body=None):
-    request = urllib.request.Request(url, body and body.encode(), {"Content-Type": media_type, "Accept": media_type})
+    request = urllib.request.Request(
+        url, body and body.encode(), {"Content-Type": media_type, "Accept": media_type}
+    )
     try:
         with OPENER.open(request, timeout=60) as response:
             return json.load(response)
@@ -241,7 +245,11 @@ def main(ottla, broker, registry, http, name, topic, seed, count):
     def post(kind, texts):
         for start in range(0, len(texts), 100):
             records = ",".join(f'{{"value":{value}}}' for value in texts[start : start + 100])
-            call(f"{http}/topics/{topic}", f"application/vnd.kafka.{kind}.v2+json", f'{{"records":[{records}]}}')
+            call(
+                f"{http}/topics/{topic}",
+                f"application/vnd.kafka.{kind}.v2+json",
+                f'{{"records":[{records}]}}',
+            )
 
     def read(kind, end):
         found = []

@@ -117,8 +117,8 @@ impl Replay {
         Some(json(&shown.text))
     }
 
-    /// Returns the message that Java's deserializer takes a record for. It counts the `message` declarations of
-    /// the returned text. This relies on the text's indentation, to be independent of Ottla's parser.
+    /// Returns the message that Java's deserializer takes a record for. It counts the `message` declarations
+    /// of the returned text. This relies on the text's indentation, to be independent of Ottla's parser.
     fn message_in_java(&mut self, header: Option<&[u8]>, value: &[u8]) -> String {
         let (mut indexes, _) = Framed::parse(value, header).unwrap().payload(SchemaType::Protobuf).unwrap();
         if indexes.is_empty() {

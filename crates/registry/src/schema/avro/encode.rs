@@ -264,8 +264,8 @@ fn quoted_decimal(decimal: BinaryType, text: &str) -> Result<Vec<u8>, Fault> {
     let may_be_bytes = decimal.is_valid_decimal(text.as_bytes());
     let has_point = text.contains('.');
 
-    // The bytes of many small values are digits, so those must stay bytes. A longer integer is refused and not
-    // converted, because a client would conclude that short ones are converted too.
+    // The bytes of many small values are digits, so those must stay bytes. A longer integer is refused and
+    // not converted, because a client would conclude that short ones are converted too.
     match (may_be_bytes, has_point) {
         (true, false) => Ok(text.as_bytes().to_vec()),
         (false, true) => decimal.parse(&Document::String(text.to_owned())),
