@@ -198,6 +198,11 @@ impl Call<'_> {
         let own_name = name.to_owned();
         let (mut encodings, drafts) = self.run_job(move || parse_v3(&own_name, &bytes)).await?;
 
+        // The drafts can be far larger than the body, and a lookup may wait for the registry.
+        self.service
+            .memory
+            .grow(self.reserved, 2 * self.request.body.len() + RECORD_MEMORY * drafts.len())?;
+
         // The lookup needs the right to describe the topic, which the right to write implies.
         for encoding in &mut encodings {
             if encoding.is_default
