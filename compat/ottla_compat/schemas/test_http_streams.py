@@ -82,6 +82,13 @@ def test_chunked_request_that_ends_at_once_has_the_status_of_its_failure(node):
         assert stream.receipts() == [0, 422]
 
 
+def test_stream_continues_after_an_invalid_first_record(node):
+    node.create_topic("bad-start")
+    with Stream(node, "bad-start", record("!", "BINARY")) as stream:
+        stream.send(record("a"), END)
+        assert stream.receipts() == [422, 0]
+
+
 def test_stream_to_a_missing_topic_ends(node):
     with Stream(node, "no-such-topic", "{}" * 3_000) as stream:
         assert stream.response.status == 404

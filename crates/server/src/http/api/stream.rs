@@ -34,7 +34,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum time to wait for memory, and the pause between two attempts.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(10);
 const MEMORY_BACKOFF: Duration = Duration::from_millis(50);
-/// Maximum number of receipts in the queue. It is that of the records in a request that is not a stream.
+/// Maximum number of receipts in the queue.
 const RECEIPT_COUNT_MAX: usize = 10_000;
 /// Estimated bytes for the state and the receipt of one object.
 const OBJECT_MEMORY: usize = 1_200;
@@ -96,7 +96,8 @@ impl Stream {
         self.handle_group(FIRST_GROUP).await;
 
         // The cause is probably in the request's head, such as a wrong topic or a user without rights.
-        if self.receipts.iter().all(|receipt| receipt.status != 200) {
+        // But 422 is the fault of one record, which must not cost the later ones.
+        if self.receipts.iter().all(|receipt| !matches!(receipt.status, 200 | 422)) {
             self.chunks = None;
         }
 
