@@ -78,7 +78,8 @@ pub(crate) enum Form {
     Sorted,
     /// Sorted, and the entries of Protobuf's maps have no index. Java counts so with `normalize.schemas`.
     Normalized,
-    /// Sorted, and Protobuf's messages have the indexes that `protoc` gives them. It serves only to compare.
+    /// Sorted, and Protobuf's messages have the indexes that `protoc` gives them, unless Java would read one
+    /// of those as another message. It serves only to compare.
     Compiled,
 }
 

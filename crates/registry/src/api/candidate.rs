@@ -242,6 +242,7 @@ impl<'a> Call<'a> {
 
     /// Returns the one of `versions` that Ottla has printed, and that `protoc` compiles to the candidate.
     /// An earlier Ottla stored every class so, although Java counts the messages of that text differently.
+    /// A text in which Java would mistake one of the class's messages for another is not returned.
     pub(super) fn find_source_of_class(
         &self,
         candidate: &Candidate,

@@ -194,7 +194,22 @@ fn descriptor_has_the_order_of_the_registry_that_stored_the_text() {
 }
 
 #[test]
+fn class_gets_no_version_in_which_its_index_means_another_message() {
+    let mut registry = Registry::new();
+    assert_eq!(registry.register("s", &body(&events(MAP))), 1);
+    assert_eq!(registry.register("s", &body(&(events(MAP) + "message Added {}"))), 2);
+
+    let java = events(WRITTEN_OUT);
+    let python = protobuf(&java).serialized().unwrap();
+    for class in [java, python] {
+        assert_eq!(registry.send("POST /subjects/s", &body(&class)), 40403);
+        assert_eq!(registry.send("POST /subjects/s/versions", &body(&class)), 409);
+    }
+}
+
+#[test]
 fn class_keeps_the_version_that_an_earlier_ottla_stored_for_it() {
+    let events = |map: &str| events(map).replace(" message Deleted { string reason = 1; }", "");
     let mut registry = Registry::new();
     assert_eq!(registry.register("s", &body(&events(MAP))), 1);
     assert_eq!(registry.register("s", &body(&(events(MAP) + "message Added {}"))), 2);
@@ -206,7 +221,7 @@ fn class_keeps_the_version_that_an_earlier_ottla_stored_for_it() {
     assert_eq!(registry.register("s", &python), 1);
     let java = registry.send("POST /subjects/s/versions", &body(&events(WRITTEN_OUT)));
     assert_eq!(java["id"], 1);
-    assert_eq!(declarations(java["schema"].as_str().unwrap()), "Events Created Deleted");
+    assert_eq!(declarations(java["schema"].as_str().unwrap()), "Events Created");
 
     // In this text, the entry has another position than in the class.
     let map_last = events("").replace("} }", &format!("}} {MAP} }}"));

@@ -63,7 +63,7 @@ impl Definition {
     /// Returns the file as it is printed. Its type names must be resolved.
     pub fn arranged(&self, form: Form) -> Self {
         let mut arranged = self.clone();
-        if form == Form::Compiled {
+        if form == Form::Compiled && !self.has_ambiguous_index() {
             arranged.implicit.clear();
             arranged.is_text = false;
         }
@@ -98,6 +98,20 @@ impl Definition {
                 enumeration.value.sort_by_cached_key(|value| (value.number, value.name.clone()));
             }
         });
+    }
+
+    /// Returns `true` if the index that `protoc` gives to a message means another message in the text.
+    fn has_ambiguous_index(&self) -> bool {
+        let mut is_ambiguous = false;
+        for_each_scope(&mut self.file.clone(), &mut |scope_name, scope| {
+            let is_declared = |name: &str| !self.implicit.contains(&qualify(scope_name, name));
+            let compiled = scope.nested_type.iter().map(DescriptorProto::name);
+            let declared = compiled.clone().filter(|name| is_declared(name));
+
+            is_ambiguous |=
+                compiled.zip(declared).any(|(written, read)| is_declared(written) && written != read);
+        });
+        is_ambiguous
     }
 
     /// Makes the types of maps and groups implicit, unless that would change the index of a later message.
