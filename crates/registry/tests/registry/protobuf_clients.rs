@@ -243,3 +243,20 @@ fn group_before_a_message_keeps_its_position_and_its_encoding() {
     stored.encode(br#"{"g":{"a":7}}"#, None, JsonStyle::Plain, &mut record).unwrap();
     assert_eq!(record, b"\0\x0b\x10\x07\x0c");
 }
+
+#[test]
+fn delimited_encoding_of_an_edition_is_kept_or_refused() {
+    // `protoc` made these of `edition = "2023"; message M { M m = 1; }`, with the option in either place.
+    let on_field = "CgFlIhwKAU0SFwoBbRgBIAEoCzICLk1CBaoBAigCUgFtYghlZGl0aW9uc3DoBw==";
+    let on_file = "CgFlIhUKAU0SEAoBbRgBIAEoCzICLk1SAW1CBZIDAigCYghlZGl0aW9uc3DoBw==";
+    let from_java = "option features = { message_encoding: DELIMITED }; message M { optional M m = 1; }";
+
+    let stored = protobuf(&protobuf(on_field).text().unwrap());
+    let mut record = Vec::new();
+    stored.encode(br#"{"m":{}}"#, None, JsonStyle::Plain, &mut record).unwrap();
+    assert_eq!(record, b"\0\x0b\x0c");
+
+    for text in [on_file, from_java] {
+        assert!(parse(SchemaType::Protobuf, text).is_err(), "{text}");
+    }
+}

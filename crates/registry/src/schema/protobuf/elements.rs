@@ -12,7 +12,7 @@ use prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, FileDesc
 use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, Kind, ReflectMessage, Value};
 
 use super::definition::qualify;
-use super::options::{Assignment, Options};
+use super::options::{Assignment, INHERITED_ENCODING, Options};
 use super::{all_messages, built_in};
 use crate::schema::{Fault, NESTING_MAX};
 
@@ -100,6 +100,11 @@ pub(super) fn checked_structure(file: &[u8]) -> Result<FileDescriptorProto, Faul
         let Some(options) = options_of(element) else { return Ok(()) };
         let mut kept = DynamicMessage::new(options.descriptor());
         for option in Assignment::all_in(&options)? {
+            if option.is_delimited_encoding() {
+                // Only a field has a type.
+                let group = Value::EnumNumber(Type::Group.into());
+                element.try_set_field_by_name("type", group).map_err(|_| Fault::new(INHERITED_ENCODING))?;
+            }
             if let Some(name) = STRUCTURAL_OPTIONS.into_iter().find(|name| option.has_name(name)) {
                 let _ = kept.try_set_field_by_name(name, Value::Bool(option.value.is_true()));
             }

@@ -11,6 +11,10 @@ use super::link::value_name;
 use super::scanner::{Scanner, decimal, into_string, quoted};
 use crate::schema::{Fault, check_depth};
 
+/// The error for a default of an edition that proto2 cannot express.
+pub(super) const INHERITED_ENCODING: &str =
+    "`message_encoding = DELIMITED` is supported only on a field: set it on each message field";
+
 /// The options of a file, by the local name of their element. The name of an enum's value includes that of
 /// the enum, and the name of the file is empty.
 #[derive(Clone, Default)]

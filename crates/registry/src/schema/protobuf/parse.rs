@@ -12,7 +12,7 @@ use prost_reflect::prost_types::{
 
 use super::definition::{Definition, FIELD_NUMBER_MAX, ImportKind, camel_case, qualify, set_root};
 use super::elements::check_name_size;
-use super::options::{Assignment, Constant};
+use super::options::{Assignment, Constant, INHERITED_ENCODING};
 use super::scanner::{Scanner, decimal, escape, into_string};
 use crate::schema::Fault;
 
@@ -394,6 +394,9 @@ impl Parser<'_> {
     fn option(&mut self, element: &str) -> Result<Assignment, Fault> {
         let option = Assignment::parse(&mut self.scanner)?;
         self.scanner.require(';')?;
+        if option.is_delimited_encoding() {
+            return Err(self.scanner.fault(INHERITED_ENCODING));
+        }
 
         self.definition.options.add(element, option.clone());
         Ok(option)
