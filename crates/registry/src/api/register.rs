@@ -35,20 +35,30 @@ impl<'a> Call<'a> {
 
         candidate.source()?;
 
-        // The descriptor that is returned for such a version has the sender's message indexes.
-        if candidate.is_serialized()
+        // Operators set the config `normalize` so that a compiled class finds the `.proto` file that they
+        // have registered. A sender of a descriptor needs no config, as it gets its own indexes back.
+        let is_sorted = candidate.form == Form::Sorted && candidate.given.schema_type == SchemaType::Protobuf;
+        if (is_sorted || candidate.is_serialized())
             && let Some(found) = self.find_source_of_class(&candidate, &versions, &config)?
         {
             return self.described(found);
         }
 
-        // Operators set the config `normalize` so that a compiled class finds the `.proto` file that they
-        // have registered. Such a producer cannot register a text with its own message indexes.
-        if candidate.form == Form::Sorted && candidate.given.schema_type == SchemaType::Protobuf {
+        // Any version that matches now has other message indexes than the producer. Confluent's registry
+        // returns it regardless, so the producers of an adopted version must keep getting it.
+        if is_sorted {
             let normalized =
                 self.parse_candidate(subject::split(&subject).0, candidate.given, Form::Normalized);
             if let Some(found) = self.find(&normalized, &versions)? {
-                return self.described(found);
+                let is_adopted = found.user.is_empty();
+                if is_adopted {
+                    return self.described(found);
+                }
+                return Err(Code::SchemaNotFound.error(
+                    "Schema not found. A version differs only in the positions of its nested messages, so \
+                     consumers could read one as another. Declare nested messages before maps, or set \
+                     normalize.schemas=true in a Java producer.",
+                ));
             }
             normalized.source()?;
         }

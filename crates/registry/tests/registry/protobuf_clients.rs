@@ -56,14 +56,16 @@ fn producers_that_count_differently_get_different_ids() {
 }
 
 #[test]
-fn lookup_accepts_other_positions_only_with_the_config() {
+fn lookup_accepts_other_positions_only_with_the_config_and_for_an_adopted_version() {
     let mut registry = Registry::new();
     let java = body(&events(WRITTEN_OUT));
-    assert_eq!(registry.register("s", &body(&events(MAP))), 1);
-    assert_eq!(registry.send("POST /subjects/s", &java), 40403);
+    assert_eq!(registry.register("own", &body(&events(MAP))), 1);
+    registry.adopt("adopted", 2, &body(&events(MAP)));
+    assert_eq!(registry.send("POST /subjects/adopted", &java), 40403);
 
-    registry.send("PUT /config/s", &json!({ "normalize": true }));
-    assert_eq!(registry.send("POST /subjects/s", &java)["id"], 1);
+    registry.send("PUT /config", &json!({ "normalize": true }));
+    assert_eq!(registry.send("POST /subjects/adopted", &java)["id"], 2);
+    assert_eq!(registry.send("POST /subjects/own", &java), 40403);
 }
 
 #[test]
