@@ -27,6 +27,7 @@ use crate::metrics::{self, Writer};
 use crate::queue::QueryReceiver;
 use crate::result_size::{RESULT_SIZE_MAX, to_json};
 use crate::sources::Sources;
+use crate::topic_history::TopicHistory;
 use crate::viewer::Viewer;
 use crate::{
     balancer, budgets, clients, events, fences, groups, logged_errors, mirror_state, partitions, probes,
@@ -41,6 +42,7 @@ pub struct Monitor {
     pub sources: Sources,
     pub(crate) traffic: traffic::Traffic,
     pub(crate) partitions: partitions::Partitions,
+    pub(crate) topic_history: TopicHistory,
     pub(crate) groups: groups::Groups,
     pub(crate) clients: clients::Clients,
     pub(crate) queues: queue_state::QueueState,
@@ -57,6 +59,7 @@ impl Monitor {
             traffic: traffic::Traffic::new(&sources),
             sources,
             partitions: Default::default(),
+            topic_history: Default::default(),
             groups: Default::default(),
             clients: Default::default(),
             queues: Default::default(),
@@ -80,6 +83,7 @@ impl Monitor {
                 repeat(interval, async || self.groups.sample(&self).await),
                 repeat(queue_interval, async || self.queues.sample(&self.sources).await),
                 self.traffic.run(&self.sources),
+                TopicHistory::run(&self),
                 self.serve(queries),
             );
         })
@@ -210,6 +214,7 @@ impl Monitor {
                 json(query, &InternalTopics { has_consumer_offsets, has_transaction_state })
             }
             AnyQuery::TopicLoad(query) => json(query, &partitions.load(viewer, query)),
+            AnyQuery::TopicHistory(query) => json(query, &self.topic_history.report(viewer, query)?),
             AnyQuery::SafeToStop(query) => json(query, &probes::query_safe_to_stop(self, viewer, query)?),
             AnyQuery::Replicas(query) => json(query, &partitions.replicas(self, viewer, query)?),
             AnyQuery::Scrubber(query) => json(query, &partitions.scrubber(&self.sources, viewer)?),

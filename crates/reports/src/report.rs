@@ -83,6 +83,7 @@ queries! {
     TieredTopics(TieredTopicsQuery) -> std::collections::BTreeMap<String, TieringReport>;
     InternalTopics(InternalTopicsQuery) -> InternalTopics;
     TopicLoad(TopicLoadQuery) -> Vec<TopicLoad>;
+    TopicHistory(TopicHistoryQuery) -> Vec<TopicSample>;
     SafeToStop(SafeToStopQuery) -> Health;
     Replicas(ReplicasQuery) -> Vec<ReplicaReport>;
     CorruptRanges(CorruptRangesQuery) -> Vec<CorruptRangeReport>;

@@ -190,6 +190,26 @@ pub struct TopicUsage {
     pub tiering: Option<TieringReport>,
 }
 
+/// A query for the node's share of a topic's recent traffic. It needs `DESCRIBE` on the topic.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TopicHistoryQuery {
+    /// The name.
+    pub topic: String,
+}
+
+/// The traffic of a topic since the previous sample.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TopicSample {
+    /// The end of the period. It is the same on all nodes that have the same interval.
+    pub at: i64,
+    /// Bytes that producers append.
+    pub bytes_in_rate: f64,
+    /// Bytes that are sent to consumers.
+    pub bytes_out_rate: f64,
+    /// Records that are appended.
+    pub records_in_rate: f64,
+}
+
 /// A query for the existence of the coordinators' topics. It needs no rights.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct InternalTopicsQuery {}
