@@ -69,6 +69,8 @@ fn corrupt_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opti
                  replacing its disk loses nothing."
                 .to_owned(),
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     })
 }
 
@@ -89,6 +91,8 @@ fn repaired_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opt
         remedy: "No record is lost. Check the broker's disk and memory, because the fault may return."
             .to_owned(),
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     })
 }
 
@@ -115,6 +119,8 @@ fn corrupt_remote_log(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) 
                  OFFSET starts the next intact segment."
             .to_owned(),
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     })
 }
 
@@ -146,6 +152,8 @@ fn unreadable_record(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -
              `ottla broker alter --all --set ottla.coordinator.skip.unreadable={all}`."
         ),
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     })
 }
 
@@ -176,6 +184,8 @@ fn lost_records(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opt
                  partitions' consumers, and correct them with `ottla group reset`."
             .to_owned(),
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     })
 }
 
@@ -226,6 +236,8 @@ fn stray_replica(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Op
                  data directories."
                 .to_owned(),
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     })
 }
 
@@ -250,6 +262,8 @@ fn duplicate_node_id(_: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> O
                  node, empty its data directory, and give it another `node.id` or start it with `--join`."
                 .to_owned(),
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     })
 }
 
@@ -316,6 +330,8 @@ fn cluster_id_mismatch(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>])
                  `--join` lists."
             .to_owned(),
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     })
 }
 

@@ -171,6 +171,8 @@ mod tests {
             evidence: vec![],
             remedy: String::new(),
             record: None,
+            related: Vec::new(),
+            effects: Vec::new(),
         }
     }
 

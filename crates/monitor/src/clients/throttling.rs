@@ -55,6 +55,8 @@ pub(super) fn finding(client: &ClientView<'_>, node: BrokerId, viewer: &Viewer<'
         evidence,
         remedy: remedy + ".",
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     })
 }
 

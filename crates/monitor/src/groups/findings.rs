@@ -146,6 +146,8 @@ impl<'a> GroupView<'a> {
             evidence,
             remedy,
             record: None,
+            related: Vec::new(),
+            effects: Vec::new(),
         }
     }
 

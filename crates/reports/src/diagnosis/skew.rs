@@ -72,6 +72,8 @@ fn finding(load: &TopicLoad) -> Option<Finding> {
              choose a key with more distinct values, or none if the order does not matter."
         ),
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     })
 }
 

@@ -41,6 +41,8 @@ fn of_disk(id: BrokerId, disk: &Disk) -> Option<Finding> {
         evidence: vec![format!("{} {evidence}.", report.path)],
         remedy: remedy.to_owned(),
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     };
     if report.is_offline() {
         let evidence = "has failed, and its replicas are offline".to_owned();

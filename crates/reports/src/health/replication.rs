@@ -123,6 +123,8 @@ impl Outage {
                     .remedy
                     .replace("TOPIC", topic.and_then(shell_word).as_deref().unwrap_or("TOPIC")),
                 record: None,
+                related: Vec::new(),
+                effects: Vec::new(),
             }
         };
         groups.into_iter().map(finding).collect()
@@ -153,6 +155,8 @@ fn under_replicated(cluster: &Snapshot<'_>, id: BrokerId, affected: &Affected) -
         evidence: vec![affected.evidence(), broker_state(cluster, id)],
         remedy,
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     }
 }
 

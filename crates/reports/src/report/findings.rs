@@ -24,6 +24,13 @@ pub struct Finding {
     /// The record at which a consumer is stuck, if the finding is about one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record: Option<RecordLocation>,
+    /// The brokers and topics that are involved besides `subject`. They link a symptom to its cause.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub related: Vec<Subject>,
+    /// The findings that this one explains, most severe first. They have no effects of their own. A rule
+    /// leaves this empty, and the diagnosis fills it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub effects: Vec<Finding>,
 }
 
 /// The place of one record.
@@ -63,7 +70,21 @@ impl Finding {
             evidence,
             remedy: remedy.into(),
             record: None,
+            related: Vec::new(),
+            effects: Vec::new(),
         }
+    }
+
+    /// Adds `subjects` to the resources that are involved. The reader must be allowed to see them.
+    #[must_use]
+    pub fn involving(mut self, subjects: impl IntoIterator<Item = Subject>) -> Self {
+        self.related.extend(subjects);
+        self
+    }
+
+    /// Returns this finding, followed by its effects.
+    pub fn with_effects(&self) -> impl Iterator<Item = &Finding> {
+        std::iter::once(self).chain(&self.effects)
     }
 
     /// Returns `true` for a warning or worse. The commands then exit with 1.

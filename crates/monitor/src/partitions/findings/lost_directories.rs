@@ -38,5 +38,7 @@ pub(super) fn finding(node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
              without another replica then begin again at offset 0."
         ),
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     })
 }

@@ -53,6 +53,8 @@ pub(super) fn foreign_prefix(config: &BrokerConfig, replicas: &Replicas) -> Opti
         evidence: vec![format!("The claim of broker {} failed: {conflict}.", config.node.id)],
         remedy: remedy.to_owned(),
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     })
 }
 
@@ -84,6 +86,8 @@ pub(super) fn services_held(config: &BrokerConfig, reason: HoldReason) -> Findin
         evidence: vec![evidence.to_owned()],
         remedy: remedy.to_owned(),
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     }
 }
 
@@ -120,6 +124,8 @@ pub(super) fn unknown_segments(viewer: &Viewer<'_>, replicas: &Replicas) -> Opti
                  `ottla remote delete TOPIC` deletes them."
             .to_owned(),
         record: None,
+        related: Vec::new(),
+        effects: Vec::new(),
     })
 }
 
@@ -167,6 +173,8 @@ pub(super) fn of_uploads(
             evidence: [affected.evidence(), lag].into_iter().chain(error).collect(),
             remedy: remedy.to_owned(),
             record: None,
+            related: Vec::new(),
+            effects: Vec::new(),
         })
     };
     [Problem::Failing, Problem::Stuck].into_iter().filter_map(finding).collect()

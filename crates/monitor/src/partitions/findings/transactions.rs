@@ -66,6 +66,8 @@ pub(super) fn hung(
                      `ottla txn abort {name} --partition {index} --start-offset {offset}`."
                 ),
                 record: None,
+                related: Vec::new(),
+                effects: Vec::new(),
             });
         }
     }
