@@ -271,9 +271,13 @@ pub fn drain(
         if !to.contains(&node) {
             continue;
         }
+
+        // The replication factor of a node-owned topic follows the number of brokers.
+        let kept_min =
+            if ottla_metadata::topic_name::is_node_owned(&partition.topic) { Some(1) } else { replicas_min };
         match planner.best_target(index, Some(node)) {
             Some(to) => planner.transfer(Transfer { index, from: node, to }),
-            None if replicas_min.is_some_and(|min| possible >= min) => planner.remove(index, node),
+            None if kept_min.is_some_and(|min| possible >= min) => planner.remove(index, node),
             None => errors.push(TooFewBrokers { partition: partition.clone(), needed, possible }),
         }
     }

@@ -28,7 +28,7 @@ use crate::zookeeper::ZooKeeperSettings;
 
 /// The defaults of a partial configuration, besides [`REPLICATION_DEFAULTS`]: a combined broker and
 /// controller.
-const ZERO_CONFIGURATION: [(&str, &str); 8] = [
+const ZERO_CONFIGURATION: [(&str, &str); 9] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
     ("controller.listener.names", "CONTROLLER"),
@@ -36,6 +36,7 @@ const ZERO_CONFIGURATION: [(&str, &str); 8] = [
     ("group.initial.rebalance.delay.ms", "0"),
     ("ottla.balancer.enable", "true"),
     ("ottla.scrubber.enable", "true"),
+    ("ottla.usage.retention.days", "35"),
     ("ottla.registry.listener", "localhost:8081"),
 ];
 /// The defaults with which the replication factor follows the number of nodes.

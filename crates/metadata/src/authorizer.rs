@@ -100,6 +100,15 @@ pub fn decide<'a>(
 
     let on_cluster =
         |operation| match_acls(config, acls, requester, operation, ResourceType::Cluster, CLUSTER_NAME);
+
+    // A node needs no ACL on its own topics.
+    if resource_type == ResourceType::Topic && crate::topic_name::is_node_owned(name) {
+        let as_node = on_cluster(AclOperation::ClusterAction);
+        if as_node.is_allowed() {
+            return as_node;
+        }
+    }
+
     let requirement = reserved::requirement(config, operation, resource_type, name);
     if let Some(Requirement::OnCluster(operation)) = requirement {
         return on_cluster(operation);

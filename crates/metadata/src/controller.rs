@@ -304,7 +304,7 @@ impl Controller {
             self.tasks.partition_changed(partition);
         }
         let is_internal = |id: &TopicId| {
-            self.latest.topics.by_id(*id).is_some_and(|topic| topic_name::is_internal(&topic.name))
+            self.latest.topics.by_id(*id).is_some_and(|topic| topic_name::is_listed_as_internal(&topic.name))
         };
         let is_cordon = matches!(record, MetadataRecord::Config(config) if config.name == CORDONED_BROKERS);
         if is_cordon || !changes.brokers.is_empty() || changes.topics.keys().any(is_internal) {

@@ -13,6 +13,7 @@ pub mod disk_space;
 pub mod features;
 pub mod image;
 pub mod inventory;
+pub mod node_topics;
 pub mod record;
 pub mod restore;
 pub mod snapshot;

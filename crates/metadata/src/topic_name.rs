@@ -24,6 +24,12 @@ pub const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 /// The topic of the schema registry. It always has conditional append, which keeps the ids unique.
 pub const SCHEMAS: &str = "_schemas";
 
+/// The prefix of the [node-owned topics](crate::node_topics).
+pub const NODE_OWNED_PREFIX: &str = "__ottla.";
+
+/// The node-owned topic with the history of who has used which resource.
+pub const USAGE: &str = "__ottla.usage";
+
 /// Returns the broker config key that provides the replication factor of `topic` if it is created without
 /// one.
 #[must_use]
@@ -43,6 +49,18 @@ pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 #[must_use]
 pub fn is_internal(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
+}
+
+/// Returns `true` if `name` is reserved for a [node-owned topic](crate::node_topics).
+#[must_use]
+pub fn is_node_owned(name: &str) -> bool {
+    name.starts_with(NODE_OWNED_PREFIX)
+}
+
+/// Returns `true` if Metadata flags the topic as internal, so that clients omit it from lists and patterns.
+#[must_use]
+pub fn is_listed_as_internal(name: &str) -> bool {
+    is_internal(name) || is_node_owned(name)
 }
 
 /// Validates a topic name. The error messages are Kafka's.

@@ -197,7 +197,7 @@ fn count_software(counts: &mut SoftwareCounts, connection: &ConnectionSample) {
 /// default list, and never from the diagnosis.
 fn origin(sources: &Sources, connection: &ConnectionSample) -> Origin {
     let is_internal_name =
-        |name: &str| ["console", "monitor", "node"].contains(&name) || name.parse::<u32>().is_ok();
+        |name: &str| ["console", "monitor", "node", "usage"].contains(&name) || name.parse::<u32>().is_ok();
     let is_internal = connection.is_inter_broker
         || sources.config.node.controller_listener_names.iter().any(|name| **name == *connection.listener)
         || (connection.software.name() == "ottla-client"

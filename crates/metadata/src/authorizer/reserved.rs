@@ -10,8 +10,9 @@ use super::ResourceType::{self, Group, Topic, TransactionalId};
 use crate::config::mirrors::MIRROR_ID_PREFIX;
 use crate::config::queues::{DELAY_ID_PREFIX, REDRIVE_GROUP_SUFFIX};
 use crate::config::{AuthorizerConfig, is_service_id};
+use crate::node_topics::NODE_TOPICS;
 use crate::topic_name::{
-    CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE,
+    CONSUMER_OFFSETS, REMOTE_LOG_METADATA, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE, is_node_owned,
 };
 
 /// The operations on the cluster that distinguish an operator or a node from a tenant. Each of them can be
@@ -39,8 +40,13 @@ pub(super) enum Requirement<'a> {
 /// `.schemas` would prevent the creation of `_schemas`.
 #[must_use]
 pub fn is_reserved_topic(name: &str) -> bool {
-    let unified = || name.bytes().map(|byte| if byte == b'.' { b'_' } else { byte });
-    TOPICS.iter().any(|topic| topic.len() == name.len() && topic.bytes().eq(unified()))
+    let unify = |byte: u8| if byte == b'.' { b'_' } else { byte };
+    let collides =
+        |topic: &str| topic.len() == name.len() && topic.bytes().map(unify).eq(name.bytes().map(unify));
+
+    is_node_owned(name)
+        || TOPICS.into_iter().any(collides)
+        || NODE_TOPICS.iter().any(|topic| collides(topic.name))
 }
 
 /// Returns `true` if a wildcard does not allow a tenant this operation on `topic`.
@@ -68,6 +74,10 @@ pub(super) fn requirement<'a>(
         }
         // These ids hold the progress of delay topics and mirrors, and their names reveal those of topics.
         (Group | TransactionalId, _) if is_service_id(name) => Some(Requirement::OnCluster(ClusterAction)),
+
+        // The records of a node-owned topic are about all tenants.
+        (Topic, Create | Write) if is_node_owned(name) => Some(Requirement::OnCluster(ClusterAction)),
+        (Topic, Read) if is_node_owned(name) => Some(Requirement::ExactName),
 
         (_, Describe | DescribeConfigs) | (Topic, Read) => None,
         // While the built-in registry is off, another one keeps working with the ACLs that it had on Kafka.

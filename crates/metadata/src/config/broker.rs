@@ -163,6 +163,7 @@ section! {
         };
         has_partition_metrics: bool = key("ottla.metrics.per.partition.enable", Boolean, Text("true"), Any, ReadOnly, "include the series of each partition and replica in /metrics", Implemented);
         interval: Duration = key("ottla.monitor.interval.ms", Int, Text("5000"), Between(100.0, 60000.0), ReadOnly, "interval between the samples for lag, charts and diagnosis", Implemented);
+        usage_retention_days: i32 = key("ottla.usage.retention.days", Int, Text("0"), Between(0.0, 400.0), ReadOnly, "days of history in the topic __ottla.usage; 0 creates no topic; 35 by default for a node without process.roles, zookeeper.connect or --ephemeral", Implemented);
         disk_warning_percent: i32 = key("ottla.disk.warning.percent", Int, Text("85"), Between(1.0, 100.0), ClusterWide, "used part of a log directory's file system, as df shows it, from which the diagnosis warns; 100 = never", Implemented);
         telemetry_bytes_max: i32 = key("telemetry.max.bytes", Int, Text("1048576"), AtLeast(1.0), ReadOnly, "maximum size of a PushTelemetry payload", Implemented);
     }

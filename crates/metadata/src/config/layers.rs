@@ -64,6 +64,10 @@ impl ConfigLayers {
     /// set.
     #[must_use]
     pub fn automatic_replication_factor_max(&self, topic: &str) -> Option<usize> {
+        if crate::topic_name::is_node_owned(topic) {
+            return Some(crate::node_topics::REPLICATION_FACTOR_MAX);
+        }
+
         let Some(ConfigValue::Int(max @ 1..)) = self.value(broker_def("ottla.replication.factor.max")?)
         else {
             return None;

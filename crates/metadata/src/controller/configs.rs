@@ -319,6 +319,7 @@ impl Controller {
                 if name == REMOTE_LOG_METADATA && self.latest.topics.by_name(name).is_some() {
                     validate::remote_log_metadata_change(&all, existing)?;
                 }
+                crate::node_topics::check_configs(name, &all).map_err(ApiError::invalid_config)?;
                 self.check_mirror_change(name, existing, values, context)?;
                 validate::topic_configs(&all, existing, layers)?;
                 mirrors::check_topic(&all).map_err(ApiError::invalid_config)?;

@@ -75,7 +75,7 @@ impl Controller {
                 request.name
             )));
         }
-        if request.name == topic_name::SCHEMAS {
+        if request.name == topic_name::SCHEMAS || topic_name::is_node_owned(&request.name) {
             return Err(ApiError::invalid_request(format!(
                 "The topic {} must have one partition.",
                 request.name

@@ -11,6 +11,7 @@ use super::periodic_tasks::ELECTIONS_PER_ROUND_MAX;
 use super::placement::UsableBroker;
 use crate::config::{ConfigLayers, ConfigValue, broker_def};
 use crate::image::TopicImage;
+use crate::node_topics::NODE_TOPICS;
 use crate::topic_name::{INTERNAL_TOPICS, REMOTE_LOG_METADATA, SCHEMAS};
 
 impl Controller {
@@ -32,7 +33,8 @@ impl Controller {
     pub(super) fn grow_internal_topics(&self) -> Vec<MetadataRecord> {
         let layers = self.layers();
         let mut records = Vec::new();
-        for name in INTERNAL_TOPICS.into_iter().chain([REMOTE_LOG_METADATA, SCHEMAS]) {
+        let node_owned = NODE_TOPICS.map(|topic| topic.name);
+        for name in INTERNAL_TOPICS.into_iter().chain([REMOTE_LOG_METADATA, SCHEMAS]).chain(node_owned) {
             if let Some(topic) = self.latest.topics.by_name(name)
                 && let Some(factor) = self.automatic_replication_factor(name, &layers)
             {

@@ -185,6 +185,8 @@ impl Creation<'_> {
         context: &mut RequestContext<'_>,
     ) -> Result<CreatableTopicResult, ApiError> {
         self.check_name(&topic.name)?;
+        crate::node_topics::check_creation(topic)
+            .map_err(|reason| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, reason))?;
         let restored = self.controller.restored_topic(topic, context.access, self.layers)?;
         restored.map_or(Ok(()), |restored| self.check_id(restored.id))?;
         let (overrides, config_records) = self.configs(topic, context)?;

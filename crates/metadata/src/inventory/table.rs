@@ -261,6 +261,16 @@ inventory! {
         topic_deletion: Follows(""),
     }
 
+    /// The records of `__ottla.usage`.
+    UsageHistory {
+        name: "usage history",
+        mirror: StaysBehind("Each cluster counts its own clients."),
+        promotion: StaysBehind("Each cluster counts its own clients."),
+        backup: Follows(""),
+        restore: StaysBehind("The new cluster starts a new history."),
+        topic_deletion: StaysBehind("It expires with its retention. A new topic of that name has no history."),
+    }
+
     /// The nodes' static configs, key stores, and files of mirrors.
     NodeFiles {
         name: "configuration files",

@@ -176,7 +176,7 @@ impl Partitions {
 
 /// Returns `true` for the topics that only brokers use. Unlike Kafka's list, they include that of tiering.
 fn is_internal_topic(name: &str) -> bool {
-    topic_name::is_internal(name) || name == REMOTE_LOG_METADATA
+    topic_name::is_listed_as_internal(name) || name == REMOTE_LOG_METADATA
 }
 
 /// Returns the existing and visible topics among `names`, once each.

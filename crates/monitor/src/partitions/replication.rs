@@ -58,7 +58,7 @@ impl<'a> Replication<'a> {
         };
         let topic = |topic: &'a TopicImage| Topic {
             name: &topic.name,
-            is_internal: topic_name::is_internal(&topic.name),
+            is_internal: topic_name::is_listed_as_internal(&topic.name),
             partitions: self.partitions(topic).collect(),
         };
         Snapshot {

@@ -1,5 +1,6 @@
 //! The decision whether a node is safe to stop.
 
+use ottla_metadata::topic_name::is_node_owned;
 use ottla_protocol::types::BrokerId;
 
 use super::affected::Affected;
@@ -63,7 +64,9 @@ fn harmed_partitions(cluster: &Snapshot<'_>, node: BrokerId, downtime: Downtime)
         cluster.is_up(id) && cluster.quorum.state_of(id).is_none_or(|it| it == ReplicaState::Up)
     };
     let [mut offline, mut under_min_isr, mut reassigning, mut recovering] = <[Affected; 4]>::default();
-    for topic in &cluster.topics {
+
+    // No client waits for a node-owned topic.
+    for topic in cluster.topics.iter().filter(|topic| !is_node_owned(topic.name)) {
         let name = Some(topic.name).filter(|name| (cluster.is_visible)(name));
         for partition in topic.partitions.iter().filter(|it| it.replicas.contains(&node)) {
             if partition.is_reassigning {

@@ -195,7 +195,7 @@ fn delete(
     if !is_allowed {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
-    if topic_name::is_internal(topic) || topic == topic_name::REMOTE_LOG_METADATA {
+    if topic_name::is_listed_as_internal(topic) || topic == topic_name::REMOTE_LOG_METADATA {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
     let policy = partition.topic_config().topic.cleanup_policy;

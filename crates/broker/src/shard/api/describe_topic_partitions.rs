@@ -118,7 +118,7 @@ impl Page<'_> {
             error_code: ErrorCode::NONE.into(),
             name: Some(topic.name.to_string()),
             topic_id: topic.id.0,
-            is_internal: topic_name::is_internal(&topic.name),
+            is_internal: topic_name::is_listed_as_internal(&topic.name),
             topic_authorized_operations: self.access.operations(ResourceType::Topic, &topic.name),
             ..DescribeTopicPartitionsResponseTopic::default()
         };
@@ -168,7 +168,7 @@ fn rejected(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopi
     DescribeTopicPartitionsResponseTopic {
         error_code: error.into(),
         name: Some(name.to_owned()),
-        is_internal: topic_name::is_internal(name),
+        is_internal: topic_name::is_listed_as_internal(name),
         ..DescribeTopicPartitionsResponseTopic::default()
     }
 }

@@ -182,14 +182,14 @@ impl View<'_> {
         let error = if topic_name::validate(&name).is_err() {
             ErrorCode::INVALID_TOPIC_EXCEPTION
         } else {
-            if may_create {
+            if may_create && !topic_name::is_node_owned(&name) {
                 cx.create_missing_topic_as(Some(self.context), &name);
             }
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
         };
         MetadataResponseTopic {
             error_code: error.into(),
-            is_internal: topic_name::is_internal(&name),
+            is_internal: topic_name::is_listed_as_internal(&name),
             topic_authorized_operations: self.operations(&name),
             name: Some(name),
             ..MetadataResponseTopic::default()
@@ -208,7 +208,7 @@ impl View<'_> {
             error_code: ErrorCode::NONE.into(),
             name: Some(topic.name.to_string()),
             topic_id: topic.id.0,
-            is_internal: topic_name::is_internal(&topic.name),
+            is_internal: topic_name::is_listed_as_internal(&topic.name),
             partitions: topic
                 .partitions
                 .iter()

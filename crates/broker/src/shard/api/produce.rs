@@ -494,6 +494,9 @@ fn check_writable(
     if topic_name::is_internal(name) && access.context.client_id.as_deref() != Some(ADMIN_CLIENT) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
+    if ottla_metadata::node_topics::rejects_writer(name, access.context.client_id.as_deref()) {
+        return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
+    }
     let mirror_topics = cx.image.configs.mirror_topics();
     if !mirror_topics.is_empty() && mirror_topics.contains_key(name) {
         return Err(ErrorCode::POLICY_VIOLATION);

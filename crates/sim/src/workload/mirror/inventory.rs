@@ -131,7 +131,7 @@ async fn read(mirror: &Mirror, client: &mut Client, kind: StateKind) -> Option<F
         // The target has its own, which the checkers of its replicas and its store cover.
         | StateKind::Placement | StateKind::RemoteSegments
         // Each cluster gets its own when its nodes are formatted.
-        | StateKind::FeatureLevels | StateKind::NodeFiles
+        | StateKind::FeatureLevels | StateKind::NodeFiles | StateKind::UsageHistory
         // The simulated source has no registry, no logins and no mirror of its own.
         | StateKind::Schemas | StateKind::SchemaSettings | StateKind::Users | StateKind::Mirrors => {}
     }

@@ -77,7 +77,7 @@ pub(crate) fn forbidden_topics(topology: &Topology) -> Option<String> {
     let those = |is_meant: fn(&str) -> bool| -> Vec<&str> {
         names.iter().copied().filter(|name| is_meant(name)).collect()
     };
-    let internal = those(topic_name::is_internal);
+    let internal = those(topic_name::is_listed_as_internal);
     if !internal.is_empty() {
         let internal = internal.join(",");
         return Some(format!(

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_coordinator::transaction::{
     TransactionRequest, TransactionResponse, TxnPartitions, VerifiedPartition,
 };
-use ottla_metadata::topic_name::is_internal;
+use ottla_metadata::topic_name::is_listed_as_internal;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_partitions_to_txn_request::{
@@ -114,7 +114,9 @@ fn reject(
             return Some(result(transaction, |_, _| error));
         }
         let names = transaction.topics.iter().map(|topic| &topic.name);
-        denied.extend(names.filter(|name| is_internal(name) || access.check_topic(Write, name).is_err()));
+        denied.extend(
+            names.filter(|name| is_listed_as_internal(name) || access.check_topic(Write, name).is_err()),
+        );
     }
     let error = |topic: &AddPartitionsToTxnTopic, index: i32| {
         if denied.contains(&topic.name) {

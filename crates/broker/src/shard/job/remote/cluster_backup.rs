@@ -6,7 +6,7 @@ use ottla_metadata::config::{ConfigDef, TopicConfig, broker_def};
 use ottla_metadata::image::{
     ACCEPTED_CLOCK, ConfigResource, ConfigResourceType, MetadataImage, SUSPECT_CLOCK_BROKERS, TopicImage,
 };
-use ottla_metadata::topic_name::{REMOTE_LOG_METADATA, is_internal};
+use ottla_metadata::topic_name::{REMOTE_LOG_METADATA, is_listed_as_internal};
 use ottla_protocol::collect::CollectTree;
 use ottla_storage::remote::backup::{AclBackup, CLAIM_ID_CONFIG, ClusterBackup, TopicBackup};
 use ottla_storage::remote::writers::PROBE_ID_CONFIG;
@@ -26,7 +26,8 @@ pub(super) fn of(image: &MetadataImage, defaults: &TopicConfig) -> ClusterBackup
         leader_epoch: topic.partitions.values().map(|it| it.leader_epoch.0).max().unwrap_or(0),
         configs: configs(&ConfigResource::topic(&topic.name)),
     };
-    let topics = image.topics.iter().filter(|it| !is_internal(&it.name) && &*it.name != REMOTE_LOG_METADATA);
+    let topics =
+        image.topics.iter().filter(|it| !is_listed_as_internal(&it.name) && &*it.name != REMOTE_LOG_METADATA);
     let groups = image.configs.iter().filter(|(resource, _)| resource.kind == ConfigResourceType::Group);
     let acls = image.acls.by_id().values().map(|acl| AclBackup {
         resource_type: acl.resource_type,

@@ -1,0 +1,89 @@
+//! The *node-owned topics*, in which the nodes keep their own state (docs/decisions/0084).
+//!
+//! Their names start with [`NODE_OWNED_PREFIX`]. Each has one partition and the configs of the table below.
+//! The controller accepts no other definition, so even without an authorizer no client can make one lose
+//! records by a config.
+
+use ottla_protocol::messages::create_topics_request::CreatableTopic;
+
+use crate::topic_name::{NODE_OWNED_PREFIX, USAGE, is_node_owned};
+
+/// The definition of a node-owned topic.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeTopic {
+    /// The topic's name.
+    pub name: &'static str,
+    /// The client id of the service that writes the topic. It prevents accidents; ACLs prevent attacks.
+    pub client_id: &'static str,
+    /// The keys and values of the topic's configs, for which the brokers' defaults may not fit.
+    pub configs: &'static [(&'static str, &'static str)],
+}
+
+/// The history of who has used which resource.
+pub const USAGE_TOPIC: NodeTopic = NodeTopic {
+    name: USAGE,
+    client_id: "ottla-usage",
+    configs: &[
+        ("cleanup.policy", "compact"),
+        ("compression.type", "producer"),
+        ("max.message.bytes", "16777216"),
+        ("message.timestamp.type", "LogAppendTime"),
+        ("min.compaction.lag.ms", "0"),
+        ("min.insync.replicas", "1"),
+        ("segment.bytes", "16777216"),
+        ("segment.ms", "21600000"),
+        ("unclean.leader.election.enable", "false"),
+    ],
+};
+
+/// All node-owned topics.
+pub const NODE_TOPICS: [NodeTopic; 1] = [USAGE_TOPIC];
+
+/// Number of replicas of a node-owned topic in a cluster with at least as many brokers.
+pub const REPLICATION_FACTOR_MAX: usize = 3;
+
+/// The configs that a reassignment sets on any topic.
+const PLACEMENT_KEYS: [&str; 3] = [
+    "leader.replication.throttled.replicas",
+    "follower.replication.throttled.replicas",
+    crate::image::PINNED_PARTITIONS,
+];
+
+/// Returns `true` if `topic` is node-owned, and `client_id` is not that of its service.
+#[must_use]
+pub fn rejects_writer(topic: &str, client_id: Option<&str>) -> bool {
+    is_node_owned(topic) && find(topic).is_none_or(|definition| client_id != Some(definition.client_id))
+}
+
+/// Errors: the name has the reserved prefix, and the request differs from the one that a node sends.
+pub(crate) fn check_creation(topic: &CreatableTopic) -> Result<(), String> {
+    if !is_node_owned(&topic.name) {
+        return Ok(());
+    }
+
+    // `check_configs` compares the values, but is not called for a topic without configs.
+    let has_configs = !topic.configs.is_empty();
+    if find(&topic.name).is_some() && has_configs && topic.num_partitions == 1 {
+        return Ok(());
+    }
+    Err(format!("Topic names that start with '{NODE_OWNED_PREFIX}' are reserved for the nodes."))
+}
+
+/// Errors: `topic` is node-owned, and `configs`, which are all its overrides, differ from its definition.
+pub(crate) fn check_configs(
+    topic: &str,
+    configs: &std::collections::BTreeMap<String, String>,
+) -> Result<(), String> {
+    let Some(definition) = find(topic) else { return Ok(()) };
+
+    let has_config = |(key, value): &(&str, &str)| configs.get(*key).is_some_and(|actual| actual == value);
+    let count = configs.keys().filter(|key| !PLACEMENT_KEYS.contains(&key.as_str())).count();
+    if count == definition.configs.len() && definition.configs.iter().all(has_config) {
+        return Ok(());
+    }
+    Err(format!("The nodes own the topic {topic}, so its configs cannot be changed."))
+}
+
+fn find(name: &str) -> Option<NodeTopic> {
+    NODE_TOPICS.into_iter().find(|topic| topic.name == name)
+}
