@@ -7,7 +7,7 @@
 //! Source: KIP-801; Kafka `StandardAuthorizerData`.
 
 mod action;
-mod host;
+pub(crate) mod host;
 pub(crate) mod index;
 mod reserved;
 #[cfg(test)]

@@ -27,6 +27,7 @@ pub mod support;
 mod table;
 mod token_secret;
 mod topic;
+pub mod usage;
 pub mod validate;
 mod value;
 

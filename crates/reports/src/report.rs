@@ -17,6 +17,7 @@ mod registry;
 mod scrubber;
 mod tiering;
 mod topics;
+mod usage_rows;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -34,6 +35,7 @@ pub use registry::*;
 pub use scrubber::*;
 pub use tiering::*;
 pub use topics::*;
+pub use usage_rows::*;
 
 /// Maximum size in bytes of the filter of a list or a query.
 pub const FILTER_SIZE_MAX: usize = 1000;

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// `*`, or a CIDR block. A single address is a block of full length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Host {
+pub(crate) struct Host {
     /// Number of bits of an address: 32, 128, or 0 for `*`.
     width: u8,
     /// Number of leading bits that an address must share with `network`.

@@ -12,6 +12,7 @@ use ottla_protocol::types::BrokerId;
 
 use self::resolve::ListenerKeys;
 use super::section::{Explicit, section};
+use super::usage::ZoneNetworks;
 use super::validate::assignor_name;
 use super::{ConfigDef, Listener, TokenSecret, TopicConfig};
 use crate::topic_name::INTERNAL_TOPICS;
@@ -160,6 +161,13 @@ section! {
         security_listener: Option<String> {
             let name: Option<String> = key("ottla.http.security.listener.name", String, Null, Any, ReadOnly, "listener whose certificate and logins the console uses; by default the best secured client listener", Implemented);
             => name.map(|name| name.to_uppercase())
+        };
+        is_usage_enabled: bool = key("ottla.usage.enable", Boolean, Text("true"), Any, ReadOnly, "count who writes and reads each topic, and which rights each user needs", Implemented);
+        usage_rows_max: i32 = key("ottla.usage.rows.max", Int, Text("20000"), Between(100.0, 1000000.0), ReadOnly, "number of a node's usage rows for traffic, and likewise for other operations, beyond which the largest tenant is counted as (other)", Implemented);
+        /// `ottla.usage.zone.networks`.
+        usage_zones: ZoneNetworks {
+            let networks: Vec<String> = key("ottla.usage.zone.networks", List, Text(""), ListOf(AllowEmpty, &[]), ReadOnly, "networks of the clients in each broker.rack, such as a=10.0.0.0/20,b=10.0.16.0/20; usage then includes the bytes that crossed zones", Implemented);
+            => ZoneNetworks::parse(&networks)?
         };
         has_partition_metrics: bool = key("ottla.metrics.per.partition.enable", Boolean, Text("true"), Any, ReadOnly, "include the series of each partition and replica in /metrics", Implemented);
         interval: Duration = key("ottla.monitor.interval.ms", Int, Text("5000"), Between(100.0, 60000.0), ReadOnly, "interval between the samples for lag, charts and diagnosis", Implemented);
