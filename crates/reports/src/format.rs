@@ -8,7 +8,9 @@ mod units;
 use jiff::Timestamp;
 use ottla_protocol::types::BrokerId;
 
-pub use self::units::{config_in_units, parse_byte_rate, parse_bytes, parse_config, parse_duration};
+pub use self::units::{
+    config_in_units, config_with_unit, parse_byte_rate, parse_bytes, parse_config, parse_duration,
+};
 
 /// The text for an unknown value.
 pub const UNKNOWN: &str = "–";

@@ -3,11 +3,15 @@
 //! Every command acts by default. A dry run makes the same checks as far as the brokers allow, prints the
 //! same JSON, and ends with one line on standard error.
 
+mod effect;
+
 use std::io::IsTerminal;
 
 use anyhow::ensure;
 use ottla_client::ConfigChange;
 
+pub use self::effect::Effect;
+use super::terminal;
 use crate::cli::{Confirmation, Mode};
 
 /// The configs of topics and brokers whose change can delete records, each with a value that never does.
@@ -46,18 +50,19 @@ impl Confirmation {
         is_interactive && !self.is_confirmed && !self.mode.is_dry_run
     }
 
-    /// Like [`Self::confirm`], if one of `changes` can delete records.
-    pub fn confirm_configs(self, changes: &[ConfigChange]) -> anyhow::Result<()> {
+    /// Like [`Self::confirm`], if one of `changes` can delete records. The prompt shows `effects`.
+    pub fn confirm_configs(self, changes: &[ConfigChange], effects: &[Effect]) -> anyhow::Result<()> {
         let deletes = |change: &&ConfigChange| {
             DELETING_CONFIGS
                 .iter()
                 .any(|(key, safe)| change.name() == *key && **change != ConfigChange::set(*key, *safe))
         };
         match changes.iter().find(deletes) {
-            Some(change) => {
+            Some(change) if self.is_needed() => {
+                Effect::write_all(effects, &mut terminal::stderr())?;
                 self.confirm(&format!("Change {}? That can delete records forever.", change.name()))
             }
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 

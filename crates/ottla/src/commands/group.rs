@@ -15,6 +15,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_reports::queues::check_dead_letter_topic;
 use serde_json::{Value, json};
 
+use super::change::Effect;
 use super::explain::print_error;
 use super::lookup;
 use super::output::{error_json, or_broken_pipe, print_json};
@@ -76,6 +77,8 @@ impl Groups {
             set.into_iter().map(|config| ConfigChange::set(config.key, config.value)).collect();
         changes.extend(delete.into_iter().map(ConfigChange::delete));
         anyhow::ensure!(!changes.is_empty(), "nothing to change: use --set KEY=VALUE or --delete KEY");
+
+        let effects = Effect::read(&self.admin, &resource, &changes).await;
         let altered = if mode.is_dry_run {
             self.admin.validate_configs(&resource, &changes).await
         } else {
@@ -86,6 +89,7 @@ impl Groups {
             print_json(&json!({ "group": group, "configs_changed": changes.len() }))?;
         } else {
             writeln!(terminal::stdout(), "{} group {group}", mode.select("altered", "would alter"))?;
+            Effect::write_all(&effects, &mut terminal::stdout())?;
         }
         mode.finish();
         Ok(ExitCode::SUCCESS)

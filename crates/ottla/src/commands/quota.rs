@@ -9,6 +9,7 @@ use ottla_protocol::collect::CollectTree;
 use ottla_reports::json;
 use serde_json::{Value, json};
 
+use super::change::Effect;
 use super::output::{align_right, bytes, or_broken_pipe, print_json, print_table, table};
 use crate::cli::{EntityOptions, Mode, QuotaArgs, QuotaCommand, QuotaKind};
 use crate::commands::terminal;
@@ -69,14 +70,32 @@ impl Quotas {
         changes: &[(&str, Option<f64>)],
         mode: Mode,
     ) -> anyhow::Result<()> {
+        let effects = self.effects(entity, changes).await;
         if mode.is_dry_run {
             self.admin.validate_client_quotas(entity, changes).await?;
         } else {
             self.admin.alter_client_quotas(entity, changes).await?;
         }
         self.print_changes(entity, changes, mode)?;
+        if !self.is_json {
+            Effect::write_all(&effects, &mut terminal::stdout())?;
+        }
         mode.finish();
         Ok(())
+    }
+
+    /// Returns the old and the new values, or nothing if the brokers do not describe the old ones.
+    async fn effects(&self, entity: &QuotaEntity, changes: &[(&str, Option<f64>)]) -> Vec<Effect> {
+        let Ok(mut all) = self.admin.describe_client_quotas().await else { return Vec::new() };
+        let existing = all.remove(entity).unwrap_or_default();
+
+        let shown = |key: &str, quota: Option<f64>| {
+            quota.map_or_else(|| "(not set)".to_owned(), |value| format_value(key, value))
+        };
+        changes
+            .iter()
+            .map(|&(key, new)| Effect::new(key, shown(key, existing.get(key).copied()), shown(key, new)))
+            .collect()
     }
 
     fn print_changes(

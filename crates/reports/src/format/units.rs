@@ -120,6 +120,12 @@ pub fn parse_config(key: &str, value: &str) -> Result<String, String> {
 /// `None` if the key has no unit, or if that would add nothing to the number.
 #[must_use]
 pub fn config_in_units(key: &str, value: &str) -> Option<String> {
+    config_with_unit(key, value).filter(|text| !text.starts_with(&format!("{} ", value.trim())))
+}
+
+/// Like [`config_in_units`], but also if the number stays the same: `7 ms` for `retention.ms` and `7`.
+#[must_use]
+pub fn config_with_unit(key: &str, value: &str) -> Option<String> {
     let unit = ConfigUnit::of(key)?;
     let number = value.trim().parse::<i64>().ok()?;
     if number == -1 && key.rsplit('.').nth(1) == Some("retention") {
@@ -132,7 +138,7 @@ pub fn config_in_units(key: &str, value: &str) -> Option<String> {
         ConfigUnit::ByteRate => super::byte_rate(number as f64),
         ConfigUnit::Time(_, length) => super::duration(number as f64 * length as f64 / SECOND as f64),
     };
-    (!text.starts_with(&format!("{number} "))).then_some(text)
+    Some(text)
 }
 
 /// The unit of a config's number.

@@ -1,7 +1,7 @@
 //! `ottla broker alter`: changes dynamic configs and log levels.
 //!
-//! Brokers store a config with any key, so a misspelled key is rejected here. Values are never printed,
-//! because they may be passwords.
+//! Brokers store a config with any key, so a misspelled key is rejected here. A value is printed only
+//! if the broker describes its key as not sensitive.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -15,6 +15,7 @@ use serde_json::json;
 use super::Brokers;
 use super::status::{self, BrokerState, BrokerStatus};
 use crate::cli::BrokerAlterOptions;
+use crate::commands::change::Effect;
 use crate::commands::output::print_json;
 use crate::commands::{lookup, terminal};
 
@@ -54,7 +55,16 @@ impl Brokers {
         for (resource, changes) in &requests {
             self.admin.validate_configs(resource, changes).await?;
         }
-        options.confirmation.confirm_configs(&configs)?;
+
+        let described = brokers.iter().find(|broker| !broker.configs.is_empty());
+        let entries = described.map_or(&[][..], |broker| &broker.configs[..]);
+        let mut effects = Effect::of_configs(&resource, entries, &configs);
+        if let Some(broker) = brokers.first() {
+            effects
+                .extend(Effect::read(&self.admin, &ConfigResource::BrokerLogger(broker.id), &levels).await);
+        }
+        options.confirmation.confirm_configs(&configs, &effects)?;
+
         for (resource, changes) in requests.iter().filter(|_| !options.confirmation.mode.is_dry_run) {
             self.admin.alter_configs(resource, changes).await?;
         }
@@ -67,6 +77,7 @@ impl Brokers {
             let names: Vec<&str> = configs.iter().chain(&levels).map(ConfigChange::name).collect();
             let done = options.confirmation.mode.select("altered", "would alter");
             writeln!(terminal::stdout(), "{done} {resource}: {}", names.join(", "))?;
+            Effect::write_all(&effects, &mut terminal::stdout())?;
         }
         options.confirmation.mode.finish();
         Ok(ExitCode::SUCCESS)

@@ -48,10 +48,19 @@ impl ClusterAdmin {
             self.print_message("nothing to do: the cluster has these feature levels")?;
         } else {
             if direction == UpgradeType::Upgrade {
-                let names: Vec<_> = changes.iter().map(|(name, _)| *name).collect();
+                let steps: Vec<_> = changes
+                    .iter()
+                    .map(|&(name, level)| {
+                        format!(
+                            "{name} from {} to {}",
+                            level_name(name, current(name)),
+                            level_name(name, level)
+                        )
+                    })
+                    .collect();
                 options
                     .confirmation
-                    .confirm(&format!("Upgrade {}? Most upgrades cannot be undone.", names.join(", ")))?;
+                    .confirm(&format!("Upgrade {}? Most upgrades cannot be undone.", steps.join(", ")))?;
             }
             let result = match mode.is_dry_run {
                 true => self.admin.validate_features(&changes, direction).await,

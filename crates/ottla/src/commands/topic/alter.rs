@@ -7,7 +7,6 @@ use anyhow::{bail, ensure};
 use ottla_client::{ConfigChange, ConfigResource};
 use ottla_metadata::config::queues::{DELAY_SOURCE, topic_names};
 use ottla_metadata::topic_name;
-use ottla_reports::format::config_in_units;
 use ottla_reports::health::MIN_ISR;
 use ottla_reports::queues::moved_key_warnings;
 use serde_json::json;
@@ -15,8 +14,9 @@ use serde_json::json;
 use super::Topics;
 use crate::cli::{Confirmation, TopicAlterOptions};
 use crate::commands::broker::status;
+use crate::commands::change::Effect;
 use crate::commands::cluster::ClusterAdmin;
-use crate::commands::output::{config_value, print_json};
+use crate::commands::output::print_json;
 use crate::commands::{lookup, terminal};
 
 impl Topics {
@@ -49,18 +49,25 @@ impl Topics {
             }
             self.suggest_growing_delay_topics(topic, total).await?;
         }
+
         let confirmation = Confirmation { mode, is_confirmed: *is_confirmed };
-        confirmation.confirm_configs(&changes)?;
-        if let Some(factor) = replication_factor.map(usize::from)
-            && current.partitions.iter().any(|it| it.replicas.len() > factor)
-        {
-            confirmation
-                .confirm(&format!("Delete replicas of {topic}, and keep {factor} of each partition?"))?;
+        let mut effects = Effect::read(&self.admin, &resource, &changes).await;
+        confirmation.confirm_configs(&changes, &effects)?;
+        if let Some(factor) = replication_factor.map(usize::from) {
+            let old = super::replication_factor(&current);
+            effects.push(Effect::new("replication factor", old, factor));
+            if old > factor {
+                confirmation.confirm(&format!("Delete replicas of {topic}, and keep {factor} of {old}?"))?;
+            }
         }
-        if partitions.is_some() {
-            confirmation
-                .confirm(&format!("Add partitions to {topic}? That moves keys, and cannot be undone."))?;
+        if let Some(total) = partitions {
+            let old = current.partition_count();
+            effects.push(Effect::new("partitions", old, total));
+            confirmation.confirm(&format!(
+                "Grow {topic} from {old} to {total} partitions? That moves keys, and cannot be undone."
+            ))?;
         }
+
         let mut json = json!({ "topic": topic, "configs_changed": changes.len(), "partitions": partitions });
         // The replicas come first: new partitions get the new factor, and a higher `min.insync.replicas` does
         // not block producers while the new replicas catch up.
@@ -89,10 +96,7 @@ impl Topics {
         } else {
             let mut out = terminal::stdout();
             writeln!(out, "{} topic {topic}", mode.select("altered", "would alter"))?;
-            // A number without a unit may be a mistake: `retention.ms=7` means 7 ms.
-            for config in options.set.iter().filter(|it| config_in_units(&it.key, &it.value).is_some()) {
-                writeln!(out, "  {} = {}", config.key, config_value(&config.key, &config.value))?;
-            }
+            Effect::write_all(&effects, &mut out)?;
         }
         mode.finish();
         Ok(ExitCode::SUCCESS)
