@@ -78,7 +78,7 @@ pub use self::topic::{
     TopicOrder,
 };
 pub use self::txn::{TxnArgs, TxnCommand};
-pub use self::user::{PasswordOptions, UserArgs, UserCommand};
+pub use self::user::{ClientConfigOptions, ClientLibrary, PasswordOptions, UserArgs, UserCommand};
 pub use self::values::{ByteRate, Escaped, KeyValue, ReplicaAssignment, Seconds, Start};
 
 /// Apache Kafka's server side in one small binary.

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueHint};
+use clap::{Args, Subcommand, ValueEnum, ValueHint};
 use ottla_client::ScramMechanism;
 
 use super::{ClusterOptions, Confirmation, Mode, OutputOptions};
@@ -12,6 +12,7 @@ use super::{ClusterOptions, Confirmation, Mode, OutputOptions};
 #[command(after_help = "\
 Examples:
   ottla user create alice
+  ottla user config alice --for librdkafka
   ottla user list")]
 pub struct UserArgs {
     /// The subcommand.
@@ -50,6 +51,15 @@ Examples:
         #[arg(long)]
         create: bool,
     },
+    /// Print the configuration with which a Java or librdkafka client logs in as a user.
+    #[command(after_help = "\
+The addresses and the trust store are those of this command's own connection.
+
+Examples:
+  ottla user config alice
+  ottla user config alice --for librdkafka --password-file password.txt
+  ottla user config alice --client-bootstrap kafka.example.com:9094 --client-protocol SASL_SSL")]
+    Config(ClientConfigOptions),
     /// List the users and their mechanisms.
     #[command(after_help = "\
 Examples:
@@ -91,6 +101,38 @@ pub struct PasswordOptions {
     /// The mode.
     #[command(flatten)]
     pub mode: Mode,
+}
+
+/// Options of `ottla user config`.
+#[derive(Debug, Args)]
+pub struct ClientConfigOptions {
+    /// Name of the user, without `User:`
+    #[arg(value_name = "USER")]
+    pub user: String,
+    /// The client's library
+    #[arg(long = "for", value_enum, default_value = "java", value_name = "LIBRARY")]
+    pub library: ClientLibrary,
+    /// File whose first line is the user's password [default: print a placeholder]
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub password_file: Option<PathBuf>,
+    /// SCRAM-SHA-256 or SCRAM-SHA-512 [default: one that the user has]
+    #[arg(long, short, value_name = "NAME", value_parser = mechanism)]
+    pub mechanism: Option<ScramMechanism>,
+    /// Addresses of the client's listener [default: the listener of this command]
+    #[arg(long, value_name = "HOST:PORT,..")]
+    pub client_bootstrap: Option<String>,
+    /// Security protocol of the client's listener [default: SASL_SSL if this command uses TLS]
+    #[arg(long, value_name = "NAME", value_parser = ["SASL_SSL", "SASL_PLAINTEXT"])]
+    pub client_protocol: Option<String>,
+}
+
+/// A client library with its own config keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ClientLibrary {
+    /// Apache Kafka's clients and tools, and the --command-config of ottla
+    Java,
+    /// kcat, and Confluent's clients for Python, Go, .NET and JavaScript
+    Librdkafka,
 }
 
 fn mechanism(text: &str) -> Result<ScramMechanism, &'static str> {

@@ -63,6 +63,19 @@ pub fn names_brokers(options: &ClusterOptions) -> anyhow::Result<bool> {
     Ok(has_profile || settings::bootstrap(&options.settings, &Properties::of(&options.settings)?).is_some())
 }
 
+/// Returns the client configs that result from `options` and their profile, without the login's credentials.
+pub fn effective_properties(options: &ClusterOptions) -> anyhow::Result<Properties> {
+    let (settings, _) = settings::resolve(options)?;
+    let mut properties = Properties::of(&settings)?;
+
+    let mechanism = properties.choose(settings.sasl_mechanism.as_deref(), "sasl.mechanism");
+    properties.apply_flags(&settings, true)?;
+    if let Some(mechanism) = mechanism {
+        properties.set("sasl.mechanism", &mechanism.to_uppercase());
+    }
+    Ok(properties)
+}
+
 /// Returns `true` if `options` have any setting of TLS or SASL.
 pub fn has_credentials(ClusterOptions { settings, .. }: &ClusterOptions) -> bool {
     let files = [&settings.command_config, &settings.tls_ca, &settings.tls_cert, &settings.sasl_token_file];

@@ -1,5 +1,7 @@
 //! `ottla user`: manages the SCRAM credentials of users.
 
+mod client_config;
+
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -12,13 +14,13 @@ use serde_json::json;
 
 use super::output::{align_right, or_broken_pipe, print_json, print_table, table};
 use super::{lookup, password};
-use crate::cli::{PasswordOptions, UserArgs, UserCommand};
+use crate::cli::{ClusterOptions, PasswordOptions, UserArgs, UserCommand};
 use crate::commands::terminal;
 
 /// Runs `ottla user`.
 pub async fn run(args: UserArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
-    let users = Users { admin: client.admin(), is_json: args.output.json };
+    let users = Users { admin: client.admin(), cluster: args.cluster, is_json: args.output.json };
     let result = users.run(args.command).await.map_err(super::explain_timeout);
     super::close(&client).await;
     or_broken_pipe(result.map(|()| ExitCode::SUCCESS))
@@ -26,6 +28,7 @@ pub async fn run(args: UserArgs) -> anyhow::Result<ExitCode> {
 
 struct Users {
     admin: Admin,
+    cluster: ClusterOptions,
     is_json: bool,
 }
 
@@ -59,6 +62,13 @@ impl Users {
                     eprintln!("warning: the previous password stays valid with {}", kept.name());
                 }
                 Ok(())
+            }
+            UserCommand::Config(options) => {
+                let mechanisms = mechanisms_of(&options.user);
+                if mechanisms.is_empty() {
+                    return Err(unknown(&options.user));
+                }
+                self.print_client_config(&options, &mechanisms)
             }
             UserCommand::List => self.list(&credentials),
             UserCommand::Delete { users, confirmation } => {
