@@ -36,6 +36,11 @@ def until(description, probe, timeout=TIMEOUT_S, pause=0.4):
     return result
 
 
+def all_findings(diagnosis):
+    """Returns the findings in the JSON of a diagnosis, each followed by its effects."""
+    return [part for cause in diagnosis.get("findings", []) for part in (cause, *cause.get("effects", []))]
+
+
 class Node(broker.Broker):
     """A node without a config file. `options` are further arguments of `ottla serve`."""
 
@@ -120,7 +125,7 @@ class Cluster:
         """Waits for a finding, and returns it. `waiting` has the options of `until`."""
 
         def find():
-            return next((it for it in self.json("diagnose").get("findings", []) if it["kind"] == kind), None)
+            return next((it for it in all_findings(self.json("diagnose")) if it["kind"] == kind), None)
 
         return until(f"there is a finding {kind}", find, **waiting)
 
@@ -146,7 +151,7 @@ class Cluster:
         def is_gone():
             nonlocal last_seen
             diagnosis = self.json("diagnose")
-            same = [it for it in diagnosis.get("findings", []) if it["kind"] == finding["kind"]]
+            same = [it for it in all_findings(diagnosis) if it["kind"] == finding["kind"]]
             if same or not diagnosis.get("is_complete"):
                 last_seen = time.monotonic()
                 print(same or diagnosis)

@@ -37,8 +37,12 @@ async fn load(session: &Session, params: &ListParams) -> Result<Model, HttpError
     session.findings.store(&diagnosis);
     let Diagnosis { health, mut findings } = diagnosis;
     let subject = params.get("subject");
-    findings.retain(|finding| subject.is_empty() || badges::subject_key(&finding.subject) == subject);
-    findings.retain(|finding| params.matches(&finding.summary) || params.matches(&finding.kind));
+    let is_selected = |finding: &Finding| {
+        let has_subject = subject.is_empty() || badges::subject_key(&finding.subject) == subject;
+        has_subject && (params.matches(&finding.summary) || params.matches(&finding.kind))
+    };
+    findings.retain(|finding| finding.with_effects().any(is_selected));
+
     let total = findings.len();
     Ok(Model { health, findings: params.select(findings, total) })
 }

@@ -1,5 +1,6 @@
 //! The diagnosis of a whole cluster: the findings of all nodes, merged.
 
+mod causes;
 mod skew;
 
 use std::collections::BTreeMap;
@@ -10,6 +11,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
+pub use self::causes::fold_effects;
 use crate::format::plural;
 use crate::health::quorum::NO_CONTROLLER;
 use crate::health::{self, FETCH_TIMEOUT, Quorum, QuorumStatus};
@@ -22,7 +24,7 @@ pub struct Diagnosis {
     /// The state of the cluster.
     #[serde(flatten)]
     pub health: Health,
-    /// The findings, most severe first.
+    /// One finding for each cause, most severe first.
     pub findings: Vec<Finding>,
 }
 
@@ -38,6 +40,13 @@ pub struct Health {
     pub is_complete: bool,
     /// `true` if there is no active controller, so that leaders, ISRs and the states of brokers are unknown.
     pub is_stale: bool,
+}
+
+impl Diagnosis {
+    /// Returns the findings, each followed by its effects.
+    pub fn all_findings(&self) -> impl Iterator<Item = &Finding> {
+        self.findings.iter().flat_map(Finding::with_effects)
+    }
 }
 
 impl Health {
@@ -80,8 +89,10 @@ pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
     }
     findings
         .extend(quorum.and_then(|it| health::quorum::missing_voters(&Quorum::described(&it, FETCH_TIMEOUT))));
-    health::sort(&mut findings);
+
     health::omit_stale(&mut findings);
+    let findings = fold_effects(findings);
+
     Ok(Diagnosis { health: health(&findings, all.unavailable.len(), is_restricted), findings })
 }
 
@@ -97,7 +108,8 @@ pub async fn tiered_topics(cluster: &Cluster) -> BTreeMap<String, TieringReport>
 }
 
 /// Keeps, for each kind and subject, the findings of the first node that reports the highest severity. One
-/// node can have several, such as one for each of its disks.
+/// node can have several, such as one for each of its disks. Another node's finding is also kept if it
+/// involves a further topic: two clients with the same default id can fail on different brokers.
 fn deduplicate(results: Vec<(BrokerId, Vec<Finding>)>) -> Vec<Finding> {
     let mut kept = BTreeMap::<(String, Subject), (BrokerId, Vec<Finding>)>::new();
     for (node, findings) in results {
@@ -109,10 +121,17 @@ fn deduplicate(results: Vec<(BrokerId, Vec<Finding>)>) -> Vec<Finding> {
             } else if same.iter().all(|other| other.severity < finding.severity) {
                 *source = node;
                 *same = vec![finding];
+            } else if involves_further_topic(&finding, same) {
+                same.push(finding);
             }
         }
     }
     kept.into_values().flat_map(|(_, findings)| findings).collect()
+}
+
+fn involves_further_topic(finding: &Finding, kept: &[Finding]) -> bool {
+    let mut topics = finding.related.iter().filter(|subject| matches!(subject, Subject::Topic(_)));
+    topics.any(|topic| kept.iter().all(|other| !other.related.contains(topic)))
 }
 
 async fn missing_node(missing: &Unavailable, address: Option<&Address>) -> Finding {

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use ottla_protocol::collect::CollectTree;
 use ottla_reports::report::{Finding, Severity, Subject};
 
 use super::page::tone;
@@ -54,13 +55,19 @@ pub(crate) struct Badges<'a> {
 impl Findings {
     pub fn new(findings: &[Finding]) -> Self {
         let mut this = Self { is_known: true, ..Self::default() };
-        for finding in findings {
+
+        for finding in findings.iter().flat_map(Finding::with_effects) {
             let kinds = this.by_subject.entry(subject_key(&finding.subject)).or_default();
             if kinds.iter().all(|(_, kind)| *kind != finding.kind) {
                 kinds.push((finding.severity, finding.kind.clone()));
                 kinds.sort_by_key(|(severity, _)| Reverse(*severity));
             }
-            for section in sections(finding).filter(|_| finding.is_problem()) {
+        }
+
+        // A cause counts once in each section that it affects.
+        for finding in findings {
+            let problems = finding.with_effects().filter(|part| part.is_problem());
+            for section in problems.flat_map(sections).collect_set() {
                 let (severity, count) = this.by_section.entry(section).or_insert((finding.severity, 0));
                 *severity = finding.severity.max(*severity);
                 *count += 1;

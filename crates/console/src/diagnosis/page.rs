@@ -65,7 +65,21 @@ pub(crate) fn finding(finding: &Finding, has_link: bool) -> Markup {
             dl {
                 div { dt { "Evidence" } @for line in &finding.evidence { dd { (prose(line)) } } }
                 div { dt { "Remedy" } dd { (remedy(&finding.remedy)) } }
+                @if !finding.effects.is_empty() {
+                    div { dt { "Effects" } @for item in &finding.effects { dd { (effect(item)) } } }
+                }
             }
+        }
+    }
+}
+
+/// Returns the summary of an effect, which expands to its evidence and its remedy.
+fn effect(effect: &Finding) -> Markup {
+    html! {
+        details {
+            summary { (prose(&effect.summary)) }
+            @for line in &effect.evidence { p { (prose(line)) } }
+            p { (remedy(&effect.remedy)) }
         }
     }
 }

@@ -1,6 +1,5 @@
 //! The model of the overview. Only the cluster's totals are required; any other part may be missing.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ottla_protocol::collect::CollectTree;
@@ -67,9 +66,6 @@ pub(super) async fn load(session: &Session, params: &ListParams) -> Result<Overv
     let mut diagnosis = diagnosis?;
     let groups = groups?;
     session.findings.store(&diagnosis);
-    // A broker that is down explains the other findings of its severity, so it precedes them.
-    let is_cause = |it: &Finding| ["no_controller", "fenced_broker", "unreachable_node"].contains(&&*it.kind);
-    diagnosis.findings.sort_by_key(|it| Reverse((it.severity, is_cause(it))));
     diagnosis.findings.truncate(FINDING_COUNT);
     let is_restricted = nodes.as_ref().is_err_and(is_forbidden);
     let mut unavailable = groups.unavailable;

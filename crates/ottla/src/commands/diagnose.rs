@@ -1,6 +1,6 @@
 //! `ottla diagnose`: prints the findings of all nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::process::ExitCode;
 
@@ -73,7 +73,7 @@ fn write_text(out: &mut impl Write, diagnosis: &Diagnosis) -> io::Result<()> {
     writeln!(out, "{}", diagnosis.health.summary)
 }
 
-/// Writes each finding with its evidence and its remedy, followed by an empty line.
+/// Writes each finding with its evidence, its remedy and its effects, followed by an empty line.
 pub fn write_findings(out: &mut impl Write, findings: &[Finding]) -> io::Result<()> {
     for finding in findings {
         let severity = match finding.severity {
@@ -88,7 +88,31 @@ pub fn write_findings(out: &mut impl Write, findings: &[Finding]) -> io::Result<
         if let Some(record) = &finding.record {
             writeln!(out, "  - The console shows the record at {}", printable(&record.console_path()))?;
         }
-        writeln!(out, "  Remedy: {}\n", printable(&finding.remedy))?;
+        writeln!(out, "  Remedy: {}", printable(&finding.remedy))?;
+        write_effects(out, &finding.effects)?;
+        writeln!(out)?;
     }
+    Ok(())
+}
+
+/// Writes one line for each effect. The first of each kind also gets its evidence, and, if it is critical,
+/// its own remedy, which is needed if the cause cannot be removed.
+fn write_effects(out: &mut impl Write, effects: &[Finding]) -> io::Result<()> {
+    let mut detailed_kinds = BTreeSet::new();
+
+    for effect in effects {
+        writeln!(out, "  Effect: {} [{}]", printable(&effect.summary), printable(&effect.kind))?;
+        if !detailed_kinds.insert(&effect.kind) {
+            continue;
+        }
+
+        for line in &effect.evidence {
+            writeln!(out, "    - {}", printable(line))?;
+        }
+        if effect.severity == Severity::Critical {
+            writeln!(out, "    Remedy: {}", printable(&effect.remedy))?;
+        }
+    }
+
     Ok(())
 }

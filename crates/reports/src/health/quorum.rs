@@ -164,7 +164,9 @@ pub(crate) fn no_controller(quorum: &Quorum) -> Option<Finding> {
     }
     evidence.push("Until there is one, it is unknown which partitions are offline or in sync.".to_owned());
     let summary = "No active controller can be reached, so failed leaders are not replaced.";
-    let remedy = "Start the stopped controllers. If a majority runs, check the network to their listeners.";
+    let remedy = "Start the stopped controllers. If a majority runs, check the network to their listeners. \
+                  Only if a majority is lost for good, stop all nodes and rebuild the quorum with `ottla storage \
+                  recover-quorum`, as docs/guide/recovery.md describes. That can lose recent metadata changes.";
     Some(Finding::new(NO_CONTROLLER, Severity::Critical, Subject::Cluster, summary, evidence, remedy))
 }
 
@@ -206,7 +208,10 @@ pub(crate) fn missing_voters(quorum: &Quorum) -> Option<Finding> {
     let away = away.iter().map(|id| format!("Controller {id} does not fetch from the leader."));
     let lagging = lagging.iter().map(|id| format!("Controller {id} is behind the leader's log."));
     let evidence = away.chain(lagging).collect();
-    Some(Finding::new("missing_voter", Severity::Warning, Subject::Cluster, summary, evidence, VOTER_REMEDY))
+
+    let finding =
+        Finding::new("missing_voter", Severity::Warning, Subject::Cluster, summary, evidence, VOTER_REMEDY);
+    Some(finding.involving(first.iter().map(|id| Subject::Broker(id.0))))
 }
 
 fn single_node() -> Finding {

@@ -111,6 +111,7 @@ impl Outage {
             }
         }
         let finding = |(topic, (affected, brokers)): (Option<&str>, (Affected, BTreeSet<BrokerId>))| {
+            let related = brokers.iter().map(|id| Subject::Broker(id.0)).collect();
             let states = brokers.into_iter().take(SUBJECTS_MAX).map(|id| broker_state(cluster, id));
             let place = topic.map_or("other topics".to_owned(), |name| format!("topic {name}"));
             Finding {
@@ -123,7 +124,7 @@ impl Outage {
                     .remedy
                     .replace("TOPIC", topic.and_then(shell_word).as_deref().unwrap_or("TOPIC")),
                 record: None,
-                related: Vec::new(),
+                related,
                 effects: Vec::new(),
             }
         };

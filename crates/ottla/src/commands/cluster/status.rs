@@ -13,6 +13,7 @@ use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::Cluster;
+use ottla_reports::diagnosis::fold_effects;
 use ottla_reports::format::{bytes, ids, list_partitions};
 use ottla_reports::health::{self, FETCH_TIMEOUT, Quorum, QuorumStatus, Snapshot};
 use ottla_reports::report::{BalancerReport, Finding};
@@ -73,6 +74,7 @@ impl ClusterAdmin {
                 .retain(|finding| !matches!(finding.kind.as_str(), "not_preferred" | "unbalanced_leaders"));
         }
 
+        let findings = fold_effects(findings);
         if self.is_json {
             print_json(&status.to_json(&snapshot, &findings))?;
         } else {

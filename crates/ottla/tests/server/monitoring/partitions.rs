@@ -61,7 +61,8 @@ async fn produce(producer: &Producer, topic: &str, partitions: impl Iterator<Ite
 }
 
 async fn wait_for_finding(cluster: &Cluster, kind: &str) -> Finding {
-    let find = async || diagnose(cluster).await.ok()?.findings.into_iter().find(|it| it.kind == kind);
+    let find =
+        async || diagnose(cluster).await.ok()?.all_findings().find(|finding| finding.kind == kind).cloned();
     eventually(&format!("there is a finding {kind}"), find).await
 }
 
@@ -69,7 +70,7 @@ async fn wait_for_finding(cluster: &Cluster, kind: &str) -> Finding {
 async fn wait_for_kinds(cluster: &Cluster, kinds: &[&str]) -> Vec<Finding> {
     let mut printed = Vec::new();
     eventually(&format!("the findings are {kinds:?}"), async || {
-        let mut findings = diagnose(cluster).await.ok()?.findings;
+        let mut findings: Vec<_> = diagnose(cluster).await.ok()?.all_findings().cloned().collect();
         findings.sort_by(|a, b| a.kind.cmp(&b.kind));
         let found: Vec<_> = findings.iter().map(|it| it.kind.clone()).collect();
         if found != printed {
@@ -328,7 +329,9 @@ async fn each_single_point_of_failure_is_found_and_a_failed_broker_causes_what_t
     let findings = wait_for_kinds(&cluster, &kinds).await;
     let about =
         |kind: &str| findings.iter().find(|it| it.kind == kind).map(|it| (it.severity, it.subject.clone()));
-    assert_eq!(about("fenced_broker"), Some((Severity::Warning, Subject::Broker(3))));
+    assert_eq!(about("fenced_broker"), Some((Severity::Critical, Subject::Broker(3))));
+    let cause = findings.iter().find(|finding| finding.kind == "fenced_broker").unwrap();
+    assert_eq!(cause.effects.len(), 4, "{cause:#?}");
     assert_eq!(about("under_replicated"), Some((Severity::Warning, Subject::Broker(3))));
     assert_eq!(about("offline_partitions"), Some((Severity::Critical, Subject::Topic("alone".into()))));
     assert_eq!(about("under_min_isr"), Some((Severity::Critical, Subject::Topic("strict".into()))));
