@@ -116,6 +116,12 @@ impl Groups {
         .await
     }
 
+    /// Returns `true` if the latest sample is too old to be served.
+    pub fn is_overdue(&self) -> bool {
+        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        latest.as_ref().is_some_and(|sample| sample.expires_at <= Instant::now())
+    }
+
     /// Returns the latest sample, unless it is too old.
     fn latest(&self) -> Option<Arc<Sample>> {
         let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone();

@@ -38,6 +38,7 @@ mod route;
 pub mod safe_mode;
 mod service_requests;
 mod sources;
+mod stale_samples;
 mod topic_history;
 mod traffic;
 pub mod usage;

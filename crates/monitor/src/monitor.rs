@@ -244,6 +244,7 @@ impl Monitor {
                     crate::registry::findings(self, viewer),
                     safe_mode::findings(&self.sources, viewer),
                     crate::clock::findings(&self.sources, viewer),
+                    crate::stale_samples::findings(self),
                     fences::findings(&self.sources, viewer),
                     logged_errors::findings(self.sources.config.node.id, viewer, &partitions.latest()),
                 ];

@@ -1,6 +1,7 @@
 //! The diagnosis of a whole cluster: the findings of all nodes, merged.
 
 mod causes;
+mod checked;
 mod skew;
 
 use std::collections::BTreeMap;
@@ -12,11 +13,15 @@ use ottla_protocol::types::BrokerId;
 use serde::Serialize;
 
 pub use self::causes::fold_effects;
+pub use self::checked::Checked;
 use crate::format::plural;
 use crate::health::quorum::NO_CONTROLLER;
 use crate::health::{self, FETCH_TIMEOUT, Quorum, QuorumStatus};
 use crate::report::{Finding, FindingsQuery, NodeQuery, Severity, Subject, TieredTopicsQuery, TieringReport};
 use crate::{Cluster, QueryError, Unavailable, accepts_connections};
+
+/// The kind of the finding for a node whose samples are out of date.
+pub const STALE_SAMPLES: &str = "stale_samples";
 
 /// The findings about a cluster.
 #[derive(Clone, Debug, Serialize)]
@@ -35,11 +40,13 @@ pub struct Health {
     pub summary: String,
     /// The highest severity of a finding.
     pub severity: Option<Severity>,
-    /// `false` if a node's findings are missing, the metadata is stale, or the user may not describe the
-    /// cluster.
+    /// `false` if a node's findings or the state of the quorum are missing, samples or the metadata are
+    /// stale, or the user may not describe the cluster.
     pub is_complete: bool,
     /// `true` if there is no active controller, so that leaders, ISRs and the states of brokers are unknown.
     pub is_stale: bool,
+    /// The period and the figures, or `None` if the user may not describe the cluster.
+    pub checked: Option<Checked>,
 }
 
 impl Diagnosis {
@@ -50,6 +57,14 @@ impl Diagnosis {
 }
 
 impl Health {
+    /// Records that `part`, such as `2 brokers`, could not be checked, which withdraws a claim of health.
+    pub fn mark_unchecked(&mut self, part: &str) {
+        if self.is_complete && !self.has_problems() {
+            self.summary = format!("No problems were found, but {part} could not be checked.");
+        }
+        self.is_complete = false;
+    }
+
     /// Returns `true` if a finding is a warning or worse.
     #[must_use]
     pub fn has_problems(&self) -> bool {
@@ -63,12 +78,13 @@ impl Health {
 pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
     // A frozen broker may be fenced, and leave the metadata, before its query times out.
     let metadata = cluster.client().cluster();
-    let (staleness, all, node, skewed, quorum) = tokio::join!(
+    let (staleness, all, node, skewed, quorum, checked) = tokio::join!(
         cluster.staleness(),
         cluster.query_all(&FindingsQuery {}),
         cluster.query_any(&NodeQuery {}),
         skew::findings(cluster),
         cluster.quorum(),
+        Checked::collect(cluster),
     );
     let all = all?;
     if all.results.is_empty() && all.unavailable.iter().all(|node| node.is_apache_kafka) {
@@ -87,13 +103,20 @@ pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
         let quorum = Quorum { voters: Vec::new(), status: QuorumStatus::NoLeader(reason) };
         findings.extend(health::quorum::no_controller(&quorum));
     }
-    findings
-        .extend(quorum.and_then(|it| health::quorum::missing_voters(&Quorum::described(&it, FETCH_TIMEOUT))));
+    findings.extend(
+        quorum
+            .as_ref()
+            .and_then(|quorum| health::quorum::missing_voters(&Quorum::described(quorum, FETCH_TIMEOUT))),
+    );
 
     health::omit_stale(&mut findings);
     let findings = fold_effects(findings);
 
-    Ok(Diagnosis { health: health(&findings, all.unavailable.len(), is_restricted), findings })
+    let mut health = Health { checked, ..health(&findings, all.unavailable.len(), is_restricted) };
+    if quorum.is_none() {
+        health.mark_unchecked("the quorum");
+    }
+    Ok(Diagnosis { health, findings })
 }
 
 /// Returns the tiers of each tiered topic, by name. The partitions of brokers that do not respond are
@@ -171,8 +194,12 @@ fn health(findings: &[Finding], missing_count: usize, is_restricted: bool) -> He
         ),
     };
     let severity = findings.iter().map(|finding| finding.severity).max();
-    let is_stale = findings.iter().any(|finding| finding.kind == NO_CONTROLLER);
-    Health { summary, severity, is_complete: missing_count == 0 && !is_restricted && !is_stale, is_stale }
+
+    let has_kind =
+        |kind: &str| findings.iter().flat_map(Finding::with_effects).any(|finding| finding.kind == kind);
+    let is_stale = has_kind(NO_CONTROLLER);
+    let is_complete = missing_count == 0 && !is_restricted && !is_stale && !has_kind(STALE_SAMPLES);
+    Health { summary, severity, is_complete, is_stale, checked: None }
 }
 
 #[cfg(test)]
@@ -210,7 +237,12 @@ mod tests {
             health(&[finding("a", Severity::Notice, "")], 0, false).summary,
             "The cluster is healthy."
         );
-        for health in [health(&[], 1, false), health(&[], 0, true)] {
+
+        let mut without_quorum = health(&[], 0, false);
+        without_quorum.mark_unchecked("the quorum");
+        let stale = health(&[finding(STALE_SAMPLES, Severity::Warning, "")], 0, false);
+
+        for health in [health(&[], 1, false), health(&[], 0, true), without_quorum, stale] {
             assert!(!health.is_complete && !health.summary.contains("healthy"), "{health:?}");
         }
     }

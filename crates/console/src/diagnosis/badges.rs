@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use ottla_protocol::collect::CollectTree;
+use ottla_reports::diagnosis::Diagnosis;
 use ottla_reports::report::{Finding, Severity, Subject};
 
 use super::page::tone;
@@ -40,6 +41,8 @@ const SECTIONS: [(&str, Section); 6] = [
 #[derive(Default)]
 pub(crate) struct Findings {
     is_known: bool,
+    /// `true` if everything was checked. Otherwise a resource without findings must not look healthy.
+    is_complete: bool,
     /// The severities and kinds by [`subject_key`], most severe first.
     by_subject: BTreeMap<String, Vec<(Severity, String)>>,
     /// The highest severity and the number of the problems of each section.
@@ -54,7 +57,7 @@ pub(crate) struct Badges<'a> {
 
 impl Findings {
     pub fn new(findings: &[Finding]) -> Self {
-        let mut this = Self { is_known: true, ..Self::default() };
+        let mut this = Self { is_known: true, is_complete: true, ..Self::default() };
 
         for finding in findings.iter().flat_map(Finding::with_effects) {
             let kinds = this.by_subject.entry(subject_key(&finding.subject)).or_default();
@@ -74,6 +77,14 @@ impl Findings {
             }
         }
         this
+    }
+
+    pub fn of_diagnosis(diagnosis: &Diagnosis) -> Self {
+        Self { is_complete: diagnosis.health.is_complete, ..Self::new(&diagnosis.findings) }
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.is_complete
     }
 
     pub fn is_known(&self) -> bool {

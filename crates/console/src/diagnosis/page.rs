@@ -23,7 +23,8 @@ pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup,
             (view::card("", view::empty_state(Icon::Search, "No finding matches the filter", "")))
         } @else if findings.total == 0 {
             (view::card("", view::empty_state(Icon::Pulse, "No findings", prose(
-                "Each node keeps checking for stalled and slow consumers, rebalance loops, hung \
+                "Each node keeps checking for failing and slow requests, failed logins, \
+                 stalled and slow consumers, rebalance loops, hung \
                  transactions, skewed partitions, throttled clients, filling disks and missing replicas. \
                  `ottla diagnose` shows the same in a terminal.",
             ))))
@@ -45,7 +46,13 @@ pub(crate) fn banner(health: &Health, details: impl Render) -> Markup {
         _ if health.is_complete => Tone::Good,
         _ => Tone::Neutral,
     };
-    view::notice(tone, html! { strong { (health.summary) } (details) })
+
+    let text = html! {
+        strong { (health.summary) }
+        @if let Some(checked) = &health.checked { " " (checked.to_string()) }
+        (details)
+    };
+    view::notice(tone, text)
 }
 
 /// Returns the card of a finding. `has_link` adds a link to the page of its subject.

@@ -43,7 +43,7 @@ impl RecentFindings {
 
     /// Keeps the result of a diagnosis.
     pub(crate) fn store(&self, diagnosis: &Diagnosis) {
-        let findings = Arc::new(Findings::new(&diagnosis.findings));
+        let findings = Arc::new(Findings::of_diagnosis(diagnosis));
         self.0.send_modify(|state| state.latest = Some((Instant::now(), findings)));
     }
 

@@ -176,8 +176,9 @@ pub(super) fn trend(group: &GroupSummary) -> Markup {
 /// progress, so it is green only if the group also reads recent records.
 pub(super) fn state(group: &GroupSummary, findings: &Findings) -> Markup {
     let badges = findings.of_group(&group.id);
+    let is_healthy = findings.is_complete() && !badges.has_problem();
     let tone = match group.state.as_str() {
-        "Stable" if !badges.has_problem() && (group.lag == Some(0) || is_keeping_up(group)) => Tone::Good,
+        "Stable" if is_healthy && (group.lag == Some(0) || is_keeping_up(group)) => Tone::Good,
         "Stable" | "Empty" | "Dead" => Tone::Neutral,
         "NotReady" => Tone::Warning,
         _ => Tone::Info,

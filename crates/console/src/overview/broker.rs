@@ -188,7 +188,8 @@ pub(super) fn state(broker: &BrokerReport, is_reporting: bool, findings: &Findin
         BrokerReport { is_shutting_down: true, .. } => view::badge(Tone::Warning, "Shutting down"),
         _ if !is_reporting => view::badge(Tone::Warning, "Not reporting"),
         _ if findings.is_stale() => view::badge(Tone::Neutral, "Unknown"),
-        _ => view::badge(if badges.has_problem() { Tone::Neutral } else { Tone::Good }, "Online"),
+        _ if badges.has_problem() || !findings.is_complete() => view::badge(Tone::Neutral, "Online"),
+        _ => view::badge(Tone::Good, "Online"),
     };
     html! { (state) " " (badges) }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_reports::diagnosis::{Health, diagnose};
+use ottla_reports::format::plural;
 use ottla_reports::json::Quorum;
 use ottla_reports::report::{
     BalancerReport, ClusterQuery, ClusterReport, DiskReport, DisksQuery, EventsQuery, Finding, GroupSummary,
@@ -65,8 +66,6 @@ pub(super) async fn load(session: &Session, params: &ListParams) -> Result<Overv
     let report = report?;
     let mut diagnosis = diagnosis?;
     let groups = groups?;
-    session.findings.store(&diagnosis);
-    diagnosis.findings.truncate(FINDING_COUNT);
     let is_restricted = nodes.as_ref().is_err_and(is_forbidden);
     let mut unavailable = groups.unavailable;
     let nodes = results(nodes, &mut unavailable)?.into_iter().map(|(id, it)| (id.0, it)).collect_map();
@@ -76,6 +75,14 @@ pub(super) async fn load(session: &Session, params: &ListParams) -> Result<Overv
     events.truncate(EVENT_COUNT);
     unavailable.sort_by_key(|missing| missing.node);
     unavailable.dedup_by_key(|missing| missing.node);
+
+    // A broker can respond to the diagnosis, and then fail another query of this page.
+    if !unavailable.is_empty() {
+        diagnosis.health.mark_unchecked(&plural(unavailable.len(), "broker"));
+    }
+    session.findings.store(&diagnosis);
+    diagnosis.findings.truncate(FINDING_COUNT);
+
     let metadata = cluster.client().cluster();
     let address = |broker: &ottla_client::Broker| {
         let registered = report.brokers.iter().find(|other| other.id == broker.id.0);

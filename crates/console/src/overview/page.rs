@@ -79,8 +79,7 @@ pub(super) async fn show(session: Session, params: ListParams) -> Result<Markup,
 
 fn health(overview: &Overview) -> Markup {
     let Overview { health, cluster, findings, .. } = overview;
-    let is_in_sync =
-        overview.unavailable.is_empty() && cluster.under_replicated_count == 0 && cluster.offline_count == 0;
+    let is_in_sync = health.is_complete && cluster.under_replicated_count == 0 && cluster.offline_count == 0;
     let details = html! {
         @if health.has_problems() {
             " " a href="/diagnosis" { "See the diagnosis" }

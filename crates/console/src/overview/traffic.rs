@@ -22,6 +22,8 @@ pub(super) fn merge(histories: Vec<Vec<Sample>>) -> Vec<Sample> {
         total.bytes_out_rate += sample.bytes_out_rate;
         total.records_in_rate += sample.records_in_rate;
         total.request_rate += sample.request_rate;
+        total.failure_rate += sample.failure_rate;
+        total.ordinary_error_rate += sample.ordinary_error_rate;
         total.busy_ratio = total.busy_ratio.max(sample.busy_ratio);
         total.produce = slowest(total.produce.take(), sample.produce);
         total.fetch = slowest(total.fetch.take(), sample.fetch);
@@ -38,7 +40,7 @@ fn slowest(a: Option<Latency>, b: Option<Latency>) -> Option<Latency> {
     a.into_iter().chain(b).reduce(max)
 }
 
-/// Returns the charts of throughput and latency.
+/// Returns the charts of throughput, latency and errors.
 pub(super) fn charts(history: &[Sample]) -> Markup {
     let line = |value: fn(&Sample) -> f64| history.iter().map(move |sample| (sample.at, value(sample)));
     let latency = |title: &str, select: fn(&Sample) -> Option<&Latency>| {
@@ -59,6 +61,9 @@ pub(super) fn charts(history: &[Sample]) -> Markup {
                 .series("Requests", line(|it| it.request_rate)))
             (latency("Produce latency", |it| it.produce.as_ref()))
             (latency("Fetch latency", |it| it.fetch.as_ref()))
+            (Chart::new("Errors", Unit::Rate)
+                .series("Failed requests", line(|sample| sample.failure_rate))
+                .series("Ordinary errors", line(|sample| sample.ordinary_error_rate)))
         }
     }
 }

@@ -165,7 +165,7 @@ pub(super) fn health(row: &TopicRow, findings: &Findings, is_stale: bool) -> Mar
             (badge(Tone::Warning, format!("{count} under-replicated")))
         } @else if is_stale || usage.is_partial {
             (badge(Tone::Neutral, "Unknown"))
-        } @else if !findings.is_known() {
+        } @else if !findings.is_complete() {
             (badge(Tone::Neutral, "In sync"))
         } @else if !badges.has_problem() {
             (badge(Tone::Good, "Healthy"))

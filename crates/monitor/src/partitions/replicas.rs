@@ -119,6 +119,11 @@ impl Replicas {
         })
     }
 
+    /// Returns the time of the least recent sample of a shard, or `None` before the first sample.
+    pub fn oldest_sample_at(&self) -> Option<Monotonic> {
+        self.shards.iter().map(|shard| shard.at).min()
+    }
+
     /// Returns the number of logs that have not been opened yet after an unclean shutdown.
     pub fn unrecovered_count(&self) -> usize {
         self.shards.iter().map(|shard| shard.log_manager.unrecovered_count).sum()

@@ -70,6 +70,10 @@ fn print_tiered(topics: &BTreeMap<String, TieringReport>) -> io::Result<()> {
 
 fn write_text(out: &mut impl Write, diagnosis: &Diagnosis) -> io::Result<()> {
     write_findings(out, &diagnosis.findings)?;
+
+    if let Some(checked) = &diagnosis.health.checked {
+        writeln!(out, "{checked}")?;
+    }
     writeln!(out, "{}", diagnosis.health.summary)
 }
 
