@@ -120,6 +120,28 @@ Examples:
   ottla topic delete-records orders:0,2 --before-offset 1742
   ottla topic delete-records orders returns --all")]
     DeleteRecords(DeleteRecordsOptions),
+    /// Find the most frequent keys among the latest records of a partition.
+    ///
+    /// It explains a partition that receives far more records than the others. The command reads the
+    /// records, so it needs the right to read the topic. It joins no group.
+    #[command(after_help = "\
+Examples:
+  ottla topic keys orders --partition 0
+  ottla topic keys orders --partition 0 --last 100000 --top 3")]
+    Keys {
+        /// Name of the topic
+        topic: String,
+        /// Index of the partition
+        #[arg(long, short, value_name = "N")]
+        partition: i32,
+        /// Number of offsets to read before the end of the partition
+        #[arg(long, value_name = "N", default_value_t = 10_000)]
+        #[arg(value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+        last: u32,
+        /// Number of keys to show
+        #[arg(long, value_name = "N", default_value_t = 10)]
+        top: usize,
+    },
     /// Give up the corrupt records of partitions, so that consumers get past them.
     #[command(after_help = "\
 `ottla diagnose` reports corrupt records. A broker copies them from an intact replica by itself, so this \

@@ -4,6 +4,7 @@ mod alter;
 mod delete_records;
 mod disable_tiering;
 mod filter;
+mod keys;
 mod list;
 mod skip_corrupt;
 
@@ -56,6 +57,9 @@ impl Topics {
             }
             TopicCommand::Alter(options) => self.alter(&options).await,
             TopicCommand::DeleteRecords(options) => self.delete_records(&options).await,
+            TopicCommand::Keys { topic, partition, last, top } => {
+                self.keys(&topic, partition, last, top).await
+            }
             TopicCommand::SkipCorrupt { topics, force, confirmation } => {
                 self.skip_corrupt(&topics, force, confirmation).await
             }

@@ -68,7 +68,7 @@ fn finding(load: &TopicLoad) -> Option<Finding> {
         ],
         remedy: format!(
             "One broker and one consumer carry this load, and more partitions will not spread it. Look for a \
-             frequent key with `ottla consume {topic} --partition {busiest_partition} --print key`, and \
+             frequent key with `ottla topic keys {topic} --partition {busiest_partition}`, and \
              choose a key with more distinct values, or none if the order does not matter."
         ),
         record: None,

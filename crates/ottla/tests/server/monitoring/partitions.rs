@@ -253,6 +253,13 @@ async fn skewed_partition_is_found_across_nodes_and_clears_when_the_load_spreads
         never = write([5, 5, 190]) => match never {},
     };
     assert!(finding.summary.starts_with("Partition 2 receives 9"), "{finding:?}");
+
+    let shell = Shell::default().with("OTTLA_BOOTSTRAP", nodes[0].address());
+    let command = finding.remedy.split('`').find_map(|part| part.strip_prefix("ottla ")).unwrap();
+    shell
+        .prints(&format!("{command} --last 100"), "", "1 distinct key in the last 100 records of orders-2")
+        .await;
+
     tokio::select! {
         _ = wait_for_kinds(&cluster, &[]) => {}
         never = write([190; 3]) => match never {},
