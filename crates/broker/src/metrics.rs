@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_protocol::time::Monotonic;
+
 pub use histogram::Histogram;
 pub use requests::{ApiMetrics, RequestKind, RequestMetrics};
 pub(crate) use topics::TopicMetrics;
@@ -56,6 +58,9 @@ pub struct ShardMetrics {
     pub listeners: BTreeMap<Arc<str>, ListenerCounters>,
     /// The delayed operations at the time of the copy.
     pub purgatory: PurgatorySizes,
+    /// The start of the oldest request of each kind that has no response at the time of the copy. Requests
+    /// that have waited for a quota or a budget do not count.
+    pub waiting_since: BTreeMap<RequestKind, Monotonic>,
     /// The longest recent time for which the shard's thread worked without interruption. The host sets it
     /// before the copy.
     pub longest_step: Duration,
@@ -135,6 +140,10 @@ impl ShardMetrics {
         self.purgatory.fetch += other.purgatory.fetch;
         self.purgatory.share_fetch += other.purgatory.share_fetch;
         self.purgatory.delete_records += other.purgatory.delete_records;
+        for (kind, since) in &other.waiting_since {
+            let oldest = self.waiting_since.entry(*kind).or_insert(*since);
+            *oldest = (*oldest).min(*since);
+        }
         self.longest_step = self.longest_step.max(other.longest_step);
     }
 }

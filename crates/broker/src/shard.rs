@@ -490,7 +490,8 @@ impl Shard {
     pub fn metrics(&self) -> ShardMetrics {
         let failed_isr_updates = self.replicas.failed_isr_updates();
         let purgatory = api::measurement::purgatory_sizes(&self.api);
-        ShardMetrics { failed_isr_updates, purgatory, ..self.cx.metrics.clone() }
+        let waiting_since = self.api.measured.waiting_since();
+        ShardMetrics { failed_isr_updates, purgatory, waiting_since, ..self.cx.metrics.clone() }
     }
 
     /// Returns the metrics, in which the host counts its connections.

@@ -9,6 +9,7 @@
 //! [`leader`] holds the leader's state machine, and [`follower`] the follower's decisions. Neither touches
 //! the log's bytes; the host does.
 
+pub mod delay;
 pub mod follower;
 mod isr;
 pub mod leader;

@@ -32,6 +32,8 @@ pub struct ApiMetrics {
     pub versions: BTreeMap<i16, u64>,
     /// The time from the start of a request to its response.
     pub total_time: Histogram,
+    /// The measurements of `total_time` whose requests waited for a quota or a budget.
+    pub held_total_time: Histogram,
     /// The time in the pipeline and the handler, on the connection's shard.
     pub local_time: Histogram,
     /// The rest of the total time, in which the response was deferred.
@@ -82,6 +84,7 @@ impl ApiMetrics {
             *self.versions.entry(*version).or_default() += count;
         }
         self.total_time.add(&other.total_time);
+        self.held_total_time.add(&other.held_total_time);
         self.local_time.add(&other.local_time);
         self.remote_time.add(&other.remote_time);
         self.throttle_time.add(&other.throttle_time);

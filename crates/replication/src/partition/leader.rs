@@ -12,6 +12,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 
+use super::delay::ReplicationDelay;
 use super::isr::InSyncReplicas;
 use super::{Assignment, IsrChange};
 
@@ -69,6 +70,7 @@ struct Follower {
     active_epoch: Option<BrokerEpoch>,
     /// Time at which the follower's connection closed, if it has not fetched since.
     disconnected_at: Option<Monotonic>,
+    delay: ReplicationDelay,
 }
 
 impl Follower {
@@ -82,6 +84,7 @@ impl Follower {
             fetch_broker_epoch: None,
             active_epoch: None,
             disconnected_at: None,
+            delay: ReplicationDelay::default(),
         }
     }
 
@@ -200,6 +203,14 @@ impl Leader {
         self.followers.iter().map(|follower| follower.id).filter(|id| self.isr.may_contain(*id))
     }
 
+    /// Returns the delay of each in-sync follower that has had records to copy in this leader epoch.
+    #[must_use]
+    pub fn follower_delays(&self) -> Box<[(BrokerId, ReplicationDelay)]> {
+        let in_sync = self.followers.iter().filter(|follower| self.isr.committed().contains(&follower.id));
+        let measured = in_sync.filter(|follower| follower.delay != ReplicationDelay::default());
+        measured.map(|follower| (follower.id, follower.delay)).collect()
+    }
+
     /// Returns `true` if the ISR has followers, and none of them has fetched for `time`.
     #[must_use]
     pub fn is_isolated_for(&self, time: Duration, now: Monotonic) -> bool {
@@ -242,6 +253,12 @@ impl Leader {
     /// Handles an append that moved the log end offset to `log_end`.
     pub fn on_append(&mut self, log_end: Offset, now: Monotonic) {
         assert!(log_end >= self.log_end, "log end offset decreased: {} -> {log_end}", self.log_end);
+        if log_end > self.log_end {
+            for follower in &mut self.followers {
+                follower.delay.maybe_start(log_end, now);
+            }
+        }
+
         self.log_end = log_end;
         self.maybe_advance_high_watermark(now);
     }
@@ -267,6 +284,7 @@ impl Leader {
             follower.caught_up_at = follower.caught_up_at.max(Some(last_at));
         }
         follower.last_fetch = (at, leader_end);
+        follower.delay.on_fetch(fetch.offset, leader_end, at);
         // A newer broker epoch than in this leader's metadata shows that its ISR is outdated. The follower
         // has left it, and perhaps the ELR too, so its new records would not survive an election.
         let has_left_isr = self.isr.may_contain(fetch.broker)

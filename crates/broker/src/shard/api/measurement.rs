@@ -4,7 +4,7 @@
 //! which also covers those of other shards, the control plane and ACL guards. The handlers of the APIs with
 //! frequent or large responses count their error codes themselves instead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_protocol::api::ApiKey;
@@ -32,6 +32,8 @@ pub(crate) struct MeasuredRequests {
     pub(super) current: Option<MeasuredRequest>,
     /// Each deferred request, with its start and its time in the handler.
     deferred: BTreeMap<RequestId, (MeasuredRequest, Monotonic, Duration)>,
+    /// The deferred requests that have waited for a quota or a budget.
+    pub(super) held: BTreeSet<RequestId>,
 }
 
 pub(super) struct MeasuredRequest {
@@ -72,12 +74,29 @@ impl MeasuredRequests {
     ) {
         if let Some((request, started_at, local_time)) = self.deferred.remove(&id) {
             let remote_time = now.since(started_at).saturating_sub(local_time);
+            if self.held.remove(&id) {
+                let total_time = local_time.saturating_add(remote_time);
+                cx.metrics.requests.kind_mut(request.kind).held_total_time.record(total_time);
+            }
             request.complete(cx, (response, 0), (local_time, remote_time), now);
         }
     }
 
+    /// Returns the start of the oldest deferred request of each kind, except for held ones.
+    pub fn waiting_since(&self) -> BTreeMap<RequestKind, Monotonic> {
+        let mut by_kind = BTreeMap::new();
+        for (id, (request, started_at, _)) in &self.deferred {
+            if !self.held.contains(id) {
+                let oldest = by_kind.entry(request.kind).or_insert(*started_at);
+                *oldest = (*oldest).min(*started_at);
+            }
+        }
+        by_kind
+    }
+
     /// Drops the requests of a closed connection.
     pub(super) fn disconnected(&mut self, connection: ConnectionId) {
+        self.held.extract_if(connection.requests(), |_| true).for_each(drop);
         self.deferred.extract_if(connection.requests(), |_, _| true).for_each(drop);
     }
 }

@@ -178,6 +178,7 @@ pub(super) fn admit(
     if apis.cx.is_stopping {
         return Ok(Admission::Stopping);
     }
+    apis.state.measured.held.insert(request.origin.request);
     let state = &mut apis.state.request_memory;
     let since = held_until.unwrap_or(now.mono);
     let waiting = WaitingRequest { request, body: Bytes::copy_from_slice(body), estimate, pause, since };

@@ -4,7 +4,8 @@
 use std::path::PathBuf;
 
 use ottla_protocol::time::Monotonic;
-use ottla_protocol::types::{Offset, PartitionId, ProducerId};
+use ottla_protocol::types::{BrokerId, Offset, PartitionId, ProducerId};
+use ottla_replication::partition::delay::ReplicationDelay;
 use ottla_storage::log::KeptRange;
 
 use super::ReplicaManager;
@@ -50,6 +51,8 @@ pub struct LogSnapshot {
     pub last_stable_offset: Offset,
     /// Number of committed offsets that a follower lacked after its last fetch. It is 0 for a leader.
     pub follower_lag: u64,
+    /// The delays of a leader's in-sync followers.
+    pub follower_delays: Box<[(BrokerId, ReplicationDelay)]>,
     /// The open transaction with the lowest first offset. It is boxed because most logs have none.
     pub oldest_transaction: Option<Box<OpenTransaction>>,
     /// The first corrupt ranges.
@@ -58,7 +61,7 @@ pub struct LogSnapshot {
     pub tiering: Option<Box<TieringSnapshot>>,
 }
 
-/// The tiers of a log. A follower reports only `local_log_start_offset`.
+/// The tiers of a log. A follower reports only `local_log_start_offset` and its reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TieringSnapshot {
     /// The first offset on the broker's disk.
@@ -77,6 +80,10 @@ pub struct TieringSnapshot {
     pub copy_pending_since: Option<Monotonic>,
     /// The reason why copying makes no progress.
     pub copy_failure: Option<std::sync::Arc<str>>,
+    /// The error and the time of the last read that failed, other than for a missing or corrupt object.
+    pub read_error: Option<(std::sync::Arc<str>, Monotonic)>,
+    /// The earliest deadline of the reads in flight.
+    pub read_deadline: Option<Monotonic>,
 }
 
 /// A transaction without a marker in a log.
@@ -148,9 +155,13 @@ impl ReplicaManager {
                 copy_lag_segment_count: narrow(lag.1),
                 copy_pending_since: status.pending_since,
                 copy_failure: status.failure,
+                read_error: remote.read_error.clone(),
+                read_deadline: remote.read_deadline(),
             })
         });
+        let leader = partition.replicas().and_then(|replicas| replicas.leading());
         ReplicaSnapshot::Open(LogSnapshot {
+            follower_delays: leader.map(|leader| leader.follower_delays()).unwrap_or_default(),
             tiering,
             corrupt_ranges: log.corrupt_ranges().iter().take(CORRUPT_RANGES_MAX).cloned().collect(),
             is_leader: partition.is_leader(),

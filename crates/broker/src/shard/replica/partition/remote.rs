@@ -47,6 +47,15 @@ pub(crate) struct RemoteReplica {
     /// The offset and the error of the last failed read, and the time until which it is repeated.
     failure: Option<(Offset, ErrorCode, Monotonic)>,
     failure_log: LogThrottle,
+    /// The error and the time of the last read that failed, other than for a missing or corrupt object.
+    pub read_error: Option<(Arc<str>, Monotonic)>,
+}
+
+impl RemoteReplica {
+    /// Returns the earliest deadline of the reads in flight.
+    pub fn read_deadline(&self) -> Option<Monotonic> {
+        self.reads.iter().map(|(_, deadline)| *deadline).min()
+    }
 }
 
 /// A replica's progress in verifying the remote copies of its expired segments.
@@ -294,6 +303,10 @@ impl Partition {
         let is_deleted = !self.log_if_open().is_some_and(|log| log.is_remote(offset));
         if let Some(remote) = self.remote.as_mut().filter(|_| !is_deleted) {
             remote.failure = Some((offset, code, now.mono + FAILURE_TTL));
+            if !error.is_data_loss() {
+                remote.read_error = Some((error.to_string().into(), now.mono));
+            }
+
             if let Some(suppressed) = remote.failure_log.allow(now.mono) {
                 let is_corrupt = code == ErrorCode::CORRUPT_MESSAGE;
                 let event =
