@@ -23,6 +23,7 @@ use ottla_reports::report::{
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use crate::latency::Latency;
 use crate::metrics::{self, Writer};
 use crate::queue::QueryReceiver;
 use crate::result_size::{RESULT_SIZE_MAX, to_json};
@@ -44,6 +45,7 @@ pub struct Monitor {
     pub(crate) partitions: partitions::Partitions,
     pub(crate) topic_history: TopicHistory,
     pub(crate) groups: groups::Groups,
+    pub(crate) latency: Latency,
     pub(crate) clients: clients::Clients,
     pub(crate) queues: queue_state::QueueState,
     pub(crate) mirrors: mirror_state::MirrorState,
@@ -61,6 +63,7 @@ impl Monitor {
             partitions: Default::default(),
             topic_history: Default::default(),
             groups: Default::default(),
+            latency: Default::default(),
             clients: Default::default(),
             queues: Default::default(),
             mirrors: Default::default(),
@@ -84,6 +87,7 @@ impl Monitor {
                 repeat(queue_interval, async || self.queues.sample(&self.sources).await),
                 self.traffic.run(&self.sources),
                 TopicHistory::run(&self),
+                Latency::run(&self),
                 self.serve(queries),
             );
         })
@@ -93,6 +97,7 @@ impl Monitor {
     /// thread.
     pub(crate) fn write_sampled_metrics(&self, out: &mut Writer) {
         self.partitions.write_metrics(self, out);
+        self.latency.write_metrics(&self.sources, out);
         self.clients.write_metrics(self, out);
         self.queues.write_metrics(self, out);
         self.mirrors.write_metrics(self, out);
@@ -236,6 +241,7 @@ impl Monitor {
                 let findings = [
                     partitions.findings(self, viewer),
                     groups.findings(self, viewer),
+                    self.latency.findings(self, viewer),
                     self.queues.findings(self, viewer),
                     self.mirrors.findings(self, viewer),
                     clients.findings(self, viewer),
@@ -261,7 +267,7 @@ fn response_of(result: Result<Vec<u8>, ErrorCode>) -> OttlaQueryResponse {
     }
 }
 
-async fn repeat(interval: Duration, mut sample: impl AsyncFnMut()) {
+pub(crate) async fn repeat(interval: Duration, mut sample: impl AsyncFnMut()) {
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     loop {

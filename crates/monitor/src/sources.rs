@@ -17,6 +17,7 @@ use ottla_protocol::time::Now;
 use tokio::sync::{oneshot, watch};
 
 use crate::control_plane::ControlPlane;
+use crate::disk_timers::DiskTimers;
 use crate::host::{Host, ShardRequest};
 use crate::route::{LocalShortcut, Route};
 
@@ -30,6 +31,8 @@ pub struct Sources {
     pub budgets: BrokerBudgets,
     /// The decision whether the wall clock is trusted.
     pub clock: SharedClock,
+    /// The timers of each log directory.
+    pub disk_timers: Vec<Arc<DiskTimers>>,
     /// The id of the cluster.
     pub cluster_id: String,
     /// The clocks, credentials and threads of the node.

@@ -131,8 +131,8 @@ pub async fn tiered_topics(cluster: &Cluster) -> BTreeMap<String, TieringReport>
 }
 
 /// Keeps, for each kind and subject, the findings of the first node that reports the highest severity. One
-/// node can have several, such as one for each of its disks. Another node's finding is also kept if it
-/// involves a further topic: two clients with the same default id can fail on different brokers.
+/// node can have several, such as one for each of its disks. Another node's finding about a client is also
+/// kept if it is a different one: applications with the same default id can fail on different brokers.
 fn deduplicate(results: Vec<(BrokerId, Vec<Finding>)>) -> Vec<Finding> {
     let mut kept = BTreeMap::<(String, Subject), (BrokerId, Vec<Finding>)>::new();
     for (node, findings) in results {
@@ -144,7 +144,7 @@ fn deduplicate(results: Vec<(BrokerId, Vec<Finding>)>) -> Vec<Finding> {
             } else if same.iter().all(|other| other.severity < finding.severity) {
                 *source = node;
                 *same = vec![finding];
-            } else if involves_further_topic(&finding, same) {
+            } else if is_other_client_problem(&finding, same) {
                 same.push(finding);
             }
         }
@@ -152,9 +152,11 @@ fn deduplicate(results: Vec<(BrokerId, Vec<Finding>)>) -> Vec<Finding> {
     kept.into_values().flat_map(|(_, findings)| findings).collect()
 }
 
-fn involves_further_topic(finding: &Finding, kept: &[Finding]) -> bool {
-    let mut topics = finding.related.iter().filter(|subject| matches!(subject, Subject::Topic(_)));
-    topics.any(|topic| kept.iter().all(|other| !other.related.contains(topic)))
+fn is_other_client_problem(finding: &Finding, kept: &[Finding]) -> bool {
+    // The summaries of these kinds name the user or the resource, and nothing that differs between brokers.
+    let is_comparable =
+        ["rejected_requests", "denied_requests", "failed_logins"].contains(&finding.kind.as_str());
+    is_comparable && kept.iter().all(|other| other.summary != finding.summary)
 }
 
 async fn missing_node(missing: &Unavailable, address: Option<&Address>) -> Finding {

@@ -9,5 +9,6 @@ pub(crate) mod shard_thread;
 mod steps;
 pub(crate) mod supervisor;
 mod threads;
+mod timed_disk;
 mod unsynced_disk;
 pub(crate) mod watchdog;

@@ -156,6 +156,15 @@ metrics! {
         ThrottleTimeMs: Quantiles "kafka_network_requestmetrics_throttletimems" ["request"]
             "kafka.network:type=RequestMetrics,name=ThrottleTimeMs"
             "Time for which a quota muted the connection after a request.";
+        FollowerDelay: Gauge "ottla_follower_delay_seconds" ["follower"]
+            ""
+            "Time until an in-sync follower confirms new records: the median of the led partitions with writes.";
+        SchedulingDelay: Gauge "ottla_shard_delay_seconds" []
+            ""
+            "Mean time for which new work waits for the slowest shard, including pauses of the process.";
+        SlowRequestKinds: Gauge "ottla_slow_request_kinds" []
+            ""
+            "Number of APIs whose latency is far above the usual one of this broker.";
         RequestDuration: Histogram "ottla_request_duration_seconds" ["request"]
             ""
             "Time from the start of a request to its response. A fetch counts only as FetchConsumer or \
@@ -320,6 +329,9 @@ metrics! {
         DiskFree: Gauge "ottla_disk_free_bytes" ["log_directory"]
             ""
             "Usable space on the log directory's file system.";
+        DiskOperationDuration: Histogram "ottla_disk_operation_duration_seconds" ["log_directory", "operation"]
+            ""
+            "Duration of a `read`, `write` or `sync` of up to 4 MiB. The first 256 of each sample are timed.";
         DiskTimeUntilFull: Gauge "ottla_disk_time_until_full_seconds" ["log_directory"]
             ""
             "Time until produced records are rejected, or +Inf unless the free space keeps shrinking.";

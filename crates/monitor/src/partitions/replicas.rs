@@ -108,8 +108,16 @@ impl Replicas {
         self.shards.iter().flat_map(|shard| shard.replicas.iter().flatten())
     }
 
+    /// Returns all open replicas, each with its partition and the time of its sample.
+    pub fn sampled(&self) -> impl Iterator<Item = (PartitionId, &Replica, Monotonic)> {
+        self.shards.iter().flat_map(|shard| {
+            let replicas = shard.ids.iter().zip(&shard.replicas);
+            replicas.filter_map(|(id, replica)| Some((*id, replica.as_ref()?, shard.at)))
+        })
+    }
+
     /// Returns the size in bytes of each open replica in the log directory at `path`.
-    pub(super) fn sizes_in<'a>(&'a self, path: &'a Path) -> impl Iterator<Item = (PartitionId, u64)> {
+    pub fn sizes_in<'a>(&'a self, path: &'a Path) -> impl Iterator<Item = (PartitionId, u64)> {
         self.shards.iter().flat_map(move |shard| {
             let dir_index = shard.log_manager.dirs.iter().position(|dir| dir.path == path);
             shard.ids.iter().zip(&shard.replicas).filter_map(move |(id, replica)| {

@@ -46,8 +46,12 @@ const CAUSES: &[Cause] = &[
         kinds: OUTAGE,
         effects: &[FAILURES, NO_PROGRESS, &["slow_requests", "delay_late", "mirror_lagging"]],
     },
-    Cause { kinds: &["remote_reads_failing", "unreadable_record"], effects: &[FAILURES] },
-    Cause { kinds: &["hung_transaction", "rebalance_loop", "dead_letters_blocked"], effects: &[NO_PROGRESS] },
+    Cause { kinds: &["remote_reads_failing", "unreadable_record"], effects: &[FAILURES, NO_PROGRESS] },
+    Cause { kinds: &["certificate_expired"], effects: &[&["failed_handshakes"]] },
+    Cause {
+        kinds: &["hung_transaction", "rebalance_loop", "stuck_rebalance", "dead_letters_blocked"],
+        effects: &[NO_PROGRESS],
+    },
 ];
 
 /// Moves each finding that another explains into the `effects` of its deepest cause, which gets the highest
@@ -89,8 +93,7 @@ fn direct_causes(findings: &[Finding]) -> Vec<Option<usize>> {
             }
 
             for (effect, known_cause) in findings.iter().zip(&mut causes) {
-                if known_cause.is_none() && row.can_explain(&effect.kind) && involves(effect, &cause.subject)
-                {
+                if known_cause.is_none() && row.can_explain(&effect.kind) && reaches(cause, effect) {
                     *known_cause = Some(index);
                 }
             }
@@ -106,7 +109,19 @@ impl Cause {
     }
 }
 
-/// Returns `true` if a problem of `subject` can reach the resources that `finding` is about.
+/// Returns `true` if `cause` affects a resource that `effect` is about.
+fn reaches(cause: &Finding, effect: &Finding) -> bool {
+    if involves(effect, &cause.subject) {
+        return true;
+    }
+
+    // A broker's problem reaches a group through the topics that it names. A common topic does not link two
+    // brokers, because most brokers have one.
+    let mut topics = cause.related.iter().filter(|subject| matches!(subject, Subject::Topic(_)));
+    matches!(effect.subject, Subject::Group(_)) && topics.any(|topic| involves(effect, topic))
+}
+
+/// Returns `true` if `finding` is about `subject`, or about a resource that depends on it.
 fn involves(finding: &Finding, subject: &Subject) -> bool {
     if finding.subject == *subject || finding.related.contains(subject) {
         return true;
@@ -170,6 +185,12 @@ mod tests {
         {
             assert_eq!(check(&format!("fenced_broker 3; {other}")).len(), 2, "{other}");
         }
+    }
+
+    #[test]
+    fn common_topic_links_a_broker_to_a_group_but_not_to_another_broker() {
+        assert_eq!(check("remote_reads_failing 1 a; stalled_consumer g a").len(), 1);
+        assert_eq!(check("slow_disk 1 a; overloaded_broker 2 a").len(), 2);
     }
 
     #[test]

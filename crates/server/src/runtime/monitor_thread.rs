@@ -31,8 +31,8 @@ use crate::network::admission::Admission;
 use crate::security::NodeSecurity;
 
 /// Number of users of one blocking thread each: queries, logins, `/in-sync`, `/safe-to-stop`, lookups of
-/// records, the three samplers, the release of the previous sample, and the registry's responses.
-const SINGLE_THREAD_USERS: usize = 10;
+/// records, the samplers, the release of the previous sample, and the registry's responses.
+const SINGLE_THREAD_USERS: usize = 11;
 /// Number of blocking threads for the short tasks of clients, such as name lookups and SCRAM.
 const SPARE_THREADS: usize = 16;
 /// Maximum number of blocking threads, which start on demand. It exceeds the sum of the limits of their

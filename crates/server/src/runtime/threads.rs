@@ -31,6 +31,7 @@ use super::job_pools::JobPools;
 use super::monitor_thread::{MonitorHost, MonitorSetup, MonitorThread};
 use super::node_thread::{self, NodeEvent};
 use super::shard_thread::{self, ShardMessage};
+use super::timed_disk::TimedDisk;
 use super::watchdog::{Liveness, Watchdog};
 use crate::clock::Clock;
 use crate::inter_broker::peers::PeerOptions;
@@ -121,6 +122,15 @@ fn configure(
     Ok(admission)
 }
 
+/// Creates the inbox of each data shard, and in cluster mode that of the controller shard.
+fn shard_channels(
+    booted: &Booted,
+    shard_count: u16,
+) -> (Vec<mpsc::UnboundedSender<ShardMessage>>, Vec<mpsc::UnboundedReceiver<ShardMessage>>) {
+    let total_count = shard_count + u16::from(booted.is_cluster_mode);
+    (0..total_count).map(|_| mpsc::unbounded_channel()).unzip()
+}
+
 fn identity_of(booted: &Booted, config: &BrokerConfig) -> Identity {
     Identity {
         cluster_id: booted.cluster_id.clone(),
@@ -148,14 +158,13 @@ impl Threads {
         let (to_node, node_inbox) = std::sync::mpsc::channel();
         let (to_supervisor, events) = mpsc::unbounded_channel();
         let (node_to_peers, to_peers) = mpsc::unbounded_channel();
-        let total_count = shard_count + u16::from(booted.is_cluster_mode);
-        let (to_shards, unstarted): (Vec<_>, Vec<_>) =
-            (0..total_count).map(|_| mpsc::unbounded_channel()).unzip();
+        let (to_shards, unstarted) = shard_channels(&booted, shard_count);
 
         let config_resolver = ConfigResolver::new(Arc::clone(&static_config), config.node.id);
         let admission = configure(&config_resolver, &booted.image, descriptors.connections, &to_supervisor)?;
         let pools = Arc::new(JobPools::new(&config.node.log_dirs, limits.cpu_count)?);
 
+        let disk = Arc::new(TimedDisk::new(disk, &config.node.log_dirs));
         let (to_monitor, queries) = queue::channel();
         let (stop_monitor, stop) = oneshot::channel();
         let images = watch::Sender::new(Arc::clone(&booted.image));
@@ -164,6 +173,7 @@ impl Threads {
         let budgets = booted.node.budgets().clone();
         let monitor = Monitor::new(Sources {
             clock: booted.node.shared_clock(),
+            disk_timers: disk.timers.clone(),
             budgets: budgets.clone(),
             config: config.clone(),
             config_resolver: ConfigResolver::new(Arc::clone(&static_config), config.node.id),
