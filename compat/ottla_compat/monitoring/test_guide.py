@@ -30,6 +30,7 @@ TESTED_IN_RUST = {
 # The findings whose remedy has no `ottla` command that changes something.
 WITHOUT_COMMAND = """
     balancer_failing cannot_create_topic cluster_id_mismatch delay_blocked delay_late disk_offline
+    stuck_rebalance
     disk_stalled duplicate_node_id early_fence false_fence mirror_not_synchronized no_controller
     queue_configs_ignored quorum_unknown registry_lost_schemas registry_skipped_records registry_unavailable
     repaired_log schema_workers_unavailable skewed_partition slow_consumer under_min_isr undiagnosed_node

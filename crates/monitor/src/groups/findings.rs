@@ -112,7 +112,7 @@ impl<'a> GroupView<'a> {
                 progress::uncommitted(self),
                 progress::inactive(self),
                 progress::slow(self),
-                rebalance_loop::find(self),
+                rebalance_loop::find(self).or_else(|| progress::stuck_rebalance(self)),
             ]);
         }
 

@@ -30,6 +30,8 @@ pub(super) struct Group {
     /// The partitions, by topic name and index.
     pub partitions: Vec<Partition>,
     pub rebalances: Option<Arc<RebalanceHistory>>,
+    /// Number of consecutive samples in which the group had members, and was not stable.
+    pub rebalancing_samples: u32,
     pub trend: Trend,
     pub history: History,
     /// The time of the sample.
@@ -96,6 +98,7 @@ impl Group {
             offset_count: snapshot.offsets.len(),
             partitions,
             rebalances: snapshot.rebalances,
+            rebalancing_samples: before.map_or(0, |group| group.rebalancing_samples),
             trend: before.map(|group| group.trend).unwrap_or_default(),
             history: before.map(|group| group.history.clone()).unwrap_or_default(),
             at: 0,
@@ -124,6 +127,9 @@ impl Group {
     pub fn advance(&mut self, now: i64, limits: Limits) {
         // During a rebalance a partition may have no owner, which must not end its stall.
         let is_rebalancing = !self.members.is_empty() && self.state != "Stable";
+        self.rebalancing_samples =
+            if is_rebalancing { self.rebalancing_samples.saturating_add(1) } else { 0 };
+
         let mut consumed = 0_u64;
         let mut produced = 0_u64;
         for partition in &mut self.partitions {

@@ -12,6 +12,10 @@ use super::history::BLOCK_SAMPLES;
 /// more lookups than its limit.
 const INTERPOLATED_SAMPLES_MAX: u32 = 60;
 
+/// Number of samples without an offset after which the first record is looked up. A new member usually
+/// commits sooner, which saves the lookup.
+const UNCOMMITTED_LOOKUP_SAMPLES: u32 = 7;
+
 /// The position of a group in a partition.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Position {
@@ -61,6 +65,8 @@ pub(super) struct Progress {
     /// Number of those samples in which the partition had an owner, and the time of the first one.
     pub stalled_samples: u32,
     pub stalled_since: i64,
+    /// The longest recent run of unmoved samples that ended in a commit. It shrinks with each faster commit.
+    pub commit_wait_samples: u32,
     /// `true` if the partition has had an owner in one of the unmoved samples.
     pub was_owned: bool,
     /// Number of samples in which the partition has had records and no offset, and the end offset in the
@@ -251,6 +257,10 @@ impl Partition {
         let (last_position, last_end) =
             progress.last.replace((position, range.end)).unwrap_or((position, range.end));
         let is_unmoved = lag > 0 && position == last_position;
+        if position != last_position {
+            progress.commit_wait_samples =
+                progress.unmoved_samples.max(progress.commit_wait_samples.saturating_mul(7) / 8);
+        }
         progress.unmoved_samples = count_if(is_unmoved, progress.unmoved_samples);
         progress.was_owned = is_unmoved && (progress.was_owned || self.owner.is_some());
         if self.owner.is_some() || !is_rebalancing || !is_unmoved {
@@ -288,8 +298,7 @@ impl Partition {
     /// Returns the first offset that the group can still read, with the range of the log.
     fn first_unread(&self) -> Option<(i64, &LogRange)> {
         let range = self.range.as_deref()?;
-        // A new member usually commits within a block of samples, which saves the lookup.
-        if self.position == Position::None && self.progress.uncommitted_samples > BLOCK_SAMPLES {
+        if self.position == Position::None && self.progress.uncommitted_samples > UNCOMMITTED_LOOKUP_SAMPLES {
             return Some((range.start, range));
         }
         Some((self.position.offset()?.max(range.start), range))

@@ -46,7 +46,14 @@ impl Partitions {
         let aborted_after = millis(config.transactions.timeout_ms_max)
             + millis(config.transactions.abort_timed_out_interval_ms);
         let now = sources.host.now().mono;
-        findings.extend(transactions::hung(&viewer.image, &replicas, aborted_after, now, &is_readable));
+        findings.extend(transactions::hung(
+            &viewer.image,
+            &replicas,
+            aborted_after,
+            config.monitor.interval,
+            now,
+            &is_readable,
+        ));
 
         findings.extend(lost_directories::finding(config.node.id, viewer).filter(|_| may_describe_cluster));
 

@@ -1,5 +1,7 @@
 //! The rules for groups that make no progress, or too little.
 
+use std::time::Duration;
+
 use ottla_coordinator::group::RebalanceCause;
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::format;
@@ -8,20 +10,68 @@ use ottla_reports::report::{Finding, Severity};
 use super::super::group::TotalLag;
 use super::super::history::{BLOCK_SAMPLES, Rates};
 use super::super::partition::{Partition, Position};
-use super::{GroupView, client_of, duration_ms, group_word, list, quote};
+use super::{GroupView, LISTED_MAX, client_of, duration_ms, group_word, list, quote};
 
-/// Number of samples without progress after which a partition is stalled. By default that is 150 seconds, in
-/// which Kafka Streams commits five times.
-pub(super) const STALL_SAMPLES: u32 = 30;
+/// Time without progress after which a partition is stalled. Kafka Streams commits every 30 seconds.
+const STALL_TIME: Duration = Duration::from_secs(45);
+/// Bounds of that time in samples. The maximum is 150 seconds by default.
+const STALL_SAMPLES_MIN: u32 = 9;
+const STALL_SAMPLES_MAX: u32 = 30;
 /// Number of samples for which a group without members is reported after its lag has last grown.
 const GROWTH_SAMPLES: u32 = 60;
 /// Share of a group's lag from which one partition counts as its cause.
 const DOMINANT_SHARE: f64 = 0.8;
 
+/// Returns [`STALL_TIME`] in samples.
+fn stall_samples(view: &GroupView<'_>) -> u32 {
+    (STALL_TIME.div_duration_f64(view.interval) as u32).clamp(STALL_SAMPLES_MIN, STALL_SAMPLES_MAX)
+}
+
+/// Returns the number of samples without progress after which `partition` is stalled. An application that is
+/// known to commit rarely gets more time.
+fn stall_limit(view: &GroupView<'_>, partition: &Partition) -> u32 {
+    // The sinks of Kafka Connect commit once a minute by default.
+    if view.group.id.starts_with("connect-") {
+        return STALL_SAMPLES_MAX;
+    }
+
+    let with_margin = partition.progress.commit_wait_samples.saturating_mul(3) / 2;
+    with_margin.clamp(stall_samples(view), STALL_SAMPLES_MAX)
+}
+
+/// Finds a group that does not become stable. Its partitions may have no owner, so none of them is stalled.
+pub(super) fn stuck_rebalance(view: &GroupView<'_>) -> Option<Finding> {
+    let group = view.group;
+    // A rebalance may wait for the session of a killed member, which by default is as long as `STALL_TIME`.
+    if group.rebalancing_samples <= stall_samples(view) + 1 {
+        return None;
+    }
+
+    let time = format::duration((view.interval * group.rebalancing_samples).as_secs_f64());
+    let clients: Vec<_> = group.members.iter().take(LISTED_MAX).map(client_of).collect();
+    let evidence = vec![
+        format!("It has not been stable for {time}, and is in the state {}.", group.state),
+        format!("Its members include {}.", clients.join(", ")),
+    ];
+    let remedy = format!(
+        "A rebalance waits until each member calls `poll`, and a streams group until its source topics exist. \
+         `ottla group describe {}` shows the members; restart one that hangs.",
+        group_word(&group.id)
+    );
+    Some(view.finding(
+        "stuck_rebalance",
+        Severity::Warning,
+        "does not finish its rebalance",
+        evidence,
+        remedy,
+    ))
+}
+
 /// Finds assigned partitions with unread records whose offset does not move.
 pub(super) fn stalled(view: &GroupView<'_>) -> Option<Finding> {
     let group = view.group;
-    let stalled = view.select(|it| it.progress.stalled_samples >= STALL_SAMPLES && it.has_unread_record())?;
+    let stalled =
+        view.select(|it| it.progress.stalled_samples >= stall_limit(view, it) && it.has_unread_record())?;
     let mut evidence = list(&stalled, |partition| {
         let owner = group.owner(partition).map_or_else(
             || "it has no member during the rebalance".to_owned(),
@@ -63,7 +113,7 @@ pub(super) fn uncommitted(view: &GroupView<'_>) -> Option<Finding> {
     let group = view.group;
     let is_uncommitted = |it: &Partition| {
         it.position == Position::None
-            && it.progress.uncommitted_samples >= STALL_SAMPLES
+            && it.progress.uncommitted_samples >= stall_limit(view, it)
             && it.next_record().is_some()
     };
     let mut partitions = view.select(|it| group.kind != "share" && is_uncommitted(it))?;
@@ -93,7 +143,8 @@ pub(super) fn uncommitted(view: &GroupView<'_>) -> Option<Finding> {
 /// Finds a group whose lag grows while it has no members and commits nothing. Consumers that assign their own
 /// partitions are not members, but they commit.
 pub(super) fn inactive(view: &GroupView<'_>) -> Option<Finding> {
-    let is_unread = |it: &Partition| it.progress.unmoved_samples >= STALL_SAMPLES && it.has_unread_record();
+    let is_unread =
+        |it: &Partition| it.progress.unmoved_samples >= stall_limit(view, it) && it.has_unread_record();
     if !view.group.members.is_empty() {
         return None;
     }
@@ -108,12 +159,34 @@ pub(super) fn inactive(view: &GroupView<'_>) -> Option<Finding> {
             "Start its consumers. If the group is no longer needed, remove it with `ottla group delete {}`.",
             group_word(&view.group.id)
         );
-        return Some(view.finding("inactive_group", Severity::Notice, problem, evidence, remedy));
+        let departure = recent_departure(view, &growing);
+        let severity = if departure.is_some() { Severity::Warning } else { Severity::Notice };
+        evidence.extend(departure);
+        return Some(view.finding("inactive_group", severity, problem, evidence, remedy));
     };
     evidence.push(failure);
     let remedy = "Check why that client has stopped or hangs, and restart it.".to_owned();
     let finding = view.finding("inactive_group", Severity::Warning, problem, evidence, remedy);
     Some(view.with_next_record(finding, growing.first()?))
+}
+
+/// Returns a sentence about the last member if it has left recently, and the producers still write. An
+/// application that ends with an exception closes its consumer, just as one that is stopped on purpose.
+fn recent_departure(view: &GroupView<'_>, unread: &[&Partition]) -> Option<String> {
+    // Kafka's console consumer abandons a new group in each run.
+    if view.group.id.starts_with("console-consumer-") {
+        return None;
+    }
+
+    let last = view.group.rebalances.as_ref()?.events.back()?;
+    let client = client_of(last.member.as_ref()?);
+    let absent_ms = view.group.at.saturating_sub(last.at.0).max(0);
+    let is_recent = Duration::from_millis(absent_ms.unsigned_abs()) < view.interval * GROWTH_SAMPLES;
+
+    let quiet_samples = unread.iter().filter_map(|partition| partition.progress.quiet_samples).min()?;
+    let is_written = quiet_samples < BLOCK_SAMPLES / 2;
+    (is_recent && is_written)
+        .then(|| format!("Its last member, {client}, left {} ago.", duration_ms(absent_ms)))
 }
 
 /// Returns a sentence about the last member if it timed out, or left while it was stalled, as a client does
@@ -122,9 +195,9 @@ fn failure_of_last_member(view: &GroupView<'_>, unread: &[&Partition]) -> Option
     let now = view.group.at;
     let last = view.group.rebalances.as_ref()?.events.iter().next_back()?;
     let absent_ms = now.saturating_sub(last.at.0);
-    let stall_ms = i64::try_from((view.interval * STALL_SAMPLES).as_millis()).unwrap_or(i64::MAX);
+    let stall_ms = i64::try_from((view.interval * STALL_SAMPLES_MAX).as_millis()).unwrap_or(i64::MAX);
     let was_stalled = |it: &&Partition| {
-        let unmoved_ms = stall_ms / i64::from(STALL_SAMPLES) * i64::from(it.progress.unmoved_samples);
+        let unmoved_ms = stall_ms / i64::from(STALL_SAMPLES_MAX) * i64::from(it.progress.unmoved_samples);
         it.age_ms(now).is_some_and(|age_ms| age_ms.min(unmoved_ms).saturating_sub(absent_ms) >= stall_ms / 2)
     };
     let has_failed = match last.cause {

@@ -2,7 +2,8 @@
 //!
 //! Member ids change with each join, so a client is identified by its client id and host. Several members may
 //! share those, and starting or restarting all of them is not a loop: only memberships that follow each
-//! other count.
+//! other count. A client may also change its id or host each time, so within a shorter window the memberships
+//! of all clients count together.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +17,8 @@ use super::{GroupView, client_of, duration_ms, quote};
 /// Number of samples in which the repetitions must occur. By default that is 30 minutes, or six times the
 /// default `max.poll.interval.ms`.
 const WINDOW_SAMPLES: i64 = 360;
+/// The same for the repetitions of different clients. It is too short for several deployments.
+const ANY_CLIENT_WINDOW_SAMPLES: i64 = 18;
 /// Number of repetitions that make a loop: of a join and a departure, of the replacement of a static member,
 /// and of a rebalance that a member requests.
 const DEPARTURES_MIN: usize = 3;
@@ -36,20 +39,31 @@ pub(super) fn find(view: &GroupView<'_>) -> Option<Finding> {
     let stuck = stuck_partition(view, interval_ms);
     let is_stuck_at = |event: &RebalanceEvent| stuck.is_some_and(|(since, _)| since <= event.at.0);
     let is_behind = |event: &RebalanceEvent| is_falling_behind || is_stuck_at(event);
-    let loops =
-        [departures(&events, is_behind), replacements(&events), requests(&events)].into_iter().flatten();
+
+    let latest_start =
+        events.partition_point(|event| now - event.at.0 > ANY_CLIENT_WINDOW_SAMPLES * interval_ms);
+    let mut of_any_client = departures(&events[latest_start..], |_| ("", ""), is_behind);
+    // A start, a rolling restart and a stop already make two such departures, so this needs a wider margin.
+    of_any_client.retain(|repetitions| repetitions.len() > DEPARTURES_MIN);
+
+    let loops = [departures(&events, client_key, is_behind), replacements(&events), requests(&events)]
+        .into_iter()
+        .flatten();
     let is_ongoing = |repetitions: &Vec<&RebalanceEvent>| {
         let [.., first, _, last] = repetitions.as_slice() else { return false };
         // A loop has ended when three of its latest periods have passed.
         now - last.at.0 <= ((last.at.0 - first.at.0) / 2 * 3).max(i64::from(BLOCK_SAMPLES) * interval_ms)
     };
-    let repetitions = loops.filter(is_ongoing).max_by_key(Vec::len)?;
+    let of_one_client = loops.filter(is_ongoing).max_by_key(Vec::len);
+    let culprit = if of_one_client.is_some() { "It has" } else { "Short-lived members like it have" };
+    let repetitions = of_one_client.or_else(|| of_any_client.into_iter().find(is_ongoing))?;
+
     let first = repetitions.first()?;
     let last = repetitions.last()?;
     let member = last.member.as_ref()?;
     let mut evidence = vec![
         format!(
-            "It has interrupted the group {} times in the last {}; the last cause was: {}.",
+            "{culprit} interrupted the group {} times in the last {}; the last cause was: {}.",
             repetitions.len(),
             duration_ms(now - first.at.0),
             last.cause.text()
@@ -93,9 +107,11 @@ fn client_key(member: &MemberLabel) -> (&str, &str) {
 }
 
 /// Returns for each client the ends of memberships that began after the previous one had ended.
+/// `key_of` identifies a client.
 /// `is_behind` returns `true` if the group did not keep up at the time of an event.
 fn departures<'a>(
     events: &[&'a RebalanceEvent],
+    key_of: fn(&MemberLabel) -> (&str, &str),
     is_behind: impl Fn(&RebalanceEvent) -> bool,
 ) -> Vec<Vec<&'a RebalanceEvent>> {
     let mut joins = BTreeMap::new();
@@ -122,7 +138,7 @@ fn departures<'a>(
             _ => false,
         };
         let Some(&join_index) = joins.get(&member.id).filter(|_| is_departure) else { continue };
-        let (last_index, departures) = clients.entry(client_key(member)).or_default();
+        let (last_index, departures) = clients.entry(key_of(member)).or_default();
         // The memberships of a crash loop overlap until each session times out, so only some of them count.
         if join_index >= *last_index {
             *last_index = index;

@@ -127,8 +127,8 @@ fn group_that_catches_up_from_the_start_of_a_full_log_is_healthy() {
 fn stalled_partition_is_reported_with_its_member_until_it_moves() {
     let mut simulation = Simulation::new(2, 2);
     let offsets = |sample, index| (if index == 1 { 7 } else { sample * 10 }, sample * 10);
-    assert_eq!(simulation.run(29, offsets), NONE);
-    assert_eq!(simulation.run(51, offsets), ["stalled_consumer"]);
+    assert_eq!(simulation.run(8, offsets), NONE);
+    assert_eq!(simulation.run(72, offsets), ["stalled_consumer"]);
     let evidence = "Partition orders-1 has stayed at offset 7 for 6 min 35 s, with 793 records unread; it is \
                     assigned to member \"m1\", client \"app\" on 10.0.0.1.";
     let finding = simulation.findings().remove(0);
@@ -143,7 +143,7 @@ fn member_that_never_commits_is_reported_at_the_first_record_until_it_does() {
     let mut simulation = Simulation::new(2, 1);
     simulation.range.start = 3;
     let offsets = |_, index| (-1, if index == 1 { 10 } else { 3 });
-    assert_eq!(simulation.run(29, offsets), NONE);
+    assert_eq!(simulation.run(8, offsets), NONE);
     assert_eq!(simulation.run(1, offsets), ["never_committed"]);
     let finding = simulation.findings().remove(0);
     assert_eq!((finding.severity, finding.evidence.len()), (Severity::Warning, 1));
@@ -266,4 +266,27 @@ fn completed_records_that_were_deleted_do_not_lower_the_lag() {
     let partition = &mut simulation.group.partitions[0];
     partition.position = Position::new(0, 9);
     assert_eq!(partition.lag(), Some(3));
+}
+
+#[test]
+fn group_that_commits_once_a_minute_is_healthy_once_that_is_known() {
+    let offsets = |sample: i64, _| (sample - sample % 12, sample);
+    let mut simulation = Simulation::new(1, 1);
+    simulation.run(12, offsets);
+    assert_eq!(simulation.run(100, offsets), NONE);
+
+    let mut sink = Simulation::new(1, 1);
+    sink.group.id = "connect-archive".into();
+    assert_eq!(sink.run(100, offsets), NONE);
+}
+
+#[test]
+fn rebalance_that_outlasts_a_session_is_reported_until_it_ends() {
+    let mut simulation = Simulation::new(1, 2);
+    simulation.group.state = "PreparingRebalance";
+    assert_eq!(simulation.run(10, |_, _| (0, 0)), NONE);
+    assert_eq!(simulation.run(1, |_, _| (0, 0)), ["stuck_rebalance"]);
+
+    simulation.group.state = "Stable";
+    assert_eq!(simulation.run(1, |_, _| (0, 0)), NONE);
 }

@@ -10,8 +10,8 @@ use ottla_reports::report::{Finding, Severity, Subject};
 use super::SUBJECTS_MAX;
 use crate::partitions::replicas::{Replicas, TrackedTransaction};
 
-/// Number of samples without a record after which an open transaction is reported: at the default interval,
-/// twice the default `transaction.timeout.ms`.
+/// Time without a record after which an open transaction is reported, and its maximum in samples.
+const IDLE_TIME: Duration = Duration::from_secs(45);
 const IDLE_SAMPLES: u32 = 24;
 /// Maximum number of transactions in the evidence of one topic.
 const EVIDENCE_MAX: usize = 5;
@@ -23,12 +23,16 @@ pub(super) fn hung(
     image: &MetadataImage,
     replicas: &Replicas,
     aborted_after: Duration,
+    interval: Duration,
     now: Monotonic,
     is_readable: &dyn Fn(&str) -> bool,
 ) -> Vec<Finding> {
+    let idle_time = IDLE_TIME.min(interval * IDLE_SAMPLES);
     let is_overdue = |it: &TrackedTransaction| now.since(it.first_seen) > aborted_after;
-    let mut hung: Vec<_> =
-        replicas.transactions().filter(|it| it.idle_samples >= IDLE_SAMPLES || is_overdue(it)).collect();
+    let mut hung: Vec<_> = replicas
+        .transactions()
+        .filter(|it| interval * it.idle_samples >= idle_time || is_overdue(it))
+        .collect();
     hung.sort_unstable_by_key(|it| (it.first_seen, it.partition));
     let mut findings: Vec<Finding> = Vec::new();
     for transaction in hung {

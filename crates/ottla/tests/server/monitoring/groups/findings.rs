@@ -114,6 +114,23 @@ async fn rebalance_loop_names_its_client_and_ends_with_it() {
 }
 
 #[tokio::test]
+async fn rebalance_loop_is_found_although_its_client_id_changes() {
+    let (_server, fixture) = Fixture::start(node(), 2).await;
+    fixture.commit("billing", "orders", &[(0, 0)]).await;
+    fixture.join("billing", "steady", "m0").await;
+
+    let mut count = 0;
+    let finding = eventually("the loop is found", async || {
+        count += 1;
+        let name = format!("task-{count}");
+        fixture.leave(fixture.join("billing", &name, &name).await).await;
+        fixture.find("rebalance_loop", "billing").await
+    })
+    .await;
+    assert_mentions(&finding, &["client \"task-", "Short-lived members"]);
+}
+
+#[tokio::test]
 async fn rolling_start_restart_and_stop_of_members_with_one_client_id_are_not_a_loop() {
     let (_server, fixture) = Fixture::start(node(), 2).await;
     fixture.commit("billing", "orders", &[(0, 0)]).await;
