@@ -16,6 +16,7 @@ use crate::quota::replication::{ReplicationQuota, ReplicationQuotas};
 use crate::quota::service::ServiceWrites;
 use crate::service_hold::ServiceHold;
 use crate::telemetry::instances::ClientInstances;
+use crate::usage::UsageCollector;
 
 pub(crate) mod cleaner_threads;
 pub(crate) mod fair_queue;
@@ -32,6 +33,8 @@ pub struct BrokerBudgets {
     pub service_writes: ServiceWrites,
     /// The hold on the writes of the services during a restore.
     pub service_hold: ServiceHold,
+    /// The usage of topics and other resources that waits for the monitor.
+    pub usage: UsageCollector,
     /// The clients that send telemetry.
     pub(crate) client_instances: ClientInstances,
     /// Bytes of client telemetry that waits for the monitor.
@@ -207,6 +210,11 @@ impl ProcessMemory {
     #[must_use]
     pub fn for_queues(self) -> usize {
         self.0 / 32
+    }
+
+    /// Limit of the bytes of [`BrokerBudgets::usage`].
+    pub(crate) fn for_usage(self) -> usize {
+        self.0 / 64
     }
 
     /// Limit of [`BrokerBudgets::metadata_bytes`]. A node holds several copies during a snapshot.

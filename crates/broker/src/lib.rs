@@ -29,5 +29,6 @@ pub mod shard;
 pub mod telemetry;
 #[cfg(any(test, feature = "testkit"))]
 pub mod testkit;
+pub mod usage;
 
 pub use request::route::is_served;

@@ -13,6 +13,7 @@ use ottla_protocol::produce_view::ProduceView;
 use ottla_protocol::wire::{DecodeError, Footprint, Reader};
 
 use crate::security::Principal;
+use crate::usage::UsageAccount;
 
 pub mod connection;
 pub(crate) mod controller_limits;
@@ -95,6 +96,9 @@ pub struct RequestContext {
     pub listener: Arc<str>,
     /// The authenticated sender of the request.
     pub principal: Principal,
+    /// The account of the connection; `None` unless the request has arrived on a broker listener of this
+    /// node, with `ottla.usage.enable`.
+    pub usage: Option<Arc<UsageAccount>>,
 }
 
 /// The id and the context of a request: everything needed to encode and deliver its response.

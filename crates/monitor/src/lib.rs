@@ -44,6 +44,7 @@ mod stale_samples;
 mod topic_history;
 mod traffic;
 pub mod usage;
+mod usage_table;
 mod viewer;
 
 pub use self::clusters::{Clusters, Unreachable};
@@ -52,3 +53,4 @@ pub use self::monitor::Monitor;
 pub use self::route::Route;
 pub use self::service_requests::{Deletion, ServiceRequest, ShardChannel};
 pub use self::sources::Sources;
+pub use self::usage_table::UsageTable;

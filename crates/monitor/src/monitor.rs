@@ -29,6 +29,7 @@ use crate::queue::QueryReceiver;
 use crate::result_size::{RESULT_SIZE_MAX, to_json};
 use crate::sources::Sources;
 use crate::topic_history::TopicHistory;
+use crate::usage_table::UsageTable;
 use crate::viewer::Viewer;
 use crate::{
     balancer, budgets, clients, events, fences, groups, logged_errors, mirror_state, partitions, probes,
@@ -41,6 +42,8 @@ type Encoder = Box<dyn FnOnce() -> Result<Vec<u8>, ErrorCode> + Send>;
 pub struct Monitor {
     /// The access to the node.
     pub sources: Sources,
+    /// The users of each resource on this node.
+    pub usage_table: UsageTable,
     pub(crate) traffic: traffic::Traffic,
     pub(crate) partitions: partitions::Partitions,
     pub(crate) topic_history: TopicHistory,
@@ -58,6 +61,7 @@ impl Monitor {
     /// Creates a monitor without samples.
     pub fn new(sources: Sources) -> Arc<Self> {
         Arc::new(Self {
+            usage_table: UsageTable::new(&sources.config),
             traffic: traffic::Traffic::new(&sources),
             sources,
             partitions: Default::default(),
@@ -85,6 +89,7 @@ impl Monitor {
                 repeat(interval, async || self.partitions.sample(&self).await),
                 repeat(interval, async || self.groups.sample(&self).await),
                 repeat(queue_interval, async || self.queues.sample(&self.sources).await),
+                repeat(interval, async || UsageTable::sample(Arc::clone(&self)).await),
                 self.traffic.run(&self.sources),
                 TopicHistory::run(&self),
                 Latency::run(&self),
@@ -101,6 +106,7 @@ impl Monitor {
         self.clients.write_metrics(self, out);
         self.queues.write_metrics(self, out);
         self.mirrors.write_metrics(self, out);
+        self.usage_table.write_metrics(out);
         // Any client can add series of groups, so they are the first that a full scrape omits.
         self.groups.write_metrics(self, out);
     }

@@ -123,5 +123,6 @@ pub fn internal_context(api_key: ApiKey) -> RequestContext {
         client_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
         listener: INTERNAL_LISTENER.into(),
         principal: Principal::Internal,
+        usage: None,
     }
 }

@@ -125,11 +125,12 @@ pub(crate) struct TopicMetrics {
 }
 
 impl TopicMetrics {
-    /// Adds `counts` to a topic, unless it has been deleted from `image`.
-    pub fn add(&mut self, image: &TopicsImage, id: TopicId, counts: &TopicCounters) {
+    /// Changes the counters of a topic, unless it has been deleted from `image`.
+    pub fn update(&mut self, image: &TopicsImage, id: TopicId, change: impl FnOnce(&mut TopicCounters)) {
         match self.topics.get_mut(&id) {
-            Some(counters) => counters.add(counts),
-            None => self.topics.extend(image.by_id(id).map(|_| (id, *counts))),
+            Some(counters) => change(counters),
+            None if image.by_id(id).is_some() => change(self.topics.entry(id).or_default()),
+            None => {}
         }
     }
 

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use ottla_metadata::config::usage::client_pattern;
 use ottla_protocol::frame::RequestHead;
 use ottla_protocol::message::Message;
 use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -11,6 +12,7 @@ use ottla_protocol::wire::Reader;
 use crate::request::{ConnectionId, RequestContext};
 use crate::security::Principal;
 use crate::security::sasl::session::SharedSession;
+use crate::usage::UsageAccount;
 
 /// Maximum size in bytes of an ApiVersions request whose client software is recorded.
 const API_VERSIONS_SIZE_MAX: usize = 256;
@@ -57,6 +59,8 @@ pub struct ConnectionState {
     /// The client id of the last request, kept so that equal ones share one allocation.
     client_id: Option<Arc<str>>,
     software: ClientSoftware,
+    /// The account of the latest request. A change of the principal, client id or software resets it.
+    pub(crate) usage: Option<Arc<UsageAccount>>,
     /// The authentication state, on a SASL listener.
     pub(crate) sasl: Option<SharedSession>,
     /// One bit for each type of quota that a request of this connection was charged to.
@@ -75,6 +79,7 @@ impl ConnectionState {
             impersonated_address: None,
             client_id: None,
             software: ClientSoftware::default(),
+            usage: None,
             sasl: None,
             charged_quotas: 0,
         }
@@ -83,7 +88,7 @@ impl ConnectionState {
     /// Sets the principal that the TLS handshake has established.
     #[must_use]
     pub fn with_principal(self, principal: Principal) -> Self {
-        Self { principal, ..self }
+        Self { principal, usage: None, ..self }
     }
 
     /// Returns the connection's id.
@@ -139,13 +144,15 @@ impl ConnectionState {
             && ClientSoftware::is_valid(&version)
         {
             self.software = ClientSoftware(Some(Arc::new((name.into(), version.into()))));
+            self.usage = None;
         }
     }
 
     /// Sets the principal that a SASL login has established, unless the connection impersonates a user.
     pub(crate) fn set_principal(&mut self, principal: Principal) {
-        if !self.is_impersonating() {
+        if !self.is_impersonating() && self.principal != principal {
             self.principal = principal;
+            self.usage = None;
         }
     }
 
@@ -154,6 +161,7 @@ impl ConnectionState {
         assert!(!self.is_impersonating(), "an impersonation is irreversible");
         self.principal = principal;
         self.impersonated_address = Some(address);
+        self.usage = None;
     }
 
     pub(crate) fn is_impersonating(&self) -> bool {
@@ -179,14 +187,17 @@ impl ConnectionState {
 
     /// Returns the context of this connection's request with the header `head`.
     pub(crate) fn request_context(&mut self, head: &RequestHead<'_>) -> RequestContext {
+        // It comes first, because it may reset the account.
+        let client_id = self.share_client_id(head.client_id.as_deref());
         RequestContext {
             api_key: head.api_key,
             api_version: head.api_version,
             correlation_id: head.correlation_id,
-            client_id: self.share_client_id(head.client_id.as_deref()),
+            client_id,
             client_address: self.impersonated_address.unwrap_or(self.remote_addr.ip()),
             listener: Arc::clone(&self.listener),
             principal: self.principal.clone(),
+            usage: self.usage.clone(),
         }
     }
 
@@ -195,6 +206,8 @@ impl ConnectionState {
     pub fn share_client_id(&mut self, client_id: Option<&str>) -> Option<Arc<str>> {
         if self.client_id.as_deref() != client_id {
             self.client_id = client_id.map(Arc::from);
+            self.usage
+                .take_if(|account| account.sender.client != client_pattern(client_id.unwrap_or_default()));
         }
         self.client_id.clone()
     }

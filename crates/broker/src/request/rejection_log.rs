@@ -192,6 +192,7 @@ mod tests {
                 client_address: std::net::Ipv4Addr::LOCALHOST.into(),
                 listener: "".into(),
                 principal: Principal::Anonymous,
+                usage: None,
             };
             log.admit(&context, ErrorCode::MESSAGE_TOO_LARGE)
         };

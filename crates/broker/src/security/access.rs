@@ -1,6 +1,8 @@
 //! The rights of one request's client, with denials as Kafka's error codes. Source: Kafka `AuthHelper`.
 
 use ottla_metadata::authorizer::TRUSTED_OPERATIONS;
+use ottla_metadata::image::ConfigResourceType;
+use ottla_protocol::api::{ApiKey, Listener};
 use ottla_protocol::error::ErrorCode;
 
 use super::authorizer::{Authorizer, CLUSTER_NAME, Permission, ResourceType};
@@ -45,7 +47,7 @@ impl<'a> Access<'a> {
         self.allows(AclOperation::Describe, ResourceType::Topic, name)
     }
 
-    /// Checks and audits an operation that the client has requested.
+    /// Checks, audits and counts an operation that the client has requested.
     ///
     /// Errors: the `*_AUTHORIZATION_FAILED` of the resource type.
     pub fn check(
@@ -54,8 +56,26 @@ impl<'a> Access<'a> {
         resource_type: ResourceType,
         name: &str,
     ) -> Result<(), ErrorCode> {
-        let is_allowed = self.authorizer.authorize(self.context, operation, resource_type, name);
-        if is_allowed { Ok(()) } else { Err(resource_type.denied_error()) }
+        if !self.authorizer.authorize(self.context, operation, resource_type, name) {
+            return Err(resource_type.denied_error());
+        }
+
+        // The handlers of these APIs count their topics by id, with the bytes.
+        let has_records = matches!(
+            self.context.api_key,
+            ApiKey::Produce | ApiKey::Fetch | ApiKey::ShareFetch | ApiKey::ShareAcknowledge
+        );
+        if !(has_records && resource_type == ResourceType::Topic) {
+            self.count(operation, resource_type, name);
+        }
+        Ok(())
+    }
+
+    /// Adds an allowed operation to the client's usage.
+    pub fn count(self, operation: AclOperation, resource_type: ResourceType, name: &str) {
+        if let Some(account) = &self.context.usage {
+            account.count_operation(operation, resource_type, name);
+        }
     }
 
     /// Like [`Self::check`], for a topic.
@@ -90,6 +110,7 @@ impl<'a> Access<'a> {
         if self.allows_on_cluster(AclOperation::Create)
             && self.cluster_rights_cover(AclOperation::Create, name)
         {
+            self.count(AclOperation::Create, ResourceType::Topic, name);
             return Ok(());
         }
         self.check_topic(AclOperation::Create, name)
@@ -107,4 +128,23 @@ impl<'a> Access<'a> {
             false => 0,
         }
     }
+}
+
+/// Returns the permission needed to change a config resource, or `None` for an unknown type, which the
+/// controller rejects.
+pub(crate) fn config_permission(
+    listener: Listener,
+    kind: i8,
+    name: &str,
+) -> Option<(AclOperation, ResourceType, &str)> {
+    Some(match ConfigResourceType::from_id(kind)? {
+        ConfigResourceType::Topic => (AclOperation::AlterConfigs, ResourceType::Topic, name),
+        ConfigResourceType::Group => (AclOperation::AlterConfigs, ResourceType::Group, name),
+        ConfigResourceType::BrokerLogger if listener == Listener::Controller => {
+            (AclOperation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)
+        }
+        ConfigResourceType::Broker | ConfigResourceType::BrokerLogger | ConfigResourceType::ClientMetrics => {
+            (AclOperation::AlterConfigs, ResourceType::Cluster, CLUSTER_NAME)
+        }
+    })
 }

@@ -68,6 +68,7 @@ pub fn request_input(
         client_address: [127, 0, 0, 1].into(),
         listener: listener.into(),
         principal: Principal::Anonymous,
+        usage: None,
     };
     NodeInput::FromShard(NodeMessage::Request(NodeRequest { shard, request, context, body, envelope: None }))
 }

@@ -10,6 +10,7 @@ mod scenarios;
 mod secrets;
 mod secured;
 mod stored_state;
+mod usage;
 
 use cases::{Case, Need, cases};
 use ottla_broker::is_served;

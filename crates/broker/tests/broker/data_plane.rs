@@ -33,6 +33,7 @@ mod streams_groups;
 mod telemetry;
 mod tiered;
 mod transactions;
+mod usage;
 
 use std::time::Duration;
 

@@ -228,6 +228,10 @@ metrics! {
         ClientThrottleTime: Counter "ottla_client_throttle_seconds_total" ["quota"]
             ""
             "Time for which a quota has muted connections, summed over the connections.";
+        UsageBytes: Counter "ottla_usage_bytes_total" ["principal", "direction"]
+            ""
+            "Bytes of records that a principal has written (`in`) or read (`out`). Beyond 2,000 series, the \
+             principal is `(other)`.";
         TelemetryInstances: Gauge "ottla_telemetry_instances" []
             ""
             "Number of client instances whose pushed metrics the node keeps.";

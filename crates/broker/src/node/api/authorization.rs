@@ -13,7 +13,6 @@ use ottla_metadata::config::flows::FlowUser;
 use ottla_metadata::config::mirrors::is_mirror_client;
 use ottla_metadata::controller::TopicAccess;
 use ottla_metadata::delta::MetadataChanges;
-use ottla_metadata::image::ConfigResourceType;
 use ottla_protocol::api::Listener;
 use ottla_protocol::error::ErrorCode;
 
@@ -22,7 +21,7 @@ use crate::node::{Node, NodeEffect};
 use crate::request::RequestContext;
 use crate::request::route::route;
 use crate::security::Principal;
-use crate::security::access::Access;
+use crate::security::access::{Access, config_permission};
 use crate::security::authorizer::{Authorizer, CLUSTER_NAME, Permission, ResourceType};
 use crate::security::operations::AclOperation;
 
@@ -178,19 +177,4 @@ impl TopicAccess for ClientAccess {
                 CLUSTER_NAME,
             )
     }
-}
-
-/// Returns the permission needed to change a config resource, or `None` for an unknown type, which the
-/// controller rejects.
-fn config_permission(listener: Listener, kind: i8, name: &str) -> Option<(AclOperation, ResourceType, &str)> {
-    Some(match ConfigResourceType::from_id(kind)? {
-        ConfigResourceType::Topic => (AclOperation::AlterConfigs, ResourceType::Topic, name),
-        ConfigResourceType::Group => (AclOperation::AlterConfigs, ResourceType::Group, name),
-        ConfigResourceType::BrokerLogger if listener == Listener::Controller => {
-            (AclOperation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)
-        }
-        ConfigResourceType::Broker | ConfigResourceType::BrokerLogger | ConfigResourceType::ClientMetrics => {
-            (AclOperation::AlterConfigs, ResourceType::Cluster, CLUSTER_NAME)
-        }
-    })
 }

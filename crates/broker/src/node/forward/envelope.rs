@@ -102,6 +102,7 @@ pub fn open(envelope: &EnvelopeRequest, listener: &Arc<str>) -> Result<(RequestC
         client_address,
         listener: Arc::clone(listener),
         principal,
+        usage: None,
     };
     Ok((context, envelope.request_data.slice(head.body_start..)))
 }

@@ -26,6 +26,7 @@ fn request<M: Message>(api_key: ApiKey, sequence: u64, connection: ConnectionId,
         client_address: IpAddr::V4(Ipv4Addr::new(10, 0, 0, 7)),
         listener: "PLAINTEXT".into(),
         principal: crate::security::Principal::Anonymous,
+        usage: None,
     };
     NodeRequest {
         shard: ShardId(0),

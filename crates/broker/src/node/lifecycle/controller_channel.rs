@@ -546,6 +546,7 @@ impl Node {
                 client_address: std::net::Ipv4Addr::LOCALHOST.into(),
                 listener: Arc::from(""),
                 principal: Principal::Internal,
+                usage: None,
             },
             body: Bytes::from(request.to_vec(version)),
             envelope: None,

@@ -172,6 +172,7 @@ fn undecodable_body_closes_connection() {
         client_address: [127, 0, 0, 1].into(),
         listener: "PLAINTEXT".into(),
         principal: crate::security::Principal::Anonymous,
+        usage: None,
     };
     let request = RequestId { connection: ConnectionId(1), sequence: 0 };
     let body = Bytes::from_static(&[0xff, 0xff]);

@@ -63,6 +63,7 @@ pub(super) fn request_of<R: Request>(principal: &Principal, listener: &str, body
             client_address: CLIENT_ADDRESS.into(),
             listener: listener.into(),
             principal: principal.clone(),
+            usage: None,
         },
         body: body.to_vec(api_version).into(),
         envelope: None,

@@ -197,6 +197,7 @@ fn configs_of_another_broker_are_accepted_only_when_forwarded() {
             client_address: [10, 0, 0, 1].into(),
             listener: "PLAINTEXT".into(),
             principal: crate::security::Principal::Anonymous,
+            usage: None,
         },
         body: request.to_vec(1).into(),
         envelope: None,
@@ -225,6 +226,7 @@ fn forwarded_request_gets_envelope_response() {
         client_address: [10, 0, 0, 1].into(),
         listener: "PLAINTEXT".into(),
         principal: crate::security::Principal::Anonymous,
+        usage: None,
     };
     let forwarded = NodeRequest {
         shard: ShardId(0),

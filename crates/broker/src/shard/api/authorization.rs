@@ -17,16 +17,17 @@ use super::{Apis, find_coordinator};
 use crate::request::route::{InterBroker, Route};
 use crate::request::{RequestBody, RequestContext};
 use crate::security::Principal;
-use crate::security::authorizer::{Permission, ResourceType};
+use crate::security::authorizer::{CLUSTER_NAME, Permission, ResourceType};
 use crate::security::operations::AclOperation;
 use crate::shard::context::ShardContext;
 
-mod groups;
+pub(super) mod groups;
 mod members;
 mod offsets;
 mod partitions;
 pub(super) mod resources;
 mod transactions;
+pub(super) mod usage;
 
 /// The decision of the authorize stage, which travels with the request to the handle stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,13 +87,20 @@ pub(super) fn authorize(
 }
 
 fn may_act_as_broker(cx: &ShardContext, context: &RequestContext) -> bool {
-    if !cx.authorizer.is_enabled() {
-        return *context.listener == *cx.config.node.inter_broker_listener;
+    if !cx.authorizer.is_enabled() && *context.listener != *cx.config.node.inter_broker_listener {
+        return false;
     }
-    let access = cx.access(context);
+
     // An operator aborts a hanging transaction with WriteTxnMarkers (KIP-1037).
-    (context.api_key == ApiKey::WriteTxnMarkers && access.allows_on_cluster(AclOperation::Alter))
-        || access.check_cluster(AclOperation::ClusterAction).is_ok()
+    let access = cx.access(context);
+    if context.api_key == ApiKey::WriteTxnMarkers
+        && access.allows_on_cluster(AclOperation::Alter)
+        && !access.allows_on_cluster(AclOperation::ClusterAction)
+    {
+        access.count(AclOperation::Alter, ResourceType::Cluster, CLUSTER_NAME);
+        return true;
+    }
+    access.check_cluster(AclOperation::ClusterAction).is_ok()
 }
 
 pub(super) fn is_inter_broker(

@@ -18,7 +18,7 @@ use crate::request::RequestOrigin;
 use crate::request::rejection_log::Cause;
 use crate::request::response::{FrameWriter, ResponseSink};
 use crate::shard::context::ShardContext;
-use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, ReaderKind};
+use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, REPAIR_REPLICA_ID, ReaderKind};
 
 /// Encodes a response with a top-level error and no partitions.
 pub(super) fn encode_error(
@@ -58,7 +58,7 @@ pub(super) fn encode(
 ) {
     let size = || fetched.iter().flat_map(|it| &it.region).map(|region| u64::from(region.size)).sum();
     let charged = apis.state.metered.try_charge_fetch(apis.cx, origin.request, size, now.mono);
-    count_reads(apis.cx, params, &fetched, charged.is_ok());
+    count_reads(apis.cx, origin, params, &fetched, charged.is_ok());
     if let Err(throttle_time_ms) = charged {
         let session_id = apis.state.sessions.on_throttled(session);
         let head = FetchResponseHead { throttle_time_ms, session_id, ..FetchResponseHead::default() };
@@ -111,7 +111,13 @@ pub(super) fn encode(
 
 /// Counts the reads of a fetch, and their records if they are sent. A partition may have been read several
 /// times and on any shard, so only this step counts each of them exactly once.
-fn count_reads(cx: &mut ShardContext, params: &FetchParams, fetched: &[Fetched], is_sent: bool) {
+fn count_reads(
+    cx: &mut ShardContext,
+    origin: &RequestOrigin,
+    params: &FetchParams,
+    fetched: &[Fetched],
+    is_sent: bool,
+) {
     for of_topic in fetched.chunk_by(|a, b| a.topic_id == b.topic_id) {
         let Some(topic_id) = of_topic[0].topic_id else { continue };
         let mut counts = TopicCounters::default();
@@ -127,5 +133,10 @@ fn count_reads(cx: &mut ShardContext, params: &FetchParams, fetched: &[Fetched],
             }
         }
         cx.count_traffic(topic_id, &counts);
+
+        // `fetched` has all partitions of the session, so the consumer of a quiet topic counts too.
+        if params.reader() == ReaderKind::Consumer && params.replica_id != REPAIR_REPLICA_ID {
+            cx.count_reader(&origin.context, topic_id, counts.bytes_out);
+        }
     }
 }

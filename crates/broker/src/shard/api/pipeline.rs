@@ -14,7 +14,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::wire::DecodeError;
 
 use super::authorization::resources::{self, Guarded};
-use super::authorization::{Authorization, authorize, is_inter_broker};
+use super::authorization::{Authorization, authorize, is_inter_broker, usage};
 use super::measurement::MeasuredRequest;
 use super::request_memory::{self, Admission};
 use super::{
@@ -138,7 +138,11 @@ fn run_stages(
         }
         _ => {}
     }
-    let context = connection.request_context(&head);
+    let mut context = connection.request_context(&head);
+    if context.usage.is_none() && listener == Listener::Broker && apis.cx.config.monitor.is_usage_enabled {
+        context.usage = Some(apis.cx.open_usage_account(&context, connection.software()));
+        connection.usage.clone_from(&context.usage);
+    }
     if tracing::enabled!(tracing::Level::TRACE) {
         apis.state.traced_requests.insert(request, context.clone());
     }
@@ -211,6 +215,11 @@ fn handle(
     sink: &mut ResponseSink,
     now: Now,
 ) -> Result<Dispatch, DecodeError> {
+    // Produce and Fetch have no guard, and should not pay for finding that out.
+    if !matches!(request.origin.context.api_key, ApiKey::Produce | ApiKey::Fetch) {
+        usage::count_for_shard(apis, &request, body.bytes);
+    }
+
     let AuthorizedRequest { origin, handler, fan_out, authorization, expires_at, .. } = request;
     if let Authorization::Denied(error) = authorization {
         return Ok(error_response::respond(sink, &origin.context, body.bytes, error));
@@ -257,6 +266,7 @@ fn handle(
             Ok(error_response::respond(sink, &origin.context, body.bytes, ErrorCode::POLICY_VIOLATION))
         }
         Handler::Node(_) | Handler::Quorum => {
+            usage::count_for_node(apis.cx, &origin.context, body.bytes);
             handlers::send_to_node(apis, origin, body.bytes);
             Ok(Dispatch::Deferred)
         }

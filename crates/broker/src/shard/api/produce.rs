@@ -137,6 +137,7 @@ pub(crate) fn handle(
     let mut params = AppendParams {
         connection: origin.request.connection,
         tenant: apis.cx.tenant(&origin.context),
+        usage: origin.context.usage.clone(),
         version,
         acks: request.acks,
         record_errors_max: RECORD_ERRORS_MAX.div_ceil(partitions.len().max(1)),
@@ -471,6 +472,7 @@ fn check_write(cx: &ShardContext, access: Access<'_>, topic: &str) -> Result<(),
         && let Some(target) = delay_targets.get(topic)
     {
         access.check_topic(AclOperation::Write, target)?;
+        access.count(AclOperation::Write, ResourceType::Topic, target);
     }
     // Their records decide about the groups, transactions and remote segments of all users, which no ACL
     // on a topic may allow. Any other client gets Kafka's error for an internal topic.

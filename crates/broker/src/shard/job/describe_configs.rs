@@ -182,6 +182,7 @@ mod tests {
             client_address: [127, 0, 0, 1].into(),
             listener: "PLAINTEXT".into(),
             principal: crate::security::Principal::Anonymous,
+            usage: None,
         };
         let job = DescribeConfigsJob {
             origin: RequestOrigin {

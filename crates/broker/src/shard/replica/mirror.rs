@@ -173,7 +173,10 @@ impl ReplicaManager {
         }
         self.mark_changed(id);
         match appended {
-            Ok(_) => cx.count_append(id.topic_id, batches.len(), Ok((end.0 - start.0).unsigned_abs())),
+            Ok(_) => {
+                cx.count_append(id.topic_id, batches.len(), Ok((end.0 - start.0).unsigned_abs()));
+                cx.count_writer(None, id.topic_id, batches.len());
+            }
             Err(AppendError::Storage(error)) => {
                 self.append_failed(cx, id, &error);
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);

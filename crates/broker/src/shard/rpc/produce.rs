@@ -9,12 +9,14 @@ use ottla_protocol::types::PartitionId;
 
 use crate::request::ConnectionId;
 use crate::shard::purgatory::DelayedOperationId;
+use crate::usage::UsageAccount;
 
 /// The parameters of a request that apply to each of its batches.
 #[derive(Clone)]
 pub(crate) struct AppendParams {
     pub connection: ConnectionId,
     pub tenant: Tenant,
+    pub usage: Option<Arc<UsageAccount>>,
     pub version: i16,
     pub acks: i16,
     /// Maximum number of rejected records that the response lists for one partition.

@@ -144,10 +144,7 @@ pub(super) fn describe_consumer_groups(
         consumer::is_enabled(cx),
         ConsumerGroupDescribeResponse,
         consumer_group_describe_response::DescribedGroup,
-        |access, group| {
-            let assignments = group.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
-            assignments.flat_map(|it| &it.topic_partitions).any(|it| !access.sees_topic(&it.topic_name))
-        },
+        |access, group| consumer_topics(group).any(|topic| !access.sees_topic(topic)),
         HIDDEN_ASSIGNMENT
     )
 }
@@ -163,10 +160,7 @@ pub(super) fn describe_share_groups(
         cx.has_share_groups(),
         ShareGroupDescribeResponse,
         share_group_describe_response::DescribedGroup,
-        |access, group| {
-            let mut topics = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
-            topics.any(|topic| !access.sees_topic(&topic.topic_name))
-        },
+        |access, group| share_topics(group).any(|topic| !access.sees_topic(topic)),
         HIDDEN_ASSIGNMENT
     )
 }
@@ -187,9 +181,26 @@ pub(super) fn describe_streams_groups(
     )
 }
 
+/// Returns the topics of a consumer group's current and target assignments.
+pub(in crate::shard::api) fn consumer_topics(
+    group: &consumer_group_describe_response::DescribedGroup,
+) -> impl Iterator<Item = &String> {
+    let assignments = group.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
+    assignments.flat_map(|assignment| &assignment.topic_partitions).map(|topic| &topic.topic_name)
+}
+
+/// Returns the topics of a share group's assignments.
+pub(in crate::shard::api) fn share_topics(
+    group: &share_group_describe_response::DescribedGroup,
+) -> impl Iterator<Item = &String> {
+    group.members.iter().flat_map(|member| &member.assignment.topic_partitions).map(|topic| &topic.topic_name)
+}
+
 /// Returns the topics of a streams group's topology, and of the topology's description. Only the description
 /// has the output topics and those of global stores.
-fn streams_topics(group: &streams_group_describe_response::DescribedGroup) -> impl Iterator<Item = &String> {
+pub(in crate::shard::api) fn streams_topics(
+    group: &streams_group_describe_response::DescribedGroup,
+) -> impl Iterator<Item = &String> {
     let subtopologies = group.topology.iter().flat_map(|topology| topology.subtopologies.iter().flatten());
     let used = subtopologies.flat_map(|it| {
         let internal = it.repartition_source_topics.iter().chain(&it.state_changelog_topics);

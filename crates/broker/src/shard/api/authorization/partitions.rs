@@ -20,6 +20,7 @@ use ottla_protocol::messages::offset_for_leader_epoch_response::{
 
 use super::resources::{Decision, message, remove_denied, sort_like};
 use crate::security::access::Access;
+use crate::security::authorizer::ResourceType;
 use crate::security::operations::AclOperation::{ClusterAction, Delete, Describe, Read};
 use crate::shard::context::ShardContext;
 
@@ -49,6 +50,10 @@ pub(super) fn offset_for_leader_epoch(
     request: &mut OffsetForLeaderEpochRequest,
 ) -> Decision<OffsetForLeaderEpochResponse> {
     if access.allows_on_cluster(ClusterAction) {
+        // Without an authorizer, consumers get here too, and the narrower right suffices for them.
+        for topic in &request.topics {
+            access.count(Describe, ResourceType::Topic, &topic.topic);
+        }
         return Decision::Allow;
     }
     let denied = remove_denied(

@@ -90,7 +90,7 @@ impl Amendments {
     }
 }
 
-/// Runs the guard of an API. The `match` has no catch-all arm, so a new API does not compile without one.
+/// Runs the guard of an API, and enforces its decision.
 ///
 /// Errors: the body is malformed.
 pub(in crate::shard::api) fn guard(
@@ -100,8 +100,18 @@ pub(in crate::shard::api) fn guard(
     body: &[u8],
     sink: &mut ResponseSink,
 ) -> Result<Guarded, DecodeError> {
+    run_guard(api, Call { apis, origin, body, sink: Some(sink) })
+}
+
+/// Runs the guard of an API for a client that needs none, only so that its checks count as usage.
+pub(super) fn count_operations(apis: &mut Apis<'_>, api: ShardApi, origin: &RequestOrigin, body: &[u8]) {
+    // The handler rejects a malformed request.
+    let _ = run_guard(api, Call { apis, origin, body, sink: None });
+}
+
+/// Selects the guard. The `match` has no catch-all arm, so a new API does not compile without one.
+fn run_guard(api: ShardApi, call: Call<'_, '_>) -> Result<Guarded, DecodeError> {
     use {GroupApi as G, ShardApi as S, TransactionApi as T};
-    let call = Call { apis, origin, body, sink };
     match api {
         S::ListOffsets => call.run(partitions::list_offsets),
         S::OffsetForLeaderEpoch => call.run(partitions::offset_for_leader_epoch),
@@ -157,8 +167,9 @@ pub(in crate::shard::api) fn guard(
         | S::ListConfigResources
         | S::Transaction(T::WriteTxnMarkers)
         | S::ShareState(_) => {
+            let Some(sink) = call.sink else { return Ok(Guarded::Unchanged) };
             let error = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
-            Ok(Guarded::Rejected(error_response::respond(call.sink, &origin.context, body, error)))
+            Ok(Guarded::Rejected(error_response::respond(sink, &call.origin.context, call.body, error)))
         }
     }
 }
@@ -168,7 +179,8 @@ struct Call<'a, 'b> {
     apis: &'a mut Apis<'b>,
     origin: &'a RequestOrigin,
     body: &'a [u8],
-    sink: &'a mut ResponseSink,
+    /// `None` if the decision is not to be enforced.
+    sink: Option<&'a mut ResponseSink>,
 }
 
 impl Call<'_, '_> {
@@ -179,9 +191,12 @@ impl Call<'_, '_> {
         let cx = &*self.apis.cx;
         let context = &self.origin.context;
         let mut request: R = decode(self.body, context.api_version)?;
-        Ok(match guard(cx, cx.access(context), &mut request) {
+        let decision = guard(cx, cx.access(context), &mut request);
+
+        let Some(sink) = self.sink else { return Ok(Guarded::Unchanged) };
+        Ok(match decision {
             Decision::Allow => Guarded::Unchanged,
-            Decision::Reject(error) => Guarded::Rejected(response::respond(self.sink, context, error)),
+            Decision::Reject(error) => Guarded::Rejected(response::respond(sink, context, error)),
             Decision::Restrict(amend) => {
                 let body = request.to_vec(context.api_version);
                 let context = context.clone();

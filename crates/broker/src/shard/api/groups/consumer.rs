@@ -15,6 +15,8 @@ use ottla_protocol::time::Now;
 use super::{MergeState, describe, distinct, send_to_group};
 use crate::request::RequestOrigin;
 use crate::shard::api::Apis;
+use crate::shard::api::authorization::groups::consumer_topics;
+use crate::shard::api::authorization::usage::count_described_topics;
 use crate::shard::context::ShardContext;
 
 /// Returns `true` if the broker's config and the cluster's feature level enable the consumer group protocol.
@@ -59,5 +61,6 @@ pub(super) fn handle_describe(
 /// Sends the description of these groups.
 pub(super) fn respond(cx: &mut ShardContext, origin: &RequestOrigin, groups: Vec<DescribedGroup>) {
     let response = ConsumerGroupDescribeResponse { groups, ..ConsumerGroupDescribeResponse::default() };
+    count_described_topics(cx.access(&origin.context), response.groups.iter().flat_map(consumer_topics));
     cx.respond_with(origin, &response);
 }

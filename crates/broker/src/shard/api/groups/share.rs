@@ -17,6 +17,8 @@ use ottla_protocol::time::Now;
 use super::{MergeState, describe, distinct, send_to_group};
 use crate::request::RequestOrigin;
 use crate::shard::api::Apis;
+use crate::shard::api::authorization::groups::share_topics;
+use crate::shard::api::authorization::usage::count_described_topics;
 use crate::shard::api::share::is_member_id;
 use crate::shard::context::ShardContext;
 
@@ -100,5 +102,6 @@ pub(super) fn handle_describe(
 /// Sends the description of these groups.
 pub(super) fn respond(cx: &mut ShardContext, origin: &RequestOrigin, groups: Vec<DescribedGroup>) {
     let response = ShareGroupDescribeResponse { groups, ..ShareGroupDescribeResponse::default() };
+    count_described_topics(cx.access(&origin.context), response.groups.iter().flat_map(share_topics));
     cx.respond_with(origin, &response);
 }

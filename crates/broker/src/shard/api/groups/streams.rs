@@ -25,6 +25,8 @@ use ottla_protocol::time::Now;
 use super::{MergeState, describe, distinct, send_to_group};
 use crate::request::RequestOrigin;
 use crate::shard::api::Apis;
+use crate::shard::api::authorization::groups::streams_topics;
+use crate::shard::api::authorization::usage::count_described_topics;
 use crate::shard::context::ShardContext;
 
 /// The status code for missing internal topics.
@@ -167,5 +169,6 @@ pub(super) fn handle_describe(
 /// Sends the description of these groups.
 pub(super) fn respond(cx: &mut ShardContext, origin: &RequestOrigin, groups: Vec<DescribedGroup>) {
     let response = StreamsGroupDescribeResponse { groups, ..StreamsGroupDescribeResponse::default() };
+    count_described_topics(cx.access(&origin.context), response.groups.iter().flat_map(streams_topics));
     cx.respond_with(origin, &response);
 }

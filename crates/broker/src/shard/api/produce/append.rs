@@ -60,6 +60,7 @@ pub(super) fn append(
             }
 
             rejection.count(apis.cx, id, records.len());
+            apis.cx.count_writer(params.usage.as_ref(), id.topic_id, 0);
             let mut response = rejection.response(apis.cx, apis.replicas, id);
             response.record_errors.truncate(params.record_errors_max);
             response.record_errors.shrink_to_fit();
@@ -165,6 +166,7 @@ fn append_to(
     let is_flushed = acks == 0 || !partition.is_flush_due(end);
     let is_durable = is_flushed && (acks != -1 || partition.acknowledgeable() >= end);
     let pending = if is_durable { Pending::Nothing } else { Pending::Durability(end) };
+    apis.cx.count_writer(params.usage.as_ref(), id.topic_id, records.len());
     apis.cx.count_append(id.topic_id, records.len(), Ok((end.0 - appended.base_offset.0).unsigned_abs()));
     let response = PartitionProduceResponse {
         index: id.partition,

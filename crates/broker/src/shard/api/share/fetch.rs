@@ -290,6 +290,10 @@ impl Fetch {
                 });
                 continue;
             }
+
+            // The response omits a quiet topic, whose consumer is still a reader.
+            cx.count_reader(context, id.topic_id, 0);
+
             let owner = cx.owner(id);
             match parts.iter_mut().find(|(shard, _)| *shard == owner) {
                 Some((_, partitions)) => partitions.push(id),

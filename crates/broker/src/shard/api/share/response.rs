@@ -82,6 +82,7 @@ pub(super) fn send_fetched(
             leaders.insert(leader_id);
         }
         if let Some(region) = &region {
+            cx.count_reader(&origin.context, id.topic_id, region.size.into());
             cx.count_traffic(
                 id.topic_id,
                 &TopicCounters { bytes_out: region.size.into(), ..Default::default() },

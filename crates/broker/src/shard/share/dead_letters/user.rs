@@ -66,6 +66,7 @@ impl DeadLetterUser {
             client_address: user.address,
             listener: "".into(),
             principal: Principal::Token(user.name),
+            usage: None,
         })
     }
 }
