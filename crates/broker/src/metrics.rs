@@ -3,7 +3,9 @@
 //! They are plain fields that only the shard's thread writes, and they never decrease. The host copies them
 //! between two rounds and adds up the copies of all shards. No key is a name that a client chooses, so their
 //! size is bounded by the APIs, the listeners and the topics of the metadata image.
+//! The table of [`failures`] has such names, and a bound of its own.
 
+pub mod failures;
 mod histogram;
 mod requests;
 mod topics;
@@ -24,6 +26,8 @@ pub use topics::{OperationCounters, RemoteCounters, TopicCounters};
 pub struct ShardMetrics {
     /// The requests on the shard's connections.
     pub requests: RequestMetrics,
+    /// The requests of clients that had an error.
+    pub failures: failures::FailureCounters,
     /// The traffic of all topics, including deleted ones.
     pub traffic: TopicCounters,
     /// The traffic between leaders and followers.
@@ -112,6 +116,7 @@ impl ShardMetrics {
     /// Adds the metrics of another shard.
     pub fn add(&mut self, other: &Self) {
         self.requests.add(&other.requests);
+        self.failures.add(&other.failures);
         self.traffic.add(&other.traffic);
         self.replication.bytes_in += other.replication.bytes_in;
         self.replication.bytes_out += other.replication.bytes_out;

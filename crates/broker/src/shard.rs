@@ -57,6 +57,7 @@ use share::{ShareEvent, SharePartitionManager};
 use crate::budget::BrokerBudgets;
 use crate::config::source::ConfigResolver;
 use crate::message::{NodeMessage, NodeResponse, ProducerIdBlock, Session};
+use crate::metrics::failures::FailureTable;
 use crate::metrics::{ShardMetrics, TopicCounters};
 use crate::peer::{PeerResponse, PeerResponseBody};
 use crate::request::connection::ConnectionState;
@@ -217,6 +218,7 @@ impl Shard {
             topic_metrics: Default::default(),
             topic_creation: Default::default(),
             rejections: Default::default(),
+            failures: FailureTable::default(),
             random: Random::new(setup.seed),
             secrets: SecretRandom::new(setup.secret_seed),
             is_stopping: false,
@@ -492,6 +494,11 @@ impl Shard {
         let purgatory = api::measurement::purgatory_sizes(&self.api);
         let waiting_since = self.api.measured.waiting_since();
         ShardMetrics { failed_isr_updates, purgatory, waiting_since, ..self.cx.metrics.clone() }
+    }
+
+    /// Returns the numbers of the requests that have failed since the previous call.
+    pub fn take_failures(&mut self) -> FailureTable<u64> {
+        std::mem::take(&mut self.cx.failures)
     }
 
     /// Returns the metrics, in which the host counts its connections.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_broker::message::NodeResponse;
+use ottla_broker::metrics::failures::FailureTable;
 use ottla_broker::shard::Shard;
 use ottla_client::{BoxFuture, ConnectionOptions};
 use ottla_protocol::time::Now;
@@ -59,6 +60,8 @@ pub enum ShardRequest {
         /// The receiver of the page.
         reply: oneshot::Sender<ConnectionPage>,
     },
+    /// Takes the failed requests that the shard has counted, unless the receiver has been dropped.
+    TakeFailures(oneshot::Sender<FailureTable<u64>>),
     /// Sends the response to a query that the shard has received.
     Respond(NodeResponse),
 }

@@ -19,6 +19,7 @@ pub mod control_plane;
 mod counters;
 pub mod disk_timers;
 mod events;
+mod failures;
 mod fences;
 mod groups;
 mod host;

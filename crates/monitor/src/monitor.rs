@@ -24,6 +24,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::latency::Latency;
+use crate::failures::Failures;
 use crate::metrics::{self, Writer};
 use crate::queue::QueryReceiver;
 use crate::result_size::{RESULT_SIZE_MAX, to_json};
@@ -50,6 +51,7 @@ pub struct Monitor {
     pub(crate) groups: groups::Groups,
     pub(crate) latency: Latency,
     pub(crate) clients: clients::Clients,
+    failures: Failures,
     pub(crate) queues: queue_state::QueueState,
     pub(crate) mirrors: mirror_state::MirrorState,
     pub(crate) balancer: Mutex<Option<BalancerReport>>,
@@ -69,6 +71,7 @@ impl Monitor {
             groups: Default::default(),
             latency: Default::default(),
             clients: Default::default(),
+            failures: Failures::default(),
             queues: Default::default(),
             mirrors: Default::default(),
             balancer: Mutex::default(),
@@ -88,6 +91,7 @@ impl Monitor {
                 }),
                 repeat(interval, async || self.partitions.sample(&self).await),
                 repeat(interval, async || self.groups.sample(&self).await),
+                repeat(interval, async || self.failures.sample(&self.sources).await),
                 repeat(queue_interval, async || self.queues.sample(&self.sources).await),
                 repeat(interval, async || UsageTable::sample(Arc::clone(&self)).await),
                 self.traffic.run(&self.sources),
@@ -237,6 +241,7 @@ impl Monitor {
             AnyQuery::LogRanges(query) => json(query, &groups::Groups::log_ranges(self, viewer, query)?),
 
             AnyQuery::Clients(query) => json(query, &clients.list(viewer, query)?),
+            AnyQuery::Failures(query) => json(query, &self.failures.list(viewer, query)?),
             AnyQuery::Client(query) => json(query, &clients.describe(viewer, query)?),
 
             AnyQuery::Mirrors(query) => json(query, &self.mirrors.reports(viewer)?),
@@ -251,6 +256,7 @@ impl Monitor {
                     self.queues.findings(self, viewer),
                     self.mirrors.findings(self, viewer),
                     clients.findings(self, viewer),
+                    self.failures.findings(&self.sources, viewer),
                     budgets::findings(&self.sources, viewer),
                     balancer::findings(self, viewer),
                     crate::registry::findings(self, viewer),

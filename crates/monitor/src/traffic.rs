@@ -139,6 +139,8 @@ fn sample(start: &Reading, end: &Reading, at: i64, shard_count: usize) -> Sample
         bytes_out_rate: rate(|it| it.total.traffic.bytes_out),
         records_in_rate: rate(|it| it.total.traffic.messages_in),
         request_rate: rate(|it| it.total.requests.kinds.values().flat_map(|it| it.versions.values()).sum()),
+        failure_rate: rate(|reading| reading.total.failures.failed()),
+        ordinary_error_rate: rate(|reading| reading.total.failures.ordinary),
         produce: latency(ApiKey::Produce, |it| &it.total_time),
         fetch: latency(ApiKey::Fetch, |it| &it.local_time),
         busy_ratio: busy.sum::<f64>() / shard_count.max(1) as f64,

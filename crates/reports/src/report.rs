@@ -7,6 +7,7 @@
 mod balancer;
 mod clients;
 mod events;
+mod failures;
 mod findings;
 mod groups;
 mod health;
@@ -25,6 +26,7 @@ use serde::{Deserialize, Serialize};
 pub use balancer::*;
 pub use clients::*;
 pub use events::*;
+pub use failures::*;
 pub use findings::*;
 pub use groups::*;
 pub use health::*;
@@ -96,6 +98,7 @@ queries! {
     LogRanges(LogRangesQuery) -> Vec<Option<LogRange>>;
     Clients(ClientsQuery) -> Listing<ClientReport>;
     Client(ClientQuery) -> Listing<ClientDetails>;
+    Failures(FailuresQuery) -> Listing<FailureReport>;
     Registry(RegistryQuery) -> RegistryResponse;
     Mirrors(MirrorsQuery) -> Vec<MirrorReport>;
     MirrorSource(SourceQuery) -> Result<SourceReply, String>;

@@ -13,6 +13,15 @@ use crate::validation::RejectedRecord;
 /// Number of slots to which keys are mapped. Keys that share a slot can cause false conflicts.
 pub const KEY_SLOTS: usize = 4096;
 
+/// Returns `true` if `message` reports a condition that does not hold. In a response, only the message
+/// distinguishes such a conflict from an invalid record.
+#[must_use]
+pub fn is_conflict_message(message: &str) -> bool {
+    let Some((header, rest)) = message.split_once(" is ") else { return false };
+    let Some((offset, _)) = rest.split_once(", but ") else { return false };
+    [EXPECTED_OFFSET, KEY_UNCHANGED_SINCE].contains(&header) && offset.parse::<i64>().is_ok()
+}
+
 /// A header's value, and the index of its record in the batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Condition {
@@ -108,8 +117,10 @@ impl KeyWrites {
     /// Returns a record whose condition fails if its batch is appended at `log_end_offset`.
     #[must_use]
     pub fn find_conflict(&self, conditions: &Conditions, log_end_offset: Offset) -> Option<RejectedRecord> {
-        let conflict =
-            |condition: Condition, message| Some(RejectedRecord { batch_index: condition.index, message });
+        let conflict = |condition: Condition, message: String| {
+            debug_assert!(is_conflict_message(&message), "{message}");
+            Some(RejectedRecord { batch_index: condition.index, message })
+        };
         if let Some(expected) = conditions.expected {
             let wanted = expected.offset;
             let actual = log_end_offset.plus(expected.index.into());

@@ -48,6 +48,7 @@ mod describe_log_dirs;
 mod describe_producers;
 mod describe_scram;
 mod describe_topic_partitions;
+mod failures;
 pub(crate) mod fetch;
 mod fetch_request;
 mod fetch_response;

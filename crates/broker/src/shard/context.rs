@@ -28,6 +28,7 @@ use crate::budget::BrokerBudgets;
 use crate::config::source::ConfigResolver;
 use crate::kraft_level::KRaftLevel;
 use crate::message::Session;
+use crate::metrics::failures::FailureTable;
 use crate::metrics::{ShardMetrics, TopicMetrics};
 use crate::peer::{PeerAddress, PeerBody, PeerChannel};
 use crate::request::rejection_log::RejectionLog;
@@ -89,6 +90,8 @@ pub(crate) struct ShardContext {
     pub topic_metrics: TopicMetrics,
     pub topic_creation: TopicCreation,
     pub rejections: RejectionLog,
+    /// Numbers of failed requests since the monitor's last sample.
+    pub failures: FailureTable<u64>,
     pub random: Random,
     pub secrets: SecretRandom,
     /// Set once the shard has received `ShardInput::Stop`. Nothing is retried after that.

@@ -45,6 +45,13 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
     ] {
         out.add(metric, &[], value);
     }
+    for (fault, count) in [
+        ("cluster", total.failures.cluster),
+        ("denied", total.failures.denied),
+        ("client", total.failures.client),
+    ] {
+        out.add(Metric::FailedRequests, &[&fault], count);
+    }
     for (operation, size) in [
         ("Produce", total.purgatory.produce),
         ("Fetch", total.purgatory.fetch),

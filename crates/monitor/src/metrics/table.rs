@@ -135,6 +135,10 @@ metrics! {
             "kafka.network:type=RequestMetrics,name=ErrorsPerSec"
             "Error codes in responses, including NONE. Responses above 128 KiB count only for Produce, \
              Fetch, ShareFetch and Metadata.";
+        FailedRequests: Counter "ottla_failed_requests_total" ["fault"]
+            ""
+            "Requests of clients that failed, without the errors of ordinary operation. The fault is cluster, \
+             client or denied.";
         TotalTimeMs: Quantiles "kafka_network_requestmetrics_totaltimems" ["request"]
             "kafka.network:type=RequestMetrics,name=TotalTimeMs"
             "Time from the start of a request to its response.";

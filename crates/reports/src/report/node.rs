@@ -85,6 +85,12 @@ pub struct Sample {
     pub records_in_rate: f64,
     /// Requests of all APIs.
     pub request_rate: f64,
+    /// Requests of clients that failed, without the errors of ordinary operation.
+    #[serde(default)]
+    pub failure_rate: f64,
+    /// Requests of clients with only an error of ordinary operation, such as that of a leader change.
+    #[serde(default)]
+    pub ordinary_error_rate: f64,
     /// Time from the start of a Produce to its response, or `None` if there was none.
     pub produce: Option<Latency>,
     /// Time that a consumer's Fetch took, without its wait for new records.

@@ -520,6 +520,11 @@ impl ShardHost {
                     let mut sampler = self.sampler.borrow_mut();
                     let _ = reply.send(sampler.next_page(is_first, &mailboxes, &mut shard, self.monotonic()));
                 }
+                ShardMessage::Monitor(ShardRequest::TakeFailures(reply)) => {
+                    if !reply.is_closed() {
+                        let _ = reply.send(self.shard.borrow_mut().take_failures());
+                    }
+                }
                 ShardMessage::Monitor(ShardRequest::Respond(response)) => {
                     self.handle_in_round(ShardInput::NodeResponse(response), now);
                 }

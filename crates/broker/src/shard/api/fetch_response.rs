@@ -11,6 +11,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, PartitionId};
 
 use super::Apis;
+use super::failures::{self, RequestErrors};
 use super::fetch_session::FetchContext;
 use super::metadata::{self, LeaderEndpoint};
 use crate::metrics::TopicCounters;
@@ -27,6 +28,7 @@ pub(super) fn encode_error(
     error: ErrorCode,
     sink: &mut ResponseSink,
 ) {
+    failures::record_error(cx, &origin.context, error);
     let head = FetchResponseHead { error_code: error.into(), ..FetchResponseHead::default() };
     encode_empty(cx, origin, head, sink);
 }
@@ -76,6 +78,9 @@ pub(super) fn encode(
             reason: None,
         };
         apis.cx.rejections.record(context, failed.partition.error_code.into(), cause);
+        if matches!(params.reader(), ReaderKind::Consumer) {
+            record_failures(apis.cx, origin, &listed);
+        }
     }
     let codes = listed.iter().map(|(_, fetched)| fetched.partition.error_code);
     apis.cx.metrics.requests.count_errors(ApiKey::Fetch, [ErrorCode::NONE.0].into_iter().chain(codes));
@@ -107,6 +112,14 @@ pub(super) fn encode(
         }
     }
     frame.end();
+}
+
+fn record_failures(cx: &mut ShardContext, origin: &RequestOrigin, listed: &[(&FetchTarget, Fetched)]) {
+    let mut errors = RequestErrors::default();
+    for (target, fetched) in listed {
+        errors.add_topic(target.topic.name(), target.topic.id().0, fetched.partition.error_code);
+    }
+    errors.record(cx, &origin.context);
 }
 
 /// Counts the reads of a fetch, and their records if they are sent. A partition may have been read several

@@ -11,7 +11,7 @@ use ottla_protocol::wire::DecodeError;
 
 use super::{
     Apis, alter_replica_log_dirs, api_versions, decode, delete_records, describe_configs, describe_log_dirs,
-    describe_producers, describe_scram, describe_topic_partitions, fetch, find_coordinator, groups,
+    describe_producers, describe_scram, describe_topic_partitions, failures, fetch, find_coordinator, groups,
     init_producer_id, list_config_resources, list_offsets, metadata, offset_for_leader_epoch, produce, sasl,
     share, telemetry, transactions,
 };
@@ -73,6 +73,7 @@ pub(super) fn run(
                 false => metadata::handle(apis.cx, context, request),
             };
             metadata::count_errors(apis.cx, &response);
+            failures::record_metadata(apis.cx, context, &response);
             respond(sink, context, response)
         }
         ShardApi::SaslHandshake => respond(sink, context, sasl::reject_handshake(&decode(bytes, version)?)),

@@ -13,8 +13,9 @@ use ottla_protocol::messages::response::ResponseKind;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::wire::Reader;
 
-use super::ApiState;
 use super::delayed::DelayedOperation;
+use super::{ApiState, failures};
+use crate::metrics::failures::Resource;
 use crate::metrics::{PurgatorySizes, RequestKind};
 use crate::request::error_codes::error_codes;
 use crate::request::response::{Dispatch, ResponseSink};
@@ -41,7 +42,21 @@ pub(super) struct MeasuredRequest {
     pub version: i16,
     pub is_counted_by_handler: bool,
     /// The sender, if an error in the decoded response is to be logged.
-    pub context: Option<Box<RequestContext>>,
+    pub sender: Option<Box<Sender>>,
+}
+
+/// The sender of a request, to which the errors of the response are attributed.
+pub(super) struct Sender {
+    context: RequestContext,
+    /// The group or the transactional id that the request names.
+    resource: Option<Resource>,
+}
+
+impl Sender {
+    pub fn of(context: &RequestContext, body: &[u8]) -> Box<Self> {
+        let resource = failures::coordinated_resource(context.api_key, context.api_version, body);
+        Box::new(Self { context: context.clone(), resource })
+    }
 }
 
 impl MeasuredRequests {
@@ -118,7 +133,8 @@ impl MeasuredRequest {
             && let Some(response) = sink.bytes.get(start..).and_then(|frame| self.decode(frame))
         {
             let codes = error_codes(&response, self.version);
-            if let Some(context) = &self.context {
+            if let Some(Sender { context, resource }) = self.sender.as_deref() {
+                failures::record_response(cx, context, resource.as_ref(), &response, &codes);
                 cx.rejections.record_response(context, &response, &codes);
             }
             cx.metrics.requests.count_errors(self.kind.api, codes);
@@ -143,7 +159,7 @@ impl MeasuredRequest {
             kind: RequestKind::of(ApiKey::ApiVersions),
             version: 0,
             is_counted_by_handler: false,
-            context: None,
+            sender: None,
         }
     }
 }

@@ -15,11 +15,11 @@ use ottla_protocol::wire::DecodeError;
 
 use super::authorization::resources::{self, Guarded};
 use super::authorization::{Authorization, authorize, is_inter_broker, usage};
-use super::measurement::MeasuredRequest;
+use super::measurement::{MeasuredRequest, Sender};
 use super::request_memory::{self, Admission};
 use super::{
-    ApiState, Apis, api_versions, authentication, delayed, handlers, listener_kind, log_wait, split,
-    throttling,
+    ApiState, Apis, api_versions, authentication, delayed, failures, handlers, listener_kind, log_wait,
+    split, throttling,
 };
 use crate::metrics::RequestKind;
 use crate::request::connection::ConnectionState;
@@ -49,6 +49,16 @@ pub(super) enum RequestError {
     LargeAndDenied(ApiKey),
 }
 
+impl RequestError {
+    /// Returns the error code under which the request counts as failed.
+    fn code(&self) -> ErrorCode {
+        match self {
+            Self::Head(RequestHeadError::UnsupportedVersion { .. }) => ErrorCode::UNSUPPORTED_VERSION,
+            _ => ErrorCode::INVALID_REQUEST,
+        }
+    }
+}
+
 /// A request that has passed the route and authorize stages.
 pub(super) struct AuthorizedRequest {
     pub origin: RequestOrigin,
@@ -73,6 +83,7 @@ pub(crate) fn process(
     now: Now,
 ) -> Dispatch {
     let dispatch = run_stages(apis, connection, request, frame, sink, now).unwrap_or_else(|error| {
+        failures::record_closed(apis.cx, connection, frame.bytes, error.code());
         if let Some(suppressed) = apis.state.rejection_log.allow(now.mono) {
             log_rejection(connection, frame.bytes, &error, suppressed);
         }
@@ -161,8 +172,8 @@ fn run_stages(
         version: head.api_version,
         is_counted_by_handler,
         // On a controller listener, the sender is a node that logs the rejection itself.
-        context: (!is_counted_by_handler && listener == Listener::Broker)
-            .then(|| origin.context.clone().into()),
+        sender: (!is_counted_by_handler && listener == Listener::Broker)
+            .then(|| Sender::of(&origin.context, body.bytes)),
     });
     // The only request that changes the state of its connection, to which handlers have no access.
     if head.api_key == ApiKey::OttlaImpersonate && authorization == Authorization::Allowed {

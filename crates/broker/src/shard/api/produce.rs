@@ -22,10 +22,12 @@ use ottla_protocol::record::BatchHeader;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, TopicId};
 use ottla_protocol::wire::DecodeError;
+use ottla_storage::conditions::is_conflict_message;
 use pending_verification::Writer;
 
 use super::Apis;
 use super::delayed::DelayedOperation;
+use super::failures::RequestErrors;
 use super::metadata::{self, LeaderEndpoint};
 use super::verification::VerificationResult;
 use crate::request::rejection_log::Cause;
@@ -245,6 +247,7 @@ fn build_response(
 ) -> Dispatch {
     if let Some(failed) = outcomes.iter().find(|outcome| outcome.response.error_code != 0) {
         cx.rejections.record(&origin.context, failed.response.error_code.into(), || failed.cause(cx));
+        record_failures(cx, origin, outcomes);
     }
     let codes = outcomes.iter().map(|outcome| outcome.response.error_code);
     if acks == 0 && codes.clone().all(|code| code == 0) {
@@ -257,6 +260,18 @@ fn build_response(
     }
     encode(cx, origin, outcomes, sink);
     Dispatch::Done
+}
+
+#[cold]
+fn record_failures(cx: &mut ShardContext, origin: &RequestOrigin, outcomes: &[Outcome]) {
+    let mut errors = RequestErrors::default();
+    for Outcome { topic, response, .. } in outcomes {
+        // A conflict is a result of a conditional append, and no fault.
+        if !response.error_message.as_deref().is_some_and(is_conflict_message) {
+            errors.add_topic(topic.name(), topic.id().0, response.error_code);
+        }
+    }
+    errors.record(cx, &origin.context);
 }
 
 /// Appends this shard's part of another shard's Produce.

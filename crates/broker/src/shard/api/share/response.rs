@@ -20,6 +20,7 @@ use ottla_storage::log::Region;
 use crate::metrics::TopicCounters;
 use crate::request::RequestOrigin;
 use crate::request::response::{FrameWriter, ResponseSink};
+use crate::shard::api::failures;
 use crate::shard::api::metadata::{self, LeaderEndpoint};
 use crate::shard::context::ShardContext;
 use crate::shard::rpc::share::{AcquiredPartition, ShareError};
@@ -120,6 +121,7 @@ pub(super) fn send_fetched(
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
         let codes = [response.error_code].into_iter().chain(partitions.map(|it| it.error_code));
         cx.metrics.requests.count_errors(ApiKey::ShareFetch, codes);
+        failures::record_share_fetch(cx, &origin.context, &response);
     }
     cx.respond(origin.request, sink);
 }
