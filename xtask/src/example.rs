@@ -6,7 +6,7 @@
 use std::io::{BufRead, BufReader};
 use std::path::{self, Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use anyhow::{Context, bail, ensure};
@@ -80,6 +80,9 @@ const EXAMPLES: &[Example] = &[
 /// The oldest Java release that Kafka 4's tools and the engines support.
 const JAVA_VERSION_MIN: u32 = 17;
 
+/// Time after an example within which the warnings about its deliberate faults must end.
+const WARNINGS_TIMEOUT: Duration = Duration::from_secs(70);
+
 /// Options of `cargo xtask example`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
@@ -99,6 +102,9 @@ pub struct Options {
     /// Start the broker from this binary (default: the release build).
     #[arg(long, value_name = "PATH", env = "OTTLA_BIN")]
     binary: Option<PathBuf>,
+    /// Fail if the example leaves a lasting warning in `ottla diagnose`.
+    #[arg(long, conflicts_with = "bootstrap_server")]
+    diagnose: bool,
     /// Arguments for the example itself; see its README.
     #[arg(last = true)]
     arguments: Vec<String>,
@@ -129,7 +135,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         fs::remove_dir_all(&output_dir).with_context(|| format!("cannot remove {}", output_dir.display()))?;
     }
     fs::create_dir_all(&output_dir).with_context(|| format!("cannot create {}", output_dir.display()))?;
-    let (address, _broker) = match &options.bootstrap_server {
+    let (address, broker) = match &options.bootstrap_server {
         Some(address) => (address.clone(), None),
         None => {
             let (address, broker) = Broker::start(example, options.binary.as_deref(), &output_dir)?;
@@ -144,6 +150,13 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     command.args(["--bootstrap-server", &address]).args(&options.arguments).current_dir(&output_dir);
     let status = command.status().with_context(|| format!("cannot start {name}"))?;
     ensure!(status.success(), "\n{name} failed ({status}); its logs are in {}", output_dir.display());
+
+    if options.diagnose
+        && let Some(broker) = &broker
+    {
+        broker.wait_for_no_warning(&address)?;
+    }
+
     println!(
         "\n{name} passed in {} s; its files are in {}",
         started.elapsed().as_secs(),
@@ -231,6 +244,7 @@ fn java_version(output: &str) -> Option<u32> {
 /// A temporary broker. It is killed, and its data removed, when this is dropped.
 struct Broker {
     process: Child,
+    binary: PathBuf,
     /// The URL of its schema registry.
     registry: String,
     _data_dir: tempfile::TempDir,
@@ -251,7 +265,7 @@ impl Broker {
             .stderr(fs::File::create(&log)?)
             .spawn()
             .with_context(|| format!("cannot start {}", binary.display()))?;
-        let mut broker = Self { process, registry: String::new(), _data_dir: data_dir };
+        let mut broker = Self { process, binary, registry: String::new(), _data_dir: data_dir };
         let stdout = broker.process.stdout.as_mut().context("the broker has no stdout")?;
         let mut lines = BufReader::new(stdout).lines().map_while(Result::ok).inspect(|line| {
             broker.registry.extend(line.strip_prefix("registry "));
@@ -260,6 +274,29 @@ impl Broker {
         match address {
             Some(address) => Ok((address, broker)),
             None => bail!("the broker did not start:\n{}", fs::read_to_string(log)?.trim_end()),
+        }
+    }
+
+    /// Waits until the diagnosis has no warning, except about the free space of this machine's disk.
+    fn wait_for_no_warning(&self, address: &str) -> anyhow::Result<()> {
+        let started = Instant::now();
+        let is_problem = |line: &&str| line.starts_with("warning: ") || line.starts_with("critical: ");
+
+        loop {
+            let mut diagnose = Command::new(&self.binary);
+            diagnose.args(["diagnose", "--bootstrap-server", address]).env("OTTLA_PROFILE", "none");
+            let output = diagnose.output().context("cannot run the diagnosis")?;
+            let text = String::from_utf8_lossy(&output.stdout);
+            ensure!(!text.is_empty(), "the diagnosis failed: {}", String::from_utf8_lossy(&output.stderr));
+
+            let mut problems = text.lines().filter(is_problem);
+            let Some(problem) = problems.find(|line| !line.ends_with("[disk_almost_full]")) else {
+                return Ok(());
+            };
+            ensure!(started.elapsed() < WARNINGS_TIMEOUT, "the example has left a warning:\n{text}");
+
+            println!("Waiting for the end of this {problem}");
+            std::thread::sleep(Duration::from_secs(5));
         }
     }
 }
@@ -300,7 +337,10 @@ mod tests {
             assert!(readme.contains(&format!("]({name})")), "examples/README.md does not link to {name}");
             let line = format!("cargo xtask example {name}");
             let mut commands = crate::full::SUITES.iter().flat_map(|suite| suite.commands);
-            assert!(commands.any(|command| *command == line), "no full suite runs {name}");
+            assert!(
+                commands.any(|command| command.trim_end_matches(" --diagnose") == line),
+                "no full suite runs {name}"
+            );
         }
     }
 }

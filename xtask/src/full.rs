@@ -242,12 +242,12 @@ pub const SUITES: &[Suite] = &[
         "examples",
         "the examples of the six use cases",
         &[
-            "cargo xtask example messaging",
-            "cargo xtask example stream-processing",
-            "cargo xtask example log-aggregation",
-            "cargo xtask example metrics",
-            "cargo xtask example activity-tracking",
-            "cargo xtask example event-sourcing",
+            "cargo xtask example messaging --diagnose",
+            "cargo xtask example stream-processing --diagnose",
+            "cargo xtask example log-aggregation --diagnose",
+            "cargo xtask example metrics --diagnose",
+            "cargo xtask example activity-tracking --diagnose",
+            "cargo xtask example event-sourcing --diagnose",
         ],
     ),
     long(
