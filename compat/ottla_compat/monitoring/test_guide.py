@@ -29,6 +29,7 @@ TESTED_IN_RUST = {
 }
 # The findings whose remedy has no `ottla` command that changes something.
 WITHOUT_COMMAND = """
+    stale_samples
     balancer_failing cannot_create_topic cluster_id_mismatch delay_blocked delay_late disk_offline
     stuck_rebalance
     disk_stalled duplicate_node_id early_fence false_fence mirror_not_synchronized no_controller
