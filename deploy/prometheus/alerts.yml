@@ -252,6 +252,24 @@ groups:
           description: Raise the topic's retention until the group has caught up.
           runbook: docs/guide/monitoring/runbooks.md#ottlaconsumergroupnearretention
 
+      - alert: OttlaRequestsFailing
+        expr: rate(ottla_failed_requests_total{fault="cluster"}[2m]) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} keeps failing the requests of clients"
+          description: Run `ottla diagnose` for the error, the topics and the clients.
+          runbook: docs/guide/monitoring/runbooks.md#ottlarequestsfailing
+
+      - alert: OttlaRequestsRejected
+        expr: rate(ottla_failed_requests_total{fault!="cluster"}[2m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps receiving invalid or unauthorized requests"
+          description: An application may be losing records. `ottla diagnose` names it.
+          runbook: docs/guide/monitoring/runbooks.md#ottlarequestsrejected
+
       - alert: OttlaLateTransactions
         expr: kafka_server_replicamanager_partitionswithlatetransactionscount > 0
         for: 5m
