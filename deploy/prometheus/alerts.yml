@@ -171,6 +171,44 @@ groups:
           description: The log line "remote read failed" has the error. Check the object store.
           runbook: docs/guide/monitoring/runbooks.md#ottlaremotereadsfailing
 
+      - alert: OttlaSlowRequests
+        expr: ottla_slow_request_kinds > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} responds much more slowly than usual"
+          description: "`ottla diagnose` names the requests, and the cause if it is known."
+          runbook: docs/guide/monitoring/runbooks.md#ottlaslowrequests
+
+      - alert: OttlaSlowDisk
+        expr: >-
+          rate(ottla_disk_operation_duration_seconds_sum[5m])
+          / rate(ottla_disk_operation_duration_seconds_count[5m]) > 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A {{ $labels.operation }} in {{ $labels.log_directory }} of {{ $labels.instance }} is slow"
+          description: "Writes with acks=all wait for the slowest disk of the ISR. Check the device."
+          runbook: docs/guide/monitoring/runbooks.md#ottlaslowdisk
+
+      - alert: OttlaSlowFollower
+        expr: ottla_follower_delay_seconds > 0.25
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Broker {{ $labels.follower }} copies the records of {{ $labels.instance }} slowly"
+          description: "It is still in the ISR, so consumers and writes with acks=all wait for it."
+          runbook: docs/guide/monitoring/runbooks.md#ottlaslowfollower
+
+      - alert: OttlaShardsDelayed
+        expr: ottla_shard_delay_seconds > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Requests wait {{ $value | humanizeDuration }} for the shards of {{ $labels.instance }}"
+          description: "The broker is overloaded, or its process does not get a CPU."
+          runbook: docs/guide/monitoring/runbooks.md#ottlashardsdelayed
+
       - alert: OttlaShardsOverloaded
         expr: avg_over_time(kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent[5m]) < 0.4
         for: 5m

@@ -31,6 +31,13 @@ FAULTS = {
     "OttlaRemoteReadsFailing": {
         'kafka_server_brokertopicmetrics_remotefetcherrors_total{topic="t"}': "0x57 1x2 1+9x60"
     },
+    "OttlaSlowRequests": {"ottla_slow_request_kinds": "0x60 1x60"},
+    "OttlaSlowDisk": {
+        "ottla_disk_operation_duration_seconds_sum": "0+1x60 70+10x60",
+        "ottla_disk_operation_duration_seconds_count": "0+100x121",
+    },
+    "OttlaSlowFollower": {'ottla_follower_delay_seconds{follower="3"}': "0.01x60 0.4x60"},
+    "OttlaShardsDelayed": {"ottla_shard_delay_seconds": "0.001x60 0.3x60"},
     "OttlaShardsOverloaded": {
         "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent": "0.9x60 0.1x60"
     },
