@@ -11,6 +11,7 @@ use ottla_protocol::wire::Reader;
 
 use crate::request::{ConnectionId, RequestContext};
 use crate::security::Principal;
+use crate::security::sasl::LoginAttempt;
 use crate::security::sasl::session::SharedSession;
 use crate::usage::UsageAccount;
 
@@ -131,6 +132,12 @@ impl ConnectionState {
     #[must_use]
     pub fn is_logging_in(&self) -> bool {
         self.sasl.is_some() && self.principal == Principal::Anonymous
+    }
+
+    /// Returns the latest login, or `None` if the listener does not use SASL.
+    #[must_use]
+    pub fn login_attempt(&self) -> Option<LoginAttempt> {
+        Some(self.sasl.as_ref()?.lock().attempt.clone())
     }
 
     /// Records the client's library from the body of an ApiVersions request, unless it is known or invalid.

@@ -83,6 +83,16 @@ impl Mechanism {
     }
 }
 
+/// The known facts about the latest login of a connection.
+#[derive(Clone, Debug, Default)]
+pub struct LoginAttempt {
+    /// The user that the client has claimed to be with PLAIN or SCRAM, if that user exists. Any other name is
+    /// omitted, because it may be a password in the wrong field.
+    pub user: Option<Arc<str>>,
+    /// The cause of the failure, or `None` if the login has not failed.
+    pub failure: Option<String>,
+}
+
 /// The inputs of a login besides the client's frames.
 pub(crate) struct LoginContext<'a> {
     pub scram: &'a ScramImage,

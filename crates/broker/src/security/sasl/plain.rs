@@ -1,6 +1,7 @@
 //! The PLAIN mechanism. Source: RFC 4616; Kafka `PlainSaslServer`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ottla_protocol::collect::CollectTree;
 use sha2::{Digest, Sha256};
@@ -26,6 +27,13 @@ impl<'a> FromIterator<(&'a str, &'a str)> for PlainUsers {
 }
 
 impl PlainUsers {
+    /// Returns the user that `message` names, if that user exists.
+    pub(super) fn claimed_user(&self, message: &[u8]) -> Option<Arc<str>> {
+        let name = message.split(|byte| *byte == 0).nth(1)?;
+        let name = str::from_utf8(name).ok()?;
+        self.0.contains_key(name).then(|| name.into())
+    }
+
     /// Checks the message `authzid NUL name NUL password`.
     pub(super) fn authenticate(&self, message: &[u8]) -> Result<Success, Failure> {
         let parts: Vec<_> = message.splitn(4, |byte| *byte == 0).collect();

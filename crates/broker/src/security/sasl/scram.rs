@@ -83,6 +83,20 @@ pub(super) fn first(
     Ok(Step::Challenge(challenge.into_bytes(), Exchange::ScramFinal(Box::new(next))))
 }
 
+/// Returns the owner of the token that a first message names, or its user if that one has a credential for any
+/// SCRAM mechanism.
+pub(super) fn claimed_user(message: &[u8], cx: &LoginContext<'_>) -> Option<Arc<str>> {
+    let first = parse_first(message)?;
+    if first.is_token {
+        let owner = &cx.tokens.by_id.get(first.name.as_str())?.owner;
+        return Some(owner.strip_prefix("User:").unwrap_or(owner).into());
+    }
+
+    let mechanisms = [ScramMechanism::Sha256, ScramMechanism::Sha512];
+    let exists = mechanisms.into_iter().any(|mechanism| user_account(mechanism, &first.name, cx).is_ok());
+    exists.then(|| first.name.into())
+}
+
 impl Challenged {
     /// Handles the client's final message.
     pub(super) fn finish(mut self, message: &[u8]) -> Result<Step, Failure> {

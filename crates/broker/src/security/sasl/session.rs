@@ -26,8 +26,8 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::wire::Reader;
 
 use super::{
-    EnabledMechanism, Exchange, Failure, FailureMessage, LoginContext, Mechanism, SMALL_FRAME_SIZE_MAX,
-    SaslListener, Step, Success, Verification, Verified, gssapi, oauthbearer, scram,
+    EnabledMechanism, Exchange, Failure, FailureMessage, LoginAttempt, LoginContext, Mechanism,
+    SMALL_FRAME_SIZE_MAX, SaslListener, Step, Success, Verification, Verified, gssapi, oauthbearer, scram,
 };
 use crate::request::response::{FrameWriter, ResponseSink};
 use crate::security::Principal;
@@ -45,8 +45,14 @@ pub(crate) struct SharedSession(Arc<Mutex<Session>>);
 impl SharedSession {
     pub fn new(listener: Arc<SaslListener>) -> Self {
         let state = State::Start { api_versions_left: API_VERSIONS_ATTEMPTS_MAX };
-        let session =
-            Session { listener, state, mechanism_index: 0, login: None, may_renew_at: Monotonic(0) };
+        let session = Session {
+            listener,
+            state,
+            mechanism_index: 0,
+            login: None,
+            may_renew_at: Monotonic(0),
+            attempt: LoginAttempt::default(),
+        };
         Self(Arc::new(Mutex::new(session)))
     }
 
@@ -71,6 +77,7 @@ pub(crate) struct Session {
     login: Option<Login>,
     /// Earliest start of the next re-authentication.
     may_renew_at: Monotonic,
+    pub attempt: LoginAttempt,
 }
 
 enum State {
@@ -125,6 +132,11 @@ pub(crate) enum Action {
 impl Session {
     pub fn failure_delay(&self) -> Duration {
         self.listener.failure_delay
+    }
+
+    /// Returns `true` before the first handshake. Until then, each frame has a request header.
+    pub fn awaits_handshake(&self) -> bool {
+        matches!(self.state, State::Start { .. })
     }
 
     /// Returns `true` if a login has ever succeeded.
@@ -263,7 +275,20 @@ impl Session {
         self.apply(step.unwrap_or_else(Step::Failure), framing, cx.now)
     }
 
-    fn evaluate(&self, exchange: Exchange, token: &[u8], cx: &mut LoginContext<'_>) -> Result<Step, Failure> {
+    fn evaluate(
+        &mut self,
+        exchange: Exchange,
+        token: &[u8],
+        cx: &mut LoginContext<'_>,
+    ) -> Result<Step, Failure> {
+        if matches!(exchange, Exchange::First) {
+            self.attempt.user = match &self.mechanism().mechanism {
+                Mechanism::Plain(users) => users.claimed_user(token),
+                Mechanism::Scram(_) => scram::claimed_user(token, cx),
+                Mechanism::OAuthBearer(_) | Mechanism::Gssapi(_) => None,
+            };
+        }
+
         match exchange {
             Exchange::First => match &self.mechanism().mechanism {
                 Mechanism::Plain(users) => users.authenticate(token).map(Step::Success),

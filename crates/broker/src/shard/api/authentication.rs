@@ -54,6 +54,7 @@ pub(crate) struct LoginRequest {
     session: SharedSession,
     remote_addr: SocketAddr,
     listener: Arc<str>,
+    client_id: Option<Arc<str>>,
 }
 
 /// Makes a new connection authenticate before it is served, and starts its deadline.
@@ -84,7 +85,16 @@ pub(super) fn authenticate(
     let token_secret = config.delegation_tokens.secret.as_ref();
     let mut cx =
         LoginContext { scram: &image.scram, tokens: &image.delegation_tokens, token_secret, secrets, now };
-    let action = session.lock().receive(frame, &mut cx);
+    let mut locked = session.lock();
+    let has_header = locked.awaits_handshake();
+    let action = locked.receive(frame, &mut cx);
+    drop(locked);
+
+    // A later frame may be a bare token, whose secret must not be mistaken for a client id.
+    if has_header && let Ok(head) = frame::decode_request_head(frame) {
+        connection.share_client_id(head.client_id.as_deref());
+    }
+
     let action = match action {
         Action::Serve(principal) => {
             connection.set_principal(principal);
@@ -112,7 +122,8 @@ pub(super) fn authenticate(
     };
     let remote_addr = connection.remote_addr();
     let listener = Arc::clone(connection.listener());
-    defer(apis, LoginRequest { id, session, remote_addr, listener }, action, now);
+    let client_id = connection.client_id().cloned();
+    defer(apis, LoginRequest { id, session, remote_addr, listener, client_id }, action, now);
     Some(Dispatch::Deferred)
 }
 
@@ -161,8 +172,13 @@ fn defer(apis: &mut Apis<'_>, request: LoginRequest, action: Action, now: Now) {
             if let Some(suppressed) = apis.state.logins.failure_log.allow(now.mono) {
                 let address = request.remote_addr;
                 let listener = &*request.listener;
-                tracing::warn!(%address, listener, reason, suppressed, "authentication failed");
+                let user = request.session.lock().attempt.user.clone();
+                let user = user.as_deref();
+                let client_id = request.client_id.as_deref();
+                tracing::warn!(user, client_id, %address, listener, reason, suppressed, "authentication failed");
             }
+            request.session.lock().attempt.failure = Some(reason);
+
             let deadline = now.mono + request.session.lock().failure_delay();
             park(apis, connection, DelayedLogin::Failure(request.id, response), deadline);
         }
