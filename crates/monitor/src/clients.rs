@@ -1,5 +1,6 @@
 //! The clients of this node: their connections, rates, throttling and telemetry.
 
+mod arrivals;
 mod otlp;
 mod table;
 mod telemetry;
@@ -12,14 +13,17 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_broker::request::connection::ClientSoftware;
 use ottla_broker::telemetry::TelemetryQueue;
+use ottla_client::Address;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::error::ErrorCode;
 use ottla_reports::report::{ClientDetails, ClientQuery, ClientReport, ClientsQuery, Finding, Listing};
 use tokio::sync::oneshot;
 
+use self::arrivals::Arrivals;
 use self::table::{ClientTable, Origin};
 use self::telemetry::PushCounts;
 use crate::Monitor;
+use crate::expiry::ClientCertificate;
 use crate::host::ShardRequest;
 use crate::metrics::{Metric, Writer};
 use crate::sources::Sources;
@@ -50,6 +54,22 @@ struct State {
     /// By shard.
     software: BTreeMap<usize, SoftwareCounts>,
     pushes: PushCounts,
+    /// By listener.
+    arrivals: BTreeMap<Arc<str>, Arrivals>,
+}
+
+impl State {
+    fn arrivals_of(&mut self, listener: &Arc<str>) -> &mut Arrivals {
+        self.arrivals.entry(Arc::clone(listener)).or_default()
+    }
+
+    fn observe_arrival(&mut self, origin: Origin, connection: &ConnectionSample) {
+        // The services of a node, such as `ottla-registry`, reach it at its bound address.
+        let is_service = connection.client_id.starts_with("ottla-") && &*connection.client_id != "ottla-cli";
+        if origin == Origin::Application && !is_service {
+            self.arrivals_of(&connection.listener).observe(connection);
+        }
+    }
 }
 
 impl Clients {
@@ -71,6 +91,35 @@ impl Clients {
             state.pushes += counts;
             instances.into_iter().for_each(|(key, instance)| state.table.add_telemetry(&key, instance));
         }
+    }
+
+    /// Probes each advertised address of this broker at which no client arrives.
+    pub async fn check_advertised_addresses(&self, sources: &Sources) {
+        let image = sources.image();
+        let Some(broker) = image.cluster.brokers.get(&sources.config.node.id) else { return };
+
+        let listeners: Vec<_> = self.lock().arrivals.keys().cloned().collect();
+        for listener in listeners {
+            let Some(endpoint) = broker.endpoint(&listener) else {
+                self.lock().arrivals.remove(&listener);
+                continue;
+            };
+            let address = Address::new(&*endpoint.host, endpoint.port);
+            self.lock().arrivals_of(&listener).end_sample(&address, sources.host.now().mono);
+
+            let is_suspect = self.lock().arrivals_of(&listener).is_suspect();
+            if is_suspect {
+                let is_reachable = ottla_reports::accepts_connections(&address).await;
+                self.lock().arrivals_of(&listener).on_probe(is_reachable);
+            }
+        }
+    }
+
+    /// Returns the certificates of the recent applications. Each node reports its own certificate itself.
+    pub fn certificates(&self) -> Vec<ClientCertificate> {
+        let state = self.lock();
+        let applications = state.table.iter().filter(|client| !client.is_internal());
+        applications.filter_map(|client| client.certificate()).collect()
     }
 
     pub fn list(
@@ -154,6 +203,10 @@ impl Clients {
                 break;
             }
         }
+
+        findings.extend(
+            state.arrivals.iter().filter_map(|(listener, arrivals)| arrivals.finding(node, listener)),
+        );
         findings
     }
 
@@ -170,10 +223,16 @@ impl Clients {
             let mut state = self.lock();
             for connection in open {
                 count_software(&mut software, &connection);
-                state.table.add_open(origin(sources, &connection), connection);
+                let origin = origin(sources, &connection);
+                state.observe_arrival(origin, &connection);
+                state.table.add_open(origin, connection);
             }
             if let Some(end) = end {
-                end.closed.iter().for_each(|it| state.table.add_closed(origin(sources, it), it));
+                for connection in &end.closed {
+                    let origin = origin(sources, connection);
+                    state.observe_arrival(origin, connection);
+                    state.table.add_closed(origin, connection);
+                }
                 state.software.insert(index, software);
                 return Some(end.telemetry);
             }

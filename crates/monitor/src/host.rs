@@ -12,6 +12,8 @@ use ottla_client::{BoxFuture, ConnectionOptions};
 use ottla_protocol::time::Now;
 use tokio::sync::oneshot;
 
+use crate::connections::ConnectionProblems;
+use crate::expiry::Certificate;
 use crate::service_requests::ServiceRequest;
 use crate::usage::ConnectionPage;
 
@@ -35,6 +37,12 @@ pub trait Host: Send + Sync {
 
     /// Returns the number of failed TLS handshakes of each listener.
     fn failed_handshakes(&self) -> BTreeMap<Arc<str>, u64>;
+
+    /// Returns the table in which the listeners and the shards record the problems of connections.
+    fn connection_problems(&self) -> &ConnectionProblems;
+
+    /// Returns the certificates on which each TLS listener depends now, by listener name.
+    fn certificates(&self) -> BTreeMap<String, Vec<Certificate>>;
 
     /// Passes a request to the schema registry, with the rights of the sender of `context`.
     fn call_registry(

@@ -33,8 +33,8 @@ use crate::topic_history::TopicHistory;
 use crate::usage_table::UsageTable;
 use crate::viewer::Viewer;
 use crate::{
-    balancer, budgets, clients, events, fences, groups, logged_errors, mirror_state, partitions, probes,
-    queue_state, safe_mode, traffic,
+    balancer, budgets, clients, connections, events, expiry, fences, groups, logged_errors, mirror_state,
+    partitions, probes, queue_state, safe_mode, traffic,
 };
 
 type Encoder = Box<dyn FnOnce() -> Result<Vec<u8>, ErrorCode> + Send>;
@@ -94,6 +94,9 @@ impl Monitor {
                 repeat(interval, async || self.failures.sample(&self.sources).await),
                 repeat(queue_interval, async || self.queues.sample(&self.sources).await),
                 repeat(interval, async || UsageTable::sample(Arc::clone(&self)).await),
+                repeat(interval, async || self.sources.host.connection_problems().end_sample()),
+                repeat(interval, async || self.clients.check_advertised_addresses(&self.sources).await),
+                repeat(expiry::LOG_INTERVAL, async || expiry::log_certificates(&self.sources)),
                 self.traffic.run(&self.sources),
                 TopicHistory::run(&self),
                 Latency::run(&self),
@@ -108,6 +111,8 @@ impl Monitor {
         self.partitions.write_metrics(self, out);
         self.latency.write_metrics(&self.sources, out);
         self.clients.write_metrics(self, out);
+        self.sources.host.connection_problems().write_metrics(out);
+        expiry::write_metrics(self, out);
         self.queues.write_metrics(self, out);
         self.mirrors.write_metrics(self, out);
         self.usage_table.write_metrics(out);
@@ -242,6 +247,7 @@ impl Monitor {
 
             AnyQuery::Clients(query) => json(query, &clients.list(viewer, query)?),
             AnyQuery::Failures(query) => json(query, &self.failures.list(viewer, query)?),
+            AnyQuery::ConnectionProblems(query) => json(query, &connections::list(&self.sources, viewer)?),
             AnyQuery::Client(query) => json(query, &clients.describe(viewer, query)?),
 
             AnyQuery::Mirrors(query) => json(query, &self.mirrors.reports(viewer)?),
@@ -257,6 +263,8 @@ impl Monitor {
                     self.mirrors.findings(self, viewer),
                     clients.findings(self, viewer),
                     self.failures.findings(&self.sources, viewer),
+                    connections::findings(&self.sources, viewer),
+                    expiry::findings(self, viewer),
                     budgets::findings(&self.sources, viewer),
                     balancer::findings(self, viewer),
                     crate::registry::findings(self, viewer),

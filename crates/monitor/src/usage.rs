@@ -9,7 +9,10 @@ use ottla_broker::request::connection::ClientSoftware;
 use ottla_broker::security::Principal;
 use ottla_broker::telemetry::TelemetryQueue;
 use ottla_metadata::image::ClientQuotaType;
+use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::Monotonic;
+
+use crate::expiry::Certificate;
 
 /// Maximum size in bytes of a reported client id. The protocol allows 32 KiB.
 const CLIENT_ID_SIZE_MAX: usize = 255;
@@ -50,6 +53,39 @@ pub struct ConnectionSample {
     pub recent: Usage,
     /// The quota of its latest throttle time.
     pub throttled_by: Option<ClientQuotaType>,
+    /// The highest stage of its requests.
+    pub stage: Stage,
+    /// The certificate of the client's chain that expires first, if the client has sent one.
+    pub certificate: Option<Arc<Certificate>>,
+}
+
+/// The progress of a client from its bootstrap address to the address that a broker advertises.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stage {
+    /// The client has not asked for the addresses of brokers.
+    #[default]
+    Connected,
+    /// The client has asked for the addresses.
+    Bootstrapped,
+    /// The client has sent a request that it normally sends to an advertised address.
+    Arrived,
+}
+
+impl Stage {
+    /// Returns the stage that a request of `api` shows.
+    #[must_use]
+    pub fn of(api: ApiKey) -> Self {
+        match api {
+            ApiKey::ApiVersions
+            | ApiKey::SaslHandshake
+            | ApiKey::SaslAuthenticate
+            | ApiKey::InitProducerId
+            | ApiKey::GetTelemetrySubscriptions
+            | ApiKey::PushTelemetry => Self::Connected,
+            ApiKey::Metadata | ApiKey::DescribeCluster | ApiKey::FindCoordinator => Self::Bootstrapped,
+            _ => Self::Arrived,
+        }
+    }
 }
 
 /// A part of a shard's connections.

@@ -6,6 +6,7 @@
 
 mod balancer;
 mod clients;
+mod connections;
 mod events;
 mod failures;
 mod findings;
@@ -25,6 +26,7 @@ use serde::{Deserialize, Serialize};
 
 pub use balancer::*;
 pub use clients::*;
+pub use connections::*;
 pub use events::*;
 pub use failures::*;
 pub use findings::*;
@@ -99,6 +101,7 @@ queries! {
     Clients(ClientsQuery) -> Listing<ClientReport>;
     Client(ClientQuery) -> Listing<ClientDetails>;
     Failures(FailuresQuery) -> Listing<FailureReport>;
+    ConnectionProblems(ConnectionProblemsQuery) -> Vec<ConnectionProblem>;
     Registry(RegistryQuery) -> RegistryResponse;
     Mirrors(MirrorsQuery) -> Vec<MirrorReport>;
     MirrorSource(SourceQuery) -> Result<SourceReply, String>;

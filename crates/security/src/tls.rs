@@ -6,6 +6,7 @@
 mod client;
 mod der;
 mod differences;
+mod expiry;
 mod host_name;
 mod jks;
 mod mapping_rules;
@@ -29,6 +30,7 @@ use std::sync::Arc;
 
 pub use client::ClientTls;
 pub use differences::differences;
+pub use expiry::Expiry;
 pub use mapping_rules::PrincipalMappingRules;
 pub use replacement::{check_handshake, check_replacement};
 pub use server::{ClientAuth, ServerTls};

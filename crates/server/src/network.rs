@@ -15,5 +15,6 @@ pub(crate) mod listener;
 pub(crate) mod memory_budget;
 mod mute;
 mod output;
+pub(crate) mod problems;
 mod stream;
 pub(crate) mod usage;

@@ -2,7 +2,7 @@
 //! connections.
 
 mod sasl;
-mod tls;
+pub(crate) mod tls;
 mod tls_reload;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -14,6 +14,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_reports::report::{ClientDetails, ClientReport, ConnectionReport, Throttling};
 
 use super::telemetry::Instance;
+use crate::expiry::{Certificate, ClientCertificate};
 use crate::usage::{ConnectionSample, Usage};
 use crate::viewer::Viewer;
 
@@ -73,6 +74,9 @@ struct Client {
     next: ClientSample,
     /// Oldest first.
     instances: Vec<Instance>,
+    /// The certificate of the newest connection. Older connections keep theirs after a renewal.
+    certificate: Option<Arc<Certificate>>,
+    newest_opened_at: Monotonic,
 }
 
 #[derive(Default)]
@@ -186,11 +190,17 @@ impl ClientTable {
             latest: ClientSample::default(),
             next: ClientSample::default(),
             instances: Vec::new(),
+            certificate: None,
+            newest_opened_at: Monotonic(0),
         });
         if origin == Origin::Internal {
             client.origin = origin;
         }
         client.software = software.clone();
+        if connection.opened_at >= client.newest_opened_at {
+            client.newest_opened_at = connection.opened_at;
+            client.certificate.clone_from(&connection.certificate);
+        }
         let usage = &mut client.next.usage;
         if recent.throttle_time > usage.throttle_time {
             usage.throttle_time = recent.throttle_time;
@@ -213,6 +223,15 @@ impl ClientView<'_> {
 
     pub fn is_connected(&self) -> bool {
         self.client.latest.open_count > 0
+    }
+
+    pub fn certificate(&self) -> Option<ClientCertificate> {
+        let certificate = self.client.certificate.clone()?;
+        Some(ClientCertificate {
+            client_id: Arc::clone(&self.key.client_id),
+            host: self.key.host,
+            certificate,
+        })
     }
 
     pub fn instance_count(&self) -> usize {
@@ -318,6 +337,8 @@ mod tests {
 
     fn connection(client_id: &str, recent: Usage) -> ConnectionSample {
         ConnectionSample {
+            stage: crate::usage::Stage::Arrived,
+            certificate: None,
             client_id: client_id.into(),
             principal: Some(Principal::Anonymous),
             address: ([127, 0, 0, 1], 50_000).into(),

@@ -236,6 +236,18 @@ metrics! {
             ""
             "Bytes of records that a principal has written (`in`) or read (`out`). Beyond 2,000 series, the \
              principal is `(other)`.";
+        ConnectionProblems: Counter "ottla_connection_problems_total" ["kind"]
+            ""
+            "Failed logins and handshakes, invalid frames, and limited, waiting and short connections.";
+        CertificateExpiry: Gauge "ottla_certificate_expiry_timestamp_seconds" []
+            ""
+            "Unix time at which the first certificate of a listener or of its CAs expires; `+Inf` without any.";
+        ClientCertificateExpiry: Gauge "ottla_client_certificate_expiry_timestamp_seconds" []
+            ""
+            "Unix time at which the first certificate of a recent client expires; `+Inf` without any.";
+        TokenExpiry: Gauge "ottla_delegation_token_expiry_timestamp_seconds" []
+            ""
+            "Unix time at which the first owner loses its last valid delegation token; `+Inf` without any.";
         TelemetryInstances: Gauge "ottla_telemetry_instances" []
             ""
             "Number of client instances whose pushed metrics the node keeps.";

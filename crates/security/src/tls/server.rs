@@ -8,9 +8,10 @@ use rustls::pki_types::CertificateDer;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::CertifiedKey;
 
+use super::expiry::{self, Expiry};
 use super::mapping_rules::PrincipalMappingRules;
 use super::stores::Stores;
-use super::trust::{Role, parse_certificate};
+use super::trust::{Role, TrustStore, parse_certificate};
 use super::verifiers::{ClientVerifier, KeySelector};
 use super::{TlsConfigError, name, non_blank, policy};
 use crate::Configs;
@@ -35,6 +36,7 @@ pub struct ServerTls {
     client_auth: ClientAuth,
     rules: Arc<PrincipalMappingRules>,
     keys: Arc<[Arc<CertifiedKey>]>,
+    trust_store: Arc<TrustStore>,
 }
 
 impl ServerTls {
@@ -59,6 +61,7 @@ impl ServerTls {
             client_auth,
             rules: Arc::new(rules),
             keys: stores.keys.clone().into(),
+            trust_store: stores.trust(),
         })
     }
 
@@ -88,6 +91,12 @@ impl ServerTls {
     #[must_use]
     pub fn client_auth(&self) -> ClientAuth {
         self.client_auth
+    }
+
+    /// Returns the certificate that expires first among a client's validated `chain` and its trusted issuer.
+    #[must_use]
+    pub fn first_expiry(&self, chain: &[CertificateDer<'_>]) -> Option<Expiry> {
+        expiry::of_path(chain, &self.trust_store).into_iter().min_by_key(|expiry| expiry.not_after)
     }
 
     /// Returns the principal name of a client whose validated certificate is `leaf`.

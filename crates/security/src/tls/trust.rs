@@ -89,7 +89,8 @@ impl TrustStore {
         self.by_subject.values().flatten().filter_map(|der| Certificate::parse(der).ok())
     }
 
-    fn named(&self, subject: &CanonicalName) -> impl Iterator<Item = Certificate<'_>> + use<'_> {
+    /// Returns the trusted certificates with this subject.
+    pub fn named(&self, subject: &CanonicalName) -> impl Iterator<Item = Certificate<'_>> + use<'_> {
         self.by_subject.get(subject).into_iter().flatten().filter_map(|der| Certificate::parse(der).ok())
     }
 }

@@ -1,10 +1,14 @@
 //! Accept loops, which admit new connections and distribute them over the shards.
 
+use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_broker::quota::connection_rate::ConnectionThrottle;
 use ottla_metadata::image::SecurityProtocol;
+use ottla_monitor::connections::Peer;
+use ottla_reports::report::ConnectionProblemKind;
 use tokio::task::JoinSet;
 
 use super::admission::{Admission, Admitted};
@@ -15,6 +19,8 @@ use crate::security::{NodeSecurity, uses_tls};
 /// Maximum number of rejected connections that one listening socket holds open. Further ones are closed at
 /// once.
 const HELD_MAX: usize = 64;
+/// Interval at which a connection that waits for a slot is reported to the monitor.
+const WAIT_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A notification from the listeners to a shard.
 pub(crate) enum ListenerEvent {
@@ -96,14 +102,18 @@ impl Acceptor {
                 Ok((stream, remote_addr)) => {
                     match self.admission.throttle(&self.listener, remote_addr.ip()) {
                         ConnectionThrottle::Delay(Duration::ZERO) => {}
-                        ConnectionThrottle::Delay(delay) => tokio::time::sleep(delay).await,
+                        ConnectionThrottle::Delay(delay) => {
+                            self.record_limit(remote_addr.ip(), "delayed by `max.connection.creation.rate`");
+                            tokio::time::sleep(delay).await;
+                        }
                         ConnectionThrottle::Reject(time) => {
                             tracing::debug!(%remote_addr, "connection_creation_rate exceeded; closing");
+                            self.record_limit(remote_addr.ip(), "rejected by `connection_creation_rate`");
                             self.hold(stream, time, &mut held);
                             continue;
                         }
                     }
-                    let Some(admitted) = self.admission.admit(&self.listener, remote_addr.ip()).await else {
+                    let Some(admitted) = self.admit(remote_addr.ip()).await else {
                         continue;
                     };
                     let Ok(stream) = stream.into_std() else { continue };
@@ -128,6 +138,25 @@ impl Acceptor {
                 }
             }
         }
+    }
+
+    /// Calls [`Admission::admit`], and reports a wait for as long as it lasts: it blocks all later connections.
+    async fn admit(&self, ip: IpAddr) -> Option<Admitted> {
+        let mut admitting = pin!(self.admission.admit(&self.listener, ip));
+        loop {
+            if let Ok(admitted) = tokio::time::timeout(WAIT_REPORT_INTERVAL, &mut admitting).await {
+                return admitted;
+            }
+
+            let peer = Peer::unnamed(&self.listener, ip);
+            let reason = "waited a second, because `max.connections` or the limit on open files is reached";
+            self.admission.record_problem(ConnectionProblemKind::ListenerFull, peer, reason);
+        }
+    }
+
+    fn record_limit(&self, ip: IpAddr, reason: &str) {
+        let peer = Peer::unnamed(&self.listener, ip);
+        self.admission.record_problem(ConnectionProblemKind::LimitedConnections, peer, reason);
     }
 
     /// Closes a rejected connection after `time`, so that its client does not reconnect at once.

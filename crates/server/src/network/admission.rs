@@ -9,6 +9,8 @@ use ottla_broker::quota::connection::{ConnectionLimits, ConnectionQuota, Connect
 use ottla_broker::quota::connection_rate::{ConnectionRates, ConnectionThrottle};
 use ottla_metadata::config::{BrokerConfig, ConfigLayers};
 use ottla_metadata::image::ClientQuotasImage;
+use ottla_monitor::connections::{ConnectionProblems, Peer};
+use ottla_reports::report::ConnectionProblemKind;
 use tokio::sync::Notify;
 
 use super::descriptor_pool::{Descriptor, DescriptorPool};
@@ -25,6 +27,7 @@ pub(crate) struct Admission {
     lookup: Box<Lookup>,
     /// Number of failed TLS handshakes, by listener.
     failed_handshakes: Mutex<BTreeMap<Arc<str>, u64>>,
+    pub problems: ConnectionProblems,
 }
 
 type Lookup = dyn Fn(&str) -> Option<IpAddr> + Send + Sync;
@@ -77,6 +80,7 @@ impl Admission {
             lookup,
             descriptors,
             failed_handshakes: Mutex::default(),
+            problems: ConnectionProblems::default(),
         })
     }
 
@@ -125,6 +129,11 @@ impl Admission {
         self.failed_handshakes.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// Records the problem of a connection for the monitor.
+    pub(crate) fn record_problem(&self, kind: ConnectionProblemKind, peer: Peer, reason: &str) {
+        self.problems.record(kind, peer, reason, self.clock.now().wall);
+    }
+
     fn rates(&self) -> MutexGuard<'_, ConnectionRates> {
         self.rates.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -169,6 +178,12 @@ impl Admission {
                 Err(ConnectionRejection::NoSlot) => {}
                 Err(rejection @ ConnectionRejection::TooManyFromIp { .. }) => {
                     tracing::info!(%rejection, "connection rejected");
+                    let reason = format!("rejected by `max.connections.per.ip`: {rejection}");
+                    self.record_problem(
+                        ConnectionProblemKind::LimitedConnections,
+                        Peer::unnamed(listener, ip),
+                        &reason,
+                    );
                     return None;
                 }
             }
@@ -183,6 +198,16 @@ impl Admission {
 }
 
 impl Admitted {
+    /// Returns the listener and the address of the connection.
+    pub(crate) fn peer(&self) -> Peer {
+        Peer::unnamed(&self.listener, self.ip)
+    }
+
+    /// See [`Admission::record_problem`].
+    pub(crate) fn record_problem(&self, kind: ConnectionProblemKind, peer: Peer, reason: &str) {
+        self.admission.record_problem(kind, peer, reason);
+    }
+
     /// Counts the failure of this connection's TLS handshake.
     pub(crate) fn count_failed_handshake(&self) {
         let mut failed = self.admission.failed_handshakes.lock().unwrap_or_else(PoisonError::into_inner);

@@ -26,6 +26,7 @@ use ottla_broker::request::ordering::RequestClass;
 use ottla_broker::request::response::{Dispatch, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestFrame, RequestId};
 use ottla_broker::security::Principal;
+use ottla_monitor::expiry::Certificate;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::budget::{Budget, Reservation, Tenant};
 use ottla_protocol::frame::FRAME_LENGTH_SIZE;
@@ -104,6 +105,8 @@ pub(crate) struct Mailbox {
     /// Borrowed mutably while the shard handles a request.
     pub(super) state: RefCell<ConnectionState>,
     pub(super) counters: Counters,
+    /// See [`Established::certificate`](super::handshake::Established::certificate).
+    pub(crate) certificate: Option<Arc<Certificate>>,
     slots: RefCell<Slots>,
     waker: RefCell<Option<Waker>>,
     closed: Cell<bool>,
@@ -167,6 +170,7 @@ impl Mailbox {
             listener: Arc::clone(state.listener()),
             state: RefCell::new(state),
             counters: Counters::new(now),
+            certificate: None,
             slots: RefCell::default(),
             waker: RefCell::default(),
             closed: Cell::new(false),
@@ -658,9 +662,11 @@ impl<H: ConnectionHost> Connection<'_, H> {
         let mut consumed = 0;
         self.blocked = None;
         while let Some(size) = bytes.get(consumed..consumed + 4) {
-            let size = i32::from_be_bytes([size[0], size[1], size[2], size[3]]);
+            let size_field = [size[0], size[1], size[2], size[3]];
+            let size = i32::from_be_bytes(size_field);
             let size = usize::try_from(size).ok().filter(|size| *size <= self.limits.frame_bytes);
             let Some(size) = size.and_then(|size| self.state().accepted_size(size)) else {
+                self.mailbox.counters.invalid_size_field.set(Some(size_field));
                 self.close_reason = Some(io::Error::new(io::ErrorKind::InvalidData, "invalid frame size"));
                 consumed = bytes.len();
                 break;
@@ -711,6 +717,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
             self.mailbox.set_tenant(&self.host.tenant(&state));
         }
         self.mailbox.counters.request_count.set(self.sequence);
+        self.mailbox.counters.advance_stage(frame.bytes);
         let mut slots = self.mailbox.slots.borrow_mut();
         if sink_is_broken {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "response too large for a frame"));

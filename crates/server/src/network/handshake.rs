@@ -13,9 +13,11 @@ use std::time::Duration;
 
 use ottla_broker::log_throttle::LogThrottle;
 use ottla_broker::security::Principal;
+use ottla_monitor::expiry::Certificate;
 use ottla_protocol::time::Monotonic;
+use ottla_reports::report::ConnectionProblemKind;
 use ottla_security::tls::{ServerTls, hide_server_name};
-use rustls::ServerConnection;
+use rustls::{InvalidMessage, ServerConnection};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
@@ -25,6 +27,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::acceptor::{ListenerEvent, ShardSender};
 use super::admission::Admitted;
+use crate::security::tls::monitored;
 
 /// Maximum duration of a handshake. It is the default of the clients' `socket.connection.setup.timeout.ms`.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,6 +48,8 @@ const SHARDS_PER_THREAD: usize = 4;
 pub(crate) struct Established {
     pub session: Box<ServerConnection>,
     pub principal: Principal,
+    /// The certificate of the client's chain that expires first, if the client has sent one.
+    pub certificate: Option<Arc<Certificate>>,
 }
 
 /// An accepted connection that awaits its handshake.
@@ -130,6 +135,11 @@ impl Handshake {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) => {
                 admitted.count_failed_handshake();
+                admitted.record_problem(
+                    ConnectionProblemKind::FailedHandshakes,
+                    admitted.peer(),
+                    &explain(&error),
+                );
                 failures.log(&admitted.listener, remote_addr, &error);
                 let _ = stream.shutdown().await;
                 let mut rest = stream.take(HANDSHAKE_BYTES_MAX);
@@ -153,7 +163,25 @@ async fn establish(stream: &mut TcpStream, tls: &ServerTls, maps_principal: bool
         Some(leaf) => Principal::User(tls.principal_name(leaf).map_err(io::Error::other)?.into()),
         None => Principal::Anonymous,
     };
-    Ok(Established { session: Box::new(session), principal })
+    let expiry = session.peer_certificates().and_then(|chain| tls.first_expiry(chain));
+    let certificate = expiry.map(monitored).map(Arc::new);
+    Ok(Established { session: Box::new(session), principal, certificate })
+}
+
+/// Returns the cause of a failed handshake, with the side that has ended it.
+fn explain(error: &io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+            "the client does not use TLS".to_owned()
+        }
+        Some(rustls::Error::AlertReceived(alert)) => {
+            format!("the client has rejected the broker with {alert:?}")
+        }
+        Some(rustls::Error::InvalidCertificate(cause)) => {
+            format!("the client's certificate is invalid: {cause}")
+        }
+        _ => error.to_string(),
+    }
 }
 
 /// Runs the handshake record by record, so that each `ClientHello` can be adapted before rustls reads it.

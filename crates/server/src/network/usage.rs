@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use ottla_broker::request::ConnectionId;
 use ottla_broker::shard::Shard;
-use ottla_monitor::usage::{ConnectionPage, ConnectionSample, SampleEnd, Usage, reported_client_id};
+use ottla_monitor::usage::{ConnectionPage, ConnectionSample, SampleEnd, Stage, Usage, reported_client_id};
+use ottla_protocol::frame::peek_request;
 use ottla_protocol::time::Monotonic;
 use rustc_hash::FxHashMap;
 
@@ -21,7 +22,10 @@ pub(super) struct Counters {
     pub request_count: Cell<u64>,
     pub bytes_in: Cell<u64>,
     pub bytes_out: Cell<u64>,
-    opened_at: Monotonic,
+    pub opened_at: Monotonic,
+    /// The start of the frame that has closed the connection, if it was not an acceptable size.
+    pub invalid_size_field: Cell<Option<[u8; 4]>>,
+    stage: Cell<Stage>,
     /// The totals in the previous sample.
     sampled: Cell<Usage>,
 }
@@ -71,7 +75,18 @@ impl Counters {
             bytes_in: zero(),
             bytes_out: zero(),
             opened_at,
+            invalid_size_field: Cell::default(),
+            stage: Cell::default(),
             sampled: Cell::default(),
+        }
+    }
+
+    /// Updates the connection's [`Stage`] for a request. The last stage costs one comparison.
+    pub fn advance_stage(&self, frame: &[u8]) {
+        if self.stage.get() != Stage::Arrived
+            && let Some((api, _, _)) = peek_request(frame)
+        {
+            self.stage.set(self.stage.get().max(Stage::of(api)));
         }
     }
 }
@@ -102,5 +117,7 @@ fn sample(mailbox: &Mailbox, shard: &Shard, now: Monotonic) -> ConnectionSample 
             throttle_time: total.throttle_time.saturating_sub(previous.throttle_time),
         },
         throttled_by: mailbox.mute.cause(),
+        stage: counters.stage.get(),
+        certificate: mailbox.certificate.clone(),
     }
 }

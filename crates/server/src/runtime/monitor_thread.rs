@@ -11,6 +11,8 @@ use anyhow::Context;
 use ottla_broker::request::RequestContext;
 use ottla_client::{BoxFuture, ConnectionOptions};
 use ottla_metadata::config::AuthorizerConfig;
+use ottla_monitor::connections::ConnectionProblems;
+use ottla_monitor::expiry::Certificate;
 use ottla_monitor::queue::QueryReceiver;
 use ottla_monitor::{Host, ShardRequest};
 use ottla_protocol::time::Now;
@@ -154,6 +156,14 @@ impl Host for MonitorHost {
 
     fn failed_handshakes(&self) -> BTreeMap<Arc<str>, u64> {
         self.admission.failed_handshakes()
+    }
+
+    fn connection_problems(&self) -> &ConnectionProblems {
+        &self.admission.problems
+    }
+
+    fn certificates(&self) -> BTreeMap<String, Vec<Certificate>> {
+        self.security.tls.certificates()
     }
 
     fn call_registry(

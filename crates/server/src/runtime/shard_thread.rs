@@ -37,6 +37,7 @@ use crate::network::buffer_pool::BufferPool;
 use crate::network::connection::{self, ConnectionHost, Limits, Mailbox};
 use crate::network::handshake::Established;
 use crate::network::memory_budget::{Allocation, MemoryBudget};
+use crate::network::problems;
 use crate::network::usage::Sampler;
 use crate::security::NodeSecurity;
 
@@ -274,8 +275,9 @@ fn open(
     let id = ConnectionId::new(host.id, connections.opened);
     connections.opened += 1;
     let state = ConnectionState::new(id, remote_addr, Arc::clone(&admitted.listener));
+    let certificate = established.as_ref().and_then(|established| established.certificate.clone());
     let (mut state, tls) = match established {
-        Some(Established { session, principal }) => (state.with_principal(principal), Some(session)),
+        Some(Established { session, principal, .. }) => (state.with_principal(principal), Some(session)),
         None => (state, None),
     };
     if let Some(sasl) = host.security.sasl.listener(&admitted.listener) {
@@ -283,8 +285,10 @@ fn open(
     }
     host.close_excess(&admitted);
     host.shard.borrow_mut().metrics_mut().listener_mut(&admitted.listener).opened += 1;
-    let mailbox =
-        Rc::new(Mailbox::new(state, Allocation::new(&host.budget), &host.response_bytes, host.monotonic()));
+    let mut mailbox =
+        Mailbox::new(state, Allocation::new(&host.budget), &host.response_bytes, host.monotonic());
+    mailbox.certificate = certificate;
+    let mailbox = Rc::new(mailbox);
     host.mailboxes.borrow_mut().insert(id, Rc::clone(&mailbox));
     let host = Rc::clone(host);
     connections.tasks.spawn_local(async move {
@@ -306,6 +310,7 @@ fn open(
         }
         host.mailboxes.borrow_mut().remove(&id);
         host.sampler.borrow_mut().on_closed(&mailbox, &host.shard.borrow(), host.monotonic());
+        problems::on_closed(&mailbox, &admitted, host.monotonic());
         drop(mailbox);
         host.shard.borrow_mut().metrics_mut().listener_mut(&admitted.listener).closed += 1;
         host.handle(ShardInput::ConnectionClosed(id));

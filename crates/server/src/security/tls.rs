@@ -7,9 +7,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, broker_defs, support};
 use ottla_metadata::image::SecurityProtocol;
+use ottla_monitor::expiry::Certificate;
 use ottla_protocol::collect::CollectTree;
+use ottla_protocol::time::Timestamp;
 use ottla_security::tls::{
-    ClientAuth, ClientTls, ServerTls, Stores, TlsConfigError, check_handshake, check_replacement,
+    ClientAuth, ClientTls, Expiry, ServerTls, Stores, TlsConfigError, check_handshake, check_replacement,
     differences, store_files,
 };
 use ottla_security::{Config, Configs};
@@ -31,6 +33,7 @@ pub(super) struct ListenerTls {
     stores: Stores,
     server: Option<ServerTls>,
     client: Option<ClientTls>,
+    certificates: Vec<Certificate>,
 }
 
 /// The inputs from which a [`ListenerTls`] is loaded.
@@ -91,6 +94,12 @@ impl NodeTls {
         listeners.values().flat_map(|it| &it.server).any(|server| server.client_auth() != ClientAuth::None)
     }
 
+    /// Returns the certificates of each listener's key store, with their issuers.
+    pub(crate) fn certificates(&self) -> BTreeMap<String, Vec<Certificate>> {
+        let listeners = self.listeners.read().unwrap_or_else(PoisonError::into_inner);
+        listeners.iter().map(|(name, tls)| (name.clone(), tls.certificates.clone())).collect_map()
+    }
+
     /// Returns the [`differences`] of all listeners.
     pub(super) fn differences(&self) -> Vec<TlsConfigError> {
         let of_listener = |it: &Arc<ListenerTls>| {
@@ -136,7 +145,8 @@ impl ListenerTls {
                 check_handshake(configs, &stores, old)?;
             }
         }
-        Ok(Self { source, stores, server, client })
+        let certificates = stores.expiries().into_iter().map(monitored).collect();
+        Ok(Self { source, stores, server, client, certificates })
     }
 
     fn warn_about_weak_settings(&self, listener: &str, layers: &ConfigLayers) {
@@ -193,6 +203,12 @@ impl Configs for ListenerConfigs {
     fn get(&self, key: &str) -> Option<Config> {
         self.values.get(key).cloned()
     }
+}
+
+/// Converts `expiry` to the monitor's type.
+pub(crate) fn monitored(expiry: Expiry) -> Certificate {
+    let expires_at = Timestamp(expiry.not_after.saturating_mul(1000));
+    Certificate { expires_at, subject: expiry.subject, is_issuer: expiry.is_issuer }
 }
 
 /// Looks up each `ssl.*` key with the listener's prefix, and then without it.

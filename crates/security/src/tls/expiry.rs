@@ -1,0 +1,65 @@
+//! The times at which the certificates in use expire.
+
+use std::cmp::Reverse;
+
+use rustls::pki_types::CertificateDer;
+
+use super::name;
+use super::stores::Stores;
+use super::trust::{Certificate, TrustStore};
+
+/// Maximum number of certificates in a path. Certificates can name each other as issuers.
+const PATH_LENGTH_MAX: usize = 11;
+
+/// The end of a certificate's validity.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Expiry {
+    /// The subject, in the form of RFC 2253.
+    pub subject: String,
+    /// `notAfter`, as a Unix time in seconds.
+    pub not_after: i64,
+    /// `false` for the first certificate of a chain.
+    pub is_issuer: bool,
+}
+
+impl Stores {
+    /// Returns the expiry of each certificate of the key store and of its issuers, sorted by subject. Other
+    /// trusted certificates are omitted: a bundle of public roots always has some that expire soon.
+    ///
+    /// It may block, to load the roots of the operating system.
+    #[must_use]
+    pub fn expiries(&self) -> Vec<Expiry> {
+        let mut expiries: Vec<_> =
+            self.keys.iter().flat_map(|key| of_path(&key.cert, &self.trust())).collect();
+
+        // A store may keep an old entry beside its renewal, and a listener then selects the valid one.
+        expiries.sort_by_key(|expiry| (expiry.subject.clone(), Reverse(expiry.not_after)));
+        expiries.dedup_by(|later, first| later.subject == first.subject);
+        expiries
+    }
+}
+
+/// Returns the expiries from the leaf of `chain` up to a trusted certificate. Of several versions of an issuer,
+/// the one that lasts longest counts, because peers skip an expired cross-certificate.
+pub(super) fn of_path(chain: &[CertificateDer<'_>], trust: &TrustStore) -> Vec<Expiry> {
+    let sent = || chain.iter().filter_map(|der| Certificate::parse(der).ok());
+
+    let mut expiries = Vec::new();
+    let mut next = sent().next();
+    while let Some(certificate) = next {
+        let subject = name::rfc2253(certificate.x509.subject().as_raw()).unwrap_or_default();
+        let is_issuer = !expiries.is_empty();
+        expiries.push(Expiry { subject, not_after: not_after(&certificate), is_issuer });
+        if certificate.is_self_issued() || expiries.len() == PATH_LENGTH_MAX {
+            break;
+        }
+
+        let sent_issuers = sent().filter(|issuer| issuer.subject == certificate.issuer);
+        next = sent_issuers.chain(trust.named(&certificate.issuer)).max_by_key(not_after);
+    }
+    expiries
+}
+
+fn not_after(certificate: &Certificate<'_>) -> i64 {
+    certificate.x509.validity().not_after.timestamp()
+}
