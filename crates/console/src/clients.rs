@@ -23,22 +23,6 @@ pub(crate) fn routes() -> Router {
         )
 }
 
-/// Adds the report of one node to `total`, the same client's report from other nodes. Quotas apply to each
-/// broker separately, so the strongest throttling is kept.
-fn merge(total: &mut ClientReport, other: &ClientReport) {
-    total.software = total.software.take().or_else(|| other.software.clone());
-    total.is_internal |= other.is_internal;
-    total.connection_count += other.connection_count;
-    total.request_rate += other.request_rate;
-    total.bytes_in_rate += other.bytes_in_rate;
-    total.bytes_out_rate += other.bytes_out_rate;
-    total.has_telemetry |= other.has_telemetry;
-    let ratio = |client: &ClientReport| client.throttling.as_ref().map_or(0.0, |it| it.ratio);
-    if ratio(other) > ratio(total) {
-        total.throttling.clone_from(&other.throttling);
-    }
-}
-
 fn url_of(ClientReport { client_id, principal, host, .. }: &ClientReport) -> String {
     format!("/clients/view?id={}&principal={}&host={}", encode(client_id), encode(principal), encode(host))
 }

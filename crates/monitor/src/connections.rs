@@ -1,7 +1,8 @@
 //! The recent problems of connections: failed logins and handshakes, wrong protocols, limits and churn.
 //!
-//! The shell records a problem when it rejects or closes a connection, so a request costs nothing. Clients need
-//! no credentials to cause one. Each kind therefore has a bounded table, of which each address has a share.
+//! The shell records a problem when it rejects or closes a connection, so a request costs nothing. Clients
+//! need no credentials to cause one. Each kind therefore has a bounded table, of which each address has a
+//! share.
 
 mod findings;
 #[cfg(test)]

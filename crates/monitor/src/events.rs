@@ -9,8 +9,7 @@ use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::error::ErrorCode;
 use ottla_reports::report::{Event, EventsQuery};
 
-use crate::log_line::Line;
-use crate::recent_lines;
+use crate::recent_lines::{self, Entry};
 use crate::viewer::Viewer;
 
 /// The fields that a restricted viewer receives. They hold only numbers, node ids and feature names.
@@ -21,11 +20,11 @@ pub(crate) fn recent(viewer: &Viewer<'_>, query: &EventsQuery) -> Result<Vec<Eve
     viewer.check_cluster(AclOperation::Describe)?;
     let filter = query.filter.to_lowercase();
     let matches = |text: &String| text.to_lowercase().contains(&filter);
-    let visible = recent_lines::lines().into_iter().filter_map(|line| {
+    let visible = recent_lines::entries().into_iter().filter_map(|entry| {
         if viewer.sees_all() {
-            return Some(event_of(&line));
+            return Some(event_of(&entry));
         }
-        restrict(event_of(&line), line.event.as_ref(), |topic| viewer.sees_topic(topic))
+        restrict(event_of(&entry), entry.line.event.as_ref(), |topic| viewer.sees_topic(topic))
     });
     // The filter applies to the restricted event. Otherwise a match would reveal the hidden text.
     let matching =
@@ -33,13 +32,15 @@ pub(crate) fn recent(viewer: &Viewer<'_>, query: &EventsQuery) -> Result<Vec<Eve
     Ok(matching.take(query.limit).collect())
 }
 
-fn event_of(line: &Line) -> Event {
+fn event_of(entry: &Entry) -> Event {
+    let line = &entry.line;
     Event {
         at: line.at.as_millisecond(),
         level: line.level.to_string(),
         message: line.message.clone(),
         fields: line.fields.iter().map(|(name, value)| ((*name).to_owned(), value.text.clone())).collect(),
         is_cluster_wide: line.target == CLUSTER_EVENT_TARGET,
+        repeat_count: entry.repeat_count,
     }
 }
 

@@ -20,8 +20,8 @@ use crate::{Monitor, Sources};
 pub(crate) const LOG_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// Time before an expiry from which it is reported, in milliseconds.
 const HORIZON_MS: i64 = 30 * 24 * 3_600_000;
-/// Time before a token's expiry from which it is a warning, in milliseconds. By default, a token must be renewed
-/// every day, so each one is within [`HORIZON_MS`].
+/// Time before a token's expiry from which it is a warning, in milliseconds. By default, a token must be
+/// renewed every day, so each one is within [`HORIZON_MS`].
 const TOKEN_WARNING_MS: i64 = 3_600_000;
 /// Maximum number of findings about clients, and of sentences of evidence.
 const LISTED_MAX: usize = 10;

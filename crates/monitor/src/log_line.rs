@@ -38,7 +38,7 @@ pub struct Value {
     /// The formatted value.
     pub text: String,
     /// `true` if the event had a string, and `false` for a number or another formatted value.
-    is_string: bool,
+    pub(crate) is_string: bool,
 }
 
 impl Line {

@@ -1,7 +1,9 @@
-//! The recent log lines of this process, from level INFO up.
+//! The recent log lines of this process, from level INFO up. A line that repeats is kept once, with its
+//! count.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ottla_broker::node::CLUSTER_EVENT_TARGET;
@@ -11,10 +13,24 @@ use crate::log_line::Line;
 
 /// Number of lines in each ring.
 const LINES_MAX: usize = 300;
+/// Maximum number of lines about clients with the same message. A client can vary its names without end.
+const VARIANTS_MAX: usize = 10;
+/// The fields that mark a line as one about a client.
+const CLIENT_FIELDS: [&str; 4] = ["client_id", "peer", "principal", "remote_addr"];
+/// The field with the number of occurrences that a rate limit has omitted.
+const SUPPRESSED: &str = "suppressed";
 
 /// Changes of the cluster, warnings, and other lines. Each has a ring, so that a flood of one kind does not
 /// evict the others.
-static RINGS: Mutex<[VecDeque<Arc<Line>>; 3]> = Mutex::new([const { VecDeque::new() }; 3]);
+static RINGS: Mutex<[VecDeque<Entry>; 3]> = Mutex::new([const { VecDeque::new() }; 3]);
+
+/// The latest occurrence of a line.
+#[derive(Clone)]
+pub(crate) struct Entry {
+    pub line: Arc<Line>,
+    /// Number of earlier lines that this one has replaced.
+    pub repeat_count: u64,
+}
 
 /// Keeps `line`, and evicts the oldest line of its kind if there are too many.
 pub fn push(line: Line) {
@@ -25,15 +41,96 @@ pub fn push(line: Line) {
         Level::ERROR | Level::WARN => warnings,
         _ => others,
     };
-    ring.truncate(LINES_MAX - 1);
-    ring.push_front(Arc::new(line));
+    push_to(ring, line);
 }
 
-/// Returns the lines, newest first. There are none in a program that has its own subscriber.
-pub(crate) fn lines() -> Vec<Arc<Line>> {
+/// Returns the entries, newest first. There are none in a program that has its own subscriber.
+pub(crate) fn entries() -> Vec<Entry> {
     let rings = RINGS.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut lines: Vec<_> = rings.iter().flatten().cloned().collect();
+    let mut entries: Vec<_> = rings.iter().flatten().cloned().collect();
     drop(rings);
-    lines.sort_by_key(|line| Reverse(line.at));
-    lines
+    entries.sort_by_key(|entry| Reverse(entry.line.at));
+    entries
+}
+
+/// Returns the lines of [`entries`].
+pub(crate) fn lines() -> Vec<Arc<Line>> {
+    entries().into_iter().map(|entry| entry.line).collect()
+}
+
+fn push_to(ring: &mut VecDeque<Entry>, line: Line) {
+    // The order of the cluster's changes matters, and the diagnosis reads each line that has an event.
+    let may_merge = line.target != CLUSTER_EVENT_TARGET && line.event.is_none();
+    let repeat_count = if may_merge { remove_similar(ring, &line) } else { 0 };
+
+    ring.truncate(LINES_MAX - 1);
+    ring.push_front(Entry { line: Arc::new(line), repeat_count });
+}
+
+/// Removes the entry that `line` repeats, and returns its number of occurrences. Otherwise makes room for
+/// another variant of the message, and returns 0.
+fn remove_similar(ring: &mut VecDeque<Entry>, line: &Line) -> u64 {
+    let is_variant = |other: &Line| other.level == line.level && other.message == line.message;
+    let variants: Vec<usize> = (0..ring.len()).filter(|index| is_variant(&ring[*index].line)).collect();
+
+    let repeated = variants.iter().find(|index| identity(&ring[**index].line).eq(identity(line)));
+    if let Some(earlier) = repeated.and_then(|index| ring.remove(*index)) {
+        return earlier.repeat_count + 1;
+    }
+
+    if is_about_client(line)
+        && let Some(oldest) = variants.get(VARIANTS_MAX - 1)
+    {
+        ring.remove(*oldest);
+    }
+    0
+}
+
+/// Returns the fields that distinguish `line` from other lines with its message.
+fn identity(line: &Line) -> impl Iterator<Item = (&'static str, &str)> {
+    // A client has another port in each connection, but the nodes on one host differ only in their ports.
+    let ignores_ports = is_about_client(line);
+    let fields = line.fields.iter().filter(|(name, _)| *name != SUPPRESSED);
+    fields.map(move |(name, value)| match value.text.rsplit_once(':') {
+        Some((host, _)) if ignores_ports && value.text.parse::<SocketAddr>().is_ok() => (*name, host),
+        _ => (*name, value.text.as_str()),
+    })
+}
+
+fn is_about_client(line: &Line) -> bool {
+    line.fields.iter().any(|(name, _)| CLIENT_FIELDS.contains(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log_line::Value;
+
+    fn line(message: &str, client_id: &str, port: u16) -> Line {
+        let value = |text| Value { text, is_string: true };
+        Line {
+            at: jiff::Timestamp::UNIX_EPOCH,
+            level: Level::WARN,
+            target: "ottla",
+            message: message.to_owned(),
+            fields: vec![
+                ("client_id", value(client_id.to_owned())),
+                ("address", value(format!("10.0.0.1:{port}"))),
+                (SUPPRESSED, value(port.to_string())),
+            ],
+            event: None,
+        }
+    }
+
+    #[test]
+    fn client_cannot_evict_other_lines_by_repeating_or_by_varying_its_id() {
+        let mut ring = VecDeque::new();
+        push_to(&mut ring, line("rare", "a", 1));
+        (0..1_000).for_each(|port| push_to(&mut ring, line("frequent", "b", port)));
+        assert_eq!(ring.iter().map(|entry| entry.repeat_count).collect::<Vec<_>>(), [999, 0]);
+
+        (0..1_000).for_each(|id| push_to(&mut ring, line("frequent", &id.to_string(), 1)));
+        assert_eq!(ring.len(), VARIANTS_MAX + 1);
+        assert_eq!(ring[VARIANTS_MAX].line.message, "rare");
+    }
 }

@@ -3,6 +3,7 @@
 mod acl;
 mod broker;
 mod change;
+mod client;
 mod cluster;
 mod config;
 mod connection;
@@ -10,6 +11,7 @@ mod console_properties;
 mod consume;
 mod diagnose;
 mod doctor;
+mod events;
 mod group;
 mod health;
 mod log;
@@ -41,6 +43,7 @@ use clap::{Args, Parser, Subcommand};
 pub use self::acl::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions};
 pub use self::broker::{BrokerAlterOptions, BrokerArgs, BrokerCommand, BrokerDescribeOptions};
 pub use self::change::{Confirmation, Mode};
+pub use self::client::{ClientArgs, ClientCommand};
 pub use self::cluster::{
     ClusterArgs, ClusterCommand, ElectionOptions, FeatureOptions, MoveOptions, MoveTarget, NodeOptions,
     QuorumCommand, ReassignmentsCommand,
@@ -50,6 +53,7 @@ pub use self::connection::{ClusterOptions, ConnectionSettings};
 pub use self::consume::{ConsumeOptions, Field};
 pub use self::diagnose::DiagnoseOptions;
 pub use self::doctor::DoctorOptions;
+pub use self::events::{EventLevel, EventsOptions};
 pub use self::group::{
     GroupArgs, GroupCommand, GroupOrder, Instant, ResetOptions, ResetTarget, Span, TopicPartitions,
 };
@@ -130,8 +134,12 @@ pub enum Command {
     Cluster(ClusterArgs),
     /// List and describe brokers, and change their configs and log levels.
     Broker(BrokerArgs),
+    /// List the connected clients, with their rates and their recent errors.
+    Client(ClientArgs),
     /// Find problems in a running cluster, such as stalled consumers or missing replicas, and their remedies.
     Diagnose(DiagnoseOptions),
+    /// Show the recent changes of the cluster and the log lines of all brokers.
+    Events(EventsOptions),
     /// Check whether a node is live, ready or safe to stop, and set the exit code.
     Health(HealthOptions),
     /// Write the configs, findings, metrics and recent logs of all nodes to an archive, without secrets or

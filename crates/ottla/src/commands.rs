@@ -4,12 +4,14 @@ pub mod acl;
 pub mod base64;
 pub mod broker;
 pub mod change;
+pub mod client;
 pub mod cluster;
 pub mod config;
 pub mod connection;
 pub mod consume;
 pub mod diagnose;
 pub mod doctor;
+pub mod events;
 pub mod explain;
 pub mod group;
 pub mod health;
@@ -71,7 +73,9 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Txn(args) => block_on(txn::run(args)),
         Command::Cluster(args) => block_on(cluster::run(args)),
         Command::Broker(args) => block_on(broker::run(args)),
+        Command::Client(args) => block_on(client::run(args)),
         Command::Diagnose(options) => block_on(diagnose::run(options)),
+        Command::Events(options) => block_on(events::run(options)),
         Command::Health(options) => health::run(&options),
         Command::SupportBundle(options) => block_on(support_bundle::run(options)),
         Command::User(args) => block_on(user::run(args)),

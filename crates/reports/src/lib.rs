@@ -6,8 +6,10 @@
 //!
 //! This crate does not depend on the broker.
 
+pub mod clients;
 mod cluster;
 pub mod diagnosis;
+pub mod events;
 pub mod format;
 pub mod health;
 pub mod json;

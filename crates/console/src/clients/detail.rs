@@ -6,12 +6,13 @@ use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
 use ottla_reports::Unavailable;
+use ottla_reports::clients::merge;
 use ottla_reports::report::{
     ClientDetails, ClientQuery, ClientReport, ConnectionReport, TelemetryReport, TelemetrySeries, Throttling,
 };
 use serde::Serialize;
 
-use super::{badges, merge};
+use super::badges;
 use crate::access::quotas::format_quota;
 use crate::view::{
     Icon, ListParams, Page, Section, Table, Tone, card, card_with, empty_state, encode, format, link, live,

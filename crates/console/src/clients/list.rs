@@ -1,15 +1,14 @@
 //! The list of the clients of all brokers.
 
-use std::collections::BTreeMap;
-
 use axum::Json;
 use axum::extract::Query;
 use maud::{Markup, html};
 use ottla_reports::Unavailable;
+use ottla_reports::clients::{self, ClientError};
 use ottla_reports::report::{ClientReport, ClientsQuery};
 use serde::{Deserialize, Serialize};
 
-use super::{badges, merge, subscriptions, url_of};
+use super::{badges, subscriptions, url_of};
 use crate::view::{
     Icon, ListParams, Page, Paged, Section, Table, card, empty_state, filter_box_with, format, link, live,
     name, pager, unavailable,
@@ -19,6 +18,8 @@ use crate::{HttpError, Session};
 /// Minimum number of clients that each node returns. Nodes share clients, so the total is exact only if they
 /// return all of them.
 const COUNTED_CLIENTS: usize = 1000;
+/// Maximum number of errors on the page.
+const SHOWN_ERRORS_MAX: usize = 20;
 
 #[derive(Deserialize)]
 pub(super) struct Options {
@@ -31,6 +32,7 @@ pub(super) struct Options {
 pub(super) struct Clients {
     #[serde(flatten)]
     list: Paged<ClientReport>,
+    errors: Vec<ClientError>,
     unavailable: Vec<Unavailable>,
 }
 
@@ -49,7 +51,7 @@ pub(super) async fn page(
 ) -> Result<Markup, HttpError> {
     let (clients, subscriptions) =
         tokio::join!(load(&session, &params, &options), subscriptions::load(&session));
-    let Clients { list, unavailable: missing } = clients?;
+    let Clients { list, errors, unavailable: missing } = clients?;
     let internal = html! {
         label.check {
             input type="checkbox" name="internal" value="true" checked[options.internal];
@@ -74,6 +76,7 @@ pub(super) async fn page(
                     (empty_state(Icon::Search, "No client matches the filter", ""))
                 }
             }))
+            @if !errors.is_empty() { (card("Recent errors", error_table(&errors))) }
             // A user may see the clients without the right to see configs.
             @if let Ok(subscriptions) = &subscriptions { (subscriptions::render(&params, subscriptions)) }
         }))
@@ -87,19 +90,9 @@ async fn load(session: &Session, params: &ListParams, options: &Options) -> Resu
         _ => usize::MAX,
     };
     let query = ClientsQuery { filter: params.filter.clone(), includes_internal: options.internal, limit };
-    let all = session.cluster.query_all(&query).await?;
-    let mut clients = BTreeMap::new();
-    let mut total = 0;
-    for (_, listing) in all.results {
-        total = listing.total.max(total);
-        for client in listing.items {
-            let key = (client.client_id.clone(), client.principal.clone(), client.host.clone());
-            clients.entry(key).and_modify(|total| merge(total, &client)).or_insert(client);
-        }
-    }
-    let total = clients.len().max(total);
-    let clients = columns().sort(params, clients.into_values().collect())?;
-    Ok(Clients { list: params.select(clients, total), unavailable: all.unavailable })
+    let all = clients::list(&session.cluster, &query).await?;
+    let sorted = columns().sort(params, all.items)?;
+    Ok(Clients { list: params.select(sorted, all.total), errors: all.errors, unavailable: all.unavailable })
 }
 
 fn columns() -> Table<'static, ClientReport> {
@@ -132,4 +125,40 @@ fn rows(params: &ListParams, clients: &[ClientReport]) -> Markup {
         }
     };
     columns().render(params, rows)
+}
+
+fn error_table(errors: &[ClientError]) -> Markup {
+    let known = |text: &str| {
+        if text.is_empty() {
+            html! { span.muted { "Unknown" } }
+        } else {
+            name(text)
+        }
+    };
+    html! {
+        div.scroll {
+            table {
+                thead {
+                    tr {
+                        th { "Client id" } th { "Principal and host" } th { "Error" }
+                        th.num { "Count" } th.num { "Latest" }
+                    }
+                }
+                tbody {
+                    @for error in errors.iter().take(SHOWN_ERRORS_MAX) {
+                        tr {
+                            td { (known(&error.client_id)) }
+                            td { (known(&error.principal)) div.muted.small { (error.host) } }
+                            td { (error.error) div.muted.small { (name(&error.detail)) } }
+                            td.num { (format::count(error.count)) }
+                            td.num { (format::ago(error.last_at)) }
+                        }
+                    }
+                }
+            }
+        }
+        @if errors.len() > SHOWN_ERRORS_MAX {
+            div.padded.muted { "These are the most frequent of " (errors.len()) ". Filter to find the others." }
+        }
+    }
 }

@@ -141,6 +141,7 @@ fn subject_page(subject: &Subject) -> Option<(&'static str, String)> {
         Subject::Broker(id) => Some(("View broker", format!("/brokers/{id}"))),
         Subject::Topic(name) => Some(("View topic", view::topic_url(name))),
         Subject::Group(id) => Some(("View group", view::group_url(id))),
-        Subject::Client(id) => Some(("View client", format!("/clients/view?id={}", view::encode(id)))),
+        // The list also has the errors of a client that has never connected.
+        Subject::Client(id) => Some(("View client", format!("/clients?filter={}", view::encode(id)))),
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_reports::diagnosis::{Health, diagnose};
+use ottla_reports::events::{self, ClusterEvent};
 use ottla_reports::format::plural;
 use ottla_reports::json::Quorum;
 use ottla_reports::report::{
@@ -14,7 +15,6 @@ use ottla_reports::report::{
 use ottla_reports::{FanOut, QueryError, Unavailable};
 use serde::Serialize;
 
-use super::events::{self, ClusterEvent};
 use super::traffic;
 use crate::view::ListParams;
 use crate::{HttpError, Session, groups};

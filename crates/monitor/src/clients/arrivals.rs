@@ -1,8 +1,9 @@
 //! The diagnosis rule for an advertised address that clients cannot reach.
 //!
-//! A broker cannot see the failed attempts, so the rule needs three signs together: clients keep bootstrapping
-//! on the listener, none has ever arrived at the address, and the node cannot connect to it either. Each alone
-//! is normal: an idle producer only bootstraps, and a container cannot reach its own mapped port.
+//! A broker cannot see the failed attempts, so the rule needs three signs together: clients keep
+//! bootstrapping on the listener, none has ever arrived at the address, and the node cannot connect to it
+//! either. Each alone is normal: an idle producer only bootstraps, and a container cannot reach its own
+//! mapped port.
 
 use std::collections::VecDeque;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use ottla_client::{Admin, AutoCreate, Client, Error, GroupListing, TransactionFilter, TransactionListing};
 use ottla_protocol::types::BrokerId;
+use ottla_reports::Unavailable;
 use tokio::task::JoinSet;
 
 use super::explain::print_error;
@@ -29,6 +30,14 @@ impl<T> Listing<T> {
         self.missing.into_iter().for_each(print_error);
         (self.items, exit)
     }
+}
+
+/// Prints an error for each broker whose `items` are missing, and returns the exit code of the command.
+pub fn report_unavailable(items: &str, unavailable: &[Unavailable]) -> ExitCode {
+    for Unavailable { node, reason, .. } in unavailable {
+        print_error(anyhow!("the {items} of broker {node} are missing: {reason}"));
+    }
+    if unavailable.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Returns the maximum time to wait for a detail that a list can do without, such as a size: five seconds

@@ -24,4 +24,7 @@ pub struct Event {
     pub fields: Vec<(String, String)>,
     /// `true` for a metadata change, which every node logs in the same words.
     pub is_cluster_wide: bool,
+    /// Number of earlier lines with the same message and fields. `at` is the time of the latest one.
+    #[serde(default)]
+    pub repeat_count: u64,
 }

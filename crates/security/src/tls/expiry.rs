@@ -39,8 +39,8 @@ impl Stores {
     }
 }
 
-/// Returns the expiries from the leaf of `chain` up to a trusted certificate. Of several versions of an issuer,
-/// the one that lasts longest counts, because peers skip an expired cross-certificate.
+/// Returns the expiries from the leaf of `chain` up to a trusted certificate. Of several versions of an
+/// issuer, the one that lasts longest counts, because peers skip an expired cross-certificate.
 pub(super) fn of_path(chain: &[CertificateDer<'_>], trust: &TrustStore) -> Vec<Expiry> {
     let sent = || chain.iter().filter_map(|der| Certificate::parse(der).ok());
 

@@ -140,7 +140,8 @@ impl Acceptor {
         }
     }
 
-    /// Calls [`Admission::admit`], and reports a wait for as long as it lasts: it blocks all later connections.
+    /// Calls [`Admission::admit`], and reports a wait for as long as it lasts: it blocks all later
+    /// connections.
     async fn admit(&self, ip: IpAddr) -> Option<Admitted> {
         let mut admitting = pin!(self.admission.admit(&self.listener, ip));
         loop {

@@ -55,7 +55,8 @@ fn explain_size_field(field: [u8; 4]) -> String {
     }
 }
 
-/// Replaces the number that libraries append to the id of each new client: `producer-17` becomes `producer-*`.
+/// Replaces the number that libraries append to the id of each new client: `producer-17` becomes
+/// `producer-*`.
 fn without_number(client_id: &Arc<str>) -> Arc<str> {
     match client_id.rsplit_once('-') {
         Some((stem, number)) if number.parse::<u64>().is_ok() => format!("{stem}-*").into(),

@@ -83,8 +83,8 @@ pub(super) fn first(
     Ok(Step::Challenge(challenge.into_bytes(), Exchange::ScramFinal(Box::new(next))))
 }
 
-/// Returns the owner of the token that a first message names, or its user if that one has a credential for any
-/// SCRAM mechanism.
+/// Returns the owner of the token that a first message names, or its user if that one has a credential for
+/// any SCRAM mechanism.
 pub(super) fn claimed_user(message: &[u8], cx: &LoginContext<'_>) -> Option<Arc<str>> {
     let first = parse_first(message)?;
     if first.is_token {
