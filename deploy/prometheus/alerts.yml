@@ -329,6 +329,48 @@ groups:
           description: Check its producers, and search the log for "request rejected".
           runbook: docs/guide/monitoring/runbooks.md#ottlatopicidle
 
+  - name: ottla-connections
+    rules:
+      - alert: OttlaConnectionsFailing
+        expr: >-
+          sum by (job, kind) (increase(ottla_connection_problems_total{kind!="connection_churn"}[5m])) > 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Clients keep failing to connect ({{ $labels.kind }})
+          description: "`ottla client list` names the clients and the reasons."
+          runbook: docs/guide/monitoring/runbooks.md#ottlaconnectionsfailing
+
+      - alert: OttlaCertificateExpiring
+        expr: >-
+          ottla_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate of {{ $labels.instance }} expires within 30 days
+          description: "`ottla diagnose` names the certificate and its listeners."
+          runbook: docs/guide/monitoring/runbooks.md#ottlacertificateexpiring
+
+      - alert: OttlaClientCertificateExpiring
+        expr: >-
+          min by (job) (ottla_client_certificate_expiry_timestamp_seconds) - time() < 30 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A client's certificate expires within 30 days
+          description: "`ottla diagnose` names the client."
+          runbook: docs/guide/monitoring/runbooks.md#ottlaclientcertificateexpiring
+
+      - alert: OttlaDelegationTokenExpiring
+        expr: >-
+          min by (job) (ottla_delegation_token_expiry_timestamp_seconds) - time() < 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A user's last delegation token expires within an hour
+          description: "`ottla diagnose` names its owner."
+          runbook: docs/guide/monitoring/runbooks.md#ottladelegationtokenexpiring
+
   - name: ottla-mirrors
     rules:
       - alert: OttlaMirrorFailed

@@ -25,6 +25,10 @@ FAULTS = {
     "OttlaPreferredReplicaImbalance": {
         f"{CONTROLLER}kafkacontroller_preferredreplicaimbalancecount": "0x60 3x60"
     },
+    "OttlaConnectionsFailing": {"ottla_connection_problems_total": "0x60 0+9x60"},
+    "OttlaCertificateExpiring": {"ottla_certificate_expiry_timestamp_seconds": "2597400x120"},
+    "OttlaClientCertificateExpiring": {"ottla_client_certificate_expiry_timestamp_seconds": "2597400x120"},
+    "OttlaDelegationTokenExpiring": {"ottla_delegation_token_expiry_timestamp_seconds": "9000x120"},
     "OttlaMetadataLagging": {"kafka_server_brokermetadatametrics_last_applied_record_lag_ms": "9x60 1e6x60"},
     "OttlaUncleanablePartitions": {"kafka_log_logcleanermanager_uncleanable_partitions_count": "0x60 1x60"},
     "OttlaRemoteUploadsStuck": {'ottla_remote_copy_wait_seconds{topic="t"}': "30x60 30+60x60"},

@@ -32,6 +32,8 @@ WITHOUT_COMMAND = """
     stale_samples
     balancer_failing cannot_create_topic cluster_id_mismatch delay_blocked delay_late disk_offline
     stuck_rebalance
+    certificate_expired certificate_expiring client_certificate_expiring connection_churn failed_handshakes
+    failed_logins invalid_frames limited_connections listener_full token_expiring wrong_advertised_address
     disk_stalled duplicate_node_id early_fence false_fence mirror_not_synchronized no_controller
     queue_configs_ignored quorum_unknown registry_lost_schemas registry_skipped_records registry_unavailable
     repaired_log schema_workers_unavailable skewed_partition slow_consumer under_min_isr undiagnosed_node

@@ -1,6 +1,7 @@
 //! Logs, metrics, health probes and the console.
 
 mod clients;
+mod connections;
 mod console;
 mod groups;
 mod health;
