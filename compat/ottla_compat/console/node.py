@@ -188,7 +188,7 @@ class SecureNode(Node):
             "--listen",
             self.address,
         ]
-        configs = {**broker.MANY_SHARDS, **broker.ANY_DISK, **CONFIGS}
+        configs = {**broker.MANY_SHARDS, **broker.ANY_DISK, **broker.NO_USAGE_HISTORY, **CONFIGS}
         return command + [f"--set={key}={value}" for key, value in configs.items()], dict(os.environ)
 
     def command(self, *arguments):

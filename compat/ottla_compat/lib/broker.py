@@ -35,6 +35,9 @@ MANY_SHARDS = {"ottla.shard.count": os.environ.get("OTTLA_SHARDS", "3")}
 # The health of a test's cluster must not depend on the developer's disk.
 ANY_DISK = {"ottla.disk.warning.percent": "100"}
 
+# The topic of the usage history would appear at any point of a test, and Apache Kafka has none.
+NO_USAGE_HISTORY = {"ottla.usage.retention.days": "0"}
+
 # These JVMs are short-lived. Without the optimizing compiler and G1, they start with 40 % less CPU.
 KAFKA_JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Djava.awt.headless=true"]
 
@@ -116,7 +119,7 @@ class Broker:
         # Use a static quorum, like the Apache Kafka broker.
         command += ["--set", f"controller.quorum.voters=1@127.0.0.1:{self.port + 1}"]
         shards = MANY_SHARDS if self.has_many_shards else {}
-        for name, value in {**shards, **ANY_DISK, **self.configs}.items():
+        for name, value in {**shards, **ANY_DISK, **NO_USAGE_HISTORY, **self.configs}.items():
             command += ["--set", f"{name}={value}"]
         return command + os.environ.get("OTTLA_SERVE_ARGS", "").split(), dict(os.environ)
 

@@ -307,7 +307,9 @@ impl Controller {
             self.latest.topics.by_id(*id).is_some_and(|topic| topic_name::is_listed_as_internal(&topic.name))
         };
         let is_cordon = matches!(record, MetadataRecord::Config(config) if config.name == CORDONED_BROKERS);
-        if is_cordon || !changes.brokers.is_empty() || changes.topics.keys().any(is_internal) {
+        let may_allow_growth =
+            is_cordon || !changes.brokers.is_empty() || changes.topics.keys().any(is_internal);
+        if may_allow_growth && self.has_growing_topics() {
             self.tasks.check_internal_topics();
         }
         if let MetadataRecord::Config(config) = record

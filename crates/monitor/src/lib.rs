@@ -48,6 +48,7 @@ mod topic_history;
 mod traffic;
 pub mod usage;
 mod usage_table;
+pub mod usage_history;
 mod viewer;
 
 pub use self::clusters::{Clusters, Unreachable};

@@ -54,6 +54,8 @@ pub struct Monitor {
     failures: Failures,
     pub(crate) queues: queue_state::QueueState,
     pub(crate) mirrors: mirror_state::MirrorState,
+    /// The periods that the usage rows cover, and the state of their storage.
+    pub usage_history: crate::usage_history::UsageHistory,
     pub(crate) balancer: Mutex<Option<BalancerReport>>,
     /// Allows one blocking thread to encode the responses of the registry.
     encodings: Semaphore,
@@ -74,6 +76,7 @@ impl Monitor {
             failures: Failures::default(),
             queues: Default::default(),
             mirrors: Default::default(),
+            usage_history: Default::default(),
             balancer: Mutex::default(),
             encodings: Semaphore::new(1),
         })
@@ -101,6 +104,7 @@ impl Monitor {
                 TopicHistory::run(&self),
                 Latency::run(&self),
                 self.serve(queries),
+                self.usage_history.run(&self.sources),
             );
         })
     }
@@ -250,6 +254,7 @@ impl Monitor {
             AnyQuery::ConnectionProblems(query) => json(query, &connections::list(&self.sources, viewer)?),
             AnyQuery::Client(query) => json(query, &clients.describe(viewer, query)?),
 
+            AnyQuery::Usage(query) => json(query, &self.usage_history.report(self, viewer, query)?),
             AnyQuery::Mirrors(query) => json(query, &self.mirrors.reports(viewer)?),
 
             AnyQuery::Registry(_) | AnyQuery::MirrorSource(_) => Err(ErrorCode::INVALID_REQUEST),
@@ -268,6 +273,7 @@ impl Monitor {
                     budgets::findings(&self.sources, viewer),
                     balancer::findings(self, viewer),
                     crate::registry::findings(self, viewer),
+                    self.usage_history.findings(&self.sources, viewer),
                     safe_mode::findings(&self.sources, viewer),
                     crate::clock::findings(&self.sources, viewer),
                     crate::stale_samples::findings(self),

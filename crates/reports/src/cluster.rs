@@ -20,6 +20,8 @@ use crate::report::{
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The same for the schema registry, which may wait for other nodes itself.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same for the usage of all resources, which may have tens of megabytes.
+const USAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for a query that the node answers from the source of a mirror.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -137,6 +139,7 @@ impl Cluster {
         let (client, timeout) = match query.clone().into() {
             AnyQuery::Registry(_) => (&self.registry_client, REGISTRY_TIMEOUT),
             AnyQuery::MirrorSource(_) => (&self.client, SOURCE_TIMEOUT),
+            AnyQuery::Usage(query) if query.topic.is_none() => (&self.client, USAGE_TIMEOUT),
             _ => (&self.client, QUERY_TIMEOUT),
         };
         let exchange = async { query_on(&*client.connection(node).await?, query, timeout).await };

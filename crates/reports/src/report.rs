@@ -19,6 +19,7 @@ mod registry;
 mod scrubber;
 mod tiering;
 mod topics;
+mod usage_history;
 mod usage_rows;
 
 use serde::de::DeserializeOwned;
@@ -39,6 +40,7 @@ pub use registry::*;
 pub use scrubber::*;
 pub use tiering::*;
 pub use topics::*;
+pub use usage_history::*;
 pub use usage_rows::*;
 
 /// Maximum size in bytes of the filter of a list or a query.
@@ -103,6 +105,7 @@ queries! {
     Failures(FailuresQuery) -> Listing<FailureReport>;
     ConnectionProblems(ConnectionProblemsQuery) -> Vec<ConnectionProblem>;
     Registry(RegistryQuery) -> RegistryResponse;
+    Usage(UsageQuery) -> UsageReport;
     Mirrors(MirrorsQuery) -> Vec<MirrorReport>;
     MirrorSource(SourceQuery) -> Result<SourceReply, String>;
     Findings(FindingsQuery) -> Vec<Finding>;

@@ -12,6 +12,7 @@ mod quota;
 mod registry;
 mod rest;
 mod safe_mode;
+mod usage;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -54,8 +55,8 @@ struct Definition {
     run: fn(Context) -> LocalBoxFuture<'static, ()>,
 }
 
-const SERVICES: [Definition; 5] =
-    [balancer::SERVICE, delays::SERVICE, mirrors::SERVICE, registry::SERVICE, rest::SERVICE];
+const SERVICES: [Definition; 6] =
+    [balancer::SERVICE, delays::SERVICE, mirrors::SERVICE, registry::SERVICE, rest::SERVICE, usage::SERVICE];
 
 /// Starts and stops the services with their roles, until the future is dropped, which stops them all.
 /// In safe mode it starts none.

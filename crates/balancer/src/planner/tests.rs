@@ -126,6 +126,13 @@ fn drain_fails_without_enough_brokers() {
 }
 
 #[test]
+fn drain_shrinks_node_owned_topic_without_enough_brokers() {
+    let mut topic = topic("1,2");
+    topic[0].partition = TopicPartition::new("__ottla.usage", 0);
+    assert_eq!(drain(BrokerId(1), &brokers("1 2"), topic, None).unwrap()[0].to, [BrokerId(2)]);
+}
+
+#[test]
 fn drain_deletes_replica_only_if_allowed_and_no_broker_can_take_it() {
     let brokers = brokers("1 2 3");
     let topic = topic("3,1,2 3,1");

@@ -258,3 +258,16 @@ fn lookup_reads_few_entries_among_100_000_acls() {
         assert!(VISITED.get() <= 60, "{}: {}", shape(0), VISITED.get());
     }
 }
+
+#[test]
+fn node_owned_topic_is_written_only_by_nodes_and_not_read_with_a_wildcard() {
+    let rights = |more: &[StandardAcl]| {
+        [Read, Write, Create].map(|operation| wildcard_allows(more, operation, Topic, "__ottla.usage"))
+    };
+    let node = acl_on(ResourceType::Cluster, "ALLOW User:a * ALL kafka-cluster");
+
+    assert_eq!(rights(&[]), [false; 3]);
+    assert_eq!(rights(&[acl("ALLOW User:a * ALL __ottla.usage")]), [true, false, false]);
+    assert_eq!(rights(&[node]), [true; 3]);
+    assert!(!wildcard_allows(&[], Create, Topic, "__ottla_usage"), "a name that collides");
+}

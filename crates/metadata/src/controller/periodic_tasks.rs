@@ -13,6 +13,7 @@ use super::leadership::Election;
 use super::{Controller, Outcome};
 use crate::config::{ConfigValue, broker_def};
 use crate::image::{PartitionRegistration, TopicImage};
+use crate::node_topics::NODE_TOPICS;
 use crate::topic_name::INTERNAL_TOPICS;
 
 /// Maximum number of elections in one round, so that a round does not delay requests for long.
@@ -151,7 +152,7 @@ impl Controller {
         self.tasks = PeriodicTasks {
             preferred: Schedule { is_needed: false, not_before: self.next_preferred_round(now) },
             unclean: Schedule { is_needed: false, not_before: self.next_unclean_round(now) },
-            growth: Schedule { is_needed: true, not_before: self.first_growth_round(now) },
+            growth: Schedule { is_needed: self.has_growing_topics(), not_before: now + GROWTH_DELAY },
             maintenance: Schedule { is_needed: false, not_before: now + MAINTENANCE_DELAY },
         };
         self.update_maintenance();
@@ -164,11 +165,12 @@ impl Controller {
         self.latest.topics.iter().any(|topic| topic.partitions.values().any(|partition| predicate(partition)))
     }
 
-    fn first_growth_round(&self, now: Monotonic) -> Monotonic {
+    /// Returns `true` if the replication factor of any internal topic follows the number of brokers.
+    pub(super) fn has_growing_topics(&self) -> bool {
         let layers = self.layers();
         let is_on =
             INTERNAL_TOPICS.iter().any(|name| layers.automatic_replication_factor_max(name).is_some());
-        if is_on { now + GROWTH_DELAY } else { Monotonic::NEVER }
+        is_on || NODE_TOPICS.iter().any(|topic| self.latest.topics.by_name(topic.name).is_some())
     }
 
     fn next_unclean_round(&self, now: Monotonic) -> Monotonic {

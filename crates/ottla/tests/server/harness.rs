@@ -41,6 +41,8 @@ impl Server {
             .set("ottla.disk.warning.percent", "100")
             // Nor on which process has the registry's default port.
             .set("ottla.registry.listener", "localhost:0")
+            // Nor on whether it has run for long enough to create the topic of the usage history.
+            .set("ottla.usage.retention.days", "0")
             .set("ottla.shard.count", &shard_count.to_string())
     }
 

@@ -52,3 +52,4 @@ mod support_bundle;
 mod tiered;
 mod tls;
 mod unknown_states;
+mod usage_history;

@@ -1,7 +1,6 @@
 //! The rules for partitions that cannot survive one failure. That may be intended, except in an internal
 //! topic.
 
-use ottla_metadata::topic_name::is_node_owned;
 use ottla_protocol::collect::CollectTree;
 
 use super::affected::Affected;
@@ -30,10 +29,7 @@ fn assigned(
     includes: &dyn Fn(&Topic<'_>) -> bool,
     applies: &dyn Fn(&Partition<'_>) -> bool,
 ) -> Option<Affected> {
-    // The operator has not chosen the replicas of a node-owned topic either.
-    cluster.affected(&|topic| includes(topic) && !is_node_owned(topic.name), &|it| {
-        !it.is_reassigning && applies(it)
-    })
+    cluster.affected(&|topic| includes(topic), &|it| !it.is_reassigning && applies(it))
 }
 
 fn total(affected: &Affected, is_internal: bool) -> String {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_metadata::disk_space;
+use ottla_metadata::topic_name::is_node_owned;
 use ottla_protocol::types::BrokerId;
 
 use super::affected::Affected;
@@ -144,7 +145,8 @@ impl<'a> Snapshot<'a> {
         &self,
         applies: impl Fn(&Partition<'a>) -> bool + Copy,
     ) -> impl Iterator<Item = (&Topic<'a>, &Partition<'a>)> {
-        let topics = self.topics.iter();
+        // No client waits for a node-owned topic, and its service has a finding of its own.
+        let topics = self.topics.iter().filter(|topic| !is_node_owned(topic.name));
         let affected =
             topics.filter(move |it| it.partitions.iter().any(applies) && (self.is_visible)(it.name));
         affected.flat_map(move |topic| {

@@ -325,6 +325,7 @@ async fn supervise(
     );
     let mut clients = Some(clients);
     let mut is_stopping = false;
+    let mut last_saves = tokio::task::JoinSet::new();
     let to_node = threads.to_node.clone();
     // If the control plane has exited, it has sent an event that ends the loop.
     let on_response: ResponseHandler =
@@ -384,7 +385,12 @@ async fn supervise(
                        None => bail!("the control plane exited unexpectedly"),
                    },
                    Some(request) = inboxes.to_peers.recv() => peers.send(request).unwrap_or_else(&*on_response),
-                   () = stop_requested() => begin_shutdown(&threads, &mut acceptors, &mut broker_listeners),
+                   () = stop_requested() => {
+                       // The listeners and the control plane must still serve the last write of the usage.
+                       let monitor = Arc::clone(&threads.monitor);
+                       last_saves.spawn_local(async move { monitor.usage_history.stop(&monitor.sources).await });
+                   }
+                   Some(_) = last_saves.join_next() => begin_shutdown(&threads, &mut acceptors, &mut broker_listeners),
                }
     }
 }

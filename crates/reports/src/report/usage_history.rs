@@ -1,0 +1,80 @@
+//! The usage rows of a node, with the periods for which they are complete (docs/decisions/0084).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::UsageRow;
+
+/// A query for a node's usage rows. It needs `DESCRIBE` on the cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct UsageQuery {
+    /// The only topic whose rows are returned, or `None` for all. Rows of other resources are not affected.
+    pub topic: Option<String>,
+}
+
+/// The result of a [`UsageQuery`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct UsageReport {
+    /// The time on the node's clock.
+    pub now_ms: i64,
+    /// The usage that this node has counted.
+    pub own: NodeUsage,
+    /// The stored usage of fenced and removed brokers, by id. Only the lowest unfenced broker has it.
+    pub absent: BTreeMap<i32, NodeUsage>,
+    /// The topic ids of the rows whose topics were deleted.
+    pub deleted_topic_ids: BTreeSet<String>,
+    /// `true` if rows were omitted because the requester may not describe their resources.
+    pub has_hidden_rows: bool,
+    /// The reason why `own` is unreliable, as a clause that follows the broker's name.
+    pub problem: Option<String>,
+}
+
+/// The usage that one broker has counted, over all its runs.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NodeUsage {
+    /// The periods that `rows` cover.
+    pub timeline: UsageTimeline,
+    /// The totals.
+    pub rows: Vec<UsageRow>,
+}
+
+/// One broker's record of its own runs, and of the runs of the other brokers.
+///
+/// A process that stores no usage, such as Apache Kafka, leaves no record of itself. So each broker is a
+/// witness of the others, and a run that was seen but not stored is a gap.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsageTimeline {
+    /// The broker's own runs, oldest first.
+    pub runs: Vec<UsageRun>,
+    /// The runs of other brokers that were unfenced during `runs`, by incarnation id.
+    pub seen: BTreeMap<String, SeenRun>,
+    /// The time before which runs and rows may have expired.
+    pub expired_before_ms: i64,
+}
+
+/// The lifetime of one process of a broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsageRun {
+    /// The incarnation id of the process, in base64.
+    pub incarnation_id: String,
+    /// The time of its start.
+    pub start_ms: i64,
+    /// The time up to which the rows include its clients.
+    pub end_ms: i64,
+    /// Its value of `ottla.usage.enable`.
+    pub is_counting: bool,
+    /// `false` if the process may have continued after `end_ms`, as before a crash.
+    pub is_complete: bool,
+}
+
+/// The run of another broker, according to the metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeenRun {
+    /// The broker's id.
+    pub node: i32,
+    /// `false` if the process was Apache Kafka.
+    pub is_ottla: bool,
+    /// The latest time at which the process was unfenced.
+    pub last_seen_ms: i64,
+}

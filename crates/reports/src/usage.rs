@@ -1,0 +1,161 @@
+//! The usage of a whole cluster: the merged rows of all brokers, and the gaps in them (docs/decisions/0084).
+
+mod gaps;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use ottla_metadata::authorizer::{AclOperation, ResourceType};
+use ottla_metadata::topic_name::is_listed_as_internal;
+use serde::Serialize;
+
+pub use self::gaps::Gap;
+use self::gaps::PastGap;
+use crate::report::{NodeUsage, UsageKey, UsageQuery, UsageReport, UsageRow, UsageSubject};
+use crate::{Cluster, FanOut, QueryError, format};
+
+/// The usage of a cluster. Times are Unix times in milliseconds.
+#[derive(Clone, Debug, Default)]
+pub struct Usage {
+    /// The time of the query, on the brokers' clocks.
+    pub now_ms: i64,
+    /// The totals of all brokers, sorted by key. They include those of deleted topics.
+    pub rows: Vec<UsageRow>,
+    /// The topic ids of the rows whose topics were deleted.
+    pub deleted_topic_ids: BTreeSet<String>,
+    /// `true` if rows are missing because the user may not describe their resources.
+    pub has_hidden_rows: bool,
+    counted_since_ms: i64,
+    /// The gaps of any period, such as a broker that has not responded.
+    current_gaps: Vec<Gap>,
+    /// The other gaps, latest first.
+    past_gaps: Vec<PastGap>,
+    /// The time of the latest write or read of each existing topic.
+    used_at_ms: BTreeMap<String, i64>,
+    /// The latest time at which each topic may not have existed yet.
+    created_at_ms: BTreeMap<String, i64>,
+}
+
+/// The answer to whether a topic was used in a period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// The topic had a writer or a reader.
+    Used,
+    /// The whole period was counted, and the topic had neither.
+    Idle,
+    /// No use was counted, but the period has a gap, or the topic is newer.
+    Unknown,
+}
+
+/// Returns the usage of all resources that the user may describe. With `topic`, it omits all other topics.
+///
+/// Errors: the brokers are unknown, or the user lacks `DESCRIBE` on the cluster.
+pub async fn collect(cluster: &Cluster, topic: Option<&str>) -> Result<Usage, QueryError> {
+    let query = UsageQuery { topic: topic.map(str::to_owned) };
+    Ok(Usage::merge(cluster.query_all(&query).await?))
+}
+
+impl Usage {
+    /// Merges the reports of the brokers. O(rows × log rows).
+    #[must_use]
+    pub fn merge(reports: FanOut<UsageReport>) -> Self {
+        let clocks = reports.results.iter().map(|(_, report)| report.now_ms);
+        let mut usage = Self { now_ms: clocks.min().unwrap_or_else(format::now), ..Self::default() };
+        usage.current_gaps.extend(reports.unavailable.iter().map(Gap::of_unavailable));
+
+        // A broker's own report includes its stored rows, so it replaces another broker's copy of them.
+        let mut nodes: BTreeMap<i32, NodeUsage> = BTreeMap::new();
+        for (node, report) in reports.results {
+            nodes.insert(node.0, report.own);
+            for (absent, stored) in report.absent {
+                nodes.entry(absent).or_insert(stored);
+            }
+
+            usage.deleted_topic_ids.extend(report.deleted_topic_ids);
+            usage.has_hidden_rows |= report.has_hidden_rows;
+            usage.current_gaps.extend(report.problem.map(|reason| Gap { node: Some(node.0), reason }));
+        }
+
+        usage.counted_since_ms = gaps::history_start_ms(&nodes).unwrap_or(usage.now_ms);
+        usage.past_gaps = gaps::find(&nodes, usage.now_ms);
+
+        let mut totals: BTreeMap<UsageKey, UsageRow> = BTreeMap::new();
+        for row in nodes.into_values().flat_map(|node| node.rows) {
+            usage.index_topic(&row);
+            totals.entry(row.key.clone()).and_modify(|total| total.add(&row)).or_insert(row);
+        }
+        usage.rows = totals.into_values().collect();
+        usage
+    }
+
+    /// Returns the start of the history.
+    #[must_use]
+    pub fn counted_since_ms(&self) -> i64 {
+        self.counted_since_ms
+    }
+
+    /// Returns the reasons why uses since `since_ms` may be missing, with only the latest of each broker.
+    #[must_use]
+    pub fn gaps(&self, since_ms: i64) -> Vec<Gap> {
+        let mut gaps = self.current_gaps.clone();
+        for past in self.past_gaps.iter().take_while(|past| past.end_ms >= since_ms) {
+            if gaps.iter().all(|gap| gap.node != past.gap.node) {
+                gaps.push(past.gap.clone());
+            }
+        }
+
+        if since_ms < self.counted_since_ms {
+            let length = gaps::time_between(self.counted_since_ms, self.now_ms);
+            gaps.push(Gap { node: None, reason: format!("the history covers only {length}") });
+        }
+        gaps
+    }
+
+    /// Returns whether `topic` was used since `since_ms`. The query must have included it. O(log topics).
+    #[must_use]
+    pub fn verdict(&self, topic: &str, since_ms: i64) -> Verdict {
+        let is_in_period = |time_ms: &i64| *time_ms >= since_ms;
+        if self.used_at_ms.get(topic).is_some_and(is_in_period) {
+            return Verdict::Used;
+        }
+
+        let has_gap = since_ms < self.counted_since_ms
+            || !self.current_gaps.is_empty()
+            || self.past_gaps.first().is_some_and(|latest| is_in_period(&latest.end_ms));
+        let is_newer = self.created_at_ms.get(topic).is_some_and(is_in_period);
+
+        // The nodes' own use of internal topics is not counted.
+        if has_gap || is_newer || is_listed_as_internal(topic) { Verdict::Unknown } else { Verdict::Idle }
+    }
+
+    fn index_topic(&mut self, row: &UsageRow) {
+        let Some(right) = row.key.subject.needed_right() else { return };
+        let is_creation =
+            right.resource_type == ResourceType::Topic && right.operation == AclOperation::Create;
+
+        let times = match &row.key.subject {
+            // A topic with the name of a deleted one was created after the last use of that one.
+            UsageSubject::Traffic { topic_id, .. } if self.deleted_topic_ids.contains(topic_id) => {
+                &mut self.created_at_ms
+            }
+            UsageSubject::Traffic { .. } => &mut self.used_at_ms,
+            _ if is_creation => &mut self.created_at_ms,
+            _ => return,
+        };
+        let latest_ms = times.entry(right.name.to_owned()).or_insert(row.last_seen_ms);
+        *latest_ms = row.last_seen_ms.max(*latest_ms);
+    }
+}
+
+impl fmt::Display for Verdict {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.pad(match self {
+            Self::Used => "used",
+            Self::Idle => "idle",
+            Self::Unknown => "unknown",
+        })
+    }
+}
