@@ -35,6 +35,7 @@ mod support_bundle;
 mod tests;
 mod topic;
 mod txn;
+mod usage;
 mod user;
 mod values;
 
@@ -82,6 +83,7 @@ pub use self::topic::{
     TopicOrder,
 };
 pub use self::txn::{TxnArgs, TxnCommand};
+pub use self::usage::{UsageGrouping, UsageOptions};
 pub use self::user::{ClientConfigOptions, ClientLibrary, PasswordOptions, UserArgs, UserCommand};
 pub use self::values::{ByteRate, Escaped, KeyValue, ReplicaAssignment, Seconds, Start};
 
@@ -151,6 +153,8 @@ pub enum Command {
     Acl(AclArgs),
     /// Set, list and delete the quotas of users, client IDs and IP addresses.
     Quota(QuotaArgs),
+    /// Show the bytes that each user or topic has written, read and stored.
+    Usage(UsageOptions),
     /// Save the connection options of clusters, and switch between them.
     Profile(ProfileArgs),
     /// Inspect log files.

@@ -41,6 +41,7 @@ mod tiering;
 pub mod time;
 pub mod topic;
 pub mod txn;
+pub mod usage;
 pub mod user;
 pub mod watchdog;
 
@@ -81,6 +82,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::User(args) => block_on(user::run(args)),
         Command::Acl(args) => block_on(acl::run(args)),
         Command::Quota(args) => block_on(quota::run(args)),
+        Command::Usage(options) => block_on(usage::run(options)),
         Command::Profile(args) => profile::run(args),
         Command::Log(args) => log::run(&args),
         Command::Doctor(options) => doctor::run(&options),

@@ -16,6 +16,7 @@ pub mod json;
 pub mod mirrors;
 pub mod queues;
 pub mod report;
+pub mod topic_users;
 pub mod usage;
 
 pub use self::cluster::{Cluster, FanOut, QueryError, Unavailable, accepts_connections, query_on};

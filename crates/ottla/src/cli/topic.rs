@@ -69,6 +69,7 @@ Examples:
 Examples:
   ottla topic list
   ottla topic list --sort size
+  ottla topic list --idle 30d
   ottla topic list '^shop\\.' --names-only")]
     List {
         /// The filter and the format.
@@ -80,6 +81,25 @@ Examples:
         /// Include internal topics
         #[arg(long)]
         internal: bool,
+        /// Only topics that no client has written or read for this long, such as 30d. If the history of that
+        /// period has a gap, no topic is listed, and a note names the gap
+        #[arg(long, value_name = "DURATION", conflicts_with = "internal")]
+        idle: Option<Span>,
+    },
+    /// Show who writes and reads a topic, and whose requests fail.
+    #[command(after_help = "\
+A `*` in CLIENT stands for a generated part of the client ID. Bytes are counted by whole days in UTC.
+It needs DESCRIBE on the cluster and on the topic.
+
+Examples:
+  ottla topic usage orders
+  ottla topic usage orders --since 7d --json")]
+    Usage {
+        /// Name of the topic
+        topic: String,
+        /// Length of the period, which ends now
+        #[arg(long, default_value = "30d", value_name = "DURATION")]
+        since: Span,
     },
     /// Show the partitions, offsets and configs of topics.
     #[command(after_help = "\

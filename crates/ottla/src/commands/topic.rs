@@ -7,6 +7,7 @@ mod filter;
 mod keys;
 mod list;
 mod skip_corrupt;
+mod usage;
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -51,7 +52,10 @@ impl Topics {
     async fn run(&self, command: TopicCommand) -> anyhow::Result<ExitCode> {
         match command {
             command @ TopicCommand::Create { .. } => self.create(command).await,
-            TopicCommand::List { options, sort, internal } => self.list(&options, sort, internal).await,
+            TopicCommand::List { options, sort, internal, idle } => {
+                self.list(&options, sort, internal, idle).await
+            }
+            TopicCommand::Usage { topic, since } => self.usage(&topic, since.duration()).await,
             TopicCommand::Describe { topics, all_configs, filter } => {
                 self.describe(topics, all_configs, filter).await
             }

@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::{Topics, replication_factor};
-use crate::cli::{ListOptions, TopicOrder};
+use crate::cli::{ListOptions, Span, TopicOrder};
 use crate::commands::broker::optional_bytes;
 use crate::commands::listing::detail_timeout;
 use crate::commands::output::{align_right, print_json, print_names, print_table, table};
@@ -31,10 +31,15 @@ impl Topics {
         options: &ListOptions,
         order: TopicOrder,
         with_internal: bool,
+        idle: Option<Span>,
     ) -> anyhow::Result<ExitCode> {
         let is_internal = |topic: &Topic| topic.is_internal || &*topic.name == REMOTE_LOG_METADATA;
         let mut topics = self.admin.list_topics().await?;
         topics.retain(|topic| (with_internal || !is_internal(topic)) && options.is_selected(&topic.name));
+        if let Some(period) = idle {
+            self.retain_idle(&mut topics, period.duration()).await?;
+        }
+
         let mut rows: Vec<_> = topics.into_iter().map(|topic| Row { topic, size: None }).collect();
         let needs_sizes = !rows.is_empty() && (!options.names_only || order == TopicOrder::Size);
         let sizes = async { if needs_sizes { self.read_sizes(&mut rows).await } else { None } };
