@@ -50,8 +50,9 @@ class Node(broker.Broker):
                 raise broker.StartFailed(f"ottla exited during startup: {self._log_tail()}")
             with open(self._log("stdout")) as file:
                 output = file.read()
-            found = re.search(r"^console (\S+)\n", output, re.MULTILINE)
-            self.url = found and found[1]
+            # After a restart, the file also has the earlier addresses.
+            found = re.findall(r"^console (\S+)\n", output, re.MULTILINE)
+            self.url = found and found[-1]
             return self.url and re.search("^ready", output, re.MULTILINE)
 
         until(is_ready, "the node is ready")

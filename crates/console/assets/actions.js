@@ -72,6 +72,7 @@
       consequence: expand(data.confirm),
       name: expand(data.confirmName),
       needsTyping: "confirmTyped" in data,
+      detailsUrl: data.confirmDetails,
       done: expand(data.done),
       then: expand(data.then, encodeURIComponent),
     };
@@ -105,6 +106,24 @@
     }
   };
 
+  const showDetails = async (dialog, url) => {
+    // Each confirmation gets a new list, so that a late response for an earlier one is not shown.
+    const previous = dialog.querySelector("[data-part=details]");
+    const list = previous.cloneNode();
+    previous.replaceWith(list);
+    list.hidden = !url;
+    if (!url) return;
+
+    const item = (textContent) => Object.assign(document.createElement("li"), { textContent });
+    list.append(item("Loading the details…"));
+    try {
+      const { lines } = await ottla.api("GET", url);
+      list.replaceChildren(...lines.map(item));
+    } catch (error) {
+      list.replaceChildren(item(`The details are unknown. ${error.message}`));
+    }
+  };
+
   const confirmThenSend = (request) => {
     const dialog = document.getElementById("confirmation");
     const [form, input, button] = ["form", "input", "[type=submit]"].map((s) => dialog.querySelector(s));
@@ -112,6 +131,7 @@
     const needsTyping = request.needsTyping && /^[ -~]{1,249}$/.test(request.name);
     dialog.querySelector("h2").textContent = button.textContent = request.label;
     dialog.querySelector("[data-part=text]").textContent = request.consequence;
+    showDetails(dialog, request.detailsUrl);
     dialog.querySelector("[data-part=name]").textContent = needsTyping ? request.name : "";
     input.value = "";
     input.closest("label").hidden = !needsTyping;

@@ -5,7 +5,7 @@ mod brokers;
 mod events;
 mod model;
 mod page;
-mod traffic;
+pub(crate) mod traffic;
 
 use axum::routing::get;
 use axum::{Json, Router};

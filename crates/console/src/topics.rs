@@ -10,6 +10,7 @@ mod metadata;
 mod partitions;
 mod produce;
 mod records;
+mod usage;
 
 use axum::Router;
 use axum::routing::{get, put};
@@ -19,11 +20,15 @@ pub(crate) fn routes() -> Router {
         .route("/topics", get(list::page))
         .route("/topics/{name}/partitions", get(partitions::page))
         .route("/topics/{name}/groups", get(consumers::page))
+        .route("/topics/{name}/usage", get(usage::page))
         .route("/topics/{name}/configs", get(configs::page))
         .route("/api/v1/topics", get(list::api).post(changes::create))
         .route("/api/v1/topics/{name}", get(detail::api).delete(changes::delete))
         .route("/api/v1/topics/{name}/partitions", get(partitions::api).post(changes::add_partitions))
         .route("/api/v1/topics/{name}/groups", get(consumers::api))
+        .route("/api/v1/topics/{name}/rates", get(usage::rates_api))
+        .route("/api/v1/topics/{name}/usage", get(usage::api))
+        .route("/api/v1/topics/{name}/usage/summary", get(usage::summary_api))
         .route("/api/v1/topics/{name}/configs", get(configs::api))
         .route("/api/v1/topics/{name}/configs/{key}", put(configs::set).delete(configs::reset))
         .merge(records::routes())

@@ -25,6 +25,7 @@
 //! | `data-live`, with an `id` | updates the element from the page's URL every 5 s, and after a change |
 //! | `data-api="METHOD URL"` | sends a form's fields, or a button's `data-body`, as JSON |
 //! | `data-confirm`, `data-confirm-name` | opens a confirmation, and adds `confirm=NAME` to the URL's query |
+//! | `data-confirm-details="URL"` | shows the `lines` of that JSON response in the confirmation |
 //! | `data-done`, `data-then` | shows a message after success; opens a URL instead of refreshing |
 //! | `data-type` on a field | `number`, `json`, `list` (commas or lines) or `pairs` (`key=value` lines) |
 //! | `data-type="entries"` | sends `name=value` lines as a list, which keeps their order and repeated names |

@@ -11,7 +11,7 @@ use crate::view::{Chart, Unit};
 const LATE_COUNT_MAX: usize = 3;
 
 /// Adds up the histories of several nodes. Percentiles cannot be added, so each is that of the slowest node.
-pub(super) fn merge(histories: Vec<Vec<Sample>>) -> Vec<Sample> {
+pub(crate) fn merge(histories: Vec<Vec<Sample>>) -> Vec<Sample> {
     let node_count = histories.iter().filter(|history| !history.is_empty()).count();
     let mut merged = BTreeMap::<i64, (Sample, usize)>::new();
     for sample in histories.into_iter().flatten() {

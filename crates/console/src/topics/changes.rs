@@ -147,9 +147,12 @@ pub(super) fn add_partitions_dialog(topic: &TopicSummary) -> Markup {
 }
 
 pub(super) fn delete_button(name: &str) -> Markup {
-    Action::new("Delete topic", "DELETE", &format!("/api/v1{}", view::topic_url(name)))
+    let url = format!("/api/v1{}", view::topic_url(name));
+
+    Action::new("Delete topic", "DELETE", &url)
         .class("danger")
         .confirm_by_typing("This deletes the topic with all its records. It cannot be undone.", name)
+        .details(&format!("{url}/usage/summary"))
         .done(&format!("Deleted the topic {name}."))
         .then("/topics")
         .render()

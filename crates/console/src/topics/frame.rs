@@ -8,8 +8,13 @@ use crate::view::{self, Page, Section, Tone, format};
 use crate::{Session, schemas};
 
 /// The label and the path suffix of each tab.
-const TABS: [(&str, &str); 4] =
-    [("Records", ""), ("Partitions", "/partitions"), ("Groups", "/groups"), ("Configs", "/configs")];
+const TABS: [(&str, &str); 5] = [
+    ("Records", ""),
+    ("Usage", "/usage"),
+    ("Partitions", "/partitions"),
+    ("Groups", "/groups"),
+    ("Configs", "/configs"),
+];
 
 /// Returns the page with `content` below the tab whose label is `tab`.
 pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content: &Markup) -> Markup {

@@ -18,6 +18,7 @@ pub struct Action {
     body: Option<String>,
     confirmation: Option<(String, String)>,
     needs_typing: bool,
+    details_url: Option<String>,
     done: Option<String>,
     then: Option<String>,
 }
@@ -48,6 +49,11 @@ impl Action {
         Self { needs_typing: true, ..self.confirm(consequence, name) }
     }
 
+    /// Sets a URL whose `lines` the confirmation loads and shows when it opens.
+    pub fn details(self, url: &str) -> Self {
+        Self { details_url: Some(url.into()), ..self }
+    }
+
     /// Sets the message that is shown after success.
     pub fn done(self, message: &str) -> Self {
         Self { done: Some(message.into()), ..self }
@@ -66,6 +72,7 @@ impl Render for Action {
             button class={ "button " (self.class) } type="button" data-api=(self.request)
                 data-body=[&self.body] data-confirm=[confirmation.map(|pair| &pair.0)]
                 data-confirm-name=[confirmation.map(|pair| &pair.1)] data-confirm-typed[self.needs_typing]
+                data-confirm-details=[&self.details_url]
                 data-done=[&self.done] data-then=[&self.then] { (self.label) }
         }
     }

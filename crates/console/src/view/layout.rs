@@ -268,6 +268,7 @@ fn confirmation_dialog() -> Markup {
             form.stack {
                 h2 #confirmation-title {}
                 p.wrap data-part="text" {}
+                ul.wrap.small data-part="details" aria-live="polite" hidden {}
                 label.field {
                     span.wrap { "Type " code data-part="name" {} " to confirm" }
                     input name="confirm" autocomplete="off" autocapitalize="none" spellcheck="false";
