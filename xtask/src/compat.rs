@@ -123,6 +123,12 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/monitoring -m compat"],
     ),
     Suite::new(
+        "usage",
+        10,
+        "the writers and readers of topics, and idle topics",
+        &["pytest compat/ottla_compat/usage -m compat"],
+    ),
+    Suite::new(
         "combinations",
         15,
         "a queue that moves to another cluster and back",

@@ -229,6 +229,11 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/console -m full"],
     ),
     long(
+        "usage",
+        "usage across restarts and under a flood of client ids; the suggested ACLs",
+        &["pytest compat/ottla_compat/usage -m full"],
+    ),
+    long(
         "remedies",
         "staged incidents, whose findings go away after the commands that they print (needs root)",
         &["pytest compat/ottla_compat/remedies -m full"],

@@ -1,4 +1,4 @@
-"""A topic's rates, its writers and readers with their errors, its neighbors, and the prompt for its deletion."""
+"""A topic's rates, its users with their errors, its neighbors, and the prompt for its deletion."""
 
 import pytest
 from playwright.sync_api import expect

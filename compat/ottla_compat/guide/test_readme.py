@@ -68,6 +68,14 @@ def test_page(checks, shell, page):
     runner.stop_all()
 
 
+@pytest.mark.full
+@pytest.mark.ottla_only
+def test_usage_page(checks, shell):
+    runner = Runner(checks, {"localhost": shell})
+    runner.run("docs/guide/monitoring/usage.md")
+    runner.stop_all()
+
+
 @pytest.fixture
 def secure_clients(checks, shell):
     """Runs the page on secure clients, and leaves its broker running."""

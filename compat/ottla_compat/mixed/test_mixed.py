@@ -19,7 +19,7 @@ import time
 
 import pytest
 
-from ottla_compat.lib import cluster, javatools, secured
+from ottla_compat.lib import cluster, javatools, paths, secured
 from ottla_compat.tiers import compat_tier, full_tier
 
 TOOLS = {
@@ -101,6 +101,7 @@ class Case:
         for node in self.brokers[:1] if self.is_quick else self.brokers:
             self.kill_under_load(node)
         if {node.kind for node in self.brokers} == {"ottla", "kafka"}:
+            self.check_no_topic_is_idle()
             # The first two brokers are of different kinds.
             for node in self.brokers[:2]:
                 self.exchange(node)
@@ -120,6 +121,15 @@ class Case:
                 output,
             )
             self.check("all replicas are in sync", cluster.wait(lambda: self.is_in_sync(topic), 60))
+
+    def check_no_topic_is_idle(self):
+        """Checks that the unused topic `MOVED` is not idle, because a broker of Kafka may have served it."""
+        command = [paths.ottla_binary(), "topic", "list", "--idle", "1s", "--names-only"]
+        command += ["--bootstrap-server", self.members.addresses, *self.members.tool_options()]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+
+        self.check("no topic is idle", done.returncode == 0 and done.stdout == "", done.stdout + done.stderr)
+        self.check("the note names the gap", MOVED in done.stderr and "Kafka" in done.stderr, done.stderr)
 
     def transactions(self):
         """Runs transactions whose coordinators and partitions are on brokers of both kinds."""

@@ -1,8 +1,8 @@
 //! The topics one step upstream and downstream of a topic.
 //!
 //! A broker cannot see which records an application derives from which. Two topics are linked if one
-//! *application* reads the first and writes the second: clients with the same principal, whose ids differ only
-//! in words such as `consumer` and `producer`.
+//! *application* reads the first and writes the second: clients with the same principal, whose ids differ
+//! only in words such as `consumer` and `producer`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
