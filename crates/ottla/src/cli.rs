@@ -41,7 +41,7 @@ mod values;
 
 use clap::{Args, Parser, Subcommand};
 
-pub use self::acl::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions};
+pub use self::acl::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions, SuggestOptions};
 pub use self::broker::{BrokerAlterOptions, BrokerArgs, BrokerCommand, BrokerDescribeOptions};
 pub use self::change::{Confirmation, Mode};
 pub use self::client::{ClientArgs, ClientCommand};

@@ -86,7 +86,8 @@ impl AclOperation {
     }
 
     /// Returns the other operations whose ALLOW also allows this one. A DENY implies nothing.
-    pub(super) fn implied_by(self) -> &'static [Self] {
+    #[must_use]
+    pub fn implied_by(self) -> &'static [Self] {
         match self {
             Describe => &[Read, Write, Delete, Alter],
             DescribeConfigs => &[AlterConfigs],

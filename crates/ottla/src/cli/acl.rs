@@ -1,9 +1,11 @@
 //! The command-line definition of `ottla acl`.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ottla_client::AclOperation;
+use ottla_reports::format::parse_duration;
 
 use super::{ClusterOptions, Confirmation, Mode, OutputOptions};
 
@@ -13,6 +15,7 @@ use super::{ClusterOptions, Confirmation, Mode, OutputOptions};
 Examples:
   ottla acl add alice --producer --topic orders
   ottla acl list
+  ottla acl suggest
   ottla acl explain alice --topic orders")]
 pub struct AclArgs {
     /// The subcommand.
@@ -66,6 +69,7 @@ Examples:
 Examples:
   ottla acl list
   ottla acl list alice
+  ottla acl list --unused 30d
   ottla acl list --topic orders --json")]
     List {
         /// Only the ACLs of this principal
@@ -74,7 +78,20 @@ Examples:
         /// The resources.
         #[command(flatten)]
         resources: ResourceOptions,
+        /// Only the ACLs that no request has needed for this long, such as 30d
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+        unused: Option<Duration>,
     },
+    /// Print the `ottla acl add` commands that allow the observed requests. Changes nothing.
+    #[command(after_help = "\
+Clients must log in, but the cluster needs no authorizer yet. Restart each application once beforehand, because
+some requests are sent only at the start.
+
+Examples:
+  ottla acl suggest
+  ottla acl suggest --principal billing --since 7d
+  ottla acl suggest --principal connect --prefix logs-")]
+    Suggest(SuggestOptions),
     /// Show whether a principal may do something, and the rule that decides it.
     #[command(after_help = "\
 Without operations, every operation of each resource is shown. With operations, exits with 1 if one is denied.
@@ -97,6 +114,20 @@ Examples:
         #[arg(long, value_name = "IP")]
         host: Option<IpAddr>,
     },
+}
+
+/// Options of `ottla acl suggest`.
+#[derive(Debug, Args)]
+pub struct SuggestOptions {
+    /// Only this user or principal [default: all but super users, nodes and anonymous clients]
+    #[arg(long, value_name = "PRINCIPAL", value_parser = principal)]
+    pub principal: Option<String>,
+    /// Only the requests of this period, such as 7d [default: the whole history]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    pub since: Option<Duration>,
+    /// Use prefixed ACLs for the topics, groups and transactional IDs that start with this; repeatable
+    #[arg(long, value_name = "PREFIX")]
+    pub prefix: Vec<String>,
 }
 
 /// Options that describe a set of ACLs.

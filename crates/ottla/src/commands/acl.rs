@@ -1,10 +1,14 @@
-//! `ottla acl`: adds, removes, lists and explains ACLs.
+//! `ottla acl`: adds, removes, lists, explains and suggests ACLs.
 
 mod explain;
+mod observed;
+mod suggest;
+mod unused;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
 use ottla_client::{Acl, AclFilter, AclOperation, AclPermission, Admin, Error, PatternType, ResourceType};
@@ -76,7 +80,7 @@ impl Acls {
                 self.print(mode.select("Removed:\n", "Would remove:\n"), &removed)?;
                 mode.finish();
             }
-            AclCommand::List { principal, resources } => {
+            AclCommand::List { principal, resources, unused } => {
                 let all = AclFilter { principal, ..AclFilter::default() };
                 let resources = to_resources(&resources);
                 let mut acls = BTreeSet::new();
@@ -88,8 +92,14 @@ impl Acls {
                 if resources.is_empty() {
                     acls.extend(self.admin.describe_acls(&all).await?);
                 }
-                self.print("", &Vec::from_iter(acls))?;
+
+                let mut listed = Vec::from_iter(acls);
+                if let Some(period) = unused {
+                    listed = self.unused(&listed, period).await?;
+                }
+                self.print("", &listed)?;
             }
+            AclCommand::Suggest(options) => self.suggest(&options).await?,
             AclCommand::Explain { principal, access, resources, host } => {
                 return self.explain(&principal, host, &access, &resources).await;
             }
@@ -113,6 +123,11 @@ impl Acls {
         print(&heading)?;
         print_table(&acl_table(acls))
     }
+}
+
+/// Returns the Unix time in milliseconds at which the `period` before `now_ms` starts.
+fn start_ms(now_ms: i64, period: Duration) -> i64 {
+    now_ms.saturating_sub(i64::try_from(period.as_millis()).unwrap_or(i64::MAX))
 }
 
 fn acl_table(acls: &[Acl]) -> Table {

@@ -98,7 +98,7 @@ impl Acls {
 
     /// Returns the authorizer's config on one broker, and the keys whose values the broker does not reveal.
     /// Brokers list these keys only if they are set, and Apache Kafka then hides their values.
-    async fn authorizer_config(&self) -> (AuthorizerConfig, Vec<&'static str>) {
+    pub(super) async fn authorizer_config(&self) -> (AuthorizerConfig, Vec<&'static str>) {
         let mut config = AuthorizerConfig { is_enabled: true, ..AuthorizerConfig::default() };
         let entries = match self.admin.client().cluster().brokers.keys().next() {
             Some(&id) => self.admin.describe_configs(&ConfigResource::Broker(id)).await.ok(),
