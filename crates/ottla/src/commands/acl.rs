@@ -19,6 +19,7 @@ use ottla_reports::json;
 use serde_json::json;
 
 use super::output::{or_broken_pipe, print, print_json, print_table, table};
+use super::{lookup, terminal};
 use crate::cli::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions};
 use crate::commands::output::Table;
 
@@ -54,6 +55,7 @@ impl Acls {
                     self.admin.create_acls(&acls).await?;
                 }
                 self.print(mode.select("Added:\n", "Would add:\n"), &acls)?;
+                self.note_unknown_users(&acls).await;
                 mode.finish();
             }
             AclCommand::Remove { acls, all, confirmation } => {
@@ -105,6 +107,28 @@ impl Acls {
             }
         }
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// Prints a note for each principal of `acls` that may be misspelled. Brokers accept any name.
+    async fn note_unknown_users(&self, acls: &[Acl]) {
+        // The notes are only a help, so a failure to list the users does not fail the command.
+        let Ok(credentials) = self.admin.describe_scram_credentials().await else { return };
+        let users = credentials.iter().map(|credential| credential.user.as_str()).collect_set();
+
+        for principal in acls.iter().map(|acl| acl.principal.as_str()).collect_set() {
+            let note = match principal.strip_prefix("User:") {
+                None => format!("no client is `{principal}`: every principal starts with `User:`"),
+                Some("*" | "ANONYMOUS") => continue,
+                // A name with an equals sign is the subject of a certificate.
+                Some(user) if users.contains(user) || user.contains('=') => continue,
+                Some(user) => format!(
+                    "user `{user}` does not exist, unless it logs in by other means than SCRAM. {}",
+                    lookup::suggestion(user, &users)
+                        .unwrap_or_else(|| "`ottla user create` creates a user.".to_owned())
+                ),
+            };
+            eprintln!("note: {}", terminal::printable(&note));
+        }
     }
 
     /// Returns the ACLs that any of `filters` selects, sorted.
