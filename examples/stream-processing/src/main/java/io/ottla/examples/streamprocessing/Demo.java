@@ -48,7 +48,9 @@ public final class Demo {
 
     private final String bootstrapServer;
     private final Admin admin;
-    private final String suffix = Long.toString(System.currentTimeMillis(), 36);
+    // Each run has new topics, unless -Ddemo.suffix fixes their names, for example to match ACLs.
+    private final String suffix =
+            System.getProperty("demo.suffix", Long.toString(System.currentTimeMillis(), 36));
     private final Topics topics = Topics.withSuffix(suffix);
 
     private Demo(String bootstrapServer, Admin admin) {
