@@ -2,6 +2,7 @@
 
 mod alter;
 mod delete_records;
+mod deletion_effect;
 mod disable_tiering;
 mod filter;
 mod keys;
@@ -213,6 +214,13 @@ impl Topics {
         // A wrong name may be a misplaced word, and then the other names are in doubt too.
         if mode.is_dry_run || names.len() > 1 || confirmation.is_needed() {
             let described = self.admin.describe_topics(&names).await?;
+            let found: Vec<_> =
+                described.iter().filter_map(|(_, topic)| topic.as_ref().ok().cloned()).collect();
+            if mode.is_dry_run && !self.is_json {
+                self.write_deletion_effect(&found, &mut terminal::stdout()).await?;
+            } else if confirmation.is_needed() {
+                self.write_deletion_effect(&found, &mut terminal::stderr()).await?;
+            }
             results.extend(described.into_iter().map(|(name, topic)| (name, topic.map(drop))));
         }
         let fails = |error: &Error| ignored.is_none() || error.code() != ignored;

@@ -19,10 +19,10 @@ use crate::commands::listing::detail_timeout;
 use crate::commands::output::{align_right, print_json, print_names, print_table, table};
 
 /// A listed topic.
-struct Row {
-    topic: Arc<Topic>,
+pub(super) struct Row {
+    pub topic: Arc<Topic>,
     /// Sum of the sizes of the leaders' logs in bytes, or `None` if one of them is unknown.
-    size: Option<i64>,
+    pub size: Option<i64>,
 }
 
 impl Topics {
@@ -68,7 +68,7 @@ impl Topics {
     }
 
     /// Sets the sizes with one request to each broker. Returns the failure of a request, if any.
-    async fn read_sizes(&self, rows: &mut [Row]) -> Option<String> {
+    pub(super) async fn read_sizes(&self, rows: &mut [Row]) -> Option<String> {
         let cluster = self.admin.client().cluster();
         let wait = detail_timeout(self.admin.client());
         let requests = cluster.brokers.keys().map(|&broker| async move {
