@@ -95,7 +95,7 @@ pub struct PerfProduceOptions {
     /// Replication factor for --create
     #[arg(long, value_name = "N", requires = "create")]
     pub replication_factor: Option<i16>,
-    /// Number of partitions per request, with one batch each
+    /// Number of partitions per request, with one batch each; fewer if a broker leads fewer
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub partitions_per_request: usize,
     /// Number of records per batch

@@ -146,8 +146,12 @@ async fn produce(bench: &Bench<'_>, options: &PerfProduceOptions) -> anyhow::Res
     let connection = bench.client.connection(leader_of(&topic, 0)?).await?;
     let frames = frames::ProduceFrames::new(options, &topic, connection.versions())?;
     let cluster = bench.client.cluster();
+    let leaders: Option<Vec<_>> = topic.partitions.iter().map(|partition| partition.leader).collect();
+    let leaders = leaders.context("a partition has no leader")?;
+
     let work = |connections: u32| {
-        let partitions = frames::spread(connections, options.partitions_per_request, &topic);
+        let partitions = frames::spread(connections, options.partitions_per_request, &leaders);
+        let partition_count = partitions.first().map_or(0, Vec::len);
         let frame = |partitions: Vec<i32>| {
             let first = partitions.first().copied().unwrap_or(0);
             let leader = cluster.leader(&topic.name, first).context("a partition has no leader")?;
@@ -157,8 +161,7 @@ async fn produce(bench: &Bench<'_>, options: &PerfProduceOptions) -> anyhow::Res
             mode: "produce",
             frames: partitions.into_iter().map(frame).collect::<anyhow::Result<_>>()?,
             response: frames.response(),
-            records_per_request: u64::from(options.batch_records)
-                * options.partitions_per_request.min(topic.partitions.len()) as u64,
+            records_per_request: u64::from(options.batch_records) * partition_count as u64,
         })
     };
     repeat::run(bench, &options.load, work).await

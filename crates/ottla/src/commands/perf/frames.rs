@@ -1,5 +1,6 @@
 //! Request frames, encoded before the measurement starts.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -12,7 +13,7 @@ use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use ottla_protocol::random::Random;
 use ottla_protocol::record::{BatchBuilder, BatchOptions};
-use ottla_protocol::types::Uuid;
+use ottla_protocol::types::{BrokerId, Uuid};
 use ottla_protocol::wire::Writer;
 
 use super::repeat::ResponseKind;
@@ -39,12 +40,24 @@ pub fn api_versions() -> anyhow::Result<Bytes> {
     encode(&ApiVersionsRequest::default(), 0)
 }
 
-/// Returns the partitions of each connection's requests: `count` consecutive ones, starting after those of
-/// the previous connection.
-pub fn spread(connections: u32, count: usize, topic: &Topic) -> Vec<Vec<i32>> {
-    let mut indexes = topic.partitions.iter().map(|partition| partition.index).cycle();
-    let count = count.clamp(1, topic.partitions.len().max(1));
-    (0..connections).map(|_| indexes.by_ref().take(count).collect()).collect()
+/// Returns the partitions of each connection's requests. `leaders` has the leader of each partition.
+///
+/// A connection goes to one broker, so it gets the next `count` partitions of one leader. If a leader has
+/// fewer, all connections get that number, so that all requests have the same size.
+pub fn spread(connections: u32, count: usize, leaders: &[BrokerId]) -> Vec<Vec<i32>> {
+    let mut led = BTreeMap::<BrokerId, Vec<i32>>::new();
+    for (index, leader) in (0..).zip(leaders) {
+        led.entry(*leader).or_default().push(index);
+    }
+    let count = led.values().map(Vec::len).fold(count.max(1), usize::min);
+
+    let mut requests = Vec::new();
+    for (_, leader) in (0..connections).zip(leaders.iter().cycle()) {
+        let partitions = led.entry(*leader).or_default();
+        requests.push(partitions[..count].to_vec());
+        partitions.rotate_left(count);
+    }
+    requests
 }
 
 /// An encoder of Produce requests that all contain the same batch.
@@ -117,4 +130,16 @@ fn batch(count: u32, size: u32, compression: Compression) -> anyhow::Result<Vec<
         builder.append(timestamp, None, Some(&value), &[]).context("the batch is too large")?;
     }
     Ok(builder.build())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn request_has_only_partitions_of_one_leader() {
+        assert_eq!(spread(2, 2, &[1, 1, 1].map(BrokerId)), [[0, 1], [2, 0]]);
+        assert_eq!(spread(3, 1, &[1, 2, 1].map(BrokerId)), [[0], [1], [2]]);
+        assert_eq!(spread(2, 4, &[1, 2, 1, 2].map(BrokerId)), [[0, 2], [1, 3]]);
+    }
 }
