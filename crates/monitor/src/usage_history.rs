@@ -188,10 +188,7 @@ impl UsageHistory {
                 format!("The last attempt failed: {failure}."),
                 "Counting continues, but a restart would leave a gap in the history.".to_owned(),
             ],
-            format!(
-                "Start the brokers that `ottla topic describe {USAGE}` lists. If they are gone for good, run \
-                 `ottla topic delete {USAGE}`: the running brokers then write their history again."
-            ),
+            format!("Start the brokers that `ottla topic describe {USAGE}` lists."),
         )]
     }
 
