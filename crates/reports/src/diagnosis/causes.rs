@@ -38,15 +38,18 @@ const CAUSES: &[Cause] = &[
         kinds: &["disk_offline", "disk_stalled", "disk_full", "missing_log_dir"],
         effects: &[OUTAGE, LAGGING, SLOW_NODE, FAILURES, &["slow_disk"]],
     },
-    Cause { kinds: &["slow_disk"], effects: &[LAGGING, SLOW_NODE] },
+    Cause { kinds: &["slow_disk"], effects: &[LAGGING, SLOW_NODE, FAILURES] },
     Cause { kinds: &["overloaded_broker"], effects: &[LAGGING, &["slow_follower", "stale_samples"]] },
-    Cause { kinds: &["slow_follower"], effects: &[LAGGING] },
+    Cause { kinds: &["slow_follower"], effects: &[LAGGING, FAILURES] },
     Cause { kinds: &["under_replicated"], effects: &[&["under_min_isr"]] },
     Cause {
         kinds: OUTAGE,
         effects: &[FAILURES, NO_PROGRESS, &["slow_requests", "delay_late", "mirror_lagging"]],
     },
-    Cause { kinds: &["remote_reads_failing", "unreadable_record"], effects: &[FAILURES, NO_PROGRESS] },
+    Cause {
+        kinds: &["remote_reads_failing", "unreadable_record", "corrupt_log"],
+        effects: &[FAILURES, NO_PROGRESS],
+    },
     Cause { kinds: &["certificate_expired"], effects: &[&["failed_handshakes"]] },
     Cause {
         kinds: &["hung_transaction", "rebalance_loop", "stuck_rebalance", "dead_letters_blocked"],
