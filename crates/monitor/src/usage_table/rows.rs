@@ -160,8 +160,21 @@ fn weight(key: &UsageKey) -> usize {
         return 0;
     }
 
-    let name_size = key.subject.needed_right().map_or(0, |right| right.name.len());
-    1 + (name_size + key.principal.len()) / NAME_SIZE_PER_ROW
+    // Rows are reported and stored as JSON, and both have a size limit that all tenants share.
+    let name_size = key.subject.needed_right().map_or(0, |right| json_size(right.name));
+    1 + (name_size + json_size(&key.principal) + json_size(&key.client)) / NAME_SIZE_PER_ROW
+}
+
+/// Returns an upper bound of the bytes of `text` within a JSON string.
+fn json_size(text: &str) -> usize {
+    let escaped_size = |byte: u8| -> usize {
+        match byte {
+            0..=0x1f => 6,
+            b'"' | b'\\' => 2,
+            _ => 1,
+        }
+    };
+    text.bytes().map(escaped_size).sum()
 }
 
 #[cfg(test)]
@@ -239,6 +252,15 @@ mod tests {
 
         assert_eq!(rows.iter().count(), 2);
         assert_eq!(incomplete_principals(&rows), ["User:flood"]);
+    }
+
+    #[test]
+    fn names_are_charged_with_their_escapes() {
+        let controls = "\u{1}".repeat(255);
+        let mut row = write("User:flood", &controls, "", 0);
+        row.key.subject = UsageSubject::Operation { resource_type: 3, name: controls, operation: 3 };
+
+        assert_eq!(weight(&row.key), 6);
     }
 
     #[test]
