@@ -13,6 +13,7 @@ use ottla_reports::report::{FailureReport, UsageRole};
 use ottla_reports::topic_users::{DEFAULT_PERIOD, TopicUser, TopicUsers, recent_users, role_name};
 use ottla_reports::usage::{self, Verdict};
 use serde_json::{Value, json};
+use tokio::sync::Semaphore;
 
 pub(super) use self::rates::api as rates_api;
 use super::{detail, frame, metadata};
@@ -27,6 +28,9 @@ const FAILURES_MAX: usize = 20;
 /// Maximum number of groups in a reader's row.
 const GROUPS_MAX: usize = 3;
 
+/// The turns to hold the usage rows of all brokers in memory.
+static COLLECTIONS: Semaphore = Semaphore::const_new(2);
+
 pub(super) async fn api(session: Session, Path(name): Path<String>) -> Result<Json<TopicUsers>, HttpError> {
     metadata::describe(session.cluster.client(), &name).await?;
     load(&session, &name).await.map(Json)
@@ -40,10 +44,12 @@ pub(super) async fn summary_api(
 ) -> Result<Json<Value>, HttpError> {
     let cluster = &session.cluster;
     let metadata = metadata::describe(cluster.client(), &name).await?;
-    let (topic, usage) = tokio::join!(
-        detail::load(cluster, &name, &metadata),
-        within(USAGE_TIMEOUT, usage::collect(cluster, Some(&name)))
-    );
+    let collect = async {
+        let _turn = COLLECTIONS.acquire().await;
+        usage::collect(cluster, Some(&name)).await.map(|usage| recent_users(&usage, &name))
+    };
+    let (topic, users) =
+        tokio::join!(detail::load(cluster, &name, &metadata), within(USAGE_TIMEOUT, collect));
 
     let sums = topic?.row.usage;
     let mut lines = vec![format!("size: {}", sums.show(sums.size_bytes, format::bytes))];
@@ -51,8 +57,8 @@ pub(super) async fn summary_api(
         lines.push(format!("remote size: {}", sums.show(tiering.remote_bytes, format::bytes)));
     }
 
-    match usage {
-        Ok(usage) => lines.extend(recent_users(&usage, &name)),
+    match users {
+        Ok(users) => lines.extend(users),
         Err(error) => lines.push(explain(&error)),
     }
     Ok(Json(json!({ "lines": lines })))
@@ -82,7 +88,11 @@ pub(super) async fn page(
 }
 
 async fn load(session: &Session, name: &str) -> Result<TopicUsers, HttpError> {
-    within(USAGE_TIMEOUT, TopicUsers::collect(&session.cluster, name, DEFAULT_PERIOD)).await
+    let collect = async {
+        let _turn = COLLECTIONS.acquire().await;
+        TopicUsers::collect(&session.cluster, name, DEFAULT_PERIOD).await
+    };
+    within(USAGE_TIMEOUT, collect).await
 }
 
 fn explain(error: &HttpError) -> String {
