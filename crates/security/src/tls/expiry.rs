@@ -6,10 +6,12 @@ use rustls::pki_types::CertificateDer;
 
 use super::name;
 use super::stores::Stores;
-use super::trust::{Certificate, TrustStore};
+use super::trust::{Certificate, TrustStore, parse_certificate};
 
 /// Maximum number of certificates in a path. Certificates can name each other as issuers.
 const PATH_LENGTH_MAX: usize = 11;
+/// Maximum size in bytes of the encoded subject and issuer of a sent CA certificate, together.
+const NAMES_SIZE_MAX: usize = 2048;
 
 /// The end of a certificate's validity.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,10 +44,12 @@ impl Stores {
 /// Returns the expiries from the leaf of `chain` up to a trusted certificate. Of several versions of an
 /// issuer, the one that lasts longest counts, because peers skip an expired cross-certificate.
 pub(super) fn of_path(chain: &[CertificateDer<'_>], trust: &TrustStore) -> Vec<Expiry> {
-    let sent = || chain.iter().filter_map(|der| Certificate::parse(der).ok());
+    // A peer can append certificates that nobody has signed, and formatting a name can take quadratic time.
+    let candidates: Vec<_> = chain.iter().take(PATH_LENGTH_MAX).filter(|der| has_short_names(der)).collect();
+    let sent = || candidates.iter().copied().filter_map(|der| Certificate::parse(der).ok());
 
     let mut expiries = Vec::new();
-    let mut next = sent().next();
+    let mut next = chain.first().and_then(|der| Certificate::parse(der).ok());
     while let Some(certificate) = next {
         let subject = name::rfc2253(certificate.x509.subject().as_raw()).unwrap_or_default();
         let is_issuer = !expiries.is_empty();
@@ -58,6 +62,11 @@ pub(super) fn of_path(chain: &[CertificateDer<'_>], trust: &TrustStore) -> Vec<E
         next = sent_issuers.chain(trust.named(&certificate.issuer)).max_by_key(not_after);
     }
     expiries
+}
+
+fn has_short_names(der: &[u8]) -> bool {
+    let Ok(x509) = parse_certificate(der) else { return false };
+    x509.subject().as_raw().len() + x509.issuer().as_raw().len() <= NAMES_SIZE_MAX
 }
 
 fn not_after(certificate: &Certificate<'_>) -> i64 {
