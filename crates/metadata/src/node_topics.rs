@@ -1,12 +1,12 @@
 //! The *node-owned topics*, in which the nodes keep their own state (docs/decisions/0084).
 //!
-//! Their names start with [`NODE_OWNED_PREFIX`]. Each has one partition and the configs of the table below.
+//! Only their exact names are reserved. Each has one partition and the configs of the table below.
 //! The controller accepts no other definition, so even without an authorizer no client can make one lose
 //! records by a config.
 
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 
-use crate::topic_name::{NODE_OWNED_PREFIX, USAGE, is_node_owned};
+use crate::topic_name::{USAGE, is_node_owned};
 
 /// The definition of a node-owned topic.
 #[derive(Clone, Copy, Debug)]
@@ -52,10 +52,10 @@ const PLACEMENT_KEYS: [&str; 3] = [
 /// Returns `true` if `topic` is node-owned, and `client_id` is not that of its service.
 #[must_use]
 pub fn rejects_writer(topic: &str, client_id: Option<&str>) -> bool {
-    is_node_owned(topic) && find(topic).is_none_or(|definition| client_id != Some(definition.client_id))
+    find(topic).is_some_and(|definition| client_id != Some(definition.client_id))
 }
 
-/// Errors: the name has the reserved prefix, and the request differs from the one that a node sends.
+/// Errors: the name is reserved, and the request differs from the one that a node sends.
 pub(crate) fn check_creation(topic: &CreatableTopic) -> Result<(), String> {
     if !is_node_owned(&topic.name) {
         return Ok(());
@@ -63,10 +63,10 @@ pub(crate) fn check_creation(topic: &CreatableTopic) -> Result<(), String> {
 
     // `check_configs` compares the values, but is not called for a topic without configs.
     let has_configs = !topic.configs.is_empty();
-    if find(&topic.name).is_some() && has_configs && topic.num_partitions == 1 {
+    if has_configs && topic.num_partitions == 1 {
         return Ok(());
     }
-    Err(format!("Topic names that start with '{NODE_OWNED_PREFIX}' are reserved for the nodes."))
+    Err(format!("The topic name '{}' is reserved for the nodes.", topic.name))
 }
 
 /// Errors: `topic` is node-owned, and `configs`, which are all its overrides, differ from its definition.
@@ -84,6 +84,6 @@ pub(crate) fn check_configs(
     Err(format!("The nodes own the topic {topic}, so its configs cannot be changed."))
 }
 
-fn find(name: &str) -> Option<NodeTopic> {
+pub(crate) fn find(name: &str) -> Option<NodeTopic> {
     NODE_TOPICS.into_iter().find(|topic| topic.name == name)
 }

@@ -24,9 +24,6 @@ pub const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 /// The topic of the schema registry. It always has conditional append, which keeps the ids unique.
 pub const SCHEMAS: &str = "_schemas";
 
-/// The prefix of the [node-owned topics](crate::node_topics).
-pub const NODE_OWNED_PREFIX: &str = "__ottla.";
-
 /// The node-owned topic with the history of who has used which resource.
 pub const USAGE: &str = "__ottla.usage";
 
@@ -54,7 +51,7 @@ pub fn is_internal(name: &str) -> bool {
 /// Returns `true` if `name` is reserved for a [node-owned topic](crate::node_topics).
 #[must_use]
 pub fn is_node_owned(name: &str) -> bool {
-    name.starts_with(NODE_OWNED_PREFIX)
+    crate::node_topics::find(name).is_some()
 }
 
 /// Returns `true` if Metadata flags the topic as internal, so that clients omit it from lists and patterns.
@@ -115,6 +112,11 @@ pub fn unify_collision_chars(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_exact_names_are_node_owned() {
+        assert_eq!([USAGE, "__ottla.usage2", "__ottla.orders"].map(is_node_owned), [true, false, false]);
+    }
 
     #[test]
     fn names_are_validated_as_in_kafka() {

@@ -44,10 +44,10 @@ async fn history_survives_clean_restarts_in_a_topic_that_clients_cannot_change()
         assert_eq!(after.verdict("orders", after.counted_since_ms()), Verdict::Used);
     }
 
+    cluster.run("topic create __ottla.other");
     assert!(!cluster.run("topic list").contains(USAGE));
     for (line, expected) in [
         ("produce __ottla.usage", "invalid"),
-        ("topic create __ottla.other", "reserved for the nodes"),
         ("topic alter __ottla.usage --set segment.ms=60000 --yes", "cannot be changed"),
     ] {
         let error = cluster.shell.run(line, "a\n").unwrap_err();
