@@ -23,6 +23,8 @@ pub(super) type Rights<'a> = BTreeSet<NeededRight<'a>>;
 pub(super) struct Observed<'a> {
     /// The rights by principal.
     pub rights: BTreeMap<&'a str, Rights<'a>>,
+    /// The part of `rights` that was not observed, but that Kafka Streams needs sooner or later.
+    pub inferred: BTreeMap<&'a str, Rights<'a>>,
     /// The principals that may need more rights, each with the reason. [`OTHER_USERS`] stands for all.
     pub incomplete: BTreeMap<String, String>,
 }
@@ -43,7 +45,11 @@ impl<'a> Observed<'a> {
             }
         }
 
-        observed.rights.values_mut().for_each(add_streams_rights);
+        for (&principal, rights) in &mut observed.rights {
+            let inferred = missing_streams_rights(rights);
+            rights.extend(inferred.iter().copied());
+            observed.inferred.insert(principal, inferred);
+        }
         observed
     }
 
@@ -90,10 +96,10 @@ impl<'a> Observed<'a> {
     }
 }
 
-/// Completes the rights on the topics `GROUP-*SUFFIX` that a member of `GROUP` has created or written.
-fn add_streams_rights(rights: &mut Rights<'_>) {
-    let mut added = Vec::new();
-    for right in rights.iter() {
+/// Returns the missing rights on the topics `GROUP-*SUFFIX` that a member of `GROUP` has created or written.
+fn missing_streams_rights<'a>(rights: &Rights<'a>) -> Rights<'a> {
+    let mut added = Rights::new();
+    for right in rights {
         if right.resource_type != Topic || !matches!(right.operation, Create | Write) {
             continue;
         }
@@ -107,7 +113,9 @@ fn add_streams_rights(rights: &mut Rights<'_>) {
             added.extend(operations.iter().map(|&operation| NeededRight { operation, ..*right }));
         }
     }
-    rights.extend(added);
+
+    added.retain(|right| !rights.contains(right));
+    added
 }
 
 /// Returns the rows for uses such as `alice READ Topic orders`, all at the time 0.

@@ -138,6 +138,14 @@ impl<'a> Suggestion<'a> {
             needed.entry(Pattern::of(*right, prefixes)).or_default().insert(right.operation);
         }
 
+        for right in observed.inferred.get(principal).into_iter().flatten() {
+            self.warnings.push(format!(
+                "{principal} gets {} on the topic `{}`, which was not observed; Kafka Streams would need it",
+                right.operation.name(),
+                right.name
+            ));
+        }
+
         for (pattern, operations) in needed {
             let resource = format!("{} `{}`", pattern.resource_type.name(), pattern.name);
             let Some(grant) = Grant::new(principal, pattern, &operations) else {
@@ -152,6 +160,10 @@ impl<'a> Suggestion<'a> {
                 if let Some((other, _)) = others.find(|(_, rights)| pattern.is_prefix_of_any(rights)) {
                     self.warnings
                         .push(format!("the prefix {resource} of {principal} covers names that {other} uses"));
+                } else if !prefixes.iter().any(|chosen| chosen == pattern.name) {
+                    self.warnings.push(format!(
+                        "the prefix {resource} of {principal} is a guess, and covers names that were not observed"
+                    ));
                 }
             } else if RANDOM_PART.is_match(pattern.name) {
                 self.warnings
@@ -310,7 +322,17 @@ mod tests {
                 "read --group app-2",
                 "write --transactional-id app-2- --prefixed",
             ],
-            0,
+            2,
+        );
+    }
+
+    #[test]
+    fn rights_that_were_not_observed_are_reported() {
+        check(&["a read group a12345"], &["read --group a --prefixed"], 1);
+        check(
+            &["a read group g", "a write topic g-x-changelog"],
+            &["read,write --topic g-x-changelog", "read --group g"],
+            1,
         );
     }
 
