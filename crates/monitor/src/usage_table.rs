@@ -44,8 +44,9 @@ struct State {
 
 impl UsageTable {
     pub(crate) fn new(config: &BrokerConfig) -> Self {
+        let retention_days = usize::try_from(config.monitor.usage_retention_days).unwrap_or(0);
         Self(Mutex::new(State {
-            rows: Rows::new(usize::try_from(config.monitor.usage_rows_max).unwrap_or(0)),
+            rows: Rows::new(usize::try_from(config.monitor.usage_rows_max).unwrap_or(0), retention_days),
             bytes_by_principal: BTreeMap::new(),
             next_expiration: Monotonic::default(),
         }))

@@ -15,12 +15,16 @@ use ottla_reports::report::{NODE_PRINCIPAL, OTHER_USERS, USAGE_DAY_MS, UsageKey,
 
 /// Bytes of names for which a row is charged once more. A group id may have 32 KiB.
 const NAME_SIZE_PER_ROW: usize = 512;
+/// Days of retention for which a traffic row is charged once. It has an entry for each day.
+const DAYS_PER_ROW: usize = 35;
 
 pub(super) struct Rows {
     entries: BTreeMap<UsageKey, Entry>,
     /// The limit of each budget. They are separate, so that a tool that describes every topic leaves room
     /// for the writers and readers.
     limit: usize,
+    /// The amount that a traffic row is charged for the days beyond [`DAYS_PER_ROW`].
+    days_weight: usize,
     traffic: Budget,
     operations: Budget,
     overflows: Budget,
@@ -34,10 +38,11 @@ struct Entry {
 }
 
 impl Rows {
-    pub fn new(limit: usize) -> Self {
+    pub fn new(limit: usize, retention_days: usize) -> Self {
         Self {
             entries: BTreeMap::new(),
             limit,
+            days_weight: retention_days.saturating_sub(1) / DAYS_PER_ROW,
             traffic: Budget::default(),
             operations: Budget::default(),
             overflows: Budget::default(),
@@ -56,13 +61,13 @@ impl Rows {
         }
 
         let budget = self.budget_of(&row);
-        if budget.own() >= self.limit / 2 || !budget.admits(weight(&row.key), self.limit) {
+        if budget.own() >= self.limit / 2 || !budget.admits(weight(&row.key, self.days_weight), self.limit) {
             row.key.client = OTHER_USERS.to_owned();
         }
         if self.try_merge(&row) {
             return;
         }
-        if let Some(reservation) = budget.try_reserve(weight(&row.key), self.limit) {
+        if let Some(reservation) = budget.try_reserve(weight(&row.key, self.days_weight), self.limit) {
             return self.insert(row, reservation);
         }
 
@@ -80,7 +85,7 @@ impl Rows {
     /// whose rows remain.
     pub fn add_stored(&mut self, row: UsageRow) {
         if !self.try_merge(&row) {
-            let reservation = self.budget_of(&row).reserve(weight(&row.key));
+            let reservation = self.budget_of(&row).reserve(weight(&row.key, self.days_weight));
             self.insert(row, reservation);
         }
     }
@@ -153,7 +158,7 @@ fn tenant_of(row: &UsageRow) -> Tenant {
 }
 
 /// Returns the amount that a row takes of its budget.
-fn weight(key: &UsageKey) -> usize {
+fn weight(key: &UsageKey, days_weight: usize) -> usize {
     // There are two such rows for each topic. If they were charged, one tenant's overflow would use up the
     // room of the others.
     if key.principal == OTHER_USERS {
@@ -162,7 +167,11 @@ fn weight(key: &UsageKey) -> usize {
 
     // Rows are reported and stored as JSON, and both have a size limit that all tenants share.
     let name_size = key.subject.needed_right().map_or(0, |right| json_size(right.name));
-    1 + (name_size + json_size(&key.principal) + json_size(&key.client)) / NAME_SIZE_PER_ROW
+    let names_weight = (name_size + json_size(&key.principal) + json_size(&key.client)) / NAME_SIZE_PER_ROW;
+    match key.subject {
+        UsageSubject::Traffic { .. } => 1 + names_weight + days_weight,
+        UsageSubject::Operation { .. } | UsageSubject::Overflow => 1 + names_weight,
+    }
 }
 
 /// Returns an upper bound of the bytes of `text` within a JSON string.
@@ -208,7 +217,7 @@ mod tests {
 
     #[test]
     fn tenant_with_100_000_client_ids_keeps_its_bytes_and_displaces_no_other() {
-        let mut rows = Rows::new(100);
+        let mut rows = Rows::new(100, 35);
         let earlier = write("User:a", "shop", "orders", 0);
         let later = write("User:b", "shop", "orders", 0);
 
@@ -226,7 +235,7 @@ mod tests {
 
     #[test]
     fn refused_traffic_stays_with_its_topic_and_marks_only_its_principal() {
-        let mut rows = Rows::new(100);
+        let mut rows = Rows::new(100, 35);
         for index in 0..1000 {
             rows.add(write("User:flood", "app", &index.to_string(), 0));
         }
@@ -242,7 +251,7 @@ mod tests {
 
     #[test]
     fn long_names_fill_share_of_operations_sooner() {
-        let mut rows = Rows::new(100);
+        let mut rows = Rows::new(100, 35);
         for index in 0..10 {
             let mut row = write("User:flood", "app", "", 0);
             let name = index.to_string().repeat(32_000);
@@ -255,17 +264,27 @@ mod tests {
     }
 
     #[test]
+    fn traffic_rows_are_charged_for_their_retention() {
+        for (retention_days, expected) in [(0, 1), (35, 1), (36, 2), (400, 12)] {
+            let mut rows = Rows::new(100, retention_days);
+            rows.add(write("User:a", "shop", "orders", 0));
+
+            assert_eq!(rows.traffic.used(), expected);
+        }
+    }
+
+    #[test]
     fn names_are_charged_with_their_escapes() {
         let controls = "\u{1}".repeat(255);
         let mut row = write("User:flood", &controls, "", 0);
         row.key.subject = UsageSubject::Operation { resource_type: 3, name: controls, operation: 3 };
 
-        assert_eq!(weight(&row.key), 6);
+        assert_eq!(weight(&row.key, 0), 6);
     }
 
     #[test]
     fn expiration_removes_old_days_and_frees_unused_rows() {
-        let mut rows = Rows::new(100);
+        let mut rows = Rows::new(100, 35);
         rows.add(write("User:a", "shop", "orders", 5));
         rows.add_stored(write("User:a", "shop", "orders", 4));
         rows.add_stored(write("User:b", "shop", "orders", 4));
