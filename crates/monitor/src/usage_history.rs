@@ -63,6 +63,18 @@ pub fn expiry_ms(sources: &Sources) -> Option<i64> {
     Some(now.0 - i64::from(days) * USAGE_DAY_MS)
 }
 
+/// Starts `timeline` again if it was unreadable or has future times, and the clock is trusted. Returns `true`
+/// if it did.
+pub fn restart_if_invalid(sources: &Sources, timeline: &mut UsageTimeline) -> bool {
+    let Some(now) = sources.clock.check(sources.host.now()).trusted() else { return false };
+
+    let is_restarted = timeline.restart_if_in_future(now.0);
+    if is_restarted {
+        tracing::warn!("a usage timeline is unreadable or has future times; earlier periods are unknown");
+    }
+    is_restarted
+}
+
 impl UsageHistory {
     /// Returns the current rows and the timeline, whose last run is the current one, and complete. O(rows).
     pub fn current(&self, monitor: &Monitor, includes: &dyn Fn(&UsageKey) -> bool) -> NodeUsage {
@@ -215,6 +227,8 @@ impl UsageHistory {
         let last_seen_ms = sources.host.now().wall.0;
         let image = sources.image();
         let mut state = self.state();
+        restart_if_invalid(sources, &mut state.timeline);
+
         for broker in image.cluster.brokers.values() {
             if !broker.fenced && broker.id != sources.config.node.id {
                 let seen = SeenRun { node: broker.id.0, is_ottla: broker.is_ottla(), last_seen_ms };

@@ -16,7 +16,7 @@ use ottla_metadata::image::MetadataImage;
 use ottla_metadata::inventory::StateKind;
 use ottla_metadata::topic_name::USAGE;
 use ottla_monitor::Monitor;
-use ottla_monitor::usage_history::{expiry_ms, is_stored};
+use ottla_monitor::usage_history::{expiry_ms, is_stored, restart_if_invalid};
 use ottla_protocol::types::{BrokerEpoch, BrokerId, TopicId};
 
 use self::saved::{Occasion, Saved};
@@ -191,14 +191,20 @@ impl Service {
         }
 
         let is_absent = |id| image.cluster.broker(BrokerId(id)).is_none_or(|broker| broker.fenced);
-        let absent = topic::read(sources, &is_absent).await?;
+        let mut absent = topic::read(sources, &is_absent).await?;
 
-        for (node, stored) in &absent {
+        for (node, stored) in &mut absent {
+            let is_restarted = restart_if_invalid(sources, &mut stored.timeline);
+
             // A registered broker may return at any time, and then expires its own records.
             let is_removed = sources.image().cluster.broker(BrokerId(*node)).is_none();
-            if is_removed
-                && sources.budgets.service_hold.reason().is_none()
-                && let Some(expiry_ms) = expiry_ms(sources)
+            if !is_removed || sources.budgets.service_hold.reason().is_some() {
+                continue;
+            }
+
+            if is_restarted {
+                topic::write(sources, *node, &saved::replacement(stored.timeline.clone())).await?;
+            } else if let Some(expiry_ms) = expiry_ms(sources)
                 && let Some(changes) = saved::removal(stored, expiry_ms)
             {
                 topic::write(sources, *node, &changes).await?;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::UsageRow;
+use super::{USAGE_DAY_MS, UsageRow};
 
 /// A query for a node's usage rows. It needs `DESCRIBE` on the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -51,6 +51,29 @@ pub struct UsageTimeline {
     pub seen: BTreeMap<String, SeenRun>,
     /// The time before which runs and rows may have expired.
     pub expired_before_ms: i64,
+}
+
+impl UsageTimeline {
+    /// Returns the substitute for an unreadable timeline. It makes every period unknown, until
+    /// [`Self::restart_if_in_future`] is called.
+    #[must_use]
+    pub fn unreadable() -> Self {
+        Self { expired_before_ms: i64::MAX, ..Self::default() }
+    }
+
+    /// Starts the history again at `now_ms` if it has a time more than a day later, which would not expire.
+    /// Returns `true` if it did. `now_ms` must come from a trusted clock.
+    pub fn restart_if_in_future(&mut self, now_ms: i64) -> bool {
+        let limit_ms = now_ms.saturating_add(USAGE_DAY_MS);
+        let is_in_future = self.expired_before_ms > limit_ms
+            || self.runs.iter().any(|run| run.start_ms.max(run.end_ms) > limit_ms)
+            || self.seen.values().any(|seen| seen.last_seen_ms > limit_ms);
+
+        if is_in_future {
+            *self = Self { expired_before_ms: now_ms, ..Self::default() };
+        }
+        is_in_future
+    }
 }
 
 /// The lifetime of one process of a broker.

@@ -80,7 +80,8 @@ impl Replay {
         for (key, value) in self.values {
             let usage = nodes.entry(key.node).or_default();
             let Some(row_key) = key.row else {
-                usage.timeline = serde_json::from_slice::<UsageTimeline>(&value.json).unwrap_or_default();
+                usage.timeline = serde_json::from_slice::<UsageTimeline>(&value.json)
+                    .unwrap_or_else(|_| UsageTimeline::unreadable());
                 continue;
             };
 
@@ -91,5 +92,25 @@ impl Replay {
             }
         }
         nodes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_or_future_timeline_restarts_the_history_once() {
+        let future = r#"{"runs":[],"expired_before_ms":0,
+            "seen":{"a":{"node":2,"is_ottla":true,"last_seen_ms":900000000}}}"#;
+        for value in ["garbage", future] {
+            let mut replay = Replay::default();
+            replay.add(br#"{"node":1,"row":null}"#, Some(value.as_bytes()), &|_| true).unwrap();
+            let mut timeline = replay.finish().remove(&1).unwrap().timeline;
+
+            assert!(timeline.restart_if_in_future(5));
+            assert!(!timeline.restart_if_in_future(6));
+            assert_eq!(timeline, UsageTimeline { expired_before_ms: 5, ..UsageTimeline::default() });
+        }
     }
 }

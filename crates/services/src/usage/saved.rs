@@ -84,11 +84,17 @@ impl Saved {
     }
 }
 
+/// Returns the record that replaces only the timeline of a broker.
+pub(super) fn replacement(timeline: UsageTimeline) -> Changes {
+    Changes { timeline: Some(timeline), ..Changes::default() }
+}
+
 /// Returns the tombstones of a removed broker, if all its records are from before `expiry_ms`.
 pub(super) fn removal(stored: &NodeUsage, expiry_ms: i64) -> Option<Changes> {
     let has_recent_run = stored.timeline.runs.iter().any(|run| run.end_ms >= expiry_ms);
     let has_recent_row = stored.rows.iter().any(|row| row.last_seen_ms >= expiry_ms);
-    if has_recent_run || has_recent_row {
+    let has_recent_restart = stored.timeline.expired_before_ms >= expiry_ms;
+    if has_recent_run || has_recent_row || has_recent_restart {
         return None;
     }
 

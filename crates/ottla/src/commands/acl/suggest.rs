@@ -41,7 +41,7 @@ impl Acls {
 
         let (config, _) = self.authorizer_config().await;
         let mut suggestion = Suggestion::new(&observed, options, &config);
-        let since_ms = requested_ms.unwrap_or_else(|| usage.counted_since_ms());
+        let since_ms = requested_ms.unwrap_or_else(|| usage.counted_since_ms().min(usage.now_ms));
         suggestion
             .warnings
             .extend(usage.gaps(since_ms).iter().map(|gap| format!("rights may be missing: {gap}")));
