@@ -1,6 +1,7 @@
 //! The times at which the certificates in use expire.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use rustls::pki_types::CertificateDer;
 
@@ -31,14 +32,29 @@ impl Stores {
     /// It may block, to load the roots of the operating system.
     #[must_use]
     pub fn expiries(&self) -> Vec<Expiry> {
-        let mut expiries: Vec<_> =
-            self.keys.iter().flat_map(|key| of_path(&key.cert, &self.trust())).collect();
+        let mut by_algorithm = BTreeMap::<u8, Vec<Expiry>>::new();
+        for key in &self.keys {
+            let path = of_path(&key.cert, &self.trust());
+            by_algorithm.entry(u8::from(key.key.algorithm())).or_default().extend(path);
+        }
+        merge(by_algorithm.into_values())
+    }
+}
 
-        // A store may keep an old entry beside its renewal, and a listener then selects the valid one.
+/// Returns one expiry for each subject, given the expiries of each key algorithm.
+fn merge(by_algorithm: impl IntoIterator<Item = Vec<Expiry>>) -> Vec<Expiry> {
+    // A store may keep an old entry beside its renewal, and a listener then selects the valid one.
+    let mut merged: Vec<Expiry> = Vec::new();
+    for mut expiries in by_algorithm {
         expiries.sort_by_key(|expiry| (expiry.subject.clone(), Reverse(expiry.not_after)));
         expiries.dedup_by(|later, first| later.subject == first.subject);
-        expiries
+        merged.extend(expiries);
     }
+
+    // A key of another algorithm is no renewal, because a client may support only one of them.
+    merged.sort_by_key(|expiry| (expiry.subject.clone(), expiry.not_after));
+    merged.dedup_by(|later, first| later.subject == first.subject);
+    merged
 }
 
 /// Returns the expiries from the leaf of `chain` up to a trusted certificate. Of several versions of an
@@ -71,4 +87,18 @@ fn has_short_names(der: &[u8]) -> bool {
 
 fn not_after(certificate: &Certificate<'_>) -> i64 {
     certificate.x509.validity().not_after.timestamp()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_key_of_the_same_algorithm_is_a_renewal() {
+        let expiry = |not_after| Expiry { subject: "CN=broker".to_owned(), not_after, is_issuer: false };
+        let ec = vec![expiry(30)];
+        let rsa = vec![expiry(10), expiry(20)];
+
+        assert_eq!(merge([ec, rsa]), [expiry(20)]);
+    }
 }
