@@ -24,6 +24,8 @@ pub struct Checked {
     pub request_count: u64,
     /// Number of clients' requests that have failed, without the errors of ordinary operation.
     pub failure_count: u64,
+    /// Number of clients' requests with only an error of ordinary operation, such as that of a leader change.
+    pub ordinary_error_count: u64,
     /// The highest 99th percentile of the Produce latency in any sample, or `None` without a Produce.
     pub produce_p99_ms: Option<f64>,
 }
@@ -50,6 +52,8 @@ impl Checked {
             let count_of = |rate: f64| (rate * length_ms as f64 / 1e3).round() as u64;
             self.request_count = self.request_count.saturating_add(count_of(sample.request_rate));
             self.failure_count = self.failure_count.saturating_add(count_of(sample.failure_rate));
+            self.ordinary_error_count =
+                self.ordinary_error_count.saturating_add(count_of(sample.ordinary_error_rate));
 
             if let Some(latency) = &sample.produce {
                 self.produce_p99_ms = Some(latency.p99_ms.max(self.produce_p99_ms.unwrap_or(0.0)));
@@ -83,6 +87,9 @@ impl fmt::Display for Checked {
             "Checked {brokers} over the last {period}: {requests}, {} failed",
             count(self.failure_count)
         )?;
+        if self.ordinary_error_count > 0 {
+            write!(out, ", {} with a retriable or expected error", count(self.ordinary_error_count))?;
+        }
 
         match self.produce_p99_ms {
             Some(latency) => write!(out, ", 99% of writes within {}.", millis(latency)),
@@ -102,6 +109,7 @@ mod tests {
             at: i64::from(index) * 5_000,
             request_rate: 10.0,
             failure_rate: 0.2,
+            ordinary_error_rate: 0.4,
             produce: Some(Latency { p50_ms: 1.0, p99_ms: f64::from(100 - index) }),
             ..Sample::default()
         };
@@ -117,8 +125,10 @@ mod tests {
             period_ms: 60_000,
             request_count: 650,
             failure_count: 13,
+            ordinary_error_count: 26,
             produce_p99_ms: Some(91.0),
         };
         assert_eq!(checked, expected);
+        assert!(checked.to_string().contains("13 failed, 26 with a retriable"), "{checked}");
     }
 }
