@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ottla_broker::node::CLUSTER_EVENT_TARGET;
 use tracing::Level;
 
-use crate::log_line::Line;
+use crate::log_line::{Line, Value};
 
 /// Number of lines in each ring.
 const LINES_MAX: usize = 300;
@@ -58,24 +58,43 @@ pub(crate) fn lines() -> Vec<Arc<Line>> {
     entries().into_iter().map(|entry| entry.line).collect()
 }
 
-fn push_to(ring: &mut VecDeque<Entry>, line: Line) {
+fn push_to(ring: &mut VecDeque<Entry>, mut line: Line) {
     // The order of the cluster's changes matters, and the diagnosis reads each line that has an event.
     let may_merge = line.target != CLUSTER_EVENT_TARGET && line.event.is_none();
-    let repeat_count = if may_merge { remove_similar(ring, &line) } else { 0 };
+    let mut repeat_count = 0;
+    if may_merge && let Some(earlier) = remove_similar(ring, &line) {
+        repeat_count = earlier.repeat_count + 1;
+        add_suppressed(&mut line, &earlier.line);
+    }
 
     ring.truncate(LINES_MAX - 1);
     ring.push_front(Entry { line: Arc::new(line), repeat_count });
 }
 
-/// Removes the entry that `line` repeats, and returns its number of occurrences. Otherwise makes room for
-/// another variant of the message, and returns 0.
-fn remove_similar(ring: &mut VecDeque<Entry>, line: &Line) -> u64 {
+/// Adds the suppressed occurrences of `earlier` to those of `line`. They do not count as repeats, because
+/// they may be about other clients or partitions.
+fn add_suppressed(line: &mut Line, earlier: &Line) {
+    let Some(earlier_count) = suppressed_count(earlier) else { return };
+    let total = earlier_count.saturating_add(suppressed_count(line).unwrap_or(0));
+
+    line.fields.retain(|(name, _)| *name != SUPPRESSED);
+    line.fields.push((SUPPRESSED, Value { text: total.to_string(), is_string: false }));
+}
+
+fn suppressed_count(line: &Line) -> Option<u64> {
+    let (_, value) = line.fields.iter().find(|(name, _)| *name == SUPPRESSED)?;
+    value.text.parse().ok()
+}
+
+/// Removes and returns the entry that `line` repeats. Otherwise makes room for another variant of the
+/// message.
+fn remove_similar(ring: &mut VecDeque<Entry>, line: &Line) -> Option<Entry> {
     let is_variant = |other: &Line| other.level == line.level && other.message == line.message;
     let variants: Vec<usize> = (0..ring.len()).filter(|index| is_variant(&ring[*index].line)).collect();
 
     let repeated = variants.iter().find(|index| identity(&ring[**index].line).eq(identity(line)));
     if let Some(earlier) = repeated.and_then(|index| ring.remove(*index)) {
-        return earlier.repeat_count + 1;
+        return Some(earlier);
     }
 
     if is_about_client(line)
@@ -83,7 +102,7 @@ fn remove_similar(ring: &mut VecDeque<Entry>, line: &Line) -> u64 {
     {
         ring.remove(*oldest);
     }
-    0
+    None
 }
 
 /// Returns the fields that distinguish `line` from other lines with its message.
@@ -104,7 +123,6 @@ fn is_about_client(line: &Line) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log_line::Value;
 
     fn line(message: &str, client_id: &str, port: u16) -> Line {
         let value = |text| Value { text, is_string: true };
@@ -128,6 +146,7 @@ mod tests {
         push_to(&mut ring, line("rare", "a", 1));
         (0..1_000).for_each(|port| push_to(&mut ring, line("frequent", "b", port)));
         assert_eq!(ring.iter().map(|entry| entry.repeat_count).collect::<Vec<_>>(), [999, 0]);
+        assert_eq!(suppressed_count(&ring[0].line), Some(499_500));
 
         (0..1_000).for_each(|id| push_to(&mut ring, line("frequent", &id.to_string(), 1)));
         assert_eq!(ring.len(), VARIANTS_MAX + 1);

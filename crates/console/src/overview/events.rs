@@ -103,7 +103,7 @@ pub(super) fn list(events: &[ClusterEvent], time: fn(i64) -> Markup) -> Markup {
                         }
                         span.message { (event.message) }
                         @if event.repeat_count > 0 {
-                            " " (view::badge(Tone::Neutral, format!("{} times", event.repeat_count + 1)))
+                            " " (view::badge(Tone::Neutral, format!("{}+ times", event.repeat_count + 1)))
                         }
                         @for (name, value) in &event.fields { " " span.pair { (name) "=" bdi { (value) } } }
                     }

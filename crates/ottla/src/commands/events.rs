@@ -57,7 +57,7 @@ fn print_event(ClusterEvent { event, nodes }: &ClusterEvent) -> io::Result<()> {
     let mut words =
         vec![format!("{} {:<5} {source:<9} {}", format_rfc3339(event.at), event.level, event.message)];
     if event.repeat_count > 0 {
-        words.push(format!("({} times)", event.repeat_count + 1));
+        words.push(format!("(at least {} times)", event.repeat_count + 1));
     }
 
     // A client chooses some of the values, and must not be able to forge a field.
