@@ -103,6 +103,13 @@ fn direct_causes(findings: &[Finding]) -> Vec<Option<usize>> {
         }
     }
 
+    // The brokers share one bucket, so the first that cannot read it stands for the others.
+    let mut readers = (0..findings.len()).filter(|index| findings[*index].kind == "remote_reads_failing");
+    let first = readers.next();
+    for other in readers {
+        causes[other] = first;
+    }
+
     causes
 }
 
@@ -194,6 +201,12 @@ mod tests {
     fn common_topic_links_a_broker_to_a_group_but_not_to_another_broker() {
         assert_eq!(check("remote_reads_failing 1 a; stalled_consumer g a").len(), 1);
         assert_eq!(check("slow_disk 1 a; overloaded_broker 2 a").len(), 2);
+    }
+
+    #[test]
+    fn unreadable_bucket_is_one_finding_for_all_brokers() {
+        let lines = "remote_reads_failing 1 a; remote_reads_failing 2 b; stalled_consumer g b";
+        assert_eq!(check(lines), ["Warning remote_reads_failing 1 a +2"]);
     }
 
     #[test]
