@@ -60,7 +60,7 @@ fn merge(by_algorithm: impl IntoIterator<Item = Vec<Expiry>>) -> Vec<Expiry> {
 /// Returns the expiries from the leaf of `chain` up to a trusted certificate. Of several versions of an
 /// issuer, the one that lasts longest counts, because peers skip an expired cross-certificate.
 pub(super) fn of_path(chain: &[CertificateDer<'_>], trust: &TrustStore) -> Vec<Expiry> {
-    // A peer can append certificates that nobody has signed, and formatting a name can take quadratic time.
+    // A peer can append unsigned certificates, and formatting a name can take quadratic time.
     let candidates: Vec<_> = chain.iter().take(PATH_LENGTH_MAX).filter(|der| has_short_names(der)).collect();
     let sent = || candidates.iter().copied().filter_map(|der| Certificate::parse(der).ok());
 
