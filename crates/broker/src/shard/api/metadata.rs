@@ -23,6 +23,10 @@ use crate::security::operations::AclOperation::Describe;
 use crate::security::operations::NOT_REQUESTED;
 use crate::shard::context::ShardContext;
 
+/// Maximum number of missing topics of one request that get usage rows. Rows are kept for weeks, so one
+/// request with thousands of invented names would hold megabytes. Such a topic is counted once it exists.
+const COUNTED_MISSING_TOPICS_MAX: usize = 100;
+
 /// Handles a Metadata request. A missing topic that may be auto-created is requested from the controller;
 /// until it exists, the response has `UNKNOWN_TOPIC_OR_PARTITION` and the client retries.
 pub(crate) fn handle(
@@ -161,14 +165,21 @@ impl View<'_> {
         names: Vec<String>,
         may_create: bool,
     ) -> Vec<MetadataResponseTopic> {
+        let authorizer = cx.authorizer.clone();
+        let uncounted = RequestContext { usage: None, ..self.context.clone() };
+
         let mut found = Vec::new();
         let mut missing = Vec::new();
         let mut denied = Vec::new();
         for name in names {
-            let may_describe = self.access.check_topic(Describe, &name).is_ok();
-            match self.image.topics.by_name(&name) {
+            let topic = self.image.topics.by_name(&name);
+            let is_counted = topic.is_some() || missing.len() + denied.len() < COUNTED_MISSING_TOPICS_MAX;
+            let access = if is_counted { self.access } else { Access::new(&authorizer, &uncounted) };
+
+            let may_describe = access.check_topic(Describe, &name).is_ok();
+            match topic {
                 Some(topic) if may_describe => found.push(self.topic(topic)),
-                None if may_describe && (!may_create || self.access.check_topic_creation(&name).is_ok()) => {
+                None if may_describe && (!may_create || access.check_topic_creation(&name).is_ok()) => {
                     missing.push(self.missing_topic(cx, name, may_create));
                 }
                 _ => denied.push(denied_topic(Some(name), TopicId::ZERO)),
