@@ -268,7 +268,7 @@ inventory! {
         promotion: StaysBehind("Each cluster counts its own clients."),
         backup: Follows(""),
         restore: StaysBehind("The new cluster starts a new history."),
-        topic_deletion: StaysBehind("It expires with its retention. A new topic of that name has no history."),
+        topic_deletion: Rebuilt("A new topic of that name starts a new history. The old one expires."),
     }
 
     /// The nodes' static configs, key stores, and files of mirrors.
