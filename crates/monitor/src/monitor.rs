@@ -23,8 +23,8 @@ use ottla_reports::report::{
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::latency::Latency;
 use crate::failures::Failures;
+use crate::latency::Latency;
 use crate::metrics::{self, Writer};
 use crate::queue::QueryReceiver;
 use crate::result_size::{RESULT_SIZE_MAX, to_json};
