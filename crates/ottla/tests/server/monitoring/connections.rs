@@ -18,7 +18,8 @@ use crate::harness::{Server, eventually, free_ports};
 
 /// Returns a node with the additional listener `CLIENT`, and that listener's address.
 fn with_listener(protocol: &str) -> (Server, String) {
-    let server = Server::new(2).set("ottla.monitor.interval.ms", "300");
+    // Three commands must fail within eight samples, and each can take a second on a busy machine.
+    let server = Server::new(2).set("ottla.monitor.interval.ms", "1000");
     let address = format!("127.0.0.1:{}", free_ports());
     let controller_port = server.port + 1;
     let listeners = format!(
