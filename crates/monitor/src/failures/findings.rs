@@ -12,7 +12,7 @@ use ottla_reports::format::{self, plural};
 use ottla_reports::report::{Finding, Severity, Subject};
 
 use super::remedies::remedy;
-use super::window::{RULE_SAMPLES, Row};
+use super::window::{LISTED_SAMPLES, Row};
 
 /// Maximum number of one node's findings about clients.
 const CLIENT_FINDINGS_MAX: usize = 20;
@@ -25,7 +25,7 @@ type Incident<'a> = Vec<&'a Row>;
 /// Returns the findings for the `rows` that are symptoms. `interval` is the time between two samples.
 pub(super) fn of(mut rows: Vec<Row>, node: BrokerId, interval: Duration) -> Vec<Finding> {
     rows.sort_by_key(|row| Reverse(row.count));
-    let period = format::duration(interval.as_secs_f64() * RULE_SAMPLES as f64);
+    let period = format::duration(interval.as_secs_f64() * LISTED_SAMPLES as f64);
 
     let mut of_cluster = BTreeMap::<_, Incident<'_>>::new();
     let mut of_clients = Vec::new();

@@ -7,14 +7,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ottla_broker::metrics::failures::{ErrorClass, FailureKey, FailureTable, Fault, OTHER_CLIENTS, Resource};
+use ottla_protocol::api::ApiKey;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Timestamp;
 
 /// Number of samples that the rule examines.
-pub(super) const RULE_SAMPLES: usize = 12;
+const RULE_SAMPLES: usize = 12;
 /// Number of samples for which a failure is listed.
-const LISTED_SAMPLES: usize = 60;
+pub(super) const LISTED_SAMPLES: usize = 60;
 /// Number of samples after its last failure at which a row is no symptom in any case.
 const RECENT_SAMPLES: usize = 6;
 /// Minimum number of samples with a failure.
@@ -25,6 +26,9 @@ const TRANSIENT_SAMPLES_MIN: usize = 4;
 const TRANSIENT_SPAN_MIN: usize = 6;
 /// Minimum number of rejections in [`RECENT_SAMPLES`] that are a symptom even if they do not continue.
 const BURST_MIN: u64 = 20;
+/// Minimum number of intervals between the requests of a rare writer. A faster client fails often enough
+/// within [`RULE_SAMPLES`].
+const RARE_WRITER_GAP_MIN: usize = 5;
 /// Maximum number of rows, without the headroom of their budget.
 const ROWS_MAX: usize = 4096;
 
@@ -90,13 +94,13 @@ impl FailureWindow {
     /// Returns the failures of the last [`LISTED_SAMPLES`], without the errors of ordinary operation.
     pub fn recent(&self) -> Vec<Row> {
         let listed = self.0.iter().filter(|(_, history)| history.is_listed);
-        listed.map(|(key, history)| history.row(key, LISTED_SAMPLES)).collect()
+        listed.map(|(key, history)| history.row(key)).collect()
     }
 
-    /// Returns the failures that are a symptom now, with their counts in the last [`RULE_SAMPLES`].
+    /// Returns the failures that are a symptom now, with their counts in the last [`LISTED_SAMPLES`].
     pub fn symptoms(&self) -> Vec<Row> {
         let symptoms = self.0.iter().filter(|(_, history)| history.is_symptom);
-        symptoms.map(|(key, history)| history.row(key, RULE_SAMPLES)).collect()
+        symptoms.map(|(key, history)| history.row(key)).collect()
     }
 
     fn mark_symptoms(&mut self) {
@@ -112,7 +116,8 @@ impl FailureWindow {
 
         self.0.retain(|key, history| {
             let is_recent = history.sum(RECENT_SAMPLES) > 0;
-            history.is_symptom = is_recent && series_of(key).iter().any(|series| totals.contains_key(series));
+            let is_frequent = is_recent && series_of(key).iter().any(|series| totals.contains_key(series));
+            history.is_symptom = is_frequent || (loses_records(key) && history.repeats_rarely());
             history.is_listed |= history.is_symptom || matches!(key.class(), ErrorClass::Failure(_));
             true
         });
@@ -130,9 +135,24 @@ impl History {
         self.counts.iter().take(sample_count).sum()
     }
 
-    fn row(&self, key: &FailureKey, sample_count: usize) -> Row {
-        Row { key: key.clone(), count: self.sum(sample_count), last_at: self.last_at }
+    fn row(&self, key: &FailureKey) -> Row {
+        Row { key: key.clone(), count: self.sum(LISTED_SAMPLES), last_at: self.last_at }
     }
+
+    /// Returns `true` if the last two failures were far apart, and the next one is not overdue. For example,
+    /// a job that writes once a minute loses every record, but never fails twice within [`RULE_SAMPLES`].
+    fn repeats_rarely(&self) -> bool {
+        let mut ages = (0..self.counts.len()).filter(|age| self.counts[*age] > 0);
+        let (Some(newest), Some(previous)) = (ages.next(), ages.next()) else { return false };
+
+        let gap = previous - newest;
+        gap >= RARE_WRITER_GAP_MIN && newest <= gap + 1
+    }
+}
+
+/// Returns `true` for a write whose error clients do not retry.
+fn loses_records(key: &FailureKey) -> bool {
+    key.api == ApiKey::Produce && matches!(key.class(), ErrorClass::Failure(Fault::Client | Fault::Denied))
 }
 
 fn series_of(key: &FailureKey) -> Vec<Series> {
