@@ -32,6 +32,9 @@ pub(super) struct Arrivals {
     current: Option<String>,
     /// The same for the completed samples, newest first.
     completed: VecDeque<Option<String>>,
+    /// The latest client that has kept bootstrapping. It stays after that client has gone, because librdkafka
+    /// closes its bootstrap connection, and then keeps trying the advertised address alone.
+    stuck_client: Option<String>,
 }
 
 impl Arrivals {
@@ -60,11 +63,15 @@ impl Arrivals {
 
         self.completed.push_front(self.current.take());
         self.completed.truncate(WINDOW_SAMPLES);
+
+        if self.completed.iter().flatten().count() >= BOOTSTRAP_SAMPLES_MIN {
+            self.stuck_client = self.completed.iter().flatten().next().cloned();
+        }
     }
 
     /// Returns `true` if the clients suggest a wrong address, which the node should then probe.
     pub fn is_suspect(&self) -> bool {
-        !self.is_confirmed && self.completed.iter().flatten().count() >= BOOTSTRAP_SAMPLES_MIN
+        !self.is_confirmed && self.stuck_client.is_some()
     }
 
     pub fn on_probe(&mut self, is_reachable: bool) {
@@ -78,7 +85,7 @@ impl Arrivals {
         }
 
         let address = self.address.as_ref()?;
-        let client = self.completed.iter().flatten().next()?;
+        let client = self.stuck_client.as_ref()?;
         let summary =
             format!("Clients seem unable to reach broker {node} at its advertised address {address}.");
         let evidence = vec![
@@ -90,5 +97,29 @@ impl Arrivals {
                       right, the first client that reads or writes ends this finding.";
         let subject = Subject::Broker(node.0);
         Some(Finding::new("wrong_advertised_address", Severity::Warning, subject, summary, evidence, remedy))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finding_outlasts_the_bootstrap_connection_until_the_address_is_confirmed() {
+        let address: Address = "broker:9092".parse().unwrap();
+        let mut arrivals = Arrivals::default();
+        for _ in 0..BOOTSTRAP_SAMPLES_MIN {
+            arrivals.current = Some("shop at 10.0.0.1".to_owned());
+            arrivals.end_sample(&address, Monotonic::default());
+        }
+        arrivals.on_probe(false);
+
+        for _ in 0..2 * WINDOW_SAMPLES {
+            arrivals.end_sample(&address, Monotonic::default());
+        }
+        assert!(arrivals.finding(BrokerId(1), "PLAINTEXT").is_some());
+
+        arrivals.on_probe(true);
+        assert!(arrivals.finding(BrokerId(1), "PLAINTEXT").is_none());
     }
 }
