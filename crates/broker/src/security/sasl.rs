@@ -32,6 +32,9 @@ pub use oauthbearer::{Jwt, JwtError, JwtValidator};
 pub use plain::PlainUsers;
 pub use standalone::{LoginStep, StandaloneLogin};
 
+/// The reason of a failed SCRAM login whose last message does not repeat the nonce.
+pub const WRONG_NONCE: &str = "wrong nonce; librdkafka before 2.6.1 sends one";
+
 /// Maximum time from accepting a connection to the end of its first login.
 pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size in bytes of a frame before the handshake, and of a PLAIN or SCRAM message.

@@ -114,7 +114,7 @@ impl Listener for ApiListener {
         Box::pin(async move {
             let sockets = self.sockets.iter().map(TcpListener::try_clone).collect::<Result<_, _>>()?;
             let mut connections = Connections::new(sockets, Arc::clone(&self.policies))?;
-            let logins = Logins::new(&monitor.sources)?;
+            let logins = Logins::new(&monitor.sources, self.name)?;
             let hosts = AllowedHosts::new(&monitor.sources.config);
             let router = Router::new().fallback(respond).with_state(Arc::new(Gate {
                 listener: self,

@@ -62,7 +62,7 @@ impl Gate {
         connection_count_max: usize,
     ) -> anyhow::Result<Self> {
         Ok(Self {
-            logins: Logins::new(&monitor.sources)?,
+            logins: Logins::new(&monitor.sources, "http")?,
             hosts: AllowedHosts::new(&monitor.sources.config),
             clusters: Clusters::new("ottla-console", CLIENTS_MAX),
             // At least a quarter of the connections remain for the probes.

@@ -56,6 +56,7 @@ async fn log_in(
     let sasl =
         mechanisms(&gate, &peer)?.ok_or_else(|| HttpError::not_found("this console has no login form"))?;
     let (parts, body) = request.into_parts();
+    let headers = parts.headers.clone();
     let request = Request::from_parts(parts, read_body(body, FORM_SIZE_MAX, |_| Ok(())).await?.into());
     let form = Form::from_request(request, &()).await;
     let Form(Fields { username, password, token, next }) =
@@ -64,7 +65,7 @@ async fn log_in(
         "" => Credentials::Password { user: username.clone(), password },
         token => Credentials::Token(token.to_owned()),
     };
-    Ok(match gate.logins.log_in(&gate.monitor.sources, &sasl, &peer, credentials).await {
+    Ok(match gate.logins.log_in(&gate.monitor.sources, &sasl, &peer, &headers, credentials).await {
         Ok(cookie) => ([(SET_COOKIE, cookie)], Redirect::to(local_path(&next))).into_response(),
         Err(error) => (error.status, render(&sasl, &username, &next, Some(&error.message))).into_response(),
     })

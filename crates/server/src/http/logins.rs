@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::http::header::{AUTHORIZATION, COOKIE};
+use axum::http::header::{AUTHORIZATION, COOKIE, USER_AGENT};
 use axum::http::{HeaderMap, StatusCode};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ottla_broker::security::sasl::{Login, SaslListener};
 use ottla_console::HttpError;
-use ottla_monitor::Sources;
+use ottla_monitor::usage::reported_client_id;
+use ottla_monitor::{Sources, connections};
+use ottla_reports::report::ConnectionProblemKind;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
@@ -38,6 +40,8 @@ pub(super) enum Credentials {
 
 /// The logins of a node's HTTP listener. Other nodes do not know them.
 pub(super) struct Logins {
+    /// `http`, `registry` or `rest`, as in the listener's config.
+    listener: Arc<str>,
     /// Browser sessions, by the value of their cookie.
     sessions: LoginTable,
     /// Verified `Authorization` headers.
@@ -53,9 +57,10 @@ pub(super) struct Logins {
 
 impl Logins {
     /// Errors: the system provides no random numbers.
-    pub fn new(sources: &Sources) -> anyhow::Result<Self> {
+    pub fn new(sources: &Sources, listener: &str) -> anyhow::Result<Self> {
         let node = Sha256::digest(format!("{} {}", sources.cluster_id, sources.config.node.id.0));
         Ok(Self {
+            listener: listener.into(),
             sessions: LoginTable::new(secret_seed()?, SESSION_LIFETIME, SESSION_IDLE_TIMEOUT),
             verified: LoginTable::new(secret_seed()?, CACHE_LIFETIME, CACHE_LIFETIME),
             cookie_name: format!("ottla-{}", URL_SAFE_NO_PAD.encode(&node[..9])),
@@ -91,8 +96,11 @@ impl Logins {
             return Ok(Some(user));
         }
         let malformed = "the Authorization header must be `Basic BASE64(USER:PASSWORD)` or `Bearer TOKEN`";
-        let credentials = parse_authorization(header).ok_or_else(|| unauthorized(malformed))?;
-        let login = self.verify(sources, sasl, peer, credentials).await?;
+        let Some(credentials) = parse_authorization(header) else {
+            self.report_failure(sources, peer, headers, None, "malformed Authorization header");
+            return Err(unauthorized(malformed));
+        };
+        let login = self.verify(sources, sasl, peer, headers, credentials).await?;
         self.verified.insert(header, login.clone(), Instant::now());
         Ok(Some(login.user))
     }
@@ -105,9 +113,10 @@ impl Logins {
         sources: &Sources,
         sasl: &Arc<SaslListener>,
         peer: &Peer,
+        headers: &HeaderMap,
         credentials: Credentials,
     ) -> Result<String, HttpError> {
-        let login = self.verify(sources, sasl, peer, credentials).await?;
+        let login = self.verify(sources, sasl, peer, headers, credentials).await?;
         let secret = URL_SAFE_NO_PAD.encode(secret_seed().map_err(internal_error)?);
         if let Some(suppressed) = self.successes.allow() {
             tracing::info!(user = ?login.user, peer = %peer.address, suppressed, "console login");
@@ -127,6 +136,7 @@ impl Logins {
         sources: &Sources,
         sasl: &Arc<SaslListener>,
         peer: &Peer,
+        headers: &HeaderMap,
         credentials: Credentials,
     ) -> Result<Login, HttpError> {
         self.check_attempts(peer)?;
@@ -141,8 +151,15 @@ impl Logins {
             Credentials::Password { .. } => "the user name or the password is wrong",
             Credentials::Token(_) => "the token is invalid or has expired",
         };
-        let listener = Arc::clone(sasl);
         let image = sources.image();
+
+        // The name of a user that does not exist may be a password in the wrong field.
+        let known_user = match &credentials {
+            Credentials::Password { user, .. } if sasl.has_user(&image.scram, user) => Some(user.clone()),
+            _ => None,
+        };
+
+        let listener = Arc::clone(sasl);
         let now = sources.host.now().wall;
         let checking = tokio::task::spawn_blocking(move || {
             // The check continues if the client disconnects, so the permit must too.
@@ -159,12 +176,32 @@ impl Logins {
             Ok(login) => return Ok(login),
             Err(reason) => reason,
         };
-        if let Some(suppressed) = self.failures.allow() {
-            let peer = peer.address;
-            tracing::warn!(%peer, listener = "http", reason, suppressed, "authentication failed");
-        }
+        self.report_failure(sources, peer, headers, known_user.as_deref(), reason);
         sleep(sasl.failure_delay).await;
         Err(unauthorized(message))
+    }
+
+    /// Logs a failed login, and counts it among the problems of connections.
+    fn report_failure(
+        &self,
+        sources: &Sources,
+        peer: &Peer,
+        headers: &HeaderMap,
+        user: Option<&str>,
+        reason: &str,
+    ) {
+        let client_id = client_id(headers);
+        if let Some(suppressed) = self.failures.allow() {
+            let address = peer.address;
+            let listener = &*self.listener;
+            let client_id = &*client_id;
+            tracing::warn!(user, client_id, %address, listener, reason, suppressed, "authentication failed");
+        }
+
+        let unnamed = connections::Peer::unnamed(&self.listener, peer.address);
+        let client = connections::Peer { client_id, user: user.unwrap_or_default().into(), ..unnamed };
+        let now = sources.host.now().wall;
+        sources.host.connection_problems().record(ConnectionProblemKind::FailedLogins, client, reason, now);
     }
 
     /// Errors: too many logins from the peer's address have failed.
@@ -195,6 +232,13 @@ impl Logins {
         let cookies = headers.get_all(COOKIE).iter().flat_map(|all| all.as_bytes().split(|it| *it == b';'));
         cookies.filter_map(move |cookie| str::from_utf8(cookie).ok()?.trim().strip_prefix(&prefix))
     }
+}
+
+/// Returns the first product of the `User-Agent`, such as `curl/8.5.0`, because HTTP has no client id.
+fn client_id(headers: &HeaderMap) -> Arc<str> {
+    let agent = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok());
+    let product = agent.and_then(|agent| agent.split_whitespace().next());
+    reported_client_id(product.map(Arc::from).as_ref())
 }
 
 /// Source: RFC 7617, RFC 6750.

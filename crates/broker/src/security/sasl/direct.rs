@@ -52,6 +52,16 @@ impl SaslListener {
         self.mechanisms.iter().any(|it| matches!(it.mechanism, Mechanism::OAuthBearer(_)))
     }
 
+    /// Returns `true` if `user` has a password for an enabled mechanism.
+    #[must_use]
+    pub fn has_user(&self, scram: &ScramImage, user: &str) -> bool {
+        self.mechanisms.iter().any(|enabled| match &enabled.mechanism {
+            Mechanism::Plain(users) => users.contains(user),
+            Mechanism::Scram(mechanism) => stored(scram, *mechanism, &user.into()).is_some(),
+            Mechanism::OAuthBearer(_) | Mechanism::Gssapi(_) => false,
+        })
+    }
+
     /// Checks a password with each enabled mechanism that has passwords. For SCRAM, that takes milliseconds.
     ///
     /// Errors: no mechanism accepts it. The text is for the log.

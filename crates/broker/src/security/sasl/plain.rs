@@ -27,11 +27,16 @@ impl<'a> FromIterator<(&'a str, &'a str)> for PlainUsers {
 }
 
 impl PlainUsers {
+    /// Returns `true` if `user` has a password.
+    pub(super) fn contains(&self, user: &str) -> bool {
+        self.0.contains_key(user)
+    }
+
     /// Returns the user that `message` names, if that user exists.
     pub(super) fn claimed_user(&self, message: &[u8]) -> Option<Arc<str>> {
         let name = message.split(|byte| *byte == 0).nth(1)?;
         let name = str::from_utf8(name).ok()?;
-        self.0.contains_key(name).then(|| name.into())
+        self.contains(name).then(|| name.into())
     }
 
     /// Checks the message `authzid NUL name NUL password`.

@@ -104,7 +104,7 @@ impl Challenged {
             parse_final(message).ok_or_else(|| Failure::general("malformed final message"))?;
         // A mere suffix would allow a replay (CVE-2024-56128).
         if nonce != self.nonce {
-            return Err(Failure::general("wrong nonce; librdkafka before 2.6.1 sends one"));
+            return Err(Failure::general(super::WRONG_NONCE));
         }
         self.transcript.push_str(without_proof);
         let is_slow = matches!(self.account.secret, Secret::Token { .. });
