@@ -7,7 +7,7 @@ use ottla_reports::clients::{self, ClientError, ClientList};
 use ottla_reports::report::ClientsQuery;
 use ottla_reports::{Cluster, format};
 
-use super::listing::report_unavailable;
+use super::listing::{explain_denial, report_unavailable};
 use super::output::{align_right, print_json, print_table, table};
 use super::terminal;
 use crate::cli::{ClientArgs, ClientCommand};
@@ -21,7 +21,7 @@ pub async fn run(args: ClientArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
     let result = clients::list(&Cluster::new(client.clone()), &query).await;
     super::close(&client).await;
-    let list = result?;
+    let list = result.map_err(|error| explain_denial("clients", error))?;
 
     if args.output.json {
         print_json(&serde_json::to_value(&list)?)?;

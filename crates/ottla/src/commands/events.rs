@@ -8,7 +8,7 @@ use ottla_reports::events::{ClusterEvent, EVENT_COUNT_MAX, merge};
 use ottla_reports::report::{Event, EventsQuery};
 use ottla_reports::{Cluster, format};
 
-use super::listing::report_unavailable;
+use super::listing::{explain_denial, report_unavailable};
 use super::output::print_json;
 use super::terminal::{self, printable};
 use super::time::format_rfc3339;
@@ -20,7 +20,7 @@ pub async fn run(options: EventsOptions) -> anyhow::Result<ExitCode> {
     let query = EventsQuery { filter: options.filter.clone().unwrap_or_default(), limit: EVENT_COUNT_MAX };
     let result = Cluster::new(client.clone()).query_all(&query).await;
     super::close(&client).await;
-    let all = result?;
+    let all = result.map_err(|error| explain_denial("events", error))?;
 
     let mut events = merge(all.results);
     events.retain(|merged| is_selected(&merged.event, &options));

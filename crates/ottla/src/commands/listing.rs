@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use ottla_client::{Admin, AutoCreate, Client, Error, GroupListing, TransactionFilter, TransactionListing};
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
-use ottla_reports::Unavailable;
+use ottla_reports::{QueryError, Unavailable};
 use tokio::task::JoinSet;
 
 use super::explain::print_error;
@@ -30,6 +31,16 @@ impl<T> Listing<T> {
         self.missing.into_iter().for_each(print_error);
         (self.items, exit)
     }
+}
+
+/// Converts the error of a query for `items` that needs `DESCRIBE` on the cluster. A denial names that right.
+pub fn explain_denial(items: &str, error: QueryError) -> anyhow::Error {
+    if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) {
+        return anyhow!(
+            "the {items} name other users and their addresses, so they need DESCRIBE on the cluster"
+        );
+    }
+    error.into()
 }
 
 /// Prints an error for each broker whose `items` are missing, and returns the exit code of the command.

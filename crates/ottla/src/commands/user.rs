@@ -66,7 +66,14 @@ impl Users {
             UserCommand::Config(options) => {
                 let mechanisms = mechanisms_of(&options.user);
                 if mechanisms.is_empty() {
-                    return Err(unknown(&options.user));
+                    bail!(
+                        "{}\n  Only SCRAM users can be looked up, not those of PLAIN, OAuth or TLS.",
+                        lookup::unknown(
+                            "SCRAM user",
+                            &options.user,
+                            credentials.iter().map(|entry| &entry.user)
+                        )
+                    );
                 }
                 self.print_client_config(&options, &mechanisms)
             }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::http::NO_HANDLER;
 use crate::harness::{Server, eventually, free_ports};
 use crate::http_client::{Http, Response};
+use crate::schemas::{listener, with_listeners};
 use crate::secure_mode::{admin, joining_node, secure_node};
 use crate::tls::{AUTHORIZER, fixture, tls_server};
 
@@ -113,6 +114,46 @@ async fn secure_node_serves_only_the_probes_without_tls_or_a_login() {
     let output = node.output();
     assert!(output.contains("authentication failed") && !output.contains("wrong-secret"));
     assert!(!output.contains(&password));
+}
+
+#[tokio::test]
+async fn failed_login_on_each_http_port_names_its_client_and_only_an_existing_user() {
+    let mut node = with_listeners(secure_node().0).set("ottla.monitor.interval.ms", "1000");
+    node.start().await;
+    let ca = node.path("data/ottla-ca.pem").to_str().unwrap().to_owned();
+    let tls = ClientTls::from_configs(&BTreeMap::from([("ssl.truststore.location".to_owned(), ca)])).unwrap();
+
+    for http in [node.http(), listener(&node, "registry"), listener(&node, "rest")] {
+        let http = http.with_tls(tls.config()).with("User-Agent", "shop/1.0 (Linux)");
+        for user in ["admin", "swapped-secret"] {
+            assert_eq!(basic(&http, user, "old-secret").get(TOPICS).await.status, 401);
+        }
+    }
+
+    let shell = admin(&node);
+    let clients = shell.run("client list shop", "").unwrap();
+    for name in ["http", "registry", "rest"] {
+        let is_listed =
+            |line: &str| line.contains("User:admin") && line.contains(&format!("(listener {name})"));
+        assert!(clients.lines().any(is_listed), "{clients}");
+    }
+    let findings = shell.run("diagnose", "").unwrap_or_else(|output| output);
+    assert!(findings.contains("Client shop/1.0 of user admin at 127.0.0.1"), "{findings}");
+    assert!(![clients, findings, node.output()].concat().contains("-secret"));
+}
+
+#[tokio::test]
+async fn denied_listings_name_the_missing_right() {
+    let (mut node, _) = secure_node();
+    node.start().await;
+    let admin = admin(&node);
+    admin.run("user create eve", "s3cret\n").unwrap();
+    admin.fails("user config shop", "Only SCRAM users can be looked up");
+
+    let eve = admin.with("OTTLA_SASL_USER", "eve").with("OTTLA_SASL_PASSWORD", "s3cret");
+    eve.prints("topic list --json", "", "[").await;
+    eve.fails("client list", "DESCRIBE on the cluster");
+    eve.fails("events", "DESCRIBE on the cluster");
 }
 
 #[tokio::test]
