@@ -38,7 +38,8 @@ async fn load(session: &Session, params: &ListParams) -> Result<Model, HttpError
     let Diagnosis { health, mut findings } = diagnosis;
     let subject = params.get("subject");
     let is_selected = |finding: &Finding| {
-        let has_subject = subject.is_empty() || badges::subject_key(&finding.subject) == subject;
+        let mut keys = badges::shown_on(finding).into_iter().map(badges::subject_key);
+        let has_subject = subject.is_empty() || keys.any(|key| key == subject);
         has_subject && (params.matches(&finding.summary) || params.matches(&finding.kind))
     };
     findings.retain(|finding| finding.with_effects().any(is_selected));

@@ -9,6 +9,7 @@ use ottla_reports::report::{ClientReport, ClientsQuery};
 use serde::{Deserialize, Serialize};
 
 use super::{badges, subscriptions, url_of};
+use crate::diagnosis::Findings;
 use crate::view::{
     Icon, ListParams, Page, Paged, Section, Table, card, empty_state, filter_box_with, format, link, live,
     name, pager, unavailable,
@@ -66,7 +67,7 @@ pub(super) async fn page(
             (unavailable(&missing))
             (card("", html! {
                 @if list.total > 0 {
-                    (rows(&params, &list.items))
+                    (rows(&params, &list.items, &errors, &session.findings.latest()))
                     (pager(&params, list.total))
                 } @else if params.filter.is_empty() {
                     (empty_state(Icon::Plug, "No clients are connected", html! {
@@ -108,12 +109,24 @@ fn columns() -> Table<'static, ClientReport> {
         .number("Received", "bytes_out_rate", |it| it.bytes_out_rate)
 }
 
-fn rows(params: &ListParams, clients: &[ClientReport]) -> Markup {
+fn rows(
+    params: &ListParams,
+    clients: &[ClientReport],
+    errors: &[ClientError],
+    findings: &Findings,
+) -> Markup {
+    // A finding names only a client id, which unrelated applications may share, such as `rdkafka`.
+    let has_errors = |client: &ClientReport| {
+        errors.iter().any(|error| error.client_id == client.client_id && error.principal == client.principal)
+    };
+
     let rows = html! {
         @for client in clients {
             tr {
                 td {
-                    (link(&url_of(client), &client.client_id)) " " (badges(client))
+                    (link(&url_of(client), &client.client_id)) " "
+                    @if has_errors(client) { (findings.of_client(&client.client_id)) }
+                    (badges(client))
                     div.muted.small { (name(client.software.as_deref().unwrap_or("Unknown library"))) }
                 }
                 td { (name(&client.principal)) div.muted.small { (client.host) } }

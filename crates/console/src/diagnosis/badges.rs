@@ -26,7 +26,10 @@ const LABELS: [(&str, &str); 6] = [
     ("cordoned_broker", "Cordoned"),
 ];
 /// The kinds that a row shows anyway, from data that is more recent.
-const SHOWN_BY_ROWS: [&str; 3] = ["offline_partitions", "fenced_broker", "unreachable_node"];
+const SHOWN_BY_ROWS: [&str; 4] =
+    ["offline_partitions", "fenced_broker", "unreachable_node", "throttled_client"];
+/// The kinds that are also shown on the topics and clients that they involve.
+const FAILED_REQUESTS: [&str; 3] = ["failing_requests", "rejected_requests", "denied_requests"];
 /// The prefixes of the kinds that also belong to another section than their subject's.
 const SECTIONS: [(&str, Section); 6] = [
     ("mirror_", Section::Mirrors),
@@ -60,10 +63,12 @@ impl Findings {
         let mut this = Self { is_known: true, is_complete: true, ..Self::default() };
 
         for finding in findings.iter().flat_map(Finding::with_effects) {
-            let kinds = this.by_subject.entry(subject_key(&finding.subject)).or_default();
-            if kinds.iter().all(|(_, kind)| *kind != finding.kind) {
-                kinds.push((finding.severity, finding.kind.clone()));
-                kinds.sort_by_key(|(severity, _)| Reverse(*severity));
+            for subject in shown_on(finding) {
+                let kinds = this.by_subject.entry(subject_key(subject)).or_default();
+                if kinds.iter().all(|(_, kind)| *kind != finding.kind) {
+                    kinds.push((finding.severity, finding.kind.clone()));
+                    kinds.sort_by_key(|(severity, _)| Reverse(*severity));
+                }
             }
         }
 
@@ -106,6 +111,10 @@ impl Findings {
 
     pub fn of_group(&self, id: &str) -> Badges<'_> {
         self.of(key("group", id))
+    }
+
+    pub fn of_client(&self, id: &str) -> Badges<'_> {
+        self.of(key("client", id))
     }
 
     /// Returns the number of a section's problems, for its entry in the navigation. Notices do not count.
@@ -155,6 +164,16 @@ impl maud::Render for Badges<'_> {
             @if hidden_count > 0 { a.badge.neutral href=(url()) { (hidden_count) " more" } " " }
         }
     }
+}
+
+/// Returns the resources that get a badge for `finding`.
+pub(super) fn shown_on(finding: &Finding) -> Vec<&Subject> {
+    let mut subjects = vec![&finding.subject];
+    if FAILED_REQUESTS.contains(&finding.kind.as_str()) {
+        let related = finding.related.iter();
+        subjects.extend(related.filter(|subject| matches!(subject, Subject::Topic(_) | Subject::Client(_))));
+    }
+    subjects
 }
 
 /// Returns the value of the parameter `subject` that selects the findings about `subject`.

@@ -24,7 +24,7 @@ pub struct Finding {
     /// The record at which a consumer is stuck, if the finding is about one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record: Option<RecordLocation>,
-    /// The brokers and topics that are involved besides `subject`. They link a symptom to its cause.
+    /// The brokers, topics and clients that are involved besides `subject`. They link a symptom to its cause.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub related: Vec<Subject>,
     /// The findings that this one explains, most severe first. They have no effects of their own. A rule
