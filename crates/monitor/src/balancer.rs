@@ -70,8 +70,9 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
             "rebuild_blocked",
             "The replicas of a dead broker are not rebuilt.",
             vec![format!("The balancer waits, because {obstacle}.")],
-            "Start the broker, or add one with `ottla serve --join`. A partition is rebuilt only if it has a leader, \
-             another broker has space for it, and it is not pinned (see `ottla cluster release`).",
+            "Start the broker, or add one with `ottla serve --join HOST:PORT`. A partition is rebuilt only if \
+             it has a leader, another broker has space for it, and it is not pinned (see `ottla cluster \
+             release`).",
         );
     }
     let stalled = report.moves.iter().filter(|it| it.stalled_seconds >= STALLED_SECONDS).map(|it| {

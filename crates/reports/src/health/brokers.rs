@@ -64,8 +64,8 @@ fn fenced(cluster: &Snapshot<'_>, id: BrokerId, has_shut_down: Option<bool>) -> 
         vec![cause.to_owned(), format!("It holds {}.", plural(replica_count, "replica"))],
         format!(
             "Start the broker, or check its log and its connection to the controllers. If it is gone for \
-             good, start a replacement with `ottla serve --join`, and then run {drain}`ottla cluster remove \
-             {id}`."
+             good, start a replacement with `ottla serve --join HOST:PORT`, and then run \
+             {drain}`ottla cluster remove {id}`."
         ),
     )
 }

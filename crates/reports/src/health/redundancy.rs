@@ -42,8 +42,8 @@ fn single_replica(cluster: &Snapshot<'_>, is_internal: bool) -> Option<Finding> 
     let remedy = match factor {
         0 | 1 => "Add brokers, and then run `ottla cluster rebalance --replicas 3`.".to_owned(),
         _ => format!(
-            "Run `ottla topic alter {} --replication-factor {factor}`, or for all topics `ottla cluster \
-             rebalance --replicas {factor}`.",
+            "Run `ottla topic alter {} --replication-factor {factor}`, or give all topics at least that many \
+             replicas with `ottla cluster rebalance --replicas {factor}`.",
             affected.first_topic()
         ),
     };

@@ -144,8 +144,8 @@ fn under_replicated(cluster: &Snapshot<'_>, id: BrokerId, affected: &Affected) -
                 .to_owned()
         }
         false => format!(
-            "Start broker {id}. If it is gone for good, start a replacement with `ottla serve --join`, and \
-             run `ottla cluster drain {id}`."
+            "Start broker {id}. If it is gone for good, start a replacement with `ottla serve --join \
+             HOST:PORT`, and run `ottla cluster drain {id}`."
         ),
     };
     Finding {
