@@ -17,6 +17,6 @@ pub struct Confirmation {
     #[command(flatten)]
     pub mode: Mode,
     /// Skip the confirmation, which is only requested on a terminal
-    #[arg(long = "yes", short = 'y', alias = "execute", conflicts_with = "is_dry_run")]
+    #[arg(long = "yes", short = 'y', alias = "execute")]
     pub is_confirmed: bool,
 }

@@ -249,7 +249,7 @@ pub struct TopicAlterOptions {
     #[command(flatten)]
     pub moves: MoveOptions,
     /// Skip the confirmation of a change that cannot be undone, which is only requested on a terminal
-    #[arg(long = "yes", short = 'y', conflicts_with = "is_dry_run")]
+    #[arg(long = "yes", short = 'y')]
     pub is_confirmed: bool,
 }
 

@@ -42,6 +42,7 @@ async fn dry_runs_and_declined_confirmations_change_nothing() {
         "topic create returns",
         "topic alter orders --partitions 2 --set retention.ms=1",
         "topic delete orders",
+        "topic delete orders --yes",
         "group alter billing --set consumer.session.timeout.ms=50000",
         "group reset billing --all-topics --to-latest",
         "group delete billing",
@@ -63,6 +64,11 @@ async fn dry_runs_and_declined_confirmations_change_nothing() {
     ] {
         cluster.shell.fails(&format!("{line} --dry-run"), expected);
     }
+    cluster.prints(
+        "broker alter --all --set log.retention.ms=7 --dry-run",
+        "168 (7 d) from log.retention.hours -> 7 ms",
+    );
+
     let reset = "group reset billing --all-topics --to-latest";
     for (line, subject) in [
         (reset, "orders"),

@@ -58,14 +58,14 @@ impl Effect {
                 return Self::new(name, HIDDEN, if is_deleted { DEFAULT } else { HIDDEN });
             }
 
-            let old = entry.map_or_else(|| UNKNOWN.to_owned(), |entry| current_value(resource, entry));
+            let old =
+                entry.map_or_else(|| UNKNOWN.to_owned(), |entry| current_value(resource, entry, entries));
             let new = match change {
                 ConfigChange::Set { value, .. } => format_value(name, value),
                 ConfigChange::Append { value, .. } => format!("the same with {value}"),
                 ConfigChange::Subtract { value, .. } => format!("the same without {value}"),
-                ConfigChange::Delete { .. } => {
-                    entry.map_or_else(|| DEFAULT.to_owned(), |entry| inherited_value(resource, entry))
-                }
+                ConfigChange::Delete { .. } => entry
+                    .map_or_else(|| DEFAULT.to_owned(), |entry| inherited_value(resource, entry, entries)),
             };
             Self::new(name, old, new)
         };
@@ -84,15 +84,31 @@ impl fmt::Display for Effect {
     }
 }
 
-fn current_value(resource: &ConfigResource, entry: &ConfigEntry) -> String {
+fn current_value(resource: &ConfigResource, entry: &ConfigEntry, entries: &[ConfigEntry]) -> String {
     match &entry.value {
         Some(value) if applies_to(resource, entry.source) => format_value(&entry.name, value),
+        None if entry.synonyms.is_empty() => value_in_other_unit(&entry.name, entries),
         _ => first_synonym(entry, &|synonym| applies_to(resource, synonym.source)),
     }
 }
 
+/// Returns the value that applies while `key` is not set. For example, brokers then describe no synonym of
+/// `log.retention.ms`, although `log.retention.hours` applies.
+fn value_in_other_unit(key: &str, entries: &[ConfigEntry]) -> String {
+    let Some(stem) = key.strip_suffix(".ms") else { return DEFAULT.to_owned() };
+
+    for unit in ["minutes", "hours"] {
+        let name = format!("{stem}.{unit}");
+        let entry = entries.iter().find(|entry| entry.name == name);
+        if let Some(value) = entry.and_then(|entry| entry.value.as_ref()) {
+            return format!("{} from {name}", format_value(&name, value));
+        }
+    }
+    DEFAULT.to_owned()
+}
+
 /// Returns the value that applies after the one of `resource` itself is deleted.
-fn inherited_value(resource: &ConfigResource, entry: &ConfigEntry) -> String {
+fn inherited_value(resource: &ConfigResource, entry: &ConfigEntry, entries: &[ConfigEntry]) -> String {
     let deleted = match resource {
         ConfigResource::Topic(_) => ConfigSource::Topic,
         ConfigResource::Broker(_) => ConfigSource::DynamicBroker,
@@ -102,7 +118,7 @@ fn inherited_value(resource: &ConfigResource, entry: &ConfigEntry) -> String {
         ConfigResource::Group(_) => ConfigSource::Group,
     };
     if entry.source != deleted && applies_to(resource, entry.source) {
-        return current_value(resource, entry);
+        return current_value(resource, entry, entries);
     }
 
     first_synonym(entry, &|synonym| synonym.source != deleted && applies_to(resource, synonym.source))
