@@ -40,9 +40,12 @@ impl Partitions {
             report.topic_count += usize::from(!is_internal_topic(&topic.name));
             report.partition_count += topic.partitions.len();
             for partition in replication.partitions(topic) {
-                report.under_replicated_count += usize::from(partition.is_under_replicated());
-                report.under_min_isr_count += usize::from(partition.is_under_min_isr());
-                report.offline_count += usize::from(partition.is_offline());
+                // No client waits for a node-owned topic, so the findings and `ottla cluster` omit it too.
+                if !topic_name::is_node_owned(&topic.name) {
+                    report.under_replicated_count += usize::from(partition.is_under_replicated());
+                    report.under_min_isr_count += usize::from(partition.is_under_min_isr());
+                    report.offline_count += usize::from(partition.is_offline());
+                }
                 report.reassigning_count += usize::from(partition.is_reassigning);
                 for id in partition.replicas {
                     if let Some(broker) = brokers.get_mut(id) {

@@ -19,7 +19,7 @@ pub struct ClusterReport {
     pub topic_count: usize,
     /// Number of partitions, including internal ones.
     pub partition_count: usize,
-    /// Number of partitions whose ISR lacks a replica.
+    /// Number of partitions whose ISR lacks a replica. This and the next two counts omit node-owned topics.
     pub under_replicated_count: usize,
     /// Number of partitions that reject writes with `acks=all`.
     pub under_min_isr_count: usize,
