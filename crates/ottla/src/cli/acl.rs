@@ -84,8 +84,8 @@ Examples:
     },
     /// Print the `ottla acl add` commands that allow the observed requests. Changes nothing.
     #[command(after_help = "\
-Clients must log in, but the cluster needs no authorizer yet. Restart each application once beforehand, because
-some requests are sent only at the start.
+Clients must log in, but the cluster needs no authorizer yet. Restart each application once beforehand, \
+because some requests are sent only at the start.
 
 Examples:
   ottla acl suggest

@@ -26,7 +26,7 @@ pub struct ClientArgs {
 pub enum ClientCommand {
     /// List the clients of all brokers, and their failed requests and logins of the last minutes.
     #[command(after_help = "\
-A client is the set of connections with one client ID, principal and host. Exits with 1 if a broker does not
+A client is the set of connections with one client ID, principal and host. Exits with 1 if a broker does not \
 respond.
 
 Examples:

@@ -7,7 +7,7 @@ use super::{ClusterOptions, OutputOptions, Span};
 /// Options of `ottla usage`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-IN and OUT are the bytes that clients have written and read, counted by whole days in UTC. STORED is the
+IN and OUT are the bytes that clients have written and read, counted by whole days in UTC. STORED is the \
 current size of all replicas and remote segments, divided among each topic's writers by their shares.
 It needs DESCRIBE on the cluster, and counts the topics that you may describe.
 
