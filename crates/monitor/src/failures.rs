@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_broker::metrics::failures::{FailureKey, Resource};
+use ottla_broker::metrics::failures::{FailureKey, FailureTable, Resource};
 use ottla_metadata::authorizer::{AclOperation, ResourceType};
 use ottla_protocol::error::ErrorCode;
 use ottla_reports::report::{FailedResource, FailureReport, FailuresQuery, Finding, Listing};
@@ -26,19 +26,32 @@ use crate::viewer::Viewer;
 const SHARD_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of rows in the result of a [`FailuresQuery`].
 const REPORTS_MAX: usize = 1000;
+/// Maximum number of rows that the services add between two samples, without the headroom of their budget.
+const SERVICE_ROWS_MAX: usize = 256;
 
 /// The recent failures of a node's clients.
 #[derive(Default)]
-pub(crate) struct Failures(Mutex<FailureWindow>);
+pub(crate) struct Failures {
+    window: Mutex<FailureWindow>,
+    /// The requests that the node's services have rejected since the last sample. No shard has seen them.
+    of_services: Mutex<FailureTable<u64>>,
+}
 
 impl Failures {
+    pub fn record(&self, key: FailureKey) {
+        if let Some(count) = self.lock_services().value_mut(key, SERVICE_ROWS_MAX) {
+            *count += 1;
+        }
+    }
+
     pub async fn sample(&self, sources: &Sources) {
         let requests = sources.data_shards().map(async |index| {
             let (reply, table) = oneshot::channel();
             sources.host.send(index, ShardRequest::TakeFailures(reply));
             tokio::time::timeout(SHARD_TIMEOUT, table).await.ok()?.ok()
         });
-        let tables: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
+        let mut tables: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
+        tables.push(std::mem::take(&mut *self.lock_services()));
 
         self.lock().add_sample(&tables, sources.host.now().wall);
     }
@@ -75,7 +88,11 @@ impl Failures {
     }
 
     fn lock(&self) -> MutexGuard<'_, FailureWindow> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.window.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lock_services(&self) -> MutexGuard<'_, FailureTable<u64>> {
+        self.of_services.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -90,6 +107,12 @@ fn is_visible(viewer: &Viewer<'_>, key: &FailureKey) -> bool {
     }
 }
 
+/// Returns the client's address, or `None` if it is unknown: the HTTP producer sends the requests of all of a
+/// user's addresses on one connection.
+fn host(key: &FailureKey) -> Option<String> {
+    (!key.address.is_unspecified()).then(|| key.address.to_string())
+}
+
 fn report(Row { key, count, last_at }: &Row) -> FailureReport {
     let resource = key.resource.as_ref().map(|resource| match resource {
         Resource::Topic(name) => FailedResource::Topic(name.to_string()),
@@ -99,7 +122,7 @@ fn report(Row { key, count, last_at }: &Row) -> FailureReport {
     FailureReport {
         principal: format!("User:{}", key.user),
         client_id: key.client_id.to_string(),
-        host: key.address.to_string(),
+        host: host(key).unwrap_or_default(),
         api: key.api.name().to_owned(),
         error: key.error.name().to_owned(),
         resource,

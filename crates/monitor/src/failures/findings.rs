@@ -98,13 +98,22 @@ fn client_finding(rows: &[&Row], evidence: Vec<String>) -> Finding {
     let key = &rows[0].key;
     let subject = Subject::Client(key.client_id.to_string());
 
-    if key.class().fault() == Some(Fault::Denied) {
-        let summary = format!("{} are denied to User:{}.", requests(rows), key.user.escape_debug());
-        return Finding::new("denied_requests", Severity::Warning, subject, summary, evidence, remedy(key));
+    let mut related = BTreeSet::new();
+    for row in rows {
+        related.insert(Subject::Client(row.key.client_id.to_string()));
+        if let Some(Resource::Topic(name)) = &row.key.resource {
+            related.insert(Subject::Topic(name.to_string()));
+        }
     }
+    related.remove(&subject);
 
-    let summary = format!("{} are rejected with {}.", requests(rows), key.error.name());
-    Finding::new("rejected_requests", Severity::Warning, subject, summary, evidence, remedy(key))
+    let (kind, outcome) = if key.class().fault() == Some(Fault::Denied) {
+        ("denied_requests", format!("denied to User:{}", key.user.escape_debug()))
+    } else {
+        ("rejected_requests", format!("rejected with {}", key.error.name()))
+    };
+    let summary = format!("{} are {outcome}.", requests(rows));
+    Finding::new(kind, Severity::Warning, subject, summary, evidence, remedy(key)).involving(related)
 }
 
 /// Returns a phrase such as `Produce requests of client "shop" and 2 others for topic "orders"`.
@@ -142,10 +151,8 @@ fn evidence(rows: &[&Row], node: BrokerId, period: &str) -> Vec<String> {
         let requests = plural(*count, &format!("failed {} request", key.api.name()));
         let resource = key.resource.as_ref().map(for_resource).unwrap_or_default();
         let user = key.user.escape_debug();
-        lines.push(format!(
-            "Client {:?} (User:{user} at {}) had {requests}{resource}.",
-            key.client_id, key.address
-        ));
+        let place = super::host(key).map(|host| format!(" at {host}")).unwrap_or_default();
+        lines.push(format!("Client {:?} (User:{user}{place}) had {requests}{resource}.", key.client_id));
     }
     if rows.len() > EVIDENCE_MAX {
         lines.push(format!("These are the {EVIDENCE_MAX} most frequent of {} cases.", rows.len()));

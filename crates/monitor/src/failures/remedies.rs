@@ -87,7 +87,8 @@ fn for_client(error: ErrorCode, topic: &str) -> String {
              topic's `message.timestamp.before.max.ms` or `message.timestamp.after.max.ms`."
             .into(),
         ErrorCode::INVALID_RECORD => "Correct the records: a compacted topic needs keys, and a validated one a \
-             registered schema. The line \"request rejected\" in `ottla events` has the reason."
+             registered schema. The line \"request rejected\" in `ottla events` has the reason, and so has \
+             the response to an HTTP request."
             .into(),
         ErrorCode::UNSUPPORTED_VERSION => {
             "Upgrade the client's library, or remove a setting that pins its protocol version.".into()

@@ -118,3 +118,16 @@ fn remedy_of_a_denial_names_the_topic_only_if_that_is_safe_to_paste() {
         assert!(remedy.contains(&command), "{remedy}");
     }
 }
+
+#[test]
+fn finding_involves_its_topic_and_omits_an_unknown_address() {
+    let known = key("alice", "ottla-rest", "orders", ErrorCode::INVALID_RECORD);
+    let unknown = FailureKey { address: [0, 0, 0, 0].into(), ..known };
+    let mut window = FailureWindow::default();
+    let findings = sample(&mut window, vec![unknown; 20]);
+
+    assert_eq!(findings[0].related, [Subject::Topic("orders".into())]);
+    let expected = r#"Client "ottla-rest" (User:alice) had 20 failed Produce requests for topic "orders"."#;
+    assert_eq!(findings[0].evidence[1], expected);
+    assert_eq!(report(&window.recent()[0]).host, "");
+}

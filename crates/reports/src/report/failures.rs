@@ -22,7 +22,7 @@ pub struct FailureReport {
     pub principal: String,
     /// The client id, or `(other)` for the clients beyond their tenant's share of the table.
     pub client_id: String,
-    /// The client's IP address.
+    /// The client's IP address, or empty if it is unknown.
     pub host: String,
     /// The name of the API, such as `Produce`.
     pub api: String,

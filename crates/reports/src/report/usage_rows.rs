@@ -19,7 +19,7 @@ pub struct UsageRow {
     pub first_seen_ms: i64,
     /// The time of the latest use.
     pub last_seen_ms: i64,
-    /// The IP address of the latest client, or `None` for the node itself.
+    /// The IP address of the latest client, or `None` for the node itself and if it is unknown.
     pub address: Option<String>,
     /// The name and version of the latest client's library, if it has sent them.
     pub software: Option<String>,
