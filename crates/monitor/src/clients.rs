@@ -20,7 +20,7 @@ use ottla_reports::report::{ClientDetails, ClientQuery, ClientReport, ClientsQue
 use tokio::sync::oneshot;
 
 use self::arrivals::Arrivals;
-use self::table::{ClientTable, Origin};
+use self::table::{ClientKey, ClientTable, Origin};
 use self::telemetry::PushCounts;
 use crate::Monitor;
 use crate::expiry::ClientCertificate;
@@ -78,7 +78,10 @@ impl Clients {
         let shards = sources.data_shards().chain(sources.shard_count..sources.total_shard_count);
         let queues = join_all(shards.map(|index| self.sample_shard(sources, index))).await;
         let queues: Vec<_> = queues.into_iter().flatten().collect();
-        self.lock().table.end_sample(sources.host.now());
+        let image = sources.image();
+        let quota_of =
+            |key: &ClientKey, quota_type| image.client_quotas.find(quota_type, &key.user, &key.client_id);
+        self.lock().table.end_sample(sources.host.now(), &quota_of);
 
         if queues.iter().all(|queue| queue.pushes.is_empty() && queue.dropped_count == 0) {
             return;

@@ -38,6 +38,9 @@ pub(super) struct ClientKey {
     pub host: IpAddr,
 }
 
+/// A function that returns the present quota of one type for a client.
+type QuotaLookup<'a> = dyn Fn(&ClientKey, ClientQuotaType) -> Option<ClientQuota> + 'a;
+
 /// The kind of a connection's sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
@@ -64,6 +67,11 @@ struct Client {
     origin: Origin,
     software: ClientSoftware,
     throttled_by: Option<ClientQuotaType>,
+    /// The quota of the type `throttled_by`, as of the latest sample.
+    quota: Option<(ClientQuotaType, ClientQuota)>,
+    /// Number of the latest samples that have started after the last change of that quota. Only their
+    /// throttling counts.
+    samples_since_quota_change: usize,
     /// The usage in the recent samples, oldest first. A throttle time is that of the most throttled
     /// connection, so that it can be compared with the length of its sample.
     window: VecDeque<Usage>,
@@ -131,12 +139,13 @@ impl ClientTable {
     }
 
     /// Makes the sample in progress the latest one, and drops the clients that have been gone the longest.
-    pub fn end_sample(&mut self, now: Now) {
+    pub fn end_sample(&mut self, now: Now, quota_of: &QuotaLookup<'_>) {
         push_bounded(&mut self.intervals, now.mono - self.sampled_at.mono);
         self.sampled_at = now;
         // The number of clients for each value of `absent_count`, and then the number of those to keep.
         let mut counts = [0; WINDOW_SAMPLES];
-        for client in self.clients.values_mut() {
+        for (key, client) in &mut self.clients {
+            client.track_quota(key, quota_of);
             client.latest = std::mem::take(&mut client.next);
             client.latest.connections.shrink_to_fit();
             push_bounded(&mut client.window, client.latest.usage);
@@ -185,6 +194,8 @@ impl ClientTable {
             origin,
             software: software.clone(),
             throttled_by,
+            quota: None,
+            samples_since_quota_change: 0,
             window: VecDeque::with_capacity(WINDOW_SAMPLES),
             absent_count: 0,
             latest: ClientSample::default(),
@@ -216,6 +227,21 @@ impl ClientTable {
     }
 }
 
+impl Client {
+    /// Counts the sample that ends, unless the quota has changed in it.
+    fn track_quota(&mut self, key: &ClientKey, quota_of: &QuotaLookup<'_>) {
+        let has_changed =
+            self.quota.is_some_and(|(quota_type, quota)| quota_of(key, quota_type) != Some(quota));
+        if has_changed {
+            self.samples_since_quota_change = 0;
+        } else {
+            self.samples_since_quota_change += 1;
+        }
+
+        self.quota = self.throttled_by.and_then(|quota_type| Some((quota_type, quota_of(key, quota_type)?)));
+    }
+}
+
 impl ClientView<'_> {
     pub fn is_internal(&self) -> bool {
         self.client.origin == Origin::Internal
@@ -223,6 +249,10 @@ impl ClientView<'_> {
 
     pub fn is_connected(&self) -> bool {
         self.client.latest.open_count > 0
+    }
+
+    pub fn connection_count(&self) -> usize {
+        self.client.latest.open_count
     }
 
     pub fn certificate(&self) -> Option<ClientCertificate> {
@@ -249,24 +279,35 @@ impl ClientView<'_> {
 
     /// Returns the usage in the recent samples, and their total length.
     pub fn usage(&self) -> (Usage, Duration) {
+        self.usage_in(WINDOW_SAMPLES)
+    }
+
+    /// Returns the same for the recent samples since the last change of the client's quota.
+    pub fn usage_under_quota(&self) -> (Usage, Duration) {
+        self.usage_in(self.client.samples_since_quota_change)
+    }
+
+    fn usage_in(&self, sample_count: usize) -> (Usage, Duration) {
         let mut total = Usage::default();
         let mut elapsed = Duration::ZERO;
-        for (usage, interval) in self.client.window.iter().rev().zip(self.table.intervals.iter().rev()) {
+        let samples = self.client.window.iter().rev().zip(self.table.intervals.iter().rev());
+        for (usage, interval) in samples.take(sample_count) {
             total += *usage;
             elapsed += *interval;
         }
         (total, elapsed.max(Duration::from_millis(1)))
     }
 
-    /// Returns the number of recent samples in which the client was throttled.
+    /// Returns the number of recent samples in which the present quota has throttled the client.
     pub fn throttled_sample_count(&self) -> usize {
-        self.client.window.iter().filter(|usage| !usage.throttle_time.is_zero()).count()
+        let samples = self.client.window.iter().rev().take(self.client.samples_since_quota_change);
+        samples.filter(|usage| !usage.throttle_time.is_zero()).count()
     }
 
     /// Returns the type of the quota that has recently throttled the client, and the share of that time.
     pub fn throttling(&self) -> Option<(ClientQuotaType, f64)> {
         let quota_type = self.client.throttled_by?;
-        let (usage, elapsed) = self.usage();
+        let (usage, elapsed) = self.usage_under_quota();
         let ratio = usage.throttle_time.div_duration_f64(elapsed).min(1.0);
         (ratio > 0.0).then_some((quota_type, ratio))
     }
@@ -274,6 +315,11 @@ impl ClientView<'_> {
     /// Returns the quota of this type that applies to the client now.
     pub fn quota(&self, viewer: &Viewer<'_>, quota_type: ClientQuotaType) -> Option<ClientQuota> {
         viewer.image.client_quotas.find(quota_type, &self.key.user, &self.key.client_id)
+    }
+
+    /// Returns the throttling quota as of the latest sample. The quota may have changed since.
+    pub fn sampled_quota(&self) -> Option<ClientQuota> {
+        self.client.quota.map(|(_, quota)| quota)
     }
 
     pub fn report(&self, viewer: &Viewer<'_>) -> ClientReport {
@@ -333,6 +379,8 @@ fn push_bounded<T>(window: &mut VecDeque<T>, value: T) {
 
 #[cfg(test)]
 mod tests {
+    use ottla_metadata::image::EntityMatch;
+
     use super::*;
 
     fn connection(client_id: &str, recent: Usage) -> ConnectionSample {
@@ -353,7 +401,32 @@ mod tests {
     }
 
     fn end_after_one_second(table: &mut ClientTable) {
-        table.end_sample(Now { mono: table.sampled_at.mono + Duration::from_secs(1), ..Now::default() });
+        end_with_quota(table, 1024.0);
+    }
+
+    fn end_with_quota(table: &mut ClientTable, limit: f64) {
+        let now = Now { mono: table.sampled_at.mono + Duration::from_secs(1), ..Now::default() };
+        let quota = ClientQuota { limit, user: EntityMatch::Absent, client_id: EntityMatch::Named };
+        table.end_sample(now, &|_, _| Some(quota));
+    }
+
+    #[test]
+    fn throttling_from_before_a_change_of_the_quota_does_not_count() {
+        let mut table = ClientTable::default();
+        let mut sample = |limit, throttle_ms| {
+            let usage = Usage { throttle_time: Duration::from_millis(throttle_ms), ..Usage::default() };
+            table.add_open(Origin::Application, connection("app", usage));
+            end_with_quota(&mut table, limit);
+
+            let client = table.iter().next().unwrap();
+            (client.throttled_sample_count(), client.throttling().map(|(_, ratio)| ratio))
+        };
+
+        assert_eq!(sample(10.0, 1000), (1, Some(1.0)));
+        assert_eq!(sample(10.0, 1000), (2, Some(1.0)));
+        assert_eq!(sample(20.0, 1000), (0, None));
+        assert_eq!(sample(20.0, 0), (0, None));
+        assert_eq!(sample(20.0, 500), (1, Some(0.25)));
     }
 
     #[test]

@@ -15,16 +15,21 @@ const RATIO_MIN: f64 = 0.1;
 /// Minimum number of recent samples with a throttle time, so that one burst is no finding.
 const SAMPLES_MIN: usize = 3;
 
-/// Returns the finding `throttled_client`, if a quota that still exists keeps throttling `client`.
+/// Returns the finding `throttled_client`, if its present quota keeps throttling `client`.
 pub(super) fn finding(client: &ClientView<'_>, node: BrokerId, viewer: &Viewer<'_>) -> Option<Finding> {
     let (quota_type, ratio) = client.throttling()?;
     if ratio < RATIO_MIN || client.throttled_sample_count() < SAMPLES_MIN {
         return None;
     }
+
     let quota = client.quota(viewer, quota_type)?;
+    if client.sampled_quota() != Some(quota) {
+        return None;
+    }
+
     let ClientKey { client_id, host, .. } = client.key;
     let key = quota_type.key();
-    let (usage, elapsed) = client.usage();
+    let (usage, elapsed) = client.usage_under_quota();
     let rate = |count: u64| count as f64 / elapsed.as_secs_f64();
     let observed = match quota_type {
         ClientQuotaType::Produce => format!("sent {}", format::byte_rate(rate(usage.bytes_in))),
