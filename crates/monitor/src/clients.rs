@@ -7,6 +7,7 @@ mod telemetry;
 pub(crate) mod throttling;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use ottla_broker::request::connection::ClientSoftware;
 use ottla_broker::telemetry::TelemetryQueue;
 use ottla_client::Address;
 use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::config::usage::client_pattern;
 use ottla_protocol::error::ErrorCode;
 use ottla_reports::report::{ClientDetails, ClientQuery, ClientReport, ClientsQuery, Finding, Listing};
 use tokio::sync::oneshot;
@@ -123,6 +125,18 @@ impl Clients {
         let state = self.lock();
         let applications = state.table.iter().filter(|client| !client.is_internal());
         applications.filter_map(|client| client.certificate()).collect()
+    }
+
+    /// Returns the open connections of `host` that have sent a request, by the pattern of their client id. An
+    /// application that leaks clients often numbers their ids.
+    pub fn connection_counts(&self, host: IpAddr) -> BTreeMap<String, usize> {
+        let mut counts = BTreeMap::new();
+        for client in
+            self.lock().table.iter().filter(|client| client.key.host == host && client.is_connected())
+        {
+            *counts.entry(client_pattern(&client.key.client_id)).or_default() += client.connection_count();
+        }
+        counts
     }
 
     pub fn list(

@@ -51,6 +51,8 @@ pub struct Peer {
     pub client_id: Arc<str>,
     /// The user, or empty if it is unknown.
     pub user: Arc<str>,
+    /// The subject of its certificate, if that has expired. It distinguishes the clients behind one address.
+    pub expired_certificate: Option<Arc<str>>,
 }
 
 impl Peer {
@@ -132,6 +134,7 @@ impl ConnectionProblems {
                     client_id: peer.client_id.to_string(),
                     user: peer.user.to_string(),
                     host: peer.host.map(|host| host.to_string()).unwrap_or_default(),
+                    expired_certificate: peer.expired_certificate.as_deref().map(str::to_owned),
                     listener: peer.listener.to_string(),
                     reason: row.reason.clone(),
                     count,

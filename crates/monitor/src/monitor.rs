@@ -268,7 +268,7 @@ impl Monitor {
                     self.mirrors.findings(self, viewer),
                     clients.findings(self, viewer),
                     self.failures.findings(&self.sources, viewer),
-                    connections::findings(&self.sources, viewer),
+                    connections::findings(self, viewer),
                     expiry::findings(self, viewer),
                     budgets::findings(&self.sources, viewer),
                     balancer::findings(self, viewer),

@@ -125,7 +125,7 @@ impl ClientError {
 
 impl From<ConnectionProblem> for ClientError {
     fn from(problem: ConnectionProblem) -> Self {
-        let ConnectionProblem { kind, client_id, user, host, listener, reason, count, last_at } = problem;
+        let ConnectionProblem { kind, client_id, user, host, listener, reason, count, last_at, .. } = problem;
         let principal = if user.is_empty() { user } else { format!("User:{user}") };
         let detail = format!("{reason} (listener {listener})");
         Self { client_id, principal, host, error: kind.title().to_owned(), detail, count, last_at }

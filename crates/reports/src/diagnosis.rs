@@ -154,8 +154,8 @@ fn deduplicate(results: Vec<(BrokerId, Vec<Finding>)>) -> Vec<Finding> {
 
 fn is_other_client_problem(finding: &Finding, kept: &[Finding]) -> bool {
     // The summaries of these kinds name the user or the resource, and nothing that differs between brokers.
-    let is_comparable =
-        ["rejected_requests", "denied_requests", "failed_logins"].contains(&finding.kind.as_str());
+    let kinds = ["rejected_requests", "denied_requests", "failed_logins", "failed_handshakes"];
+    let is_comparable = kinds.contains(&finding.kind.as_str());
     is_comparable && kept.iter().all(|other| other.summary != finding.summary)
 }
 

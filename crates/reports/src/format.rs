@@ -111,6 +111,12 @@ pub fn now() -> i64 {
     Timestamp::now().as_millisecond()
 }
 
+/// Formats a Unix time in seconds, as in `2026-01-31T08:00:00Z`.
+#[must_use]
+pub fn utc_time(seconds: i64) -> String {
+    optional(Timestamp::from_second(seconds).ok(), |time| time.to_string())
+}
+
 /// Formats `value` in the first of `units` that needs at most three digits. Each is `base` times the last.
 fn scaled(mut value: f64, base: f64, units: &[&str]) -> String {
     if !value.is_finite() {

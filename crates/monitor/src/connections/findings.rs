@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use ottla_metadata::authorizer::AclOperation;
@@ -10,7 +11,7 @@ use ottla_reports::format::{duration, plural};
 use ottla_reports::report::{ConnectionProblem, ConnectionProblemKind as Kind, Finding, Severity, Subject};
 
 use super::{ConnectionProblems, DIAGNOSED_SAMPLES};
-use crate::Sources;
+use crate::Monitor;
 use crate::viewer::Viewer;
 
 /// Minimum number of occurrences for a finding. A mistyped password is only listed.
@@ -19,15 +20,26 @@ const OCCURRENCES_MIN: u64 = 3;
 const FINDINGS_MAX: usize = 5;
 /// Maximum number of sentences of evidence.
 const EVIDENCE_MAX: usize = 5;
+/// Maximum number of clients that are named for the connections of an address.
+const HOLDERS_MAX: usize = 3;
 
-pub(crate) fn findings(sources: &Sources, viewer: &Viewer<'_>) -> Vec<Finding> {
+pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
     if viewer.check_cluster(AclOperation::Describe).is_err() {
         return Vec::new();
     }
-    diagnose(sources.host.connection_problems(), sources.config.node.id, sources.config.monitor.interval)
+
+    let config = &monitor.sources.config;
+    let holders_at = |host| monitor.clients.connection_counts(host);
+    diagnose(monitor.sources.host.connection_problems(), config.node.id, config.monitor.interval, &holders_at)
 }
 
-pub(super) fn diagnose(problems: &ConnectionProblems, node: BrokerId, interval: Duration) -> Vec<Finding> {
+/// Returns the findings of `problems`. `holders_at` returns the open connections of an address by client id.
+pub(super) fn diagnose(
+    problems: &ConnectionProblems,
+    node: BrokerId,
+    interval: Duration,
+    holders_at: &dyn Fn(IpAddr) -> BTreeMap<String, usize>,
+) -> Vec<Finding> {
     let period = duration(interval.as_secs_f64() * DIAGNOSED_SAMPLES as f64);
     let mut recent = problems.recent(DIAGNOSED_SAMPLES, interval);
     recent.sort_by_key(|problem| Reverse(problem.count));
@@ -39,7 +51,7 @@ pub(super) fn diagnose(problems: &ConnectionProblems, node: BrokerId, interval: 
         for problem in recent.iter().filter(|problem| problem.kind == kind) {
             let application = match problem.client_id.as_str() {
                 _ if kind == Kind::ListenerFull => problem.listener.as_str(),
-                "" => problem.host.as_str(),
+                "" => problem.expired_certificate.as_deref().unwrap_or(&problem.host),
                 client_id => client_id.trim_end_matches(|char: char| char.is_ascii_digit()),
             };
             by_application.entry(application).or_default().push(problem);
@@ -48,7 +60,15 @@ pub(super) fn diagnose(problems: &ConnectionProblems, node: BrokerId, interval: 
         let mut groups: Vec<_> = by_application.into_values().collect();
         groups.retain(|group| total(group) >= OCCURRENCES_MIN);
         groups.sort_by_key(|group| Reverse(total(group)));
-        findings.extend(groups.iter().take(FINDINGS_MAX).map(|group| finding(group, node, &period)));
+        for group in groups.iter().take(FINDINGS_MAX) {
+            let mut finding = finding(group, node, &period);
+            if kind == Kind::LimitedConnections
+                && let Ok(host) = group[0].host.parse()
+            {
+                finding.evidence.extend(describe_holders(holders_at(host)));
+            }
+            findings.push(finding);
+        }
     }
     findings
 }
@@ -63,7 +83,12 @@ fn finding(group: &[&ConnectionProblem], node: BrokerId, period: &str) -> Findin
     let client = describe_client(first);
     let summary = match first.kind {
         Kind::FailedLogins => format!("{client} cannot log in."),
-        Kind::FailedHandshakes => format!("{client} cannot complete a TLS handshake."),
+        Kind::FailedHandshakes => match &first.expired_certificate {
+            Some(subject) => {
+                format!("{client} cannot connect, because the certificate {subject} has expired.")
+            }
+            None => format!("{client} cannot complete a TLS handshake."),
+        },
         Kind::InvalidFrames => format!("{client} is disconnected, because {}.", first.reason),
         Kind::LimitedConnections => format!("{client} has reached a limit on connections."),
         Kind::ListenerFull => {
@@ -86,7 +111,7 @@ fn finding(group: &[&ConnectionProblem], node: BrokerId, period: &str) -> Findin
         _ => Subject::Client(first.client_id.clone()),
     };
     let finding =
-        Finding::new(first.kind.name(), Severity::Warning, subject, summary, evidence, remedy(first.kind));
+        Finding::new(first.kind.name(), Severity::Warning, subject, summary, evidence, remedy(first));
     finding.involving([Subject::Broker(node.0)])
 }
 
@@ -101,11 +126,26 @@ fn describe_client(problem: &ConnectionProblem) -> String {
     if user.is_empty() { format!("{client} at {host}") } else { format!("{client} of user {user} at {host}") }
 }
 
-fn remedy(kind: Kind) -> &'static str {
-    match kind {
+/// Returns a sentence for each of the clients with the most connections.
+fn describe_holders(counts: BTreeMap<String, usize>) -> Vec<String> {
+    let total = plural(counts.values().sum::<usize>(), "connection");
+    let mut holders = Vec::from_iter(counts);
+    holders.sort_by_key(|(_, count)| Reverse(*count));
+
+    let sentence = |(client, count): &(String, usize)| {
+        format!("Client {client:?} holds {count} of the {total} in use from that address.")
+    };
+    holders.iter().take(HOLDERS_MAX).map(sentence).collect()
+}
+
+fn remedy(problem: &ConnectionProblem) -> &'static str {
+    match problem.kind {
         Kind::FailedLogins => {
             "Correct the client's credentials, `sasl.mechanism` or `security.protocol`. `ottla user list` shows \
              the users. If the address is not yours, block it in the firewall."
+        }
+        Kind::FailedHandshakes if problem.expired_certificate.is_some() => {
+            "Renew the certificate in the client's key store, and restart the client."
         }
         Kind::FailedHandshakes => {
             "Check that the client's `security.protocol` is `SSL` or `SASL_SSL`, that each side trusts the \
@@ -116,8 +156,8 @@ fn remedy(kind: Kind) -> &'static str {
              requests below the broker's `socket.request.max.bytes`."
         }
         Kind::LimitedConnections => {
-            "Look for an application that leaks connections with `ottla client list`. If all are needed, raise \
-             the limit that the evidence names."
+            "Check whether the client with the most connections leaks them; `ottla client list` shows all \
+             clients. If the connections are needed, raise the limit that the evidence names."
         }
         Kind::ListenerFull => {
             "Look for an application that leaks connections with `ottla client list`. If all are needed, raise \

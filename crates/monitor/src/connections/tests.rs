@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 
 use ottla_protocol::types::BrokerId;
+use ottla_reports::report::Finding;
 
 use super::*;
 
@@ -17,7 +18,42 @@ fn record(problems: &ConnectionProblems, kind: Kind, host: u32, client_id: &str,
 }
 
 fn summaries(problems: &ConnectionProblems) -> Vec<String> {
-    findings::diagnose(problems, BrokerId(1), INTERVAL).into_iter().map(|finding| finding.summary).collect()
+    diagnose(problems).into_iter().map(|finding| finding.summary).collect()
+}
+
+fn diagnose(problems: &ConnectionProblems) -> Vec<Finding> {
+    let holders_at = |_| BTreeMap::from([("cron".to_owned(), 1), ("web".to_owned(), 29)]);
+    findings::diagnose(problems, BrokerId(1), INTERVAL, &holders_at)
+}
+
+#[test]
+fn limited_address_names_the_clients_that_hold_its_connections() {
+    let problems = ConnectionProblems::default();
+    record(&problems, Kind::LimitedConnections, 1, "", 3);
+
+    let expected = [
+        r#"Client "web" holds 29 of the 30 connections in use from that address."#,
+        r#"Client "cron" holds 1 of the 30 connections in use from that address."#,
+    ];
+    assert_eq!(diagnose(&problems)[0].evidence[1..], expected);
+}
+
+#[test]
+fn each_expired_certificate_behind_one_address_is_a_finding() {
+    let problems = ConnectionProblems::default();
+    for subject in [Some("CN=a"), Some("CN=b"), None].repeat(3) {
+        let unnamed = Peer::unnamed(&"CLIENT".into(), Ipv4Addr::from(1).into());
+        let peer = Peer { expired_certificate: subject.map(Arc::from), ..unnamed };
+        problems.record(Kind::FailedHandshakes, peer, "", Timestamp(0));
+    }
+
+    let expected = [
+        "A client at 0.0.0.1 cannot complete a TLS handshake.",
+        "A client at 0.0.0.1 cannot connect, because the certificate CN=a has expired.",
+        "A client at 0.0.0.1 cannot connect, because the certificate CN=b has expired.",
+    ];
+    assert_eq!(summaries(&problems), expected);
+    assert!(diagnose(&problems)[1].remedy.starts_with("Renew"));
 }
 
 #[test]
@@ -36,6 +72,23 @@ fn repeated_failure_is_a_finding_until_it_ends_and_stays_listed() {
 
     (0..LISTED_SAMPLES).for_each(|_| problems.end_sample());
     assert!(problems.lock()[&Kind::FailedLogins].rows.is_empty());
+}
+
+#[test]
+fn remedy_for_a_wrong_nonce_is_an_upgrade() {
+    let problems = ConnectionProblems::default();
+    let peer = Peer::unnamed(&"CLIENT".into(), Ipv4Addr::LOCALHOST.into());
+    for _ in 0..3 {
+        problems.record(
+            Kind::FailedLogins,
+            peer.clone(),
+            ottla_broker::security::sasl::WRONG_NONCE,
+            Timestamp(0),
+        );
+    }
+
+    let remedy = &diagnose(&problems)[0].remedy;
+    assert!(remedy.starts_with("Upgrade the client's librdkafka"), "{remedy}");
 }
 
 #[test]

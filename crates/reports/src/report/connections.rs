@@ -73,6 +73,9 @@ pub struct ConnectionProblem {
     pub user: String,
     /// The IP address, or empty for the sum of the addresses that exceed the node's table.
     pub host: String,
+    /// The subject of the expired certificate that has failed a handshake. The client has only claimed it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expired_certificate: Option<String>,
     /// The name of the listener.
     pub listener: String,
     /// The cause of the latest occurrence.

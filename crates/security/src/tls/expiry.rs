@@ -80,7 +80,7 @@ pub(super) fn of_path(chain: &[CertificateDer<'_>], trust: &TrustStore) -> Vec<E
     expiries
 }
 
-fn has_short_names(der: &[u8]) -> bool {
+pub(super) fn has_short_names(der: &[u8]) -> bool {
     let Ok(x509) = parse_certificate(der) else { return false };
     x509.subject().as_raw().len() + x509.issuer().as_raw().len() <= NAMES_SIZE_MAX
 }

@@ -16,7 +16,7 @@ use rustls::{
 use super::name::CanonicalName;
 use super::signature::{PublicKey, supported_schemes};
 use super::trust::{Certificate, Role, TrustStore, check_validity, parse_certificate};
-use super::{host_name, server_name};
+use super::{host_name, rejection, server_name};
 
 /// Maximum size in bytes of the issuer names that a server sends. Java rejects messages over 32 KiB.
 const ISSUER_HINTS_SIZE_MAX: usize = 24 << 10;
@@ -148,7 +148,13 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.trust_store.verify(leaf, intermediates, Role::Client, now)?;
+        let result = self.trust_store.verify(leaf, intermediates, Role::Client, now);
+        if result == Err(CertificateError::Expired) {
+            let chain = [std::slice::from_ref(leaf), intermediates].concat();
+            rejection::note_expired(&chain, &self.trust_store, now);
+        }
+
+        result?;
         Ok(ClientCertVerified::assertion())
     }
 

@@ -15,8 +15,9 @@ use ottla_broker::log_throttle::LogThrottle;
 use ottla_broker::security::Principal;
 use ottla_monitor::expiry::Certificate;
 use ottla_protocol::time::Monotonic;
+use ottla_reports::format::utc_time;
 use ottla_reports::report::ConnectionProblemKind;
-use ottla_security::tls::{ServerTls, hide_server_name};
+use ottla_security::tls::{Rejection, ServerTls, hide_server_name, process_handshake};
 use rustls::{InvalidMessage, ServerConnection};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -135,12 +136,15 @@ impl Handshake {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) => {
                 admitted.count_failed_handshake();
-                admitted.record_problem(
-                    ConnectionProblemKind::FailedHandshakes,
-                    admitted.peer(),
-                    &explain(&error),
-                );
-                failures.log(&admitted.listener, remote_addr, &error);
+
+                let mut peer = admitted.peer();
+                if let Some(Rejection { expired: Some(certificate), .. }) = rejection(&error) {
+                    peer.expired_certificate = Some(certificate.subject.as_str().into());
+                }
+                let reason = explain(&error);
+                admitted.record_problem(ConnectionProblemKind::FailedHandshakes, peer, &reason);
+                failures.log(&admitted.listener, remote_addr, &reason);
+
                 let _ = stream.shutdown().await;
                 let mut rest = stream.take(HANDSHAKE_BYTES_MAX);
                 let mut sink = tokio::io::sink();
@@ -170,18 +174,29 @@ async fn establish(stream: &mut TcpStream, tls: &ServerTls, maps_principal: bool
 
 /// Returns the cause of a failed handshake, with the side that has ended it.
 fn explain(error: &io::Error) -> String {
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-        Some(rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
+    let Some(rejection) = rejection(error) else { return error.to_string() };
+    if let Some(certificate) = &rejection.expired {
+        let noun = if certificate.is_issuer { "CA certificate" } else { "certificate" };
+        let time = utc_time(certificate.not_after);
+        return format!("the client's {noun} {} expired at {time}", certificate.subject);
+    }
+
+    match &rejection.error {
+        rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "the client does not use TLS".to_owned()
         }
-        Some(rustls::Error::AlertReceived(alert)) => {
+        rustls::Error::AlertReceived(alert) => {
             format!("the client has rejected the broker with {alert:?}")
         }
-        Some(rustls::Error::InvalidCertificate(cause)) => {
+        rustls::Error::InvalidCertificate(cause) => {
             format!("the client's certificate is invalid: {cause}")
         }
         _ => error.to_string(),
     }
+}
+
+fn rejection(error: &io::Error) -> Option<&Rejection> {
+    error.get_ref()?.downcast_ref()
 }
 
 /// Runs the handshake record by record, so that each `ClientHello` can be adapted before rustls reads it.
@@ -197,7 +212,7 @@ async fn accept(
         let mut unread = &record[..];
         let mut result = Ok(());
         while result.is_ok() && !unread.is_empty() && session.read_tls(&mut unread)? > 0 {
-            result = session.process_new_packets().map(drop);
+            result = process_handshake(&mut session);
         }
         // After an error the output is an alert.
         let mut output = Vec::new();
@@ -236,7 +251,7 @@ struct FailureLog {
 }
 
 impl FailureLog {
-    fn log(&self, listener: &str, remote_addr: SocketAddr, error: &io::Error) {
+    fn log(&self, listener: &str, remote_addr: SocketAddr, error: &str) {
         let now = Monotonic(0) + self.origin.elapsed();
         let allowed = self.throttle.lock().unwrap_or_else(PoisonError::into_inner).allow(now);
         match allowed {

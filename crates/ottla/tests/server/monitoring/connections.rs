@@ -125,6 +125,13 @@ async fn expiring_certificates_of_node_ca_and_client_are_reported_until_renewed(
     assert!(is_reported(&server, "The CA certificate CN=ca of node 1 expires in 20 d").await);
     expect_finding(&server, "the client does not use TLS", || send(&address, &[0; 8])).await;
 
+    let key = KeyPair::generate().unwrap();
+    let mut expired = certificate("old-app", 0);
+    expired.not_after = rcgen::date_time_ymd(2020, 1, 31);
+    fs::write(&client_path, key.serialize_pem() + &expired.signed_by(&key, &issuer).unwrap().pem()).unwrap();
+    let reason = "the client's certificate CN=old-app expired at 2020-01-31T00:00:00Z";
+    expect_finding(&server, reason, || drop(Shell::default().run(&line, ""))).await;
+
     issue(&node_path, "node", 90);
     expect_end(&server, "CN=node").await;
 }
