@@ -317,6 +317,20 @@ groups:
           description: It blocks read_committed consumers and compaction. `ottla diagnose` names the producer.
           runbook: docs/guide/monitoring/runbooks.md#ottlalatetransactions
 
+      - alert: OttlaBrokerWritesStopped
+        # Only a leader reports offsets, so the last condition excludes a broker whose leadership has moved.
+        expr: >-
+          rate(kafka_server_brokertopicmetrics_messagesin_total{topic!~"|__.*"}[2m]) == 0
+          and rate(kafka_server_brokertopicmetrics_messagesin_total[1h]) > 1
+          and on (job, topic) rate(kafka_server_brokertopicmetrics_messagesin_total[2m]) > 1
+          and on (job, instance, topic) kafka_topic_partition_current_offset
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} no longer receives the writes to {{ $labels.topic }}"
+          description: Other brokers still do. `ottla diagnose` names the clients that seem unable to reach it.
+          runbook: docs/guide/monitoring/runbooks.md#ottlabrokerwritesstopped
+
       - alert: OttlaTopicIdle
         # Only for topics that had traffic before, so that unused topics do not fire forever.
         expr: >-

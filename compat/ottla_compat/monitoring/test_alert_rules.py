@@ -10,6 +10,7 @@ pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
 
 GROUP = '{consumergroup="g",topic="t",partition="0"}'
 PARTITION = '{topic="t",partition="0"}'
+MESSAGES_IN = "kafka_server_brokertopicmetrics_messagesin_total"
 REPLICAS, CONTROLLER = "kafka_server_replicamanager_", "kafka_controller_"
 
 # For each alert, the series in promtool's notation with one sample per minute. They are healthy for the first
@@ -70,6 +71,15 @@ FAULTS = {
     "OttlaLateTransactions": {f"{REPLICAS}partitionswithlatetransactionscount": "0x60 1x60"},
     "OttlaMirrorFailed": {"ottla_mirror_failed_partitions": "0x60 1x60"},
     "OttlaMirrorBehind": {"ottla_mirror_lag_seconds": "1x60 1+60x60"},
+    "OttlaBrokerWritesStopped": {
+        f'{MESSAGES_IN}{{instance="a",topic="t"}}': "0+600x120",
+        f'{MESSAGES_IN}{{instance="b",topic="t"}}': "0+600x100 60000x20",
+        'kafka_topic_partition_current_offset{instance="a",topic="t",partition="0"}': "0+600x120",
+        'kafka_topic_partition_current_offset{instance="b",topic="t",partition="1"}': "0+600x100 60000x20",
+        # The leadership of this broker moves away in the healthy hour.
+        f'{MESSAGES_IN}{{instance="c",topic="t"}}': "0+600x40 24000x80",
+        'kafka_topic_partition_current_offset{instance="c",topic="t",partition="2"}': "0+600x40 stale",
+    },
     "OttlaTopicIdle": {f"kafka_topic_partition_current_offset{PARTITION}": "0+1x100 100x20"},
 }
 

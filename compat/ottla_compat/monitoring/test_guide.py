@@ -29,7 +29,7 @@ TESTED_IN_RUST = {
 }
 # The findings whose remedy has no `ottla` command that changes something.
 WITHOUT_COMMAND = """
-    stale_samples usage_not_saved
+    stale_samples stopped_writes usage_not_saved
     balancer_failing cannot_create_topic cluster_id_mismatch delay_blocked delay_late disk_offline
     stuck_rebalance
     certificate_expired certificate_expiring client_certificate_expiring connection_churn failed_handshakes

@@ -92,11 +92,14 @@ impl Monitor {
                 repeat(interval, async || {
                     self.clients.sample(&self).await;
                 }),
-                repeat(interval, async || self.partitions.sample(&self).await),
+                // The history of writes combines the rates and the producers of the same period.
+                repeat(interval, async || {
+                    self.partitions.sample(&self).await;
+                    UsageTable::sample(Arc::clone(&self)).await;
+                }),
                 repeat(interval, async || self.groups.sample(&self).await),
                 repeat(interval, async || self.failures.sample(&self.sources).await),
                 repeat(queue_interval, async || self.queues.sample(&self.sources).await),
-                repeat(interval, async || UsageTable::sample(Arc::clone(&self)).await),
                 repeat(interval, async || self.sources.host.connection_problems().end_sample()),
                 repeat(interval, async || self.clients.check_advertised_addresses(&self.sources).await),
                 repeat(expiry::LOG_INTERVAL, async || expiry::log_certificates(&self.sources)),
@@ -238,6 +241,7 @@ impl Monitor {
                 json(query, &InternalTopics { has_consumer_offsets, has_transaction_state })
             }
             AnyQuery::TopicLoad(query) => json(query, &partitions.load(viewer, query)),
+            AnyQuery::Writes(query) => json(query, &self.usage_table.writes(&self.sources, viewer, query)?),
             AnyQuery::TopicHistory(query) => json(query, &self.topic_history.report(viewer, query)?),
             AnyQuery::SafeToStop(query) => json(query, &probes::query_safe_to_stop(self, viewer, query)?),
             AnyQuery::Replicas(query) => json(query, &partitions.replicas(self, viewer, query)?),

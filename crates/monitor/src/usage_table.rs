@@ -1,6 +1,7 @@
 //! The usage of this node: the broker's counts, added up in rows with times and days.
 
 mod rows;
+mod writes;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -9,19 +10,23 @@ use std::time::Duration;
 
 use ottla_broker::request::connection::ClientSoftware;
 use ottla_broker::usage::{Direction, Sender, UsageCounts};
-use ottla_metadata::authorizer::ResourceType;
+use ottla_metadata::authorizer::{AclOperation, ResourceType};
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::topic_name;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::TopicId;
 use ottla_reports::report::{
-    OTHER_USERS, USAGE_DAY_MS, UsageBytes, UsageKey, UsageRole, UsageRow, UsageSubject,
+    OTHER_USERS, TopicWrites, USAGE_DAY_MS, UsageBytes, UsageKey, UsageRole, UsageRow, UsageSubject,
+    WritesQuery,
 };
 
 use self::rows::Rows;
+use self::writes::{RecentWrites, Share};
 use crate::metrics::{Metric, Writer};
 use crate::monitor::Monitor;
 use crate::sources::Sources;
+use crate::viewer::Viewer;
 
 /// Number of days for which a node without a history keeps its rows.
 const DAYS_WITHOUT_HISTORY: i32 = 35;
@@ -37,6 +42,7 @@ pub struct UsageTable(Mutex<State>);
 
 struct State {
     rows: Rows,
+    writes: RecentWrites,
     /// The bytes since the start of the process, for the metric.
     bytes_by_principal: BTreeMap<(String, Direction), u64>,
     next_expiration: Monotonic,
@@ -47,6 +53,7 @@ impl UsageTable {
         let retention_days = usize::try_from(config.monitor.usage_retention_days).unwrap_or(0);
         Self(Mutex::new(State {
             rows: Rows::new(usize::try_from(config.monitor.usage_rows_max).unwrap_or(0), retention_days),
+            writes: RecentWrites::default(),
             bytes_by_principal: BTreeMap::new(),
             next_expiration: Monotonic::default(),
         }))
@@ -85,7 +92,29 @@ impl UsageTable {
 
     /// Collects on a blocking thread, so that many connections delay no health probe.
     pub(crate) async fn sample(monitor: Arc<Monitor>) {
-        let _ = tokio::task::spawn_blocking(move || monitor.usage_table.collect(&monitor.sources)).await;
+        let sample = move || {
+            let Monitor { sources, usage_table, partitions, .. } = &*monitor;
+            usage_table.collect(sources);
+
+            let image = sources.image();
+            let replicas = partitions.latest();
+            let share_of =
+                |name: &str| Share::of(image.topics.by_name(name)?, sources.config.node.id, &replicas);
+            usage_table.lock().writes.end_sample(share_of);
+        };
+        let _ = tokio::task::spawn_blocking(sample).await;
+    }
+
+    /// Returns the recent writes to the topics that `query` selects.
+    pub(crate) fn writes(
+        &self,
+        sources: &Sources,
+        viewer: &Viewer<'_>,
+        query: &WritesQuery,
+    ) -> Result<Vec<TopicWrites>, ErrorCode> {
+        viewer.check_cluster(AclOperation::Describe)?;
+        let interval = sources.config.monitor.interval;
+        Ok(self.lock().writes.report(query, interval, |topic| viewer.sees_topic(topic)))
     }
 
     pub(crate) fn write_metrics(&self, out: &mut Writer) {
@@ -134,6 +163,7 @@ impl State {
             }
 
             self.rows.add(row);
+            self.writes.observe(sender, topic, transfer.direction);
             self.add_to_metric(&sender.principal, transfer.direction, transfer.size);
         }
 

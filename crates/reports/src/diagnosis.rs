@@ -3,6 +3,7 @@
 mod causes;
 mod checked;
 mod skew;
+mod stopped_writes;
 
 use std::collections::BTreeMap;
 
@@ -78,11 +79,12 @@ impl Health {
 pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
     // A frozen broker may be fenced, and leave the metadata, before its query times out.
     let metadata = cluster.client().cluster();
-    let (staleness, all, node, skewed, quorum, checked) = tokio::join!(
+    let (staleness, all, node, skewed, stopped, quorum, checked) = tokio::join!(
         cluster.staleness(),
         cluster.query_all(&FindingsQuery {}),
         cluster.query_any(&NodeQuery {}),
         skew::findings(cluster),
+        stopped_writes::findings(cluster),
         cluster.quorum(),
         Checked::collect(cluster),
     );
@@ -94,6 +96,7 @@ pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
         node.is_err_and(|error| error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     let mut findings = deduplicate(all.results);
     findings.extend(skewed);
+    findings.extend(stopped);
     let address = |it: &Unavailable| Some(&metadata.brokers.get(&BrokerId(it.node))?.address);
     findings.extend(join_all(all.unavailable.iter().map(|it| missing_node(it, address(it)))).await);
     // An election ends before the request for the quorum times out.

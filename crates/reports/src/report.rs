@@ -21,6 +21,7 @@ mod tiering;
 mod topics;
 mod usage_history;
 mod usage_rows;
+mod writes;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,7 @@ pub use tiering::*;
 pub use topics::*;
 pub use usage_history::*;
 pub use usage_rows::*;
+pub use writes::*;
 
 /// Maximum size in bytes of the filter of a list or a query.
 pub const FILTER_SIZE_MAX: usize = 1000;
@@ -91,6 +93,7 @@ queries! {
     TieredTopics(TieredTopicsQuery) -> std::collections::BTreeMap<String, TieringReport>;
     InternalTopics(InternalTopicsQuery) -> InternalTopics;
     TopicLoad(TopicLoadQuery) -> Vec<TopicLoad>;
+    Writes(WritesQuery) -> Vec<TopicWrites>;
     TopicHistory(TopicHistoryQuery) -> Vec<TopicSample>;
     SafeToStop(SafeToStopQuery) -> Health;
     Replicas(ReplicasQuery) -> Vec<ReplicaReport>;

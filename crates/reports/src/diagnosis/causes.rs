@@ -23,7 +23,7 @@ const DOWN: &[&str] = &["fenced_broker", "unreachable_node"];
 const OUTAGE: &[&str] = &["offline_partitions", "under_min_isr"];
 const LAGGING: &[&str] = &["under_replicated", "under_min_isr", "slow_requests"];
 const SLOW_NODE: &[&str] = &["overloaded_broker", "slow_follower", "missing_voter", "stale_samples"];
-const FAILURES: &[&str] = &["failing_requests"];
+const FAILURES: &[&str] = &["failing_requests", "stopped_writes"];
 const NO_PROGRESS: &[&str] = &["stalled_consumer", "never_committed", "slow_consumer"];
 
 /// The causes, deepest first. A kind is an effect only in rows above its own, so there is no cycle. A
@@ -50,7 +50,9 @@ const CAUSES: &[Cause] = &[
         kinds: &["remote_reads_failing", "unreadable_record", "corrupt_log"],
         effects: &[FAILURES, NO_PROGRESS],
     },
-    Cause { kinds: &["certificate_expired"], effects: &[&["failed_handshakes"]] },
+    Cause { kinds: &["certificate_expired"], effects: &[&["failed_handshakes", "stopped_writes"]] },
+    Cause { kinds: &["listener_full", "wrong_advertised_address"], effects: &[&["stopped_writes"]] },
+    Cause { kinds: &["rebalance_loop"], effects: &[NO_PROGRESS, &["inactive_group"]] },
     Cause {
         kinds: &["hung_transaction", "rebalance_loop", "stuck_rebalance", "dead_letters_blocked"],
         effects: &[NO_PROGRESS],
@@ -177,6 +179,12 @@ mod tests {
         let lines = "failing_requests a 1; under_min_isr a 3; offline_partitions __consumer_offsets 3; \
                      stalled_consumer g; missing_voter * 3; under_replicated 3; early_fence 3; fenced_broker 3";
         assert_eq!(check(lines), ["Critical fenced_broker 3 +7"]);
+    }
+
+    #[test]
+    fn stopped_writes_are_an_effect_of_their_own_broker_only() {
+        assert_eq!(check("stopped_writes 3 a; fenced_broker 3"), ["Warning fenced_broker 3 +1"]);
+        assert_eq!(check("stopped_writes 3 a; slow_disk 2 a").len(), 2);
     }
 
     #[test]
