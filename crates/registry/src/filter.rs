@@ -278,6 +278,21 @@ mod tests {
     }
 
     #[test]
+    fn mistyped_time_is_refused_unless_it_has_quotes() {
+        for word in
+            ["2026-1-1", "2026-02-30", "2026-01-01T25:00", "2026/01/31", "1/31/2026", "8:30", "24:00:00"]
+        {
+            let error = format!("value > {word}").parse::<FieldFilter>().unwrap_err();
+            assert!(error.contains("not a valid date or time"), "{word}: {error}");
+            assert!(matches(&format!("value = '{word}'"), word), "{word}");
+        }
+
+        for word in ["2026-01", "2026-01-31-a", "1234-5678-90", "10.0.0.1:80", "12:34:56:78:90:12"] {
+            assert!(matches(&format!("value = {word}"), word), "{word}");
+        }
+    }
+
+    #[test]
     fn only_valid_json_has_fields_at_any_depth() {
         assert!(!matches("value.a", r#"{"a":1} x"#));
         assert!(matches("value = text", "text") && matches("value = text", r#""text""#));

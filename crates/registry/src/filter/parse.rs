@@ -114,9 +114,7 @@ impl<'a> Parser<'a> {
             None => match self.word()? {
                 "null" if accepted == [Equal] => return Ok(Condition::Not(Condition::Exists(path).into())),
                 "null" => return Err("`null` can only follow = or !=".to_owned()),
-                word => {
-                    Decimal::parse(word).map_or_else(|| Literal::from_text(word.to_owned()), Literal::Number)
-                }
+                word => unquoted_literal(word)?,
             },
         };
 
@@ -226,6 +224,35 @@ impl<'a> Parser<'a> {
             rest => format!("expected {what} at `{}`", &rest[..rest.floor_char_boundary(30)]),
         }
     }
+}
+
+/// Errors: `word` is a mistyped date or time, which as text would silently match the wrong records.
+fn unquoted_literal(word: &str) -> Result<Literal, String> {
+    if let Some(number) = Decimal::parse(word) {
+        return Ok(Literal::Number(number));
+    }
+
+    match Literal::from_text(word.to_owned()) {
+        Literal::Text(_) if resembles_time(word) => Err(format!(
+            "`{word}` is not a valid date or time, such as 2026-01-31, 2026-01-31T08:00:00Z or 08:00; to \
+             compare it as text, put it in quotes"
+        )),
+        literal => Ok(literal),
+    }
+}
+
+/// Returns `true` if `word` has the groups of digits of a date, which a time may follow, or of a time of day.
+fn resembles_time(word: &str) -> bool {
+    let lengths = |text: &str, separators: &[char]| -> Option<Vec<usize>> {
+        let length = |group: &str| group.bytes().all(|byte| byte.is_ascii_digit()).then_some(group.len());
+        text.split(separators).map(length).collect()
+    };
+    let date = &word[..word.find(['T', 't', 'Z', 'z', '+']).unwrap_or(word.len())];
+
+    let is_date =
+        matches!(lengths(date, &['-', '/']).as_deref(), Some([4, 1..=2, 1..=2] | [1..=2, 1..=2, 4]));
+    let is_time_of_day = matches!(lengths(word, &[':']).as_deref(), Some([1..=2, 2] | [1..=2, 2, 2]));
+    is_date || is_time_of_day
 }
 
 /// Returns `true` if `character` needs no quotes. The symbols of other languages' operators do, so that those
