@@ -134,6 +134,14 @@ fn avro_union_prefers_the_branch_that_keeps_the_value() {
 }
 
 #[test]
+fn avro_schema_may_have_half_of_a_surrogate_pair() {
+    let field = r#"{"name":"f","type":"string","doc":"\ud83d","default":"\ude00 \ud83d\ude00 \\ud83d"}"#;
+    let schema = avro(&format!(r#"{{"type":"record","name":"R","fields":[{field}]}}"#));
+
+    check(&schema, "{} => {\"f\":\"\u{fffd} \u{1f600} \\\\ud83d\"}");
+}
+
+#[test]
 fn avro_schema_bytes_has_no_length() {
     let schema = avro(r#""bytes""#);
 

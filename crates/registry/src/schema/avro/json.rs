@@ -13,7 +13,40 @@ const JSON_DEPTH_MAX: usize = 4 * NESTING_MAX;
 
 /// Parses JSON that may have `//` and `/* */` comments.
 pub(super) fn parse(text: &str) -> Result<Document, Fault> {
-    Document::parse_lenient_to_depth(&without_comments(text)?, JSON_DEPTH_MAX)
+    let mut json = without_comments(text)?;
+    replace_lone_surrogates(&mut json);
+    Document::parse_lenient_to_depth(&json, JSON_DEPTH_MAX)
+}
+
+/// Replaces each escape of half a surrogate pair with that of U+FFFD. Java accepts one, as in a `doc` that was
+/// cut within an emoji, but UTF-8 cannot hold it.
+fn replace_lone_surrogates(json: &mut [u8]) {
+    const REPLACEMENT: &[u8] = br"\uFFFD";
+    const ESCAPE_SIZE: usize = REPLACEMENT.len();
+
+    let mut index = 0;
+    while index < json.len() {
+        match escaped_unit(json, index) {
+            Some(0xD800..=0xDBFF)
+                if matches!(escaped_unit(json, index + ESCAPE_SIZE), Some(0xDC00..=0xDFFF)) =>
+            {
+                index += 2 * ESCAPE_SIZE;
+            }
+            Some(0xD800..=0xDFFF) => {
+                json[index..index + ESCAPE_SIZE].copy_from_slice(REPLACEMENT);
+                index += ESCAPE_SIZE;
+            }
+            // The escaped character may be another backslash.
+            _ if json[index] == b'\\' => index += 2,
+            _ => index += 1,
+        }
+    }
+}
+
+/// Returns the UTF-16 code unit of the `\u` escape at `index`, if there is one.
+fn escaped_unit(json: &[u8], index: usize) -> Option<u16> {
+    let digits = json.get(index..)?.strip_prefix(br"\u")?.get(..4)?;
+    u16::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
 }
 
 /// Replaces comments with spaces, so that an error still has the right line and column.
