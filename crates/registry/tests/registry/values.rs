@@ -68,16 +68,20 @@ fn avro_decimal_is_exact_or_refused() {
 }
 
 #[test]
-fn quoted_decimal_in_avro_style_is_converted_only_if_it_cannot_be_bytes() {
+fn quoted_decimal_in_avro_style_is_always_bytes() {
     let schema = avro(r#"{"type":"bytes","logicalType":"decimal","precision":10,"scale":2}"#);
     let stored = |text: &str| {
         let mut out = Vec::new();
         schema.encode(format!("{text:?}").as_bytes(), None, JsonStyle::Avro, &mut out).map(|()| out)
     };
 
-    assert_eq!(stored("12.50").unwrap(), 1_250_i16.to_be_bytes());
-    assert_eq!(stored("12").unwrap(), b"12");
-    for text in ["1.5", "123456"] {
+    for text in ["20", "100", "9.5", "1.5"] {
+        assert_eq!(stored(text).unwrap(), text.as_bytes());
+        assert_eq!(schema.decode(&[], text.as_bytes(), JsonStyle::Avro).unwrap(), format!("{text:?}"));
+    }
+
+    // As bytes, these exceed the precision.
+    for text in ["12.50", "123456"] {
         assert!(stored(text).unwrap_err().to_string().contains("without quotes"), "{text}");
     }
 }
@@ -105,10 +109,12 @@ fn avro_uuid_and_duration_have_the_specified_bytes() {
     let uuid = avro(r#"{"type":"fixed","name":"U","size":16,"logicalType":"uuid"}"#);
     let text = r#""00010203-0405-0607-0809-0a0b0c0d0e0f""#;
     check(&uuid, text);
+    check(&uuid, r#""0001020304050607" => error: expected a UUID"#);
     assert_eq!(encode(&uuid, text).unwrap(), Vec::from_iter(0..16_u8));
 
     let duration = avro(r#"{"type":"fixed","name":"D","size":12,"logicalType":"duration"}"#);
     check(&duration, r#"{"days":2} => {"months":0,"days":2,"milliseconds":0}"#);
+    check(&duration, r#""P1Y2M3DT4H5M" => error: expected whole numbers"#);
     assert_eq!(encode(&duration, r#"{"days":2}"#).unwrap(), [0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0]);
 }
 
@@ -131,6 +137,21 @@ fn avro_union_prefers_the_branch_that_keeps_the_value() {
         {"float":1e39} => error: expected float
         {"long":1,"long":2} => error: two values"#;
     check(&avro(r#"["float","double","long","string"]"#), table);
+}
+
+#[test]
+fn avro_union_of_records_prefers_the_branch_that_rounds_least() {
+    let record = |name, field| {
+        format!(r#"{{"type":"record","name":"{name}","fields":[{{"name":"x","type":{field}}}]}}"#)
+    };
+    let branches = [record("F", r#"["null","float"]"#), record("D", r#""double""#), record("L", r#""long""#)];
+    let table = r#"
+        {"x":1.5} => {"F":{"x":1.5}}
+        {"x":16777217} => {"D":{"x":16777217.0}}
+        {"x":9007199254740993} => {"L":{"x":9007199254740993}}
+        {"x":0.10000000000000000001} => {"D":{"x":0.1}}
+        {"F":{"x":16777217}} => {"F":{"x":16777216.0}}"#;
+    check(&avro(&format!("[{}]", branches.join(","))), table);
 }
 
 #[test]

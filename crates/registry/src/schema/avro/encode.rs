@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::logical::{BinaryType, Logical, integer};
 use super::{Avro, Field, Node, NodeId, split_name};
+use crate::decimal::Decimal;
 use crate::schema::document::{Document, Member};
 use crate::schema::{Fault, JsonStyle, check_depth, write_zigzag};
 
@@ -18,9 +19,17 @@ enum Input {
     CheckedDefault,
 }
 
+/// The coarsest type to which a number has been rounded.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rounding {
+    Exact,
+    Double,
+    Float,
+}
+
 impl Avro {
     pub fn encode(&self, value: &Document, style: JsonStyle, out: &mut Vec<u8>) -> Result<(), Fault> {
-        let mut encoder = Encoder { schema: self, out };
+        let mut encoder = Encoder { schema: self, out, rounding: None };
         let input = Input::Data(style);
 
         // Confluent's deserializers expect no length if the whole schema is of the type bytes.
@@ -37,7 +46,7 @@ impl Avro {
         for node in &self.nodes {
             let Node::Record { fields, .. } = node else { continue };
             for (field, default) in fields.iter().filter_map(|field| Some((field, field.default.as_ref()?))) {
-                let mut encoder = Encoder { schema: self, out: &mut Vec::new() };
+                let mut encoder = Encoder { schema: self, out: &mut Vec::new(), rounding: None };
                 let invalid = |fault| Fault::new(format!("invalid default: {fault}")).within(&field.name);
                 encoder.value(field.node, default, Input::CheckedDefault, 0).map_err(invalid)?;
             }
@@ -49,6 +58,8 @@ impl Avro {
 struct Encoder<'a> {
     schema: &'a Avro,
     out: &'a mut Vec<u8>,
+    /// The rounding within the branch that is being tried, or `None` if no union depends on it.
+    rounding: Option<Rounding>,
 }
 
 impl Encoder<'_> {
@@ -73,8 +84,16 @@ impl Encoder<'_> {
             }
             (Node::Int, _) => write_zigzag(integer::<i32>(value).ok_or_else(mismatch)?.into(), self.out),
             (Node::Long, _) => write_zigzag(integer::<i64>(value).ok_or_else(mismatch)?, self.out),
-            (Node::Float, _) => self.out.extend(value.to_float::<f32>().ok_or_else(mismatch)?.to_le_bytes()),
-            (Node::Double, _) => self.out.extend(value.to_float::<f64>().ok_or_else(mismatch)?.to_le_bytes()),
+            (Node::Float, _) => {
+                let number = value.to_float::<f32>().ok_or_else(mismatch)?;
+                self.track_rounding(value, input, number.into(), Rounding::Float);
+                self.out.extend(number.to_le_bytes());
+            }
+            (Node::Double, _) => {
+                let number = value.to_float::<f64>().ok_or_else(mismatch)?;
+                self.track_rounding(value, input, number, Rounding::Double);
+                self.out.extend(number.to_le_bytes());
+            }
             (Node::String, Document::String(text)) => {
                 if let (Some(Logical::UuidText), Input::Data(_)) = (self.schema.logical_types.get(&id), input)
                 {
@@ -126,19 +145,29 @@ impl Encoder<'_> {
         };
         let Document::String(text) = value else { return binary_type.parse(value) };
 
-        // A string is either the logical type's text, or has one character for each byte. A UUID's length
-        // tells which. But "12" can be both for a decimal, so the style decides.
+        // A string is either the logical type's text, or has one character for each byte. It can be both: "12"
+        // is twelve, or 0x3132. So the style decides, and never the content.
         match input {
-            Input::Data(_)
-                if matches!(binary_type, BinaryType::Uuid) && text.chars().count() != size_of::<u128>() =>
-            {
-                binary_type.parse(value)
-            }
-            Input::Data(JsonStyle::Plain) if binary_type.is_decimal() => binary_type.parse(value),
-            Input::Data(JsonStyle::Avro) if binary_type.is_decimal() && is_number(text) => {
-                quoted_decimal(binary_type, text)
-            }
-            _ => characters(value),
+            Input::Data(JsonStyle::Plain) => binary_type.parse(value),
+            Input::Data(JsonStyle::Avro) => match binary_type {
+                // The text of a UUID is too long to be its bytes.
+                BinaryType::Uuid if text.chars().count() != size_of::<u128>() => binary_type.parse(value),
+                _ if binary_type.is_decimal() => {
+                    check_decimal_bytes(binary_type, text)?;
+                    characters(value)
+                }
+                _ => characters(value),
+            },
+            Input::Default | Input::CheckedDefault => characters(value),
+        }
+    }
+
+    /// Raises `self.rounding` to `rounding` if `stored` is not the number that `value` has.
+    fn track_rounding(&mut self, value: &Document, input: Input, stored: f64, rounding: Rounding) {
+        if let (Some(coarsest), Document::Number(text), Input::Data(_)) = (&mut self.rounding, value, input)
+            && !is_kept(text, stored)
+        {
+            *coarsest = rounding.max(*coarsest);
         }
     }
 
@@ -192,18 +221,43 @@ impl Encoder<'_> {
             attempts.insert(if is_named_first { 0 } else { attempts.len() }, named);
         }
 
+        // Without a name, the branch that rounds least wins. The number may lie deep within a record.
+        let is_choice =
+            matches!(input, Input::Data(_)) && named.is_none() && self.schema.is_ambiguous(branches);
+        let outer_rounding = self.rounding;
         let start = self.out.len();
+        let mut best: Option<(Rounding, Vec<u8>)> = None;
         let mut closest = None;
+
         for (index, value) in attempts {
+            self.rounding = if is_choice { Some(Rounding::Exact) } else { outer_rounding };
             write_zigzag(index as i64, self.out);
-            let Err(fault) = self.value(branches[index], value, input, depth) else { return Ok(()) };
-            if fault.is_limit {
-                return Err(fault);
+
+            match (self.value(branches[index], value, input, depth), self.rounding) {
+                (Ok(()), _) if !is_choice => return Ok(()),
+                (Ok(()), None | Some(Rounding::Exact)) => {
+                    self.rounding = outer_rounding;
+                    return Ok(());
+                }
+                (Ok(()), Some(rounding)) => {
+                    if best.as_ref().is_none_or(|(least, _)| rounding < *least) {
+                        best = Some((rounding, self.out[start..].to_vec()));
+                    }
+                }
+                (Err(fault), _) if fault.is_limit => return Err(fault),
+                (Err(fault), _) => {
+                    if label(index) != "null" && (named.is_some() || !self.schema.is_ambiguous(branches)) {
+                        closest.get_or_insert(fault);
+                    }
+                }
             }
             self.out.truncate(start);
-            if label(index) != "null" && (named.is_some() || !self.schema.is_ambiguous(branches)) {
-                closest.get_or_insert(fault);
-            }
+        }
+
+        if let Some((rounding, bytes)) = best {
+            self.rounding = outer_rounding.map(|outer| outer.max(rounding));
+            self.out.extend(bytes);
+            return Ok(());
         }
 
         let expected = || (0..branches.len().min(10)).map(label).collect::<Vec<_>>().join(" or ");
@@ -255,22 +309,22 @@ fn characters(value: &Document) -> Result<Vec<u8>, Fault> {
     bytes.map_err(|_| Fault::new("bytes must be a string of the characters U+0000 to U+00FF"))
 }
 
-fn is_number(text: &str) -> bool {
-    text.parse::<serde_json::Number>().is_ok()
+/// Returns `true` if a reader of `stored` gets the number that was written as `text`.
+fn is_kept(text: &str, stored: f64) -> bool {
+    let Some(written) = Decimal::parse(text) else { return false };
+
+    // No double is exactly 0.1, so a fraction is compared with the shortest text that identifies the double.
+    let read = if written.is_integer() { format!("{stored:.0}") } else { format!("{stored:e}") };
+    Decimal::parse(&read).is_some_and(|read| read.compare(&written).is_eq())
 }
 
-/// Returns the bytes for a number in quotes, where Avro's JSON encoding expects a string of bytes.
-fn quoted_decimal(decimal: BinaryType, text: &str) -> Result<Vec<u8>, Fault> {
-    let may_be_bytes = decimal.is_valid_decimal(text.as_bytes());
-    let has_point = text.contains('.');
-
-    // The bytes of many small values are digits, so those must stay bytes. A longer integer is refused and
-    // not converted, because a client would conclude that short ones are converted too.
-    match (may_be_bytes, has_point) {
-        (true, false) => Ok(text.as_bytes().to_vec()),
-        (false, true) => decimal.parse(&Document::String(text.to_owned())),
-        _ => {
-            Err(Fault::new(format!("write the decimal {text} without quotes: Avro reads a string as bytes")))
-        }
+/// Errors: `text` is a number in quotes, and its characters are not the bytes of any value of `decimal`.
+fn check_decimal_bytes(decimal: BinaryType, text: &str) -> Result<(), Fault> {
+    if Decimal::parse(text).is_none() || decimal.is_valid_decimal(text.as_bytes()) {
+        return Ok(());
     }
+    Err(Fault::new(format!(
+        "write the decimal {text} without quotes: in Avro's JSON encoding a string is bytes, and these do not \
+         fit the type"
+    )))
 }
