@@ -93,3 +93,20 @@ def test_stream_to_a_missing_topic_ends(node):
     with Stream(node, "no-such-topic", "{}" * 3_000) as stream:
         assert stream.response.status == 404
         assert set(stream.receipts()) == {40401}
+
+
+def test_many_invalid_records_do_not_delay_the_valid_ones(node):
+    node.create_topic("half-valid")
+    valid = {"value": {"type": "AVRO", "schema": '"int"', "data": 1}}
+    invalid = [
+        json.dumps({"value": valid["value"] | {"data": "x"}}),
+        json.dumps({"key": {"type": "BINARY", "data": "!"}, "value": valid["value"] | {"data": 2}}),
+        json.dumps({"value": {"schema_id": 999_999, "data": 1}}),
+        json.dumps(valid | {"timestamp": "1969-01-01T00:00:00Z"}),
+        "{nonsense}",
+    ]
+    body = "".join(text + json.dumps(valid) for text in invalid) * 400
+
+    with Stream(node, "half-valid", body, END) as stream:
+        assert stream.receipts() == [receipt for offset in range(2_000) for receipt in (422, offset)]
+    assert node.run("consume", "half-valid").split() == ["1"] * 2_000

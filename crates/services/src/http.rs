@@ -57,6 +57,11 @@ impl RequestMemory {
         Self { budget: Budget::default(), limit: config.registry.request_memory_max }
     }
 
+    /// Returns `ottla.http.request.memory.max.bytes`.
+    pub(crate) const fn limit(&self) -> usize {
+        self.limit
+    }
+
     /// Reserves the memory of a request with a body of `size` bytes. Errors: the user must wait.
     pub fn admit(&self, requester: &Requester, size: usize) -> Result<Reservation, ApiError> {
         let mut reserved = self.budget.of(&requester.tenant).reserve(0);

@@ -5,6 +5,7 @@
 mod delivery;
 mod produce;
 mod read;
+mod refusal;
 mod stream;
 
 use std::net::Ipv4Addr;
@@ -240,10 +241,10 @@ impl Call<'_> {
         Workers::new(&self.service.registry.workers, tenant).with_timeout(workers::TIMEOUT)
     }
 
-    async fn run_job<T: Send + 'static>(
+    async fn run_job<T: Send + 'static, E: From<ApiError> + Send + 'static>(
         &self,
-        work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
-    ) -> Result<T, ApiError> {
+        work: impl FnOnce() -> Result<T, E> + Send + 'static,
+    ) -> Result<T, E> {
         self.service.jobs.run(&self.request.requester.tenant, work).await?
     }
 }

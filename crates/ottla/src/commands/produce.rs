@@ -144,7 +144,8 @@ async fn encoders(client: &Client, options: &ProduceOptions) -> anyhow::Result<[
         let Some(text) = option else { continue };
         let numbered = text.rsplit_once(':').filter(|(_, version)| version.parse::<i32>().is_ok());
         let (subject, version) = numbered.unwrap_or((text, "latest"));
-        let subject = if subject.is_empty() { &part.subject(&options.topic) } else { subject };
+        let topic_subject = part.subject(&options.topic);
+        let subject = if subject.is_empty() { &topic_subject } else { subject };
         let entry = schema::find(&registry, subject, version).await?;
         let message = options.message.clone().filter(|_| part == Part::Value);
         ensure!(
@@ -152,7 +153,12 @@ async fn encoders(client: &Client, options: &ProduceOptions) -> anyhow::Result<[
             "--message needs a Protobuf schema"
         );
 
+        // The rules of the topic's own subject apply, whichever subject has the schema.
         registry.check_writable(subject).await?;
+        if subject != topic_subject {
+            registry.check_writable(&topic_subject).await?;
+        }
+
         slot.insert(Encoder::new(&registry, &entry, JsonStyle::Plain).await?).message = message;
     }
     Ok(encoders)

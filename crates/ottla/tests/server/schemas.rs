@@ -282,6 +282,64 @@ async fn http_producer_never_returns_200_for_a_failed_record() {
     assert_eq!(response.json()["value"], json!({ "size": 6, "schema_id": 1 }));
 }
 
+/// Posts one record with version 3.
+async fn post_v3(rest: &Http, topic: &str, record: &Value) -> Response {
+    let cluster_id = rest.json("/v3/clusters").await["data"][0]["cluster_id"].as_str().unwrap().to_owned();
+    let path = format!("/v3/clusters/{cluster_id}/topics/{topic}/records");
+    rest.with("Content-Type", "application/json").try_send("POST", &path, &record.to_string()).await.unwrap()
+}
+
+#[tokio::test]
+async fn http_producer_reads_a_quoted_decimal_as_bytes_only_if_the_request_names_avro() {
+    let cluster = Cluster::start([with_listeners(node())]).await;
+    cluster.create("orders", "--partitions 1").await;
+    let schema = r#"{"type":"bytes","logicalType":"decimal","precision":10,"scale":2}"#;
+    cluster.shell.run(REGISTER, schema).unwrap();
+    let rest = listener(&cluster.nodes[0], "rest");
+
+    post_v3(&rest, "orders", &json!({ "value": { "data": "1.5" } })).await;
+    post_v3(&rest, "orders", &json!({ "value": { "type": "AVRO", "data": "1.5" } })).await;
+    post(&rest, "/topics/orders", "avro", &json!({ "records": [{ "value": "1.5" }] })).await;
+    assert_eq!(cluster.run("consume orders"), "\"1.50\"\n\"32230.93\"\n\"32230.93\"\n");
+}
+
+#[tokio::test]
+async fn http_producer_accepts_records_far_larger_than_their_json_up_to_its_memory() {
+    let limited = with_listeners(node()).set("ottla.http.request.memory.max.bytes", "33554432");
+    let cluster = Cluster::start([limited]).await;
+    cluster.create("orders", "--partitions 1").await;
+    let padded =
+        evolved(&json!({ "name": "pad", "type": "string", "default": "x".repeat(50_000) }).to_string());
+    cluster.shell.run(REGISTER, &padded).unwrap();
+    let rest = listener(&cluster.nodes[0], "rest");
+    let records = |count| json!({ "records": vec![json!({ "value": { "id": 1 } }); count] });
+
+    let refused = post(&rest, "/topics/orders", "avro", &records(10_000)).await;
+    assert_eq!(refused.status, 422);
+    assert!(refused.body.contains("8388608 bytes, which is a quarter of ottla.http"), "{}", refused.body);
+    assert_eq!(post(&rest, "/topics/orders", "avro", &records(80)).await.status, 200);
+
+    let early = post_v3(&rest, "orders", &json!({ "timestamp": "1969-12-31T23:59:59Z" })).await;
+    assert!(early.body.contains("its timestamp is invalid"), "{}", early.body);
+}
+
+#[tokio::test]
+async fn schema_of_another_subject_is_no_way_around_the_encryption_of_a_topic() {
+    let cluster = Cluster::start([with_listeners(node())]).await;
+    cluster.create("orders", "--partitions 1").await;
+    let rule = json!({ "name": "e", "kind": "TRANSFORM", "mode": "WRITEREAD", "type": "ENCRYPT" });
+    let encrypted = json!({ "schema": ORDER, "ruleSet": { "domainRules": [rule] } });
+    listener(&cluster.nodes[0], "registry").send("POST", "/subjects/orders-value/versions", encrypted).await;
+    cluster.shell.run(&REGISTER.replace("orders-value", "plain"), ORDER).unwrap();
+
+    let record = json!({ "value": { "subject": "plain", "data": { "id": 1 } } });
+    let response = post_v3(&listener(&cluster.nodes[0], "rest"), "orders", &record).await;
+    assert!(response.body.contains("of orders-value changes the data"), "{}", response.body);
+
+    let error = cluster.shell.run("produce orders --schema=plain", "{\"id\": 1}\n").unwrap_err();
+    assert!(error.contains("of orders-value changes the data"), "{error}");
+}
+
 #[tokio::test]
 async fn secure_node_requires_a_login_and_applies_the_acls_of_topics() {
     let mut node = with_listeners(secure_node().0);

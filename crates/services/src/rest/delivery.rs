@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_client::{AutoCreate, Record, Timestamp, Topic, partition_for_key};
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use ottla_protocol::messages::produce_response::PartitionProduceResponse;
@@ -19,6 +20,7 @@ use ottla_registry::api::{ApiError, Code};
 use tokio::time::{Instant, sleep};
 
 use super::{Call, from_client, from_code, unavailable};
+use crate::http::RequestMemory;
 
 /// Maximum size in bytes of a batch of several records. It is half of the default `max.message.bytes`.
 const BATCH_SIZE_MAX: i32 = 512 << 10;
@@ -31,6 +33,8 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const REPLICATION_TIMEOUT_MS: i32 = 8_000;
 /// Maximum size in bytes of an error that the response repeats for each record of a batch.
 pub(super) const MESSAGE_SIZE_MAX: usize = 400;
+/// Estimated bytes of memory for each byte of the encoded records.
+pub(super) const ENCODED_FACTOR: usize = 2;
 
 /// A record in the log.
 #[derive(Clone, Copy)]
@@ -98,6 +102,44 @@ impl From<ApiError> for SendError {
     }
 }
 
+/// The memory for the encoded records of one request, which can be far larger than their JSON: a double
+/// takes eight bytes for `0`, and a default is not in the JSON at all.
+pub(super) struct BatchMemory {
+    memory: RequestMemory,
+    /// Size in bytes of the records that the request's own reservation covers.
+    estimated_size: usize,
+    /// The reservation for the rest. It is separate, because a job keeps running if its request ends.
+    excess: Reservation,
+}
+
+impl BatchMemory {
+    pub fn new(call: &Call<'_>, estimated_size: usize) -> Self {
+        Self {
+            memory: call.service.memory.clone(),
+            estimated_size,
+            excess: call.reserved.budget().reserve(0),
+        }
+    }
+
+    /// Makes room for records of `size` bytes in total. Errors: they are too large, or the user must wait.
+    fn grow(&mut self, size: usize) -> Result<(), ApiError> {
+        if size <= self.estimated_size {
+            return Ok(());
+        }
+
+        // Without a limit below the budget, a request that can never fit would be told to try again.
+        let size_max = self.memory.limit() / 4;
+        if size > size_max {
+            return Err(Code::Unprocessable.error(format!(
+                "the encoded records have more than {size_max} bytes, which is a quarter of \
+                 ottla.http.request.memory.max.bytes: send fewer at once"
+            )));
+        }
+
+        self.memory.grow(&mut self.excess, ENCODED_FACTOR * (size - self.estimated_size))
+    }
+}
+
 pub(super) struct Batches {
     /// Maximum size in bytes of a batch of several records.
     batch_size_max: usize,
@@ -108,10 +150,11 @@ pub(super) struct Batches {
     by_partition: BTreeMap<i32, Vec<Batch<BatchBuilder>>>,
     count: usize,
     size: usize,
+    memory: BatchMemory,
 }
 
 impl Batches {
-    pub fn new(topic: &Topic, batch_size_max: usize, now: Timestamp) -> Self {
+    pub fn new(topic: &Topic, batch_size_max: usize, now: Timestamp, memory: BatchMemory) -> Self {
         let available: Vec<_> = topic.partitions.iter().filter(|it| it.leader.is_some()).collect();
         let chosen = available.get(getrandom::u32().unwrap_or(0) as usize % available.len().max(1));
         Self {
@@ -122,11 +165,12 @@ impl Batches {
             by_partition: BTreeMap::new(),
             count: 0,
             size: 0,
+            memory,
         }
     }
 
-    /// Errors: the timestamp is invalid, or all records together exceed `size_max` bytes.
-    pub fn add(&mut self, record: &Record, size_max: usize) -> Result<(), ApiError> {
+    /// Errors: there is no memory for the record.
+    pub fn add(&mut self, record: &Record) -> Result<(), ApiError> {
         let key = record.key.as_deref();
         let value = record.value.as_deref();
         let by_key =
@@ -143,11 +187,8 @@ impl Batches {
             + sizes[1]
             + headers.iter().map(|it| it.key.len() + it.value.map_or(0, <[u8]>::len)).sum::<usize>();
         self.size += size;
-        if self.size > size_max || timestamp.0 < 0 {
-            return Err(
-                Code::Unprocessable.error("it is before 1970, or its schema's defaults make it too large")
-            );
-        }
+        self.memory.grow(self.size)?;
+
         let batches = self.by_partition.entry(partition).or_default();
         let last = batches.pop_if(|last| {
             last.bytes.uncompressed_size_with(timestamp, key, value, &headers) <= self.batch_size_max
@@ -169,12 +210,14 @@ impl Batches {
         Ok(())
     }
 
-    pub fn finish(self) -> Vec<(i32, Vec<Batch>)> {
+    /// Returns the batches of each partition, and the memory that must be kept as long as those.
+    pub fn finish(self) -> (Vec<(i32, Vec<Batch>)>, BatchMemory) {
         let build = |it: Batch<BatchBuilder>| Batch { bytes: it.bytes.build().into(), records: it.records };
-        self.by_partition
+        let partitions = self
+            .by_partition
             .into_iter()
-            .map(|(index, batches)| (index, batches.into_iter().map(build).collect()))
-            .collect()
+            .map(|(index, batches)| (index, batches.into_iter().map(build).collect()));
+        (partitions.collect(), self.memory)
     }
 }
 

@@ -18,7 +18,8 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::delivery::{Batch, Batches, Delivered};
+use super::delivery::{Batch, BatchMemory, Batches, Delivered, ENCODED_FACTOR};
+use super::refusal::{InvalidRecords, Refusal, Search};
 use super::{Call, FORMATS, Format, partition_index};
 use crate::http::combined_status;
 
@@ -94,6 +95,8 @@ struct Encoding {
     /// `true` if the request names neither a format nor a schema. The subject then decides, if it exists.
     is_default: bool,
     subject: String,
+    /// The subject that is named after the topic. Its rules apply, whichever `subject` has the schema.
+    topic_subject: String,
     id: Option<i32>,
     version: Option<i32>,
     /// A schema to register.
@@ -108,6 +111,21 @@ struct Draft {
     partition: Option<i32>,
     headers: Vec<NewHeader>,
     timestamp: Option<Timestamp>,
+}
+
+/// The origin of a body of version 3.
+pub(super) enum Origin {
+    Request,
+    /// The body joins objects of a stream, which have these sizes.
+    Stream(Vec<usize>),
+}
+
+/// The keys or the values that have one [`Encoding`], in the order of their records.
+enum Fields<'a> {
+    Schemaless(Format),
+    Encoded(EncodedFields<'a>),
+    /// The schema is unusable.
+    Failed(ApiError),
 }
 
 impl Call<'_> {
@@ -139,6 +157,7 @@ impl Call<'_> {
             format,
             is_default: false,
             subject: part.subject(name),
+            topic_subject: part.subject(name),
             id,
             version: None,
             text,
@@ -149,7 +168,7 @@ impl Call<'_> {
             headers: it.headers,
             timestamp: None,
         });
-        let (ids, results) = self.produce(topic, &encodings, drafts.collect()).await?;
+        let (ids, results) = self.produce(topic, &encodings, drafts.collect(), Search::First).await?;
 
         // Fluent Bit reads no offsets. It takes a response above 4 KiB, which is about 60 records, for a
         // failure, and would send the written records again.
@@ -178,7 +197,7 @@ impl Call<'_> {
     /// The body may have several JSON objects. The response has one line for each.
     pub(super) async fn produce_v3(&mut self, name: &str) -> Result<Response, ApiError> {
         let topic = self.topic_v3(name).await?;
-        let receipts = self.produce_objects(&topic).await?;
+        let receipts = self.produce_objects(&topic, Origin::Request).await?;
         let status = combined_status(receipts.iter().map(|receipt| receipt.status));
         Ok(Response { status, body: receipts.into_iter().map(|receipt| receipt.body + "\n").collect() })
     }
@@ -192,11 +211,16 @@ impl Call<'_> {
     }
 
     /// Returns a receipt for each JSON object of the body. After an error, none has been written.
-    pub(super) async fn produce_objects(&mut self, topic: &Arc<Topic>) -> Result<Vec<Response>, ApiError> {
+    pub(super) async fn produce_objects(
+        &mut self,
+        topic: &Arc<Topic>,
+        origin: Origin,
+    ) -> Result<Vec<Response>, Refusal> {
         let name: &str = &topic.name;
         let bytes = self.request.body.clone();
         let own_name = name.to_owned();
-        let (mut encodings, drafts) = self.run_job(move || parse_v3(&own_name, &bytes)).await?;
+        let search = origin.search();
+        let (mut encodings, drafts) = self.run_job(move || parse_v3(&own_name, &bytes, &origin)).await?;
 
         // The drafts can be far larger than the body, and a lookup may wait for the registry.
         self.service
@@ -220,7 +244,7 @@ impl Call<'_> {
             .iter()
             .map(|it| it.fields.each_ref().map(|it| it.as_ref().map(|(index, _)| *index)))
             .collect();
-        let (ids, results) = self.produce(Arc::clone(topic), &encodings, drafts).await?;
+        let (ids, results) = self.produce(Arc::clone(topic), &encodings, drafts, search).await?;
         let receipts = results.iter().zip(used).map(|(result, used)| match result {
             Ok(it) => {
                 let [key, value] = [0, 1].map(|part| used[part].map(|index| json!({ "size": it.sizes[part], "schema_id": ids[index] })));
@@ -247,35 +271,43 @@ impl Call<'_> {
         topic: Arc<Topic>,
         encodings: &[Encoding],
         drafts: Vec<Draft>,
-    ) -> Result<(Vec<Option<i32>>, Vec<Result<Delivered, ApiError>>), ApiError> {
+        search: Search,
+    ) -> Result<(Vec<Option<i32>>, Vec<Result<Delivered, ApiError>>), Refusal> {
         if drafts.is_empty() {
-            return Err(Code::Unprocessable.error("the request has no record"));
+            return Err(Code::Unprocessable.error("the request has no record").into());
         }
-        // The defaults of a schema can make the records larger than the request.
-        let size_max = 2 * self.request.body.len() + 256 * drafts.len() + (16 << 10);
-        self.service.memory.grow(self.reserved, 2 * size_max + RECORD_MEMORY * drafts.len())?;
+
+        let estimated_size = 2 * self.request.body.len() + 256 * drafts.len() + (16 << 10);
+        self.service
+            .memory
+            .grow(self.reserved, ENCODED_FACTOR * estimated_size + RECORD_MEMORY * drafts.len())?;
+
         let mut encoders = Vec::new();
         for (index, encoding) in encodings.iter().enumerate() {
-            let is_used = drafts.iter().flat_map(|it| &it.fields).flatten().any(|(it, _)| *it == index);
-            encoders.push((encoding.format, if is_used { self.encoder(encoding).await? } else { None }));
+            let mut encoder = None;
+            if drafts.iter().any(|draft| draft.has_encoding(index)) {
+                let loaded = self.encoder(encoding).await;
+                encoder = loaded.map_err(|error| refuse_encoding(&drafts, index, error, search))?;
+            }
+            encoders.push((encoding.format, encoder));
         }
-        let is_new = |encoder: &Encoder| encoder.id == UNREGISTERED;
-        if encoders.iter().filter_map(|it| it.1.as_ref()).any(is_new) {
-            // The schema of a malformed request must not become the one that later schemas are compared with.
-            self.encode(&topic, encoders.clone(), drafts.clone(), size_max).await?;
-            for ((_, encoder), encoding) in encoders.iter_mut().zip(encodings) {
-                if let Some(encoder) = encoder.as_mut().filter(|it| is_new(it)) {
-                    let registered = self.send_schema(encoding, Some("versions")).await;
-                    let entry = registered.map_err(|error| encoding.explain(&error))?;
 
-                    // The new version may have inherited rules.
-                    entry.check_writable().map_err(|error| encoding.explain(&error))?;
-                    encoder.id = entry.id;
+        let is_new = |encoder: &Encoder| encoder.id == UNREGISTERED;
+        if encoders.iter().filter_map(|(_, encoder)| encoder.as_ref()).any(is_new) {
+            // The schema of a malformed request must not become the one that later schemas are compared with.
+            self.encode(&topic, encoders.clone(), drafts.clone(), estimated_size, search).await?;
+
+            for (index, (_, encoder)) in encoders.iter_mut().enumerate() {
+                if let Some(encoder) = encoder.as_mut().filter(|encoder| is_new(encoder)) {
+                    let registered = self.register(&encodings[index]).await;
+                    encoder.id =
+                        registered.map_err(|error| refuse_encoding(&drafts, index, error, search))?;
                 }
             }
         }
-        let ids = encoders.iter().map(|(_, encoder)| encoder.as_ref().map(|it| it.id)).collect();
-        let batches = self.encode(&topic, encoders, drafts, size_max).await?;
+
+        let ids = encoders.iter().map(|(_, encoder)| encoder.as_ref().map(|encoder| encoder.id)).collect();
+        let (batches, _memory) = self.encode(&topic, encoders, drafts, estimated_size, search).await?;
         Ok((ids, self.deliver(&topic.name, batches).await))
     }
 
@@ -284,10 +316,12 @@ impl Call<'_> {
         topic: &Arc<Topic>,
         encoders: Vec<(Format, Option<Encoder>)>,
         drafts: Vec<Draft>,
-        size_max: usize,
-    ) -> Result<Vec<(i32, Vec<Batch>)>, ApiError> {
+        estimated_size: usize,
+        search: Search,
+    ) -> Result<(Vec<(i32, Vec<Batch>)>, BatchMemory), Refusal> {
         let now = self.service.monitor.sources.host.now().wall;
         let batch_size_max = self.batch_size_max(&topic.name);
+        let memory = BatchMemory::new(self, estimated_size);
         let topic = Arc::clone(topic);
         let workers = self.workers();
 
@@ -297,20 +331,39 @@ impl Call<'_> {
                 texts[*index].push(raw.get().as_bytes());
             }
 
-            let mut encoded = Vec::new();
+            let mut fields = Vec::new();
             for ((format, encoder), texts) in encoders.iter().zip(texts) {
-                encoded.push((*format, encoder.as_ref().map(|encoder| encoder.encode(&workers, texts))));
+                fields.push(match encoder {
+                    Some(encoder) => Fields::Encoded(encoder.encode(&workers, texts)),
+                    None => Fields::Schemaless(*format),
+                });
             }
 
-            let mut batches = Batches::new(&topic, batch_size_max, now);
+            let mut batches = Batches::new(&topic, batch_size_max, now, memory);
+            let mut invalid = InvalidRecords::new(search);
             for (index, draft) in drafts.iter().enumerate() {
-                let added =
-                    draft.encode(&topic, &mut encoded).and_then(|record| batches.add(&record, size_max));
-                added.map_err(|error| ApiError { message: format!("record {index}: {error}"), ..error })?;
+                match draft.encode(&topic, &mut fields) {
+                    Ok(record) if invalid.is_empty() => batches.add(&record)?,
+                    // The batches will not be sent.
+                    Ok(_) => {}
+                    Err(error) => invalid.add(index, &error)?,
+                }
             }
+
+            invalid.finish()?;
             Ok(batches.finish())
         });
         encoding.await
+    }
+
+    /// Registers the schema text of `encoding`, and returns its id.
+    async fn register(&self, encoding: &Encoding) -> Result<i32, ApiError> {
+        let registered = self.send_schema(encoding, Some("versions")).await;
+        let entry = registered.map_err(|error| encoding.explain(&error))?;
+
+        // The new version may have inherited rules.
+        entry.check_writable().map_err(|error| encoding.explain(&error))?;
+        Ok(entry.id)
     }
 
     /// Looks up the schema text of `encoding`, or with the `suffix` `versions` registers it.
@@ -356,7 +409,14 @@ impl Call<'_> {
             }
 
             registry.check_writable(subject).await?;
-            Encoder::new(&registry, &entry, JsonStyle::Avro).await
+            if encoding.topic_subject != *subject {
+                registry.check_writable(&encoding.topic_subject).await?;
+            }
+
+            // Only a request that names Avro has Avro's JSON encoding, in which a decimal's string is bytes.
+            let style =
+                if *schema_type == Some(SchemaType::Avro) { JsonStyle::Avro } else { JsonStyle::Plain };
+            Encoder::new(&registry, &entry, style).await
         };
         loading.await.map(Some).map_err(|error| encoding.explain(&error))
     }
@@ -382,79 +442,149 @@ impl Encoding {
     }
 }
 
+impl Origin {
+    const fn search(&self) -> Search {
+        match self {
+            Self::Request => Search::First,
+            Self::Stream(_) => Search::All,
+        }
+    }
+
+    /// Parses the records of `body`. In a stream, a syntax error does not hide the later records.
+    fn records<'a>(
+        &'a self,
+        mut body: &'a [u8],
+    ) -> Box<dyn Iterator<Item = serde_json::Result<RecordV3>> + 'a> {
+        match self {
+            Self::Request => Box::new(serde_json::Deserializer::from_slice(body).into_iter()),
+            Self::Stream(sizes) => Box::new(sizes.iter().map(move |size| {
+                let (object, rest) = body.split_at(*size);
+                body = rest;
+                serde_json::from_slice(object)
+            })),
+        }
+    }
+}
+
+impl Fields<'_> {
+    /// Returns the bytes of the next field, whose JSON is `raw`. `what` names it in errors.
+    fn next_field(&mut self, what: &str, raw: &RawValue) -> Result<Vec<u8>, ApiError> {
+        let string =
+            || serde_json::from_str::<String>(raw.get()).map_err(|_| invalid(what, "it is not a string"));
+
+        match self {
+            Self::Schemaless(Format::Binary) => base64(what, &string()?),
+            Self::Schemaless(Format::Text) => Ok(string()?.into_bytes()),
+            Self::Schemaless(_) => Ok(compact_json(raw.get()).into_bytes()),
+            Self::Failed(error) => Err(error.clone()),
+            Self::Encoded(fields) => {
+                let error = match fields.next_field() {
+                    Ok(bytes) => return Ok(bytes),
+                    Err(WorkError::Input(fault)) => return Err(invalid(what, fault)),
+                    Err(WorkError::Schema(fault)) => invalid(&format!("{what}'s schema"), fault),
+                    Err(WorkError::Unavailable(reason)) => super::unavailable(reason),
+                };
+                *self = Self::Failed(error.clone());
+                Err(error)
+            }
+        }
+    }
+}
+
 impl Draft {
-    /// `encoded` has, for each [`Encoding`] with a schema, the fields of this record and of the later ones.
-    fn encode(
-        &self,
-        topic: &Topic,
-        encoded: &mut [(Format, Option<EncodedFields<'_>>)],
-    ) -> Result<Record, ApiError> {
-        let invalid = |what: &str, reason: &dyn std::fmt::Display| {
-            Code::Unprocessable.error(format!("its {what} is invalid: {reason}"))
-        };
-        let base64 = |what, text: &str| STANDARD.decode(text).map_err(|_| invalid(what, &"it is not base64"));
-        let mut encode = |what, field: &Option<(usize, Box<RawValue>)>| {
-            let Some((index, raw)) = field else { return Ok(None) };
-            let string = || {
-                serde_json::from_str::<String>(raw.get()).map_err(|_| invalid(what, &"it is not a string"))
+    /// Converts a record of version 3. It adds those of its encodings that `encodings` lacks.
+    fn from_v3(record: RecordV3, topic: &str, encodings: &mut Vec<Encoding>) -> Result<Self, ApiError> {
+        let timestamp = record.timestamp.as_deref().map(parse_timestamp).transpose()?;
+
+        let mut fields = [None, None];
+        for (slot, (part, field)) in
+            fields.iter_mut().zip([(Part::Key, record.key), (Part::Value, record.value)])
+        {
+            let Some((encoding, Some(data))) = field.map(|field| field.split(part, topic)).transpose()?
+            else {
+                continue;
             };
-            let bytes = match &mut encoded[*index] {
-                (_, Some(fields)) => fields.next_field().map_err(|error| match error {
-                    WorkError::Input(fault) => invalid(what, &fault),
-                    WorkError::Schema(fault) => invalid(&format!("{what}'s schema"), &fault),
-                    WorkError::Unavailable(reason) => super::unavailable(reason),
-                })?,
-                (Format::Binary, _) => base64(what, &string()?)?,
-                (Format::Text, _) => string()?.into_bytes(),
-                _ => compact_json(raw.get()).into_bytes(),
-            };
-            Ok::<_, ApiError>(Some(bytes.into()))
+            let index = encodings.iter().position(|known| *known == encoding).unwrap_or(encodings.len());
+            if index == encodings.len() {
+                encodings.push(encoding);
+            }
+            *slot = Some((index, data));
+        }
+
+        Ok(Self { fields, partition: record.partition_id, headers: record.headers, timestamp })
+    }
+
+    fn has_encoding(&self, index: usize) -> bool {
+        self.fields.iter().flatten().any(|(own, _)| *own == index)
+    }
+
+    /// `fields` has, for each [`Encoding`], the fields of this record and of the later ones.
+    fn encode(&self, topic: &Topic, fields: &mut [Fields<'_>]) -> Result<Record, ApiError> {
+        let mut take = |what, field: &Option<(usize, Box<RawValue>)>| {
+            field.as_ref().map(|(index, raw)| fields[*index].next_field(what, raw)).transpose()
         };
+
+        // Both are taken before an error is returned, or the next record would get this one's value.
+        let key = take("key", &self.fields[0]);
+        let value = take("value", &self.fields[1]);
+
         let header = |header: &NewHeader| {
             Ok(Header {
                 name: header.name.as_str().into(),
                 value: header.value.as_ref().map(|text| base64("header", text)).transpose()?.map(Into::into),
             })
         };
-        let [key, value] = &self.fields;
         Ok(Record {
             topic: Arc::clone(&topic.name),
             partition: self.partition.map(|index| partition_index(topic, &index.to_string())).transpose()?,
             timestamp: self.timestamp,
-            key: encode("key", key)?,
-            value: encode("value", value)?,
+            key: key?.map(Into::into),
+            value: value?.map(Into::into),
             headers: self.headers.iter().map(header).collect::<Result<_, ApiError>>()?,
         })
     }
 }
 
-fn parse_v3(topic: &str, body: &[u8]) -> Result<(Vec<Encoding>, Vec<Draft>), ApiError> {
+/// Returns the refusal of the records that have the encoding at `index`, whose schema failed with `error`.
+fn refuse_encoding(drafts: &[Draft], index: usize, error: ApiError, search: Search) -> Refusal {
+    let mut invalid = InvalidRecords::new(search);
+    for (position, draft) in drafts.iter().enumerate() {
+        if draft.has_encoding(index)
+            && let Err(refusal) = invalid.add(position, &error)
+        {
+            return refusal;
+        }
+    }
+    invalid.finish().err().unwrap_or(Refusal::Request(error))
+}
+
+fn parse_v3(topic: &str, body: &[u8], origin: &Origin) -> Result<(Vec<Encoding>, Vec<Draft>), Refusal> {
     let mut encodings = Vec::new();
     let mut drafts = Vec::new();
-    for record in serde_json::Deserializer::from_slice(body).into_iter::<RecordV3>() {
-        let record = record.map_err(malformed)?;
-        let mut fields = [None, None];
-        for (slot, (part, field)) in
-            fields.iter_mut().zip([(Part::Key, record.key), (Part::Value, record.value)])
-        {
-            let Some((encoding, Some(data))) = field.map(|it| it.split(part, topic)).transpose()? else {
-                continue;
-            };
-            let index = encodings.iter().position(|it| *it == encoding).unwrap_or(encodings.len());
-            encodings.extend((index == encodings.len()).then_some(encoding));
-            *slot = Some((index, data));
+    let mut invalid = InvalidRecords::new(origin.search());
+
+    for (index, record) in origin.records(body).enumerate() {
+        match record.map_err(malformed).and_then(|record| Draft::from_v3(record, topic, &mut encodings)) {
+            Ok(draft) => drafts.push(draft),
+            Err(error) => invalid.add(index, &error)?,
         }
-        if drafts.len() >= RECORD_COUNT_MAX || encodings.len() > SCHEMA_COUNT_MAX {
-            return Err(malformed(format!(
-                "it may have {RECORD_COUNT_MAX} records and {SCHEMA_COUNT_MAX} schemas"
-            )));
+
+        if drafts.len() > RECORD_COUNT_MAX || encodings.len() > SCHEMA_COUNT_MAX {
+            let reason = format!("it may have {RECORD_COUNT_MAX} records and {SCHEMA_COUNT_MAX} schemas");
+            return Err(malformed(reason).into());
         }
-        let timestamp =
-            record.timestamp.map(|text| text.parse::<jiff::Timestamp>()).transpose().map_err(malformed)?;
-        let timestamp = timestamp.map(|it| Timestamp(it.as_millisecond()));
-        drafts.push(Draft { fields, partition: record.partition_id, headers: record.headers, timestamp });
     }
+
+    invalid.finish()?;
     Ok((encodings, drafts))
+}
+
+fn parse_timestamp(text: &str) -> Result<Timestamp, ApiError> {
+    let time: jiff::Timestamp = text.parse().map_err(malformed)?;
+    if time < jiff::Timestamp::UNIX_EPOCH {
+        return Err(invalid("timestamp", format!("{time} is before 1970")));
+    }
+    Ok(Timestamp(time.as_millisecond()))
 }
 
 impl FieldV3 {
@@ -486,6 +616,7 @@ impl FieldV3 {
                 format,
                 is_default,
                 subject,
+                topic_subject: part.subject(topic),
                 id: self.schema_id,
                 version: self.schema_version,
                 text: self.schema,
@@ -504,6 +635,15 @@ fn bounded<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
         return Err(serde::de::Error::custom(format!("a list may have {RECORD_COUNT_MAX} items")));
     }
     items.into_iter().map(|item| serde_json::from_str(item.get()).map_err(serde::de::Error::custom)).collect()
+}
+
+fn base64(what: &str, text: &str) -> Result<Vec<u8>, ApiError> {
+    STANDARD.decode(text).map_err(|_| invalid(what, "it is not base64"))
+}
+
+/// Returns the error for the part `what` of a record.
+fn invalid(what: &str, reason: impl std::fmt::Display) -> ApiError {
+    Code::Unprocessable.error(format!("its {what} is invalid: {reason}"))
 }
 
 fn malformed(reason: impl std::fmt::Display) -> ApiError {
