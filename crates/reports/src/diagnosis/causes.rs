@@ -54,7 +54,7 @@ const CAUSES: &[Cause] = &[
     Cause { kinds: &["listener_full", "wrong_advertised_address"], effects: &[&["stopped_writes"]] },
     Cause { kinds: &["rebalance_loop"], effects: &[NO_PROGRESS, &["inactive_group"]] },
     Cause {
-        kinds: &["hung_transaction", "rebalance_loop", "stuck_rebalance", "dead_letters_blocked"],
+        kinds: &["hung_transaction", "stuck_rebalance", "dead_letters_blocked", "throttled_client"],
         effects: &[NO_PROGRESS],
     },
 ];
@@ -152,12 +152,14 @@ mod tests {
     use super::*;
     use crate::report::Severity;
 
-    /// Parses `KIND SUBJECT RELATED...`, in which a number is a broker, `*` the cluster and `g` a group.
+    /// Parses `KIND SUBJECT RELATED...`, in which a number is a broker, `*` the cluster, `g` a group, and
+    /// `@NAME` a client.
     fn finding(line: &str) -> Finding {
         let (kind, names) = line.split_once(' ').unwrap();
         let mut subjects = names.split(' ').map(|name| match name {
             "*" => Subject::Cluster,
             "g" => Subject::Group(name.to_owned()),
+            _ if name.starts_with('@') => Subject::Client(name.to_owned()),
             _ => name.parse().map_or_else(|_| Subject::Topic(name.to_owned()), Subject::Broker),
         });
         let severity = if OUTAGE.contains(&kind) { Severity::Critical } else { Severity::Warning };
@@ -215,6 +217,22 @@ mod tests {
     fn unreadable_bucket_is_one_finding_for_all_brokers() {
         let lines = "remote_reads_failing 1 a; remote_reads_failing 2 b; stalled_consumer g b";
         assert_eq!(check(lines), ["Warning remote_reads_failing 1 a +2"]);
+    }
+
+    #[test]
+    fn throttled_client_explains_only_the_groups_in_which_it_makes_no_progress() {
+        for kind in NO_PROGRESS {
+            assert_eq!(
+                check(&format!("{kind} g @a; throttled_client @a")),
+                ["Warning throttled_client @a +1"]
+            );
+            assert_eq!(check(&format!("{kind} g @b; throttled_client @a")).len(), 2);
+        }
+    }
+
+    #[test]
+    fn group_that_is_empty_between_two_crashes_is_an_effect_of_its_loop() {
+        assert_eq!(check("inactive_group g; rebalance_loop g"), ["Warning rebalance_loop g +1"]);
     }
 
     #[test]
