@@ -3,6 +3,7 @@
 mod progress;
 mod rebalance_loop;
 mod retention;
+mod stall;
 #[cfg(test)]
 mod tests;
 
@@ -10,7 +11,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ottla_coordinator::group::MemberLabel;
+use ottla_coordinator::group::{MemberLabel, RebalanceEvent};
 use ottla_metadata::config::is_service_id;
 use ottla_metadata::config::queues::REDRIVE_GROUP_SUFFIX;
 use ottla_metadata::config::validate::is_true;
@@ -31,6 +32,8 @@ use crate::viewer::Viewer;
 const FINDINGS_MAX: usize = 50;
 /// Maximum number of items that a finding lists.
 const LISTED_MAX: usize = 5;
+/// Number of samples for which a departure or a commit is recent: five minutes by default.
+const RECENT_SAMPLES: u32 = 60;
 
 /// A group as one viewer sees it.
 struct GroupView<'a> {
@@ -108,8 +111,8 @@ impl<'a> GroupView<'a> {
         // the remedy for an inactive group, would make the next run repeat finished jobs.
         if !self.group.id.ends_with(REDRIVE_GROUP_SUFFIX) {
             findings.extend([
-                progress::stalled(self),
-                progress::uncommitted(self),
+                stall::stalled(self),
+                stall::uncommitted(self),
                 progress::inactive(self),
                 progress::slow(self),
                 rebalance_loop::find(self).or_else(|| progress::stuck_rebalance(self)),
@@ -125,6 +128,46 @@ impl<'a> GroupView<'a> {
         let mut selected: Vec<_> = self.partitions.iter().copied().filter(|it| is_wanted(it)).collect();
         selected.sort_by_key(|partition| Reverse(partition.lag()));
         (!selected.is_empty()).then_some(selected)
+    }
+
+    fn milliseconds_of(&self, samples: u32) -> i64 {
+        i64::try_from((self.interval * samples).as_millis()).unwrap_or(i64::MAX)
+    }
+
+    fn is_recent(&self, event: &RebalanceEvent) -> bool {
+        self.group.at - event.at.0 < self.milliseconds_of(RECENT_SAMPLES)
+    }
+
+    /// Returns the departure of the last member, if the group has had no members since a recent time.
+    fn recent_departure(&self) -> Option<&'a RebalanceEvent> {
+        let events = &self.group.rebalances.as_ref()?.events;
+        let last = events.iter().rfind(|event| event.member.is_some())?;
+        (self.group.members.is_empty() && self.is_recent(last)).then_some(&**last)
+    }
+
+    /// Returns a sentence with the command that deletes the group, or nothing if the group is in use.
+    /// Consumers that assign their own partitions, as Flink's do, are not members, but they commit.
+    fn deletion_advice(&self) -> String {
+        let has_recent_commit = self.group.partitions.iter().any(|partition| {
+            partition.progress.samples_since_commit.is_some_and(|samples| samples < RECENT_SAMPLES)
+        });
+        if !self.group.members.is_empty() || self.recent_departure().is_some() || has_recent_commit {
+            return String::new();
+        }
+
+        let id = group_word(&self.group.id);
+        format!(" If the group is no longer needed, remove it with `ottla group delete {id}`.")
+    }
+
+    /// Returns the clients to which the listed ones of `partitions` are assigned. They link a lack of progress
+    /// to a `throttled_client`.
+    fn clients_of(&self, partitions: &[&Partition]) -> Vec<Subject> {
+        let owners = partitions.iter().take(LISTED_MAX).filter_map(|partition| self.group.owner(partition));
+        let mut clients: Vec<_> =
+            owners.map(|member| Subject::Client(member.client_id.to_string())).collect();
+        clients.sort();
+        clients.dedup();
+        clients
     }
 
     /// Creates a finding. `problem` completes a sentence that starts with the group.
@@ -151,7 +194,8 @@ impl<'a> GroupView<'a> {
         }
     }
 
-    /// Adds the next record of `partition` to a finding, with the commands that show it and skip it.
+    /// Adds the next record of `partition` to a finding, with the command that shows it. A warning also gets
+    /// the command that skips it; with a notice, the record is probably valid.
     fn with_next_record(&self, mut finding: Finding, partition: &Partition) -> Finding {
         let Some(offset) = partition.next_record() else { return finding };
         let topic = topic_word(partition);
@@ -161,7 +205,7 @@ impl<'a> GroupView<'a> {
              group waits."
         );
         // The delivery limit of a share group skips a record that keeps failing.
-        if self.group.kind != "share" {
+        if self.group.kind != "share" && finding.is_problem() {
             finding.remedy += &format!(
                 " To skip it, stop the group's consumers, run `{}`, and start them again.",
                 self.reset_command(&format!("--topic {topic}:{index} --to-offset {}", offset + 1))
@@ -213,5 +257,5 @@ fn client_of(member: &MemberLabel) -> String {
 }
 
 fn duration_ms(milliseconds: i64) -> String {
-    format::duration(milliseconds as f64 / 1e3)
+    format::duration(milliseconds.max(0) as f64 / 1e3)
 }

@@ -9,7 +9,7 @@ use ottla_reports::report::LogRange;
 
 use super::history::{History, Limits, Trend};
 use super::leaders::RangeRequest;
-use super::partition::{Partition, Position};
+use super::partition::{Membership, Partition, Position};
 
 /// Maximum number of timestamps that one sample reads. Each takes a few reads of a segment and its index.
 const LOOKUPS_MAX: usize = 2_000;
@@ -125,15 +125,21 @@ impl Group {
 
     /// Updates the progress of the partitions, the trend and the history, once the sample is complete.
     pub fn advance(&mut self, now: i64, limits: Limits) {
-        // During a rebalance a partition may have no owner, which must not end its stall.
-        let is_rebalancing = !self.members.is_empty() && self.state != "Stable";
+        let membership = if self.members.is_empty() {
+            Membership::Empty
+        } else if self.state == "Stable" {
+            Membership::Stable
+        } else {
+            Membership::Rebalancing
+        };
+        let is_rebalancing = membership == Membership::Rebalancing;
         self.rebalancing_samples =
             if is_rebalancing { self.rebalancing_samples.saturating_add(1) } else { 0 };
 
         let mut consumed = 0_u64;
         let mut produced = 0_u64;
         for partition in &mut self.partitions {
-            let step = partition.advance(now, is_rebalancing);
+            let step = partition.advance(now, membership);
             consumed = consumed.saturating_add(step.0);
             produced = produced.saturating_add(step.1);
         }

@@ -16,6 +16,18 @@ const INTERPOLATED_SAMPLES_MAX: u32 = 60;
 /// commits sooner, which saves the lookup.
 const UNCOMMITTED_LOOKUP_SAMPLES: u32 = 7;
 
+/// Maximum number of samples between two commits of a group that commits often: 40 seconds by default.
+const FREQUENT_COMMIT_SAMPLES_MAX: u32 = 8;
+
+/// The state of a group's members in a sample.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Membership {
+    Empty,
+    /// A partition may have no owner, although the members subscribe to it.
+    Rebalancing,
+    Stable,
+}
+
 /// The position of a group in a partition.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Position {
@@ -60,15 +72,22 @@ pub(super) struct Progress {
     pub lookup_wait: u32,
     /// The number of completed offsets and the end offset in the last sample.
     last: Option<(i64, i64)>,
-    /// Number of samples with lag since the position last moved.
+    /// Number of samples with lag since the position last moved, and the time of the first one.
     pub unmoved_samples: u32,
-    /// Number of those samples in which the partition had an owner, and the time of the first one.
+    pub unmoved_since: i64,
+    /// Number of those samples in which the partition had an owner.
     pub stalled_samples: u32,
-    pub stalled_since: i64,
+    /// Number of samples since an open transaction last held back all unread records.
+    readable_samples: u32,
+    /// Number of samples since the position last moved, or `None` if it has not moved yet.
+    pub samples_since_commit: Option<u32>,
+    /// Number of consecutive commits that came within [`FREQUENT_COMMIT_SAMPLES_MAX`] of the previous one.
+    frequent_commit_count: u32,
     /// The longest recent run of unmoved samples that ended in a commit. It shrinks with each faster commit.
     pub commit_wait_samples: u32,
-    /// `true` if the partition has had an owner in one of the unmoved samples.
-    pub was_owned: bool,
+    /// `true` if the partition has had an owner or a commit since a stable group last left it unassigned. The
+    /// members of a crash loop may be too brief for a sample to see them as owners.
+    pub is_subscribed: bool,
     /// Number of samples in which the partition has had records and no offset, and the end offset in the
     /// first one.
     pub uncommitted_samples: u32,
@@ -93,6 +112,24 @@ impl Progress {
     /// it does not depend on the timestamps that producers set.
     pub fn delay_samples(&self) -> u32 {
         self.target_samples.max(self.previous_target_samples)
+    }
+
+    /// Returns `true` if the group is known to commit more often than a stall lasts. One short period would
+    /// not show that, because a consumer also commits when it gives up a partition.
+    pub fn is_committed_often(&self) -> bool {
+        self.frequent_commit_count >= 2
+    }
+
+    /// Counts a sample in which the position has moved.
+    fn track_commit(&mut self) {
+        self.commit_wait_samples = self.unmoved_samples.max(self.commit_wait_samples.saturating_mul(7) / 8);
+
+        let is_frequent =
+            self.samples_since_commit.is_some_and(|samples| samples <= FREQUENT_COMMIT_SAMPLES_MAX);
+        self.frequent_commit_count =
+            if is_frequent { self.frequent_commit_count.saturating_add(1) } else { 0 };
+        self.samples_since_commit = Some(0);
+        self.is_subscribed = true;
     }
 
     /// Counts a sample in which the offset is `lost_count` below the log start offset.
@@ -204,6 +241,11 @@ impl Partition {
         stable_end.zip(self.current_lookup()).is_some_and(|(stable_end, lookup)| lookup.to >= stable_end)
     }
 
+    /// Returns how many of the last `samples` samples came after an open transaction last blocked the group.
+    pub fn readable_of(&self, samples: u32) -> u32 {
+        samples.min(self.progress.readable_samples)
+    }
+
     /// Returns the number of offsets that were deleted before the group read them.
     pub fn lost_count(&self) -> u64 {
         let (Some(offset), Some(range)) = (self.position.offset(), &self.range) else { return 0 };
@@ -240,11 +282,21 @@ impl Partition {
     }
 
     /// Counts a sample. Returns the number of offsets that were consumed and produced since the last one.
-    pub fn advance(&mut self, now: i64, is_rebalancing: bool) -> (u64, u64) {
+    pub fn advance(&mut self, now: i64, membership: Membership) -> (u64, u64) {
         if let Some(lookup) = &mut self.progress.lookup {
             lookup.age_samples = lookup.age_samples.saturating_add(1);
         }
         self.track_uncommitted();
+
+        self.progress.readable_samples = if self.is_blocked_by_transaction() {
+            0
+        } else {
+            self.progress.readable_samples.saturating_add(1)
+        };
+        if self.owner.is_some() || membership == Membership::Stable {
+            self.progress.is_subscribed = self.owner.is_some();
+        }
+
         let (Position::At(offset, completed_count), Some(range), Some(lag)) =
             (self.position, &self.range, self.lag())
         else {
@@ -257,18 +309,22 @@ impl Partition {
         let (last_position, last_end) =
             progress.last.replace((position, range.end)).unwrap_or((position, range.end));
         let is_unmoved = lag > 0 && position == last_position;
+        progress.samples_since_commit =
+            progress.samples_since_commit.map(|samples| samples.saturating_add(1));
         if position != last_position {
-            progress.commit_wait_samples =
-                progress.unmoved_samples.max(progress.commit_wait_samples.saturating_mul(7) / 8);
+            progress.track_commit();
         }
+
         progress.unmoved_samples = count_if(is_unmoved, progress.unmoved_samples);
-        progress.was_owned = is_unmoved && (progress.was_owned || self.owner.is_some());
-        if self.owner.is_some() || !is_rebalancing || !is_unmoved {
+        if progress.unmoved_samples <= 1 {
+            progress.unmoved_since = now;
+        }
+
+        // During a rebalance a partition may have no owner, which must not end its stall.
+        if self.owner.is_some() || membership != Membership::Rebalancing || !is_unmoved {
             progress.stalled_samples = count_if(is_unmoved && self.owner.is_some(), progress.stalled_samples);
         }
-        if progress.stalled_samples <= 1 {
-            progress.stalled_since = now;
-        }
+
         let quiet_samples = progress.quiet_samples.map(|samples| samples.saturating_add(1));
         progress.quiet_samples = if range.end > last_end { Some(0) } else { quiet_samples };
         progress.track_loss(lost_count);

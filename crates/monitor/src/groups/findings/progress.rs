@@ -1,49 +1,26 @@
-//! The rules for groups that make no progress, or too little.
+//! The rules for groups that do not become stable, have no members, or make too little progress.
 
-use std::time::Duration;
-
-use ottla_coordinator::group::RebalanceCause;
+use ottla_coordinator::group::{RebalanceCause, RebalanceEvent};
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::format;
 use ottla_reports::report::{Finding, Severity};
 
 use super::super::group::TotalLag;
 use super::super::history::{BLOCK_SAMPLES, Rates};
-use super::super::partition::{Partition, Position};
-use super::{GroupView, LISTED_MAX, client_of, duration_ms, group_word, list, quote};
+use super::super::partition::Partition;
+use super::stall::{STALL_SAMPLES_MAX, is_crash_loop, stall_limit, stall_samples};
+use super::{GroupView, LISTED_MAX, RECENT_SAMPLES, client_of, duration_ms, group_word, list};
 
-/// Time without progress after which a partition is stalled. Kafka Streams commits every 30 seconds.
-const STALL_TIME: Duration = Duration::from_secs(45);
-/// Bounds of that time in samples. The maximum is 150 seconds by default.
-const STALL_SAMPLES_MIN: u32 = 9;
-const STALL_SAMPLES_MAX: u32 = 30;
 /// Number of samples for which a group without members is reported after its lag has last grown.
 const GROWTH_SAMPLES: u32 = 60;
 /// Share of a group's lag from which one partition counts as its cause.
 const DOMINANT_SHARE: f64 = 0.8;
 
-/// Returns [`STALL_TIME`] in samples.
-fn stall_samples(view: &GroupView<'_>) -> u32 {
-    (STALL_TIME.div_duration_f64(view.interval) as u32).clamp(STALL_SAMPLES_MIN, STALL_SAMPLES_MAX)
-}
-
-/// Returns the number of samples without progress after which `partition` is stalled. An application that is
-/// known to commit rarely gets more time.
-fn stall_limit(view: &GroupView<'_>, partition: &Partition) -> u32 {
-    // The sinks of Kafka Connect commit once a minute by default.
-    if view.group.id.starts_with("connect-") {
-        return STALL_SAMPLES_MAX;
-    }
-
-    let with_margin = partition.progress.commit_wait_samples.saturating_mul(3) / 2;
-    with_margin.clamp(stall_samples(view), STALL_SAMPLES_MAX)
-}
-
 /// Finds a group that does not become stable. Its partitions may have no owner, so none of them is stalled.
 pub(super) fn stuck_rebalance(view: &GroupView<'_>) -> Option<Finding> {
     let group = view.group;
-    // A rebalance may wait for the session of a killed member, which by default is as long as `STALL_TIME`.
-    if group.rebalancing_samples <= stall_samples(view) + 1 {
+    // A rebalance may wait for the session of a killed member, which by default is as long as a stall.
+    if group.rebalancing_samples <= stall_samples(view) + 1 || is_crash_loop(view) {
         return None;
     }
 
@@ -67,85 +44,12 @@ pub(super) fn stuck_rebalance(view: &GroupView<'_>) -> Option<Finding> {
     ))
 }
 
-/// Finds assigned partitions with unread records whose offset does not move.
-pub(super) fn stalled(view: &GroupView<'_>) -> Option<Finding> {
-    let group = view.group;
-    let stalled =
-        view.select(|it| it.progress.stalled_samples >= stall_limit(view, it) && it.has_unread_record())?;
-    let mut evidence = list(&stalled, |partition| {
-        let owner = group.owner(partition).map_or_else(
-            || "it has no member during the rebalance".to_owned(),
-            |member| format!("it is assigned to member {}, {}", quote(&member.id), client_of(member)),
-        );
-        format!(
-            "has stayed at offset {} for {}, with {} unread; {owner}",
-            partition.position.offset().unwrap_or_default(),
-            duration_ms(group.at - partition.progress.stalled_since),
-            format::plural(partition.lag().unwrap_or_default(), "record"),
-        )
-    });
-    let mut is_member_stuck = false;
-    let remedy = if stalled.iter().all(|partition| partition.is_blocked_by_transaction()) {
-        evidence.push("The unread records follow the start of an open transaction.".to_owned());
-        "A consumer with `isolation.level=read_committed` waits until that transaction ends. Find its \
-         producer with `ottla txn list`, and let it commit or abort."
-    } else if view.lacks_dead_letter_topic {
-        evidence.push("Its dead-letter topic is missing, or does not accept dead letters.".to_owned());
-        "A share group stops once a record must go there. Create that topic with \
-         `errors.deadletterqueue.group.enable=true`, or name another with `ottla group alter`."
-    } else if group.state != "Stable" {
-        evidence.push(format!("The group is in the state {}.", group.state));
-        "The group has not finished a rebalance. Its rebalance history shows the members that caused it; \
-         restart a member that does not rejoin."
-    } else {
-        is_member_stuck = true;
-        "The member sends heartbeats, but commits no progress. Check its log and a thread dump for a record \
-         that fails repeatedly, a blocked call, a paused partition or failing commits, and restart it if \
-         needed."
-    };
-    let problem = format!("is stalled on {}", format::plural(stalled.len(), "partition"));
-    let finding = view.finding("stalled_consumer", Severity::Warning, &problem, evidence, remedy.to_owned());
-    Some(if is_member_stuck { view.with_next_record(finding, stalled.first()?) } else { finding })
-}
-
-/// Finds assigned partitions with records for which the group has never committed an offset.
-pub(super) fn uncommitted(view: &GroupView<'_>) -> Option<Finding> {
-    let group = view.group;
-    let is_uncommitted = |it: &Partition| {
-        it.position == Position::None
-            && it.progress.uncommitted_samples >= stall_limit(view, it)
-            && it.next_record().is_some()
-    };
-    let mut partitions = view.select(|it| group.kind != "share" && is_uncommitted(it))?;
-    partitions.sort_by_key(|it| !it.has_grown_uncommitted());
-    let first = *partitions.first()?;
-    let evidence = list(&partitions, |partition| {
-        let end = partition.range.as_ref().map_or(0, |range| range.end);
-        let owner = group.owner(partition).map(|member| format!("; it is assigned to {}", client_of(member)));
-        format!(
-            "has {}, and has had no committed offset for at least {}{}",
-            format::plural(end.saturating_sub(partition.next_record().unwrap_or(end)), "record"),
-            format::duration((view.interval * partition.progress.uncommitted_samples).as_secs_f64()),
-            owner.unwrap_or_default(),
-        )
-    });
-    // A client that starts at the end may commit a partition only once it has received a record from it.
-    let is_suspect = group.offset_count == 0 || first.has_grown_uncommitted();
-    let severity = if is_suspect { Severity::Warning } else { Severity::Notice };
-    let problem =
-        format!("has never committed an offset for {}", format::plural(partitions.len(), "partition"));
-    let remedy = "If the application starts at the end of the log, or stores its offsets elsewhere, nothing is \
-                  stuck. Otherwise check its log for failing commits, or for an error on its first record.";
-    let finding = view.finding("never_committed", severity, &problem, evidence, remedy.to_owned());
-    Some(view.with_next_record(finding, first))
-}
-
 /// Finds a group whose lag grows while it has no members and commits nothing. Consumers that assign their own
 /// partitions are not members, but they commit.
 pub(super) fn inactive(view: &GroupView<'_>) -> Option<Finding> {
     let is_unread =
         |it: &Partition| it.progress.unmoved_samples >= stall_limit(view, it) && it.has_unread_record();
-    if !view.group.members.is_empty() {
+    if !view.group.members.is_empty() || is_crash_loop(view) {
         return None;
     }
     let is_growing =
@@ -155,13 +59,16 @@ pub(super) fn inactive(view: &GroupView<'_>) -> Option<Finding> {
     let failure = failure_of_last_member(view, &growing);
     let problem = "has no members, and its lag grows";
     let Some(failure) = failure else {
-        let remedy = format!(
-            "Start its consumers. If the group is no longer needed, remove it with `ottla group delete {}`.",
-            group_word(&view.group.id)
-        );
-        let departure = recent_departure(view, &growing);
-        let severity = if departure.is_some() { Severity::Warning } else { Severity::Notice };
-        evidence.extend(departure);
+        let mut severity = Severity::Notice;
+        if let Some(departure) = view.recent_departure() {
+            let client = client_of(departure.member.as_ref()?);
+            let ago = duration_ms(view.group.at - departure.at.0);
+            evidence.push(format!("Its last member, {client}, left {ago} ago."));
+            if has_service_stopped(view, departure, &growing) {
+                severity = Severity::Warning;
+            }
+        }
+        let remedy = format!("Start its consumers, unless they run on a schedule.{}", view.deletion_advice());
         return Some(view.finding("inactive_group", severity, problem, evidence, remedy));
     };
     evidence.push(failure);
@@ -170,23 +77,25 @@ pub(super) fn inactive(view: &GroupView<'_>) -> Option<Finding> {
     Some(view.with_next_record(finding, growing.first()?))
 }
 
-/// Returns a sentence about the last member if it has left recently, and the producers still write. An
-/// application that ends with an exception closes its consumer, just as one that is stopped on purpose.
-fn recent_departure(view: &GroupView<'_>, unread: &[&Partition]) -> Option<String> {
+/// Returns `true` if the member that left in `departure` had run for a long time, and the producers still
+/// write. An application that ends with an exception closes its consumer, just as a batch job that has
+/// finished. Only the length of the membership distinguishes them.
+fn has_service_stopped(view: &GroupView<'_>, departure: &RebalanceEvent, unread: &[&Partition]) -> bool {
     // Kafka's console consumer abandons a new group in each run.
     if view.group.id.starts_with("console-consumer-") {
-        return None;
+        return false;
     }
 
-    let last = view.group.rebalances.as_ref()?.events.back()?;
-    let client = client_of(last.member.as_ref()?);
-    let absent_ms = view.group.at.saturating_sub(last.at.0).max(0);
-    let is_recent = Duration::from_millis(absent_ms.unsigned_abs()) < view.interval * GROWTH_SAMPLES;
-
-    let quiet_samples = unread.iter().filter_map(|partition| partition.progress.quiet_samples).min()?;
-    let is_written = quiet_samples < BLOCK_SAMPLES / 2;
-    (is_recent && is_written)
-        .then(|| format!("Its last member, {client}, left {} ago.", duration_ms(absent_ms)))
+    let mut events = view.group.rebalances.iter().flat_map(|history| &history.events);
+    let was_brief = events.any(|event| {
+        event.cause == RebalanceCause::MemberJoined
+            && event.member == departure.member
+            && departure.at.0 - event.at.0 < view.milliseconds_of(RECENT_SAMPLES)
+    });
+    let is_written = unread
+        .iter()
+        .any(|partition| partition.progress.quiet_samples.is_some_and(|samples| samples < BLOCK_SAMPLES / 2));
+    is_written && !was_brief
 }
 
 /// Returns a sentence about the last member if it timed out, or left while it was stalled, as a client does
@@ -239,7 +148,9 @@ pub(super) fn slow(view: &GroupView<'_>) -> Option<Finding> {
         None => unread(partition, group.at),
     }));
     let remedy = scaling_advice(view, behind.first()?, lag, rates);
-    Some(view.finding("slow_consumer", Severity::Warning, "is slower than its producers", evidence, remedy))
+    let problem = "is slower than its producers";
+    let finding = view.finding("slow_consumer", Severity::Warning, problem, evidence, remedy);
+    Some(finding.involving(view.clients_of(&behind)))
 }
 
 /// Returns whether more members would help. `worst` is the partition with the largest lag.

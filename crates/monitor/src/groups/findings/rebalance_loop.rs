@@ -5,6 +5,7 @@
 //! other count. A client may also change its id or host each time, so within a shorter window the memberships
 //! of all clients count together.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use ottla_coordinator::group::{MemberLabel, RebalanceCause, RebalanceEvent};
@@ -36,7 +37,7 @@ pub(super) fn find(view: &GroupView<'_>) -> Option<Finding> {
         return None;
     }
     let is_falling_behind = view.group.trend.falling_behind_since().is_some();
-    let stuck = stuck_partition(view, interval_ms);
+    let stuck = stuck_partition(view);
     let is_stuck_at = |event: &RebalanceEvent| stuck.is_some_and(|(since, _)| since <= event.at.0);
     let is_behind = |event: &RebalanceEvent| is_falling_behind || is_stuck_at(event);
 
@@ -88,18 +89,25 @@ pub(super) fn find(view: &GroupView<'_>) -> Option<Finding> {
     Some(finding)
 }
 
-/// Returns the partition with unread records that members have held for the longest time without a commit,
-/// and the start of that time.
-fn stuck_partition<'a>(view: &GroupView<'a>, interval_ms: i64) -> Option<(i64, &'a Partition)> {
+/// Returns the partition with unread records that has been subscribed for the longest time without a commit,
+/// and the start of that time. Of several, the one with the oldest unread record has stopped the others.
+fn stuck_partition<'a>(view: &GroupView<'a>) -> Option<(i64, &'a Partition)> {
     let since = |partition: &Partition| {
+        if partition.is_blocked_by_transaction() {
+            return None;
+        }
         if partition.position == Position::None {
             return partition.next_record().filter(|_| view.group.offset_count == 0).map(|_| i64::MIN);
         }
-        let unmoved_ms = i64::from(partition.progress.unmoved_samples).saturating_mul(interval_ms);
-        (partition.progress.was_owned && partition.has_unread_record()).then(|| view.group.at - unmoved_ms)
+        let progress = &partition.progress;
+        let is_stuck =
+            progress.is_subscribed && progress.unmoved_samples > 0 && partition.has_unread_record();
+        is_stuck.then_some(progress.unmoved_since)
     };
     let partitions = view.partitions.iter().copied().filter(|_| view.group.kind != "share");
-    partitions.filter_map(|partition| Some((since(partition)?, partition))).min_by_key(|(since, _)| *since)
+    partitions
+        .filter_map(|partition| Some((since(partition)?, partition)))
+        .min_by_key(|(since, partition)| (*since, Reverse(partition.age_ms(view.group.at))))
 }
 
 fn client_key(member: &MemberLabel) -> (&str, &str) {

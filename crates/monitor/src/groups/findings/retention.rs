@@ -5,7 +5,7 @@ use ottla_reports::report::{Finding, Severity};
 
 use super::super::history::BLOCK_SAMPLES;
 use super::super::partition::Partition;
-use super::{GroupView, duration_ms, group_word, list, topic_word};
+use super::{GroupView, duration_ms, list, topic_word};
 
 /// Share of `retention.ms` or `retention.bytes` from which unread records are at risk.
 const RISK_SHARE: f64 = 0.8;
@@ -56,9 +56,9 @@ pub(super) fn lost(view: &GroupView<'_>) -> Option<Finding> {
     let remedy = format!(
         "The consumers continue where `auto.offset.reset` puts them, and `latest` skips the remaining records \
          too. Only in that case, stop the consumers and run `{}` to read them. Also raise the topic's \
-         retention. If the group is no longer needed, remove it with `ottla group delete {}`.",
+         retention.{}",
         view.reset_command(&options),
-        group_word(&view.group.id),
+        view.deletion_advice(),
     );
     let problem = "has lost records that were deleted before it read them";
     Some(view.finding("records_lost", severity(&lost, Severity::Notice), problem, evidence, remedy))

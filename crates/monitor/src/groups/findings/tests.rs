@@ -87,6 +87,22 @@ impl Simulation {
         kinds
     }
 
+    /// Like [`Self::run`], but returns the kind of each warning in each sample. No notice may skip a record.
+    fn problems_in(&mut self, count: i64, offsets: impl Fn(i64, i32) -> (i64, i64)) -> Vec<String> {
+        let mut kinds = Vec::new();
+        for _ in 0..count {
+            self.run(1, &offsets);
+            for finding in self.findings() {
+                if finding.is_problem() {
+                    kinds.push(finding.kind);
+                } else {
+                    assert!(!finding.remedy.contains("To skip it"), "{finding:?}");
+                }
+            }
+        }
+        kinds
+    }
+
     fn findings(&self) -> Vec<Finding> {
         let partitions = self.group.partitions.iter().collect();
         GroupView {
@@ -133,6 +149,7 @@ fn stalled_partition_is_reported_with_its_member_until_it_moves() {
                     assigned to member \"m1\", client \"app\" on 10.0.0.1.";
     let finding = simulation.findings().remove(0);
     assert_eq!(finding.evidence, [evidence]);
+    assert_eq!(finding.related, [Subject::Client("app".into())]);
     assert_eq!(finding.record.unwrap().console_path(), "/topics/orders/records/1/7");
     assert!(finding.remedy.contains("`ottla group reset billing --topic orders:1 --to-offset 8 --wait 2m`"));
     assert_eq!(simulation.run(1, |sample, _| (sample * 10, sample * 10)), NONE);
@@ -145,6 +162,8 @@ fn member_that_never_commits_is_reported_at_the_first_record_until_it_does() {
     let offsets = |_, index| (-1, if index == 1 { 10 } else { 3 });
     assert_eq!(simulation.run(8, offsets), NONE);
     assert_eq!(simulation.run(1, offsets), ["never_committed"]);
+    assert_eq!(simulation.problems_in(8, offsets), NONE, "the member may commit once a minute");
+    assert_eq!(simulation.problems_in(1, offsets), ["never_committed"]);
     let finding = simulation.findings().remove(0);
     assert_eq!((finding.severity, finding.evidence.len()), (Severity::Warning, 1));
     assert!(finding.remedy.ends_with("process the whole partition."), "{}", finding.remedy);
@@ -166,6 +185,54 @@ fn stall_at_an_open_transaction_names_the_transaction_as_its_cause() {
     simulation.range.stable_end = Some(7);
     simulation.run(31, |_, _| (7, 20));
     assert!(simulation.findings()[0].remedy.contains("read_committed"));
+    assert!(simulation.findings()[0].related.contains(&Subject::Topic("orders".into())));
+
+    simulation.range.stable_end = None;
+    assert_eq!(simulation.run(8, |_, _| (7, 20)), NONE, "the member gets time to read the transaction");
+    assert_eq!(simulation.run(1, |_, _| (7, 20)), ["stalled_consumer"]);
+}
+
+#[test]
+fn reader_of_long_transactions_gets_no_warning() {
+    for transaction_samples in [12, 60] {
+        let mut simulation = Simulation::new(1, 1);
+        for transaction in 0..4 {
+            let start = transaction * transaction_samples;
+            let committed = if transaction == 0 { -1 } else { start };
+            simulation.range.stable_end = Some(start);
+            assert_eq!(simulation.problems_in(transaction_samples, |sample, _| (committed, sample)), NONE);
+            assert!(simulation.findings().iter().all(|finding| finding.remedy.contains("read_committed")));
+        }
+    }
+}
+
+#[test]
+fn group_that_commits_once_a_minute_gets_no_warning_while_that_is_unknown() {
+    let mut simulation = Simulation::new(1, 1);
+    let offsets = |sample: i64, _| (if sample < 12 { -1 } else { sample - sample % 12 }, sample);
+    assert_eq!(simulation.problems_in(100, offsets), NONE);
+}
+
+#[test]
+fn stall_is_a_warning_after_45_seconds_if_the_group_commits_often_and_otherwise_after_90() {
+    for (commit_count, samples_to_warning) in [(4, 9), (1, 18)] {
+        let mut simulation = Simulation::new(1, 1);
+        simulation.run(commit_count, |sample, _| (sample, sample));
+
+        let offsets = |sample, _| (commit_count, sample);
+        assert_eq!(simulation.problems_in(samples_to_warning - 1, offsets), NONE);
+        assert_eq!(simulation.problems_in(1, offsets), ["stalled_consumer"]);
+    }
+}
+
+#[test]
+fn deletion_is_not_advised_for_a_group_that_has_committed_recently() {
+    let mut simulation = Simulation::new(1, 0);
+    simulation.run(30, |sample, _| (sample.min(2), sample));
+    assert!(!simulation.findings()[0].remedy.contains("group delete"));
+
+    simulation.run(60, |sample, _| (2, sample));
+    assert!(simulation.findings()[0].remedy.contains("`ottla group delete billing`"));
 }
 
 #[test]

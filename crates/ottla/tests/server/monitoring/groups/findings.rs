@@ -54,6 +54,67 @@ async fn group_whose_stalled_member_leaves_stays_a_warning() {
     assert_mentions(&finding, &["invoicer"]);
 }
 
+/// Lets the group `billing` make progress in `orders-0`, up to offset 4 of 10.
+async fn commit_up_to_poison(fixture: &Fixture) {
+    fixture.produce("orders", 0, 10).await;
+    for offset in [3, 4] {
+        fixture.commit("billing", "orders", &[(0, offset)]).await;
+        fixture.report("billing", |report| report.summary.lag == Some(10 - offset.unsigned_abs())).await;
+    }
+}
+
+#[tokio::test]
+async fn crash_loop_names_its_record_although_the_group_is_mostly_empty() {
+    let (_server, fixture) = Fixture::start(node(), 1).await;
+    commit_up_to_poison(&fixture).await;
+
+    let findings = eventually("the group is stalled", async || {
+        let member_id = fixture.join_classic("billing", "invoicer").await;
+        fixture.leave_classic("billing", &member_id, "closed").await;
+        fixture.produce("orders", 0, 1).await;
+        tokio::time::sleep(STEP).await;
+
+        let findings = fixture.findings().await;
+        findings.iter().any(|finding| finding.kind == "stalled_consumer").then_some(findings)
+    })
+    .await;
+
+    let kinds: Vec<_> = findings.iter().map(|finding| finding.kind.as_str()).collect();
+    assert_eq!(kinds, ["rebalance_loop", "stalled_consumer"]);
+    findings.iter().for_each(|finding| assert_mentions(finding, &["--partition 0 --from 4"]));
+}
+
+#[tokio::test]
+async fn crash_loop_names_its_record_although_its_members_never_leave() {
+    let (_server, fixture) = Fixture::start(node().set("group.min.session.timeout.ms", "100"), 1).await;
+    commit_up_to_poison(&fixture).await;
+
+    let finding = eventually("the group is stalled", async || {
+        fixture.join_classic_for("billing", "invoicer", 1_000).await;
+        fixture.find("stalled_consumer", "billing").await
+    })
+    .await;
+    assert_mentions(&finding, &["come and go", "session timed out", "--partition 0 --from 4"]);
+}
+
+#[tokio::test]
+async fn pause_of_a_batch_job_is_a_notice_that_does_not_advise_deletion() {
+    let (_server, fixture) = Fixture::start(node(), 1).await;
+    fixture.commit("batch", "orders", &[(0, 0)]).await;
+    fixture.leave(fixture.join("batch", "job", "m1").await).await;
+
+    let finding = eventually("the group is inactive", async || {
+        fixture.produce("orders", 0, 1).await;
+        fixture.find("inactive_group", "batch").await
+    })
+    .await;
+    assert_eq!(finding.severity, Severity::Notice);
+
+    // On a slow machine, the departure may no longer be recent.
+    let is_recent = finding.evidence.iter().any(|line| line.starts_with("Its last member"));
+    assert_eq!(finding.remedy.contains("group delete"), !is_recent, "{finding:?}");
+}
+
 #[tokio::test]
 async fn slow_consumer_is_found_and_cleared_while_a_healthy_group_under_the_same_load_yields_nothing() {
     let (_server, fixture) = Fixture::start(node(), 4).await;

@@ -154,9 +154,14 @@ impl Fixture {
 
     /// Joins an empty classic group, and returns the member id.
     pub async fn join_classic(&self, group: &str, client_id: &str) -> String {
+        self.join_classic_for(group, client_id, 600_000).await
+    }
+
+    /// Joins a classic group with a session timeout. It waits until the other members' sessions have ended.
+    pub async fn join_classic_for(&self, group: &str, client_id: &str, session_timeout_ms: i32) -> String {
         let mut request = JoinGroupRequest {
             group_id: group.into(),
-            session_timeout_ms: 600_000,
+            session_timeout_ms,
             rebalance_timeout_ms: 600_000,
             protocol_type: "consumer".into(),
             protocols: vec![JoinGroupRequestProtocol { name: "range".into(), ..Default::default() }],
