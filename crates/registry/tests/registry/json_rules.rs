@@ -73,6 +73,16 @@ const RULES: &str = r##"
     stricter | {"anyOf":[{"properties":{"a":{"const":1}}},{"properties":{"b":{"const":1}}}]} | {"anyOf":[{"properties":{"a":{"const":1}}}]}
     neither | {"additionalProperties":false,"properties":{"a":{}},"required":["a"]} | {"additionalProperties":false}
     stricter | {"anyOf":[{"type":"integer"},{"type":"number"}]} | {"oneOf":[{"type":"integer"},{"type":"number"}]}
+    neither | {"anyOf":[{"properties":{"a":{"type":"string"},"b":{"type":"string"}},"additionalProperties":false},{"properties":{"b":{"type":"string"},"c":{"type":"string"}},"additionalProperties":false}]} | {"anyOf":[{"properties":{"a":{"type":"integer"}},"additionalProperties":false},{"properties":{"b":{"type":"string"},"c":{"type":"string"}},"additionalProperties":false}]}
+    lenient | {"anyOf":[{"properties":{"a":{"type":"string"},"b":{"type":"string"}},"additionalProperties":false},{"properties":{"b":{"type":"string"},"c":{"type":"string"}},"additionalProperties":false}]} | {"anyOf":[{"properties":{"a":{"type":"string"}},"additionalProperties":false},{"properties":{"b":{"type":"string"},"c":{"type":"string"}},"additionalProperties":false}]}
+    lenient | {"anyOf":[{"properties":{"k":{"const":1},"a":{"type":"string"}},"additionalProperties":false},{"properties":{"k":{"const":2}},"additionalProperties":false}]} | {"anyOf":[{"properties":{"k":{"const":1}},"additionalProperties":false},{"properties":{"k":{"const":2}},"additionalProperties":false}]}
+    stricter | {"type":"number"} | {"oneOf":[{"type":"integer"},{"type":"number"}]}
+    stricter | {"type":"object","required":["a","b"]} | {"type":"object","required":["a","b"],"oneOf":[{"required":["a"]},{"required":["b"]}]}
+    stricter | {"type":"string"} | {"oneOf":[{"type":"string"},{"const":"a"}]}
+    looser | {"type":"object","properties":{"k":{"const":1}},"required":["k"]} | {"oneOf":[{"type":"object","properties":{"k":{"const":1}},"required":["k"]},{"type":"object","properties":{"k":{"const":2}},"required":["k"]}]}
+    looser | {"properties":{"k":{"const":1}},"required":["k"]} | {"oneOf":[{"properties":{"k":{"const":1}},"required":["k"]},{"properties":{"k":{"const":2}},"required":["k"]}]}
+    looser | {"type":"null"} | {"oneOf":[{"type":"null"},{"anyOf":[{"type":"string"},{"type":"array"}]}]}
+    both | {"type":"string","format":"date"} | {"type":"string","oneOf":[{"format":"date"},{"format":"time"}]}
     both | {"anyOf":[{"type":"null"},{"type":"number"}]} | {"oneOf":[{"type":"null"},{"type":"number"}]}
     lenient | {"anyOf":[{"properties":{"a":{"const":1}}},{"properties":{"b":{"const":1}}}]} | {"properties":{"a":{"const":1}},"anyOf":[{"properties":{"a":{"const":1}}},{"properties":{"b":{"const":1}}}]}
     neither | {"anyOf":[{"properties":{"a":{"const":1}}},{"required":["b"]}]} | {"properties":{"a":{"const":2}},"anyOf":[{},{"required":["b"]}]}

@@ -4,7 +4,8 @@
 //! every branch of one of the writer's unions. A change is refused if no such proof is found.
 //!
 //! As in Confluent's registry, the rule has three exceptions: `format` is ignored, a property with a default
-//! may become required, and the new or loosened branches of a `oneOf` may overlap.
+//! may become required, and the new or loosened branches of a `oneOf` may overlap. A `oneOf` that is entirely
+//! new is refused if its branches are proved to overlap.
 
 mod children;
 mod conjunction;
@@ -49,7 +50,9 @@ pub(super) fn read_problems(reader: &Graph, writer: &Graph, policy: Policy) -> P
 /// The exceptions that apply, from the fewest to the most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rules {
-    /// Not even that for defaults. This is for the schemas of `not` and `if`, which only test a document.
+    /// Not even that for `format`, which can tell the branches of a `oneOf` apart.
+    WithFormats,
+    /// Not that for defaults. This is for the schemas of `not` and `if`, which only test a document.
     Exact,
     Strict,
     Lenient,
@@ -181,8 +184,13 @@ impl<'a> Comparison<'a> {
 
     /// Returns `true` if every document of the reader's node passes the test of the writer's node.
     fn is_subset(&mut self, reader: NodeId, writer: NodeId) -> Result<bool, Fault> {
+        self.reversed(|this| this.is_superset(writer, reader))
+    }
+
+    /// Runs `compare` with the reader and the writer in each other's place.
+    fn reversed<T>(&mut self, compare: impl FnOnce(&mut Self) -> T) -> T {
         mem::swap(&mut self.reader, &mut self.writer);
-        let result = self.is_superset(writer, reader);
+        let result = compare(self);
         mem::swap(&mut self.reader, &mut self.writer);
         result
     }

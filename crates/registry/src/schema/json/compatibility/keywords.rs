@@ -23,6 +23,11 @@ impl Comparison<'_> {
         stricter.extend(stricter_assertions(reader, &parts, written.types));
         stricter.extend(self.stricter_tests(reader, written)?);
 
+        let has_new_format = reader.format.is_some() && parts.iter().all(|part| part.format != reader.format);
+        if self.rules == Rules::WithFormats && has_new_format && written.types.contains(Types::STRING) {
+            stricter.push("format");
+        }
+
         let message = |keyword| Fault::new(format!("the reader's `{keyword}` is stricter than the writer's"));
         let mut problems = Vec::from_iter(stricter.into_iter().map(message));
         problems.extend(self.missing_value(reader, written));
@@ -128,7 +133,7 @@ impl Comparison<'_> {
     fn compare_required(&self, reader: &Node, parts: &[&Node]) -> Vec<Fault> {
         let is_written = |name: &str| parts.iter().any(|part| part.required.contains(name));
         let has_default = |name: &str| {
-            self.rules != Rules::Exact
+            self.rules > Rules::Exact
                 && reader.properties.get(name).is_some_and(|id| self.reader[*id].has_default)
         };
 

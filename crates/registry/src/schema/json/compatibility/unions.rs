@@ -3,9 +3,9 @@
 use std::ptr;
 
 use super::conjunction::{Conjunction, UnionId};
-use super::{Comparison, Problems, Requirement, Rules};
+use super::{Comparison, Problems, Requirement, Rules, try_any};
 use crate::schema::Fault;
-use crate::schema::json::graph::{Graph, Types, Union};
+use crate::schema::json::graph::{Graph, NodeId, Types, Union};
 
 impl<'a> Comparison<'a> {
     pub(super) fn compare_union(&mut self, union: &'a Union, written: &Conjunction) -> Problems {
@@ -19,7 +19,64 @@ impl<'a> Comparison<'a> {
                  does not",
             )]);
         }
+
+        let is_new = written_unions().next().is_none();
+        if union.is_exclusive
+            && is_new
+            && self.limited_to(Rules::WithFormats, |this| this.overlaps(union, written))?
+        {
+            return Ok(vec![Fault::new(
+                "the reader's new `oneOf` rejects values of the writer that match several alternatives; \
+                 use `anyOf`",
+            )]);
+        }
+
         self.prove(Requirement::Union(union), written)
+    }
+
+    /// Returns `true` if two branches are proved to accept the same document of `written`: one accepts all
+    /// documents of a type, and the other does so too, or accepts a part of them.
+    fn overlaps(&mut self, union: &Union, written: &Conjunction) -> Result<bool, Fault> {
+        // Schemas of objects often omit `type`. Each such branch accepts every string, which nobody writes.
+        let omits_type = written.types == Types::ALL && !written.property_names(self.writer).is_empty();
+        let types = if omits_type { Types::OBJECT } else { written.types };
+
+        for single_type in types.each() {
+            let documents = written.only(single_type);
+            let mut accepting_count = 0;
+            let mut others = Vec::new();
+            for &branch in &union.branches {
+                if self.accepts(branch, &documents)? {
+                    accepting_count += 1;
+                } else {
+                    others.push(branch);
+                }
+            }
+
+            let has_overlap = match accepting_count {
+                0 => false,
+                1 => try_any(others, |branch| self.accepts_part_of(branch, &documents))?,
+                _ => true,
+            };
+            if has_overlap {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns `true` if `branch` has documents of the types of `written`, and all of them are in `written`.
+    fn accepts_part_of(&mut self, branch: NodeId, written: &Conjunction) -> Result<bool, Fault> {
+        // A nested union or test can exclude a type that `types` still has.
+        let own = Conjunction::of(self.reader, [branch]).only(written.types);
+        let has_test = own.nodes(self.reader).any(|node| node.not.is_some() || node.conditional.is_some());
+        if own.types == Types::NONE || !own.open_unions.is_empty() || has_test {
+            return Ok(false);
+        }
+
+        let is_rejected =
+            self.reversed(|this| try_any(&written.parts, |part| Ok(!this.accepts(*part, &own)?)))?;
+        Ok(!is_rejected)
     }
 
     /// Splits a union of the writer, and returns the problems of the first branch that has any.
@@ -79,8 +136,12 @@ impl<'a> Comparison<'a> {
 
         let mut problems =
             vec![Fault::new(format!("no alternative of the reader accepts the writer's {}", written.types))];
-        for (branch, _) in candidates {
+        let similar = Vec::from_iter(candidates.into_iter().map(|(branch, _)| branch));
+        for &branch in &similar {
             problems = self.compare(branch, written)?;
+            if problems.is_empty() {
+                problems = self.compare_lost_properties(branch, &similar, written)?;
+            }
             if problems.is_empty() {
                 return Ok(problems);
             }
@@ -95,6 +156,31 @@ impl<'a> Comparison<'a> {
             }
         }
         Ok(problems)
+    }
+
+    /// Compares the writer's properties that the branch `chosen` lacks with those of the equally `similar`
+    /// branches. For example, `{a, b}` may have become `{b, c}` and lost `a`, or it may have become `{a}`.
+    /// Then `a` must keep its type there.
+    fn compare_lost_properties(
+        &mut self,
+        chosen: NodeId,
+        similar: &[NodeId],
+        written: &Conjunction,
+    ) -> Problems {
+        let reader = self.reader;
+        let kept = Conjunction::of(reader, [chosen]).property_names(reader);
+        let branches = Conjunction::of(reader, similar.iter().copied());
+
+        for &name in written.property_names(self.writer).difference(&kept) {
+            let values = property((self.writer, written), name);
+            for schema in branches.nodes(reader).filter_map(|node| node.properties.get(name)) {
+                let problems = self.compare(*schema, &values)?;
+                if !problems.is_empty() {
+                    return Ok(problems.into_iter().map(|problem| problem.within(name)).collect());
+                }
+            }
+        }
+        Ok(Vec::new())
     }
 }
 
