@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::graph::{ANYTHING, Bound, Conditional, Counts, Graph, Node, NodeId, Types};
 use super::pattern::{Dialect, Pattern};
-use super::payload::{LARGE_INTEGER_MIN, Loss, Payload};
+use super::payload::{LARGE_INTEGER_MIN, Loss, NAN_STAND_IN, Payload};
 use super::value::Number;
 
 /// Maximum nesting of the printed schemas. A deeper one becomes a definition, which bounds the recursion.
@@ -68,7 +68,7 @@ pub(super) fn print(graph: &Graph, reading: Reading) -> Value {
 
 /// Returns `true` if a keyword of `node` itself may accept a value that the schema does not.
 fn has_relaxed_keyword(node: &Node, reading: Reading) -> bool {
-    let may_confuse_values = |value| reading.loss.max(rounded(value).loss) == Loss::Digits;
+    let may_confuse_values = |value| reading.loss.max(rounded(value).loss) >= Loss::Digits;
     let is_only_integer = node.types.intersection(Types::NUMBER) == Types::INTEGER;
     let is_format_unsupported =
         node.format.as_deref().is_some_and(|name| UNSUPPORTED_FORMATS.contains(&name));
@@ -80,7 +80,7 @@ fn has_relaxed_keyword(node: &Node, reading: Reading) -> bool {
         || (is_only_integer && reading.loss >= Loss::Notation)
         || node.minimum.iter().chain(&node.maximum).any(|bound| !is_exact_bound(bound, reading))
         || node.multiple_of.iter().any(|factor| !is_small_factor(factor) || reading.loss >= Loss::Arithmetic)
-        || (node.has_unique_items && reading.loss == Loss::Digits)
+        || (node.has_unique_items && reading.loss >= Loss::Digits)
         || node
             .values
             .iter()
@@ -186,7 +186,13 @@ impl<'a> Printer<'a> {
             let Some(bound) = bound else { continue };
             let keyword =
                 if bound.is_exclusive && is_exact_bound(bound, self.reading) { exclusive } else { inclusive };
-            out[keyword] = rounded(&bound.limit).value;
+            let limit = rounded(&bound.limit).value;
+
+            if self.reading.loss == Loss::NotANumber {
+                add_part(out, json!({ "if": { "const": NAN_STAND_IN }, "else": { keyword: limit } }));
+            } else {
+                out[keyword] = limit;
+            }
         }
 
         let Some(factor) = node.multiple_of.as_ref().filter(|factor| is_small_factor(factor)) else { return };

@@ -19,7 +19,7 @@ const SMALL_COUNT_MAX: u32 = 16;
 const CLASSES: [(&str, [&str; 2]); 6] = [
     (r"\d", ["[0-9]", r"\p{Nd}"]),
     (r"\D", ["[^0-9]", r"\P{Nd}"]),
-    (r"\s", ["[[:space:]]", r"[[:space:]\p{Z}\x85\uFEFF]"]),
+    (r"\s", ["[[:space:]]", r"[[:space:]\p{Z}\x1C-\x1F\x85\uFEFF]"]),
     (r"\S", ["[^[:space:]]", r"[^[:space:]\p{Z}\x85]"]),
     (r"\w", ["[A-Za-z0-9_]", r"[\p{L}\p{N}_]"]),
     (r"\W", ["[^A-Za-z0-9_]", r"[^\p{L}\p{N}_]"]),
@@ -149,16 +149,32 @@ fn translate(pattern: &str, dialect: Dialect) -> Option<String> {
                 is_in_brackets = token == "[";
                 out += token;
             }
+            // With the flag `x`, only some engines ignore the spaces within brackets.
+            "(" if !is_in_brackets && sets_verbose_flag(rest) => return None,
             "$" if !is_in_brackets => out += &end_anchor(dialect),
             // These are literal in `[\w-.]` and `^{[a-z]+}$`.
             "-" if is_class(previous) || is_class(first_token(rest)) => out += r"\-",
-            "{" if rest.starts_with(',') && !is_in_brackets => return None,
+            "{" if !is_in_brackets && is_disputed_count(rest) => return None,
             "{" if !rest.starts_with(|first: char| first.is_ascii_digit()) => out += r"\{",
             _ => out += &translate_escape(token, dialect).unwrap_or_else(|| token.to_owned()),
         }
         previous = token;
     }
     Some(out)
+}
+
+/// Returns `true` if the text after a `{` is a count for some engines and literal for others, as in `a{,2}`
+/// and `a{1, 2}`.
+fn is_disputed_count(after_brace: &str) -> bool {
+    let after_digits = after_brace.trim_start_matches(|next: char| next.is_ascii_digit() || next == ',');
+    let has_space = after_digits.len() < after_brace.len() && after_digits.starts_with(char::is_whitespace);
+    after_brace.starts_with(',') || has_space
+}
+
+/// Returns `true` if the text after a `(` has flags that include `x`, as in `(?ix)` and `(?x:a)`.
+fn sets_verbose_flag(after_parenthesis: &str) -> bool {
+    let Some(flags) = after_parenthesis.strip_prefix('?') else { return false };
+    flags.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'x')
 }
 
 /// Returns the translation of `$`.

@@ -2,13 +2,15 @@
 
 use serde_json::{Map, Value};
 
-use super::value::parse_document;
+use super::value::{parse_document, replace_non_finite};
 use crate::decimal::Decimal;
 use crate::schema::Fault;
 use crate::schema::document::Document;
 
 /// Magnitude from which the validator's division of doubles may be wrong for integers.
 pub(super) const LARGE_INTEGER_MIN: f64 = (1_u64 << 52) as f64;
+/// The number that stands for Python's `NaN`: a fraction that no real payload is likely to have.
+pub(super) const NAN_STAND_IN: f64 = 1.234_567_890_123e-300;
 
 /// The loss when the validator reads a number, in ascending order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,6 +22,8 @@ pub(super) enum Loss {
     Arithmetic,
     /// The number becomes equal to others.
     Digits,
+    /// `NaN` becomes [`NAN_STAND_IN`]. In Python it is within every bound.
+    NotANumber,
 }
 
 pub(super) struct Payload {
@@ -31,10 +35,15 @@ pub(super) struct Payload {
 }
 
 impl Payload {
-    /// Errors: the text is not JSON, or exceeds a limit.
+    /// Errors: the text is not JSON, apart from Python's `NaN` and `Infinity`, or exceeds a limit.
     pub fn parse(text: &[u8]) -> Result<Self, Fault> {
+        let document = parse_document(text).or_else(|fault| {
+            let Ok(text) = str::from_utf8(text) else { return Err(fault) };
+            parse_document(replace_non_finite(text, stand_in).as_bytes())
+        })?;
+
         let mut payload = Self { value: Value::Null, loss: Loss::None, is_printable_ascii: true };
-        payload.value = payload.convert(parse_document(text)?);
+        payload.value = payload.convert(document);
         Ok(payload)
     }
 
@@ -64,6 +73,15 @@ impl Payload {
     }
 }
 
+/// Returns a number of JSON for `NaN`, `Infinity` or `-Infinity`. Its spaces keep `1NaN` malformed.
+fn stand_in(token: &str) -> String {
+    match token {
+        "NaN" => format!(" {NAN_STAND_IN:e} "),
+        "Infinity" => " 1e999 ".to_owned(),
+        _ => " -1e999 ".to_owned(),
+    }
+}
+
 fn is_printable_ascii(text: &str) -> bool {
     text.bytes().all(|byte| (b' '..=b'~').contains(&byte))
 }
@@ -72,6 +90,10 @@ fn is_printable_ascii(text: &str) -> bool {
 /// order of two numbers, so a number that is within an inclusive bound stays within it.
 fn round(text: &str) -> (Value, Loss) {
     let nearest: f64 = text.parse().expect("Rust parses every number of JSON");
+    if nearest.to_bits() == NAN_STAND_IN.to_bits() {
+        return (nearest.into(), Loss::NotANumber);
+    }
+
     let double = nearest.clamp(f64::MIN, f64::MAX);
     let is_large = double.abs() >= LARGE_INTEGER_MIN;
 

@@ -164,8 +164,13 @@ impl PartialEq for Number {
 
 impl Eq for Number {}
 
-/// Turns `NaN` and `Infinity`, which Python writes for a default, into strings, as Confluent's registry does.
+/// Turns `NaN` and `Infinity`, which Python writes, into strings, as Confluent's registry does in a schema.
 pub(super) fn quote_non_finite(text: &str) -> Cow<'_, str> {
+    replace_non_finite(text, |token| format!("\"{token}\""))
+}
+
+/// Replaces each `NaN`, `Infinity` and `-Infinity` that is not within a string.
+pub(super) fn replace_non_finite(text: &str, replacement: fn(&str) -> String) -> Cow<'_, str> {
     static TOKEN: LazyLock<regex::Regex> = LazyLock::new(|| {
         regex::Regex::new(r#""(?:[^"\\]|\\.)*"|NaN|-?Infinity"#).expect("the pattern is valid")
     });
@@ -176,7 +181,7 @@ pub(super) fn quote_non_finite(text: &str) -> Cow<'_, str> {
 
     TOKEN.replace_all(text, |found: &regex::Captures<'_>| {
         let token = &found[0];
-        if token.starts_with('"') { token.to_owned() } else { format!("\"{token}\"") }
+        if token.starts_with('"') { token.to_owned() } else { replacement(token) }
     })
 }
 
