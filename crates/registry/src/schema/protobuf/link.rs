@@ -83,6 +83,11 @@ pub(super) fn has_presence(field: &FieldDescriptor) -> bool {
     if was_plain_in_proto3 { field.kind().as_message().is_some() } else { field.supports_presence() }
 }
 
+/// Returns `true` if the strings of `field` may hold any bytes, because its file was declared as proto2.
+pub(super) fn allows_invalid_utf8(field: &FieldDescriptor) -> bool {
+    field.parent_file().file_descriptor_proto().syntax() == "proto2"
+}
+
 fn read(text: &str) -> Result<Definition, Fault> {
     let Some(descriptor) = as_descriptor(text) else {
         let mut definition = parse::parse(text)?;
@@ -138,9 +143,12 @@ fn relax(file: &mut FileDescriptorProto) {
         }
     });
 
+    // No syntax means proto2 as well. `allows_invalid_utf8` tells a converted file by that difference.
     let is_converted = needs_proto2 && file.syntax() == "proto3";
     if is_converted {
         file.syntax = None;
+    } else if file.syntax.is_none() {
+        file.syntax = Some("proto2".to_owned());
     }
     for_each_field(file, &mut |field| {
         // The library would not find the renamed value.

@@ -8,6 +8,7 @@ use prost_reflect::prost::encoding::{WireType, encode_key, encode_varint};
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::{Value, json};
 
+use super::link::allows_invalid_utf8;
 use crate::schema::{Fault, NESTING_MAX, check_depth, read_varint, read_zigzag, take};
 
 /// Maximum size in bytes and nesting of a payload that is read without a schema.
@@ -90,7 +91,7 @@ fn check_field(
             Err(Fault::new(format!("the wire type {wire_type:?} does not fit {kind:?}")))
         }
         Kind::Message(it) => check_message(it, &mut read_sized(bytes)?, None, depth + 1),
-        Kind::String => {
+        Kind::String if !allows_invalid_utf8(field) => {
             str::from_utf8(read_sized(bytes)?).map(drop).map_err(|_| Fault::new("a string is not UTF-8"))
         }
         _ => read_value(wire_type, bytes).map(drop),
