@@ -57,8 +57,6 @@ class Protoc:
         # Confluent's Java client writes a map's entry out as a message with the option `map_entry`, which
         # protoc forbids in a text. Another option takes its place, and `protoc-output` changes that back.
         masked = re.sub(r"\bmap_entry\b", "no_standard_descriptor_accessor", text)
-        # The same holds for the option that marks a group which is written out.
-        masked = masked.replace("features = { message_encoding: DELIMITED }", "retention = RETENTION_RUNTIME")
 
         source = self.directory / name
         source.parent.mkdir(parents=True, exist_ok=True)

@@ -20,6 +20,7 @@ IMPORTED_TYPES = {
 
 PACKAGES = ["", "p", "shop", "shop.orders.v1", "shop.shop", "Item"]
 MESSAGE_NAMES = ["Created", "Deleted", "Item", "Money", "LogEntry", "shop", "common", "Type_2"]
+GROUP_PREFIX = "Part"
 # As the first word of a field, these need a qualifier.
 KEYWORD_NAMES = ["string", "message", "optional", "group", "map", "stream"]
 FIELD_NAMES = ["name", "user_id", "createdAt", "URL", "x_2y", "_hidden", "package", "option", "max", "to"]
@@ -273,7 +274,7 @@ class Schema:
     def _group(self, scope, label):
         number = next(self._serials)
         fields = [self._field(scope, self._label()) for _ in range(self._pick([0, 1, 2]))]
-        return self._block(f"{label}group Part{number} = {number}", fields)
+        return self._block(f"{label}group {GROUP_PREFIX}{number} = {number}", fields)
 
     def _extension(self, scope):
         ranges = self._pick(["3000", "3000 to max", "4000, 3000 to 3009"])

@@ -15,7 +15,7 @@ import pytest
 from ottla_compat.lib import wire
 from ottla_compat.schemas import oracles
 from ottla_compat.schemas.generated import COUNTS, Failures, Subject, consume, seeds, variants
-from ottla_compat.schemas.protobuf_generator import MONEY, RULES, Schema
+from ottla_compat.schemas.protobuf_generator import GROUP_PREFIX, MONEY, RULES, Schema
 from ottla_compat.schemas.registry import Registry
 
 pytestmark = pytest.mark.ottla_only
@@ -77,6 +77,11 @@ class Comparison:
         for form, normalize in registrations:
             name = f"protobuf-{seed}-{form}-{'normalized' if normalize else 'declared'}"
             subject = Subject(self.registry, name, "PROTOBUF", references, normalize)
+
+            if form == "descriptor" and has_group_before_message(linked["messages"]):
+                with self.failures.rule("a descriptor without a text for both parsers is refused", name):
+                    assert subject.is_invalid(descriptor)
+                continue
 
             facts = linked["facts"]
             if form == "descriptor":
@@ -164,6 +169,17 @@ def indexes(schema, declarations):
 
     found = dict(walk(declarations, "", []))
     return {message.path: found.get(message.path) for message in schema.messages}
+
+
+def has_group_before_message(declarations):
+    """Such a group has a position, but Wire counts no `group`, and protoc reads no other form of one."""
+    has_group = False
+    for declaration in declarations:
+        if declaration["name"].startswith(GROUP_PREFIX):
+            has_group = True
+        elif has_group and not declaration["mapEntry"]:
+            return True
+    return any(has_group_before_message(declaration["nested"]) for declaration in declarations)
 
 
 def without_map_entries(declarations):

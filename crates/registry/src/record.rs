@@ -69,6 +69,8 @@ pub(crate) struct Schema {
     pub normalized_fingerprint: OnceLock<Option<[u8; 32]>>,
     /// The same with the message indexes of `protoc`.
     pub compiled_fingerprint: OnceLock<Option<[u8; 32]>>,
+    /// The same without indexes for maps and groups.
+    pub unpositioned_fingerprint: OnceLock<Option<[u8; 32]>>,
 }
 
 impl Schema {
@@ -98,6 +100,7 @@ impl Schema {
             fingerprint: OnceLock::new(),
             normalized_fingerprint: OnceLock::new(),
             compiled_fingerprint: OnceLock::new(),
+            unpositioned_fingerprint: OnceLock::new(),
         }
     }
 

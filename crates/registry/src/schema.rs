@@ -78,9 +78,12 @@ pub(crate) enum Form {
     Sorted,
     /// Sorted, and the entries of Protobuf's maps have no index. Java counts so with `normalize.schemas`.
     Normalized,
-    /// Sorted, and Protobuf's messages have the indexes that `protoc` gives them, unless Java would read one
-    /// of those as another message. It serves only to compare.
+    /// Sorted, and Protobuf's messages have the indexes that `protoc` gives them. If Java would read one of
+    /// those as another message, the schema equals no class. It serves only to compare.
     Compiled,
+    /// Sorted, and neither the entries of Protobuf's maps nor its groups have an index. It serves only to
+    /// explain why a version does not match.
+    Unpositioned,
 }
 
 /// The position of the types of `map<>` and `group` fields in a Protobuf descriptor.
@@ -219,7 +222,11 @@ impl Parsed {
 
     /// Errors: the schema breaks a rule that applies only to new input, such as the syntax of Avro's names.
     pub fn check_new(&self) -> Result<(), Fault> {
-        if let Format::Avro(schema) = &self.0 { schema.check_new() } else { Ok(()) }
+        match &self.0 {
+            Format::Avro(schema) => schema.check_new(),
+            Format::Protobuf(schema) => schema.check_new(),
+            Format::Json(_) => Ok(()),
+        }
     }
 
     /// Returns a Protobuf schema as a `FileDescriptorProto` in base64, and `None` for other formats.
@@ -284,10 +291,7 @@ impl Parsed {
         match &self.0 {
             Format::Avro(schema) => schema.decode(payload, Some(style)),
             Format::Protobuf(schema) => schema.decode(indexes, payload),
-            Format::Json(_) => {
-                json::check_syntax(payload)?;
-                Ok(compact_json(&String::from_utf8_lossy(payload)))
-            }
+            Format::Json(_) => json::decode(payload),
         }
     }
 
@@ -306,6 +310,8 @@ impl Parsed {
             Format::Avro(schema) => schema.encode(&Document::parse(text)?, style, out),
             Format::Protobuf(schema) => schema.encode(message, &Document::parse(text)?, out),
             Format::Json(schema) => {
+                // Validation accepts Python's `NaN`, which most consumers cannot read.
+                json::check_syntax(text)?;
                 schema.validate(text)?;
                 out.extend(compact_json(&String::from_utf8_lossy(text)).bytes());
                 Ok(())

@@ -3,7 +3,6 @@ import com.google.protobuf.AnyProto;
 import com.google.protobuf.ByteString;
 import com.google.protobuf.DescriptorProtos;
 import com.google.protobuf.DescriptorProtos.DescriptorProto;
-import com.google.protobuf.DescriptorProtos.FieldDescriptorProto;
 import com.google.protobuf.DescriptorProtos.FileDescriptorProto;
 import com.google.protobuf.DescriptorProtos.FileDescriptorSet;
 import com.google.protobuf.Descriptors.Descriptor;
@@ -54,11 +53,10 @@ final class DescriptorOracle {
         return Map.of("messages", declarations(file.getMessageTypes()), "facts", oracle.facts);
     }
 
-    /** Returns the only file of protoc's output, with the options that `Protoc.compile` has masked. */
+    /** Returns the only file of protoc's output, with the option that `Protoc.compile` has masked. */
     static byte[] fromProtoc(String output) throws IOException {
         var file = FileDescriptorSet.parseFrom(Base64.getDecoder().decode(output)).getFile(0).toBuilder();
         file.getMessageTypeBuilderList().forEach(DescriptorOracle::unmaskMessage);
-        file.getExtensionBuilderList().forEach(DescriptorOracle::unmaskField);
         return file.build().toByteArray();
     }
 
@@ -66,16 +64,7 @@ final class DescriptorOracle {
         if (message.getOptions().getNoStandardDescriptorAccessor()) {
             message.getOptionsBuilder().clearNoStandardDescriptorAccessor().setMapEntry(true);
         }
-        message.getFieldBuilderList().forEach(DescriptorOracle::unmaskField);
-        message.getExtensionBuilderList().forEach(DescriptorOracle::unmaskField);
         message.getNestedTypeBuilderList().forEach(DescriptorOracle::unmaskMessage);
-    }
-
-    private static void unmaskField(FieldDescriptorProto.Builder field) {
-        if (field.getOptions().hasRetention()) {
-            field.getOptionsBuilder().clearRetention();
-            field.setType(FieldDescriptorProto.Type.TYPE_GROUP);
-        }
     }
 
     private static List<Declaration> declarations(List<Descriptor> messages) {

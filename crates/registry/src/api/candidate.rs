@@ -204,7 +204,7 @@ impl<'a> Call<'a> {
         })
     }
 
-    pub(super) fn parse_candidate(&self, context: &str, given: Schema, form: Form) -> Candidate {
+    fn parse_candidate(&self, context: &str, given: Schema, form: Form) -> Candidate {
         let parse = || -> Result<_, ApiError> {
             if given.references.len() > IMPORT_COUNT_MAX {
                 return Err(Fault::limit(format!("a schema may have {IMPORT_COUNT_MAX} references")).into());
@@ -249,7 +249,7 @@ impl<'a> Call<'a> {
         versions: &[&'a Version],
         config: &Config,
     ) -> Result<Option<&'a Version>, ApiError> {
-        let Schema { schema_type, text, references, metadata, rule_set, .. } = &candidate.given;
+        let Schema { schema_type, text, .. } = &candidate.given;
         let counts_entries =
             candidate.is_serialized() || (text.contains("map_entry") && candidate.form != Form::Normalized);
         if *schema_type != SchemaType::Protobuf || !counts_entries {
@@ -263,15 +263,68 @@ impl<'a> Call<'a> {
         });
         let Some(first) = sources.first() else { return Ok(None) };
 
-        let given = Schema::new(
-            *schema_type,
-            Arc::clone(text),
-            references.clone(),
-            [metadata.clone(), rule_set.clone()],
-        );
-        let compiled = self.parse_candidate(first.context(), given, Form::Compiled);
-        compiled.check_searched()?;
+        let compiled = self.in_form(first.context(), candidate, Form::Compiled)?;
         Ok(self.find_registered(&compiled, &sources, config)?)
+    }
+
+    /// Returns one of `versions` that has the candidate's Protobuf messages, but at other indexes, because
+    /// only one of the two counts a map or a group.
+    pub(super) fn find_with_other_indexes(
+        &self,
+        candidate: &Candidate,
+        versions: &[&'a Version],
+    ) -> Result<Option<&'a Version>, ApiError> {
+        let mut similar = versions.to_vec();
+        similar.retain(|version| {
+            let stored = &version.schema;
+            stored.schema_type == SchemaType::Protobuf
+                && (stored.text.contains("map") || stored.text.contains("group "))
+        });
+        let Some(first) = similar.first() else { return Ok(None) };
+        let context = first.context();
+
+        let unpositioned = self.in_form(context, candidate, Form::Unpositioned)?;
+        let Some(found) = self.find_with(&unpositioned, &similar, &|_| true)? else { return Ok(None) };
+
+        // That search also ignores the attributes and the order of fields, which may be the real difference.
+        let form = if candidate.form == Form::Declared { Form::Sorted } else { candidate.form };
+        let sorted = self.in_form(context, candidate, form)?;
+        let has_same_indexes = self.find_with(&sorted, &similar, &|_| true)?.is_some();
+        Ok(if has_same_indexes { None } else { Some(found) })
+    }
+
+    /// Returns `true` if the candidate is `known` with its nested messages moved before the maps and groups.
+    /// The two have the same fingerprint, but clients agree only on the candidate's message indexes.
+    /// Another registry has moved the maps of its texts itself, so its versions never count.
+    pub(super) fn settles_indexes(&self, candidate: &Candidate, known: &Version) -> Result<bool, WorkError> {
+        let is_adopted = known.user.is_empty();
+        if known.schema.schema_type != SchemaType::Protobuf || is_adopted || candidate.has_text_of(known) {
+            return Ok(false);
+        }
+
+        let has_agreed_indexes = |schema: &Schema| -> Result<bool, WorkError> {
+            let fingerprint =
+                |form| stored_fingerprint(self.state, known.context(), schema, form, self.workers);
+            Ok(fingerprint(Form::Sorted)? == fingerprint(Form::Compiled)?)
+        };
+        Ok(!has_agreed_indexes(&known.schema)?
+            && has_agreed_indexes(&candidate.with_attributes([None, None]))?)
+    }
+
+    /// Returns the candidate in another form. Errors: no worker is available.
+    pub(super) fn in_form(
+        &self,
+        context: &str,
+        candidate: &Candidate,
+        form: Form,
+    ) -> Result<Candidate, ApiError> {
+        let Schema { schema_type, text, references, metadata, rule_set, .. } = &candidate.given;
+        let attributes = [metadata.clone(), rule_set.clone()];
+        let given = Schema::new(*schema_type, Arc::clone(text), references.clone(), attributes);
+
+        let converted = self.parse_candidate(context, given, form);
+        converted.check_searched()?;
+        Ok(converted)
     }
 
     /// Returns the one of `versions` that is the candidate: with exactly its attributes, or else with further
@@ -366,7 +419,11 @@ fn has_same_fingerprint(
     workers: &Workers,
 ) -> Result<bool, WorkError> {
     let Ok((source, own)) = &candidate.parsed else { return Ok(false) };
-    let Some(stored) = stored_fingerprint(state, candidate, version, workers)? else { return Ok(false) };
+    let Some(stored) =
+        stored_fingerprint(state, version.context(), &version.schema, candidate.form, workers)?
+    else {
+        return Ok(false);
+    };
     if stored == *own {
         return Ok(true);
     }
@@ -375,25 +432,26 @@ fn has_same_fingerprint(
     Ok(source.schema_type() != SchemaType::Protobuf && workers.former_fingerprint(source)? == Some(stored))
 }
 
-/// Returns the fingerprint of `version` to compare with the candidate's, or `None` if it does not parse.
+/// Returns the fingerprint of `schema` to compare with a candidate in `form`, or `None` if it does not parse.
 fn stored_fingerprint(
     state: &State,
-    candidate: &Candidate,
-    version: &Version,
+    context: &str,
+    schema: &Schema,
+    form: Form,
     workers: &Workers,
 ) -> Result<Option<[u8; 32]>, WorkError> {
     // Another registry normalizes differently, so its text is sorted again. Its messages keep their indexes.
-    let schema = &version.schema;
-    let (form, cache) = match candidate.form {
+    let (form, cache) = match form {
         Form::Declared => (Form::Declared, &schema.fingerprint),
         Form::Sorted | Form::Normalized => (Form::Sorted, &schema.normalized_fingerprint),
         Form::Compiled => (Form::Compiled, &schema.compiled_fingerprint),
+        Form::Unpositioned => (Form::Unpositioned, &schema.unpositioned_fingerprint),
     };
     if let Some(known) = cache.get() {
         return Ok(*known);
     }
 
-    let Ok(source) = state.source(version.context(), schema) else { return Ok(None) };
+    let Ok(source) = state.source(context, schema) else { return Ok(None) };
     let computed = match workers.fingerprint(&source, form) {
         Err(error @ WorkError::Unavailable(_)) => return Err(error),
         // The pool remembers this for a while, and then tries again.

@@ -296,6 +296,7 @@ fn with_moved_reference(referrer: &Version, from: &Version, to: &Version) -> Ver
         fingerprint: OnceLock::new(),
         normalized_fingerprint: OnceLock::new(),
         compiled_fingerprint: OnceLock::new(),
+        unpositioned_fingerprint: OnceLock::new(),
     };
     Version { schema: Arc::new(schema), ..referrer.clone() }
 }

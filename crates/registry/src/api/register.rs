@@ -47,23 +47,41 @@ impl<'a> Call<'a> {
         // Any version that matches now has other message indexes than the producer. Confluent's registry
         // returns it regardless, so the producers of an adopted version must keep getting it.
         if is_sorted {
-            let normalized =
-                self.parse_candidate(subject::split(&subject).0, candidate.given, Form::Normalized);
+            let normalized = self.in_form(subject::split(&subject).0, &candidate, Form::Normalized)?;
             if let Some(found) = self.find(&normalized, &versions)? {
                 let is_adopted = found.user.is_empty();
                 if is_adopted {
                     return self.described(found);
                 }
-                return Err(Code::SchemaNotFound.error(
-                    "Schema not found. A version differs only in the positions of its nested messages, so \
-                     consumers could read one as another. Declare nested messages before maps, or set \
-                     normalize.schemas=true in a Java producer.",
-                ));
             }
-            normalized.source()?;
         }
 
-        Err(Code::SchemaNotFound.error("Schema not found"))
+        Err(self.explain_indexes(Code::SchemaNotFound.error("Schema not found"), &candidate, &versions))
+    }
+
+    /// Adds the cause and the remedy to `refusal`, if one of `versions` differs from the candidate only in
+    /// its message indexes. The sender may have compiled its class from that very version.
+    fn explain_indexes(
+        &self,
+        refusal: ApiError,
+        candidate: &Candidate,
+        versions: &[&'a Version],
+    ) -> ApiError {
+        let number = match self.find_with_other_indexes(candidate, versions) {
+            Ok(Some(version)) => version.number,
+            Ok(None) => return refusal,
+            Err(error) => return error,
+        };
+
+        let message = format!(
+            "{}. Version {number} has the same messages, but those after a map or a group have other \
+             positions there, so consumers could read one as another. In the .proto file, declare nested \
+             messages before maps and groups, then register that file and generate the class from it. Or \
+             register the class once: run its producer with auto.register.schemas=true while the subject is \
+             writable. For a version with `map<>`, a Java producer can instead set normalize.schemas=true.",
+            refusal.message.trim_end_matches('.')
+        );
+        ApiError { message, ..refusal }
     }
 
     pub(super) fn test_compatibility(&self, name: &str, version: Option<&str>) -> Result<Value, ApiError> {
@@ -116,7 +134,11 @@ impl<'a> Call<'a> {
         let config = Config::of(self.state, &subject);
         let mode = Mode::of(self.state, &subject);
         let candidate = self.candidate(&subject, &body, &config)?;
-        if let Some(known) = self.find_requested(&subject, &body, &candidate, &config)? {
+        let accepts_any_version = body.id.is_none() && body.version.is_none();
+        let requested = self.find_requested(&subject, &body, &candidate, &config)?;
+        if let Some(known) = requested
+            && !(accepts_any_version && self.settles_indexes(&candidate, known)?)
+        {
             return self.registered(known, &candidate);
         }
 
@@ -133,9 +155,15 @@ impl<'a> Call<'a> {
                 self.registered(&version, &candidate)
             }
             // A producer that cannot get a version with its own message indexes keeps the one that it had.
-            Err(error) if error.status() < 500 && body.id.is_none() && body.version.is_none() => {
+            Err(error) if error.status() < 500 && accepts_any_version => {
+                if let Some(known) = requested {
+                    return self.registered(known, &candidate);
+                }
+
                 let live = self.versions(&subject, false).unwrap_or_default();
-                let known = self.find_source_of_class(&candidate, &live, &config)?.ok_or(error)?;
+                let Some(known) = self.find_source_of_class(&candidate, &live, &config)? else {
+                    return Err(self.explain_indexes(error, &candidate, &live));
+                };
 
                 // Java counts in the text of the response, if that has one.
                 if candidate.is_serialized() {
@@ -279,7 +307,13 @@ impl<'a> Call<'a> {
         config: &Config,
     ) -> Result<Option<&'a Version>, ApiError> {
         let own = self.versions(subject, true).unwrap_or_default();
-        let same = self.find_with(candidate, &own, &|version| version.schema.has_same_attributes(schema))?;
+        let mut same =
+            self.find_with(candidate, &own, &|version| version.schema.has_same_attributes(schema))?;
+        if let Some(known) = same
+            && self.settles_indexes(candidate, known)?
+        {
+            same = None;
+        }
         let same = same.or_else(|| self.find_anywhere(subject::split(subject).0, candidate, schema));
         if same.is_some() {
             return Ok(same);

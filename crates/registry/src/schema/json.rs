@@ -138,6 +138,17 @@ pub(super) fn check_syntax(payload: &[u8]) -> Result<(), Fault> {
     value::parse_document(payload).map(drop)
 }
 
+/// Returns a payload as compact JSON, with Python's `NaN` and `Infinity` as strings.
+///
+/// Errors: the payload is otherwise not JSON, or exceeds a limit.
+pub(super) fn decode(payload: &[u8]) -> Result<String, Fault> {
+    let text = str::from_utf8(payload).map_err(|error| Fault::new(format!("it is not JSON: {error}")))?;
+    let quoted = value::quote_non_finite(text);
+
+    check_syntax(quoted.as_bytes())?;
+    Ok(compact_json(&quoted))
+}
+
 /// Removes the white space between the tokens of valid JSON. The order of keys and the digits of numbers
 /// stay.
 #[must_use]

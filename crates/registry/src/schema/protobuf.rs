@@ -8,6 +8,7 @@ mod compatibility;
 mod definition;
 mod elements;
 mod from_json;
+mod groups;
 mod indexes;
 mod link;
 mod options;
@@ -25,7 +26,7 @@ use base64::engine::general_purpose::STANDARD;
 use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
 
 use self::definition::{Definition, ImportKind, for_each_scope, move_last, qualify};
-use self::indexes::Messages;
+use self::indexes::{Messages, ORDER_ADVICE};
 use self::link::{add_file, as_descriptor};
 use self::print::{Names, print};
 pub(crate) use self::wire::{read_indexes, without_schema};
@@ -107,7 +108,17 @@ impl Protobuf {
         if form != Form::Declared {
             arranged.sort_all_enum_values();
         }
-        canonical_text(arranged)
+
+        let text = canonical_text(arranged);
+        if form == Form::Compiled && self.definition.has_ambiguous_index() {
+            return format!("// ambiguous\n{text}");
+        }
+        text
+    }
+
+    /// Errors: Wire or `protoc` could not read the text, because of a group.
+    pub fn check_new(&self) -> Result<(), Fault> {
+        groups::check_portable(&self.definition.arranged(Form::Declared))
     }
 
     /// Returns the descriptor in base64.
@@ -147,7 +158,7 @@ impl Protobuf {
         {
             return Err(Fault::new(format!(
                 "its message is ambiguous: the indexes {indexes:?} mean {} in Java, but {} in Python, Go and \
-                 .NET; declare nested messages before maps",
+                 .NET; {ORDER_ADVICE}",
                 first.full_name(),
                 second.full_name()
             )));

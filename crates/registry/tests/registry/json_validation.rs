@@ -1,6 +1,6 @@
 //! The JSON schemas that are accepted, and their verdicts on payloads.
 
-use ottla_registry::schema::SchemaType;
+use ottla_registry::schema::{JsonStyle, SchemaType};
 use serde_json::json;
 
 use crate::{Registry, parse};
@@ -70,6 +70,13 @@ fn payload_that_one_serializer_accepts_is_valid() {
         {"pattern":"^\\w+$"} | "Zoë" | "Zoë!"
         {"pattern":"^\\<\\p{Punct}\\>$"} | "<$>" | "<a>"
         {"pattern":"^\\p{digit}$"} | "٣" | "é"
+        {"pattern":"^\\s$"} | "\u001c" | "\u001b"
+        {"type":"string","pattern":"(?x)^[ a]$"} | " " | 1
+        {"type":"string","pattern":"^a{1, 2}$"} | "a{1, 2}" | 1
+        {"items":{"type":"number","minimum":1,"maximum":2}} | [NaN,1] | [NaN,0]
+        {"minimum":0} | Infinity | -Infinity
+        {"type":"number"} | NaN | 1NaN
+        {"type":["number","string"],"enum":["NaN"]} | "NaN" | NaN
         {"maxLength":2} | "\ud83d\ude00\ud83d" | "ab\ud83d"
     "#,
     );
@@ -131,6 +138,15 @@ fn versions_differ_by_the_exact_values_of_their_numbers() {
 
     registry.adopt("rounded", 7, &body("1.0"));
     assert_eq!(registry.register("rounded", &body("1.000000000000000001")), 7);
+}
+
+#[test]
+fn non_finite_numbers_of_a_payload_are_shown_but_not_written() {
+    let schema = parse(SchemaType::Json, "{}").unwrap();
+    let payload = br#"{"a": NaN}"#;
+
+    assert_eq!(schema.decode(&[], payload, JsonStyle::Plain).unwrap(), r#"{"a":"NaN"}"#);
+    assert!(schema.encode(payload, None, JsonStyle::Plain, &mut Vec::new()).is_err());
 }
 
 #[test]

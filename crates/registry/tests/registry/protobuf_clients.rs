@@ -82,10 +82,111 @@ fn payload_decides_between_the_countings_of_clients() {
     // An empty payload fits both messages.
     assert_eq!(schema.validate(&[0, 1], b""), Ok(()));
     assert!(decode(1, b"").unwrap_err().to_string().contains("ambiguous"));
+}
 
-    let mut record = Vec::new();
-    schema.encode(b"{}", Some("Events.Deleted"), JsonStyle::Plain, &mut record).unwrap();
-    assert_eq!(record, [4, 0, 2]);
+/// Returns a text whose nested messages have the same indexes for all clients.
+fn events_with_map_last() -> String {
+    events("").replace("} }", &format!("}} {MAP} }}"))
+}
+
+#[test]
+fn message_is_written_only_if_clients_agree_on_its_indexes() {
+    let encode = |text: &str, name| {
+        let mut record = Vec::new();
+        protobuf(text).encode(b"{}", Some(name), JsonStyle::Plain, &mut record).map(|()| record)
+    };
+
+    for name in ["Events.Created", "Events.Deleted"] {
+        let fault = encode(&events(MAP), name).unwrap_err();
+        assert!(fault.to_string().contains("declare nested messages before maps"), "{fault}");
+    }
+    assert_eq!(encode(&events(MAP), "Events"), Ok(vec![0]));
+    assert_eq!(encode(&events_with_map_last(), "Events.Deleted"), Ok(vec![4, 0, 2]));
+    assert_eq!(encode(&events(WRITTEN_OUT), "Events.Deleted"), Ok(vec![4, 0, 4]));
+}
+
+#[test]
+fn refusal_of_a_class_with_other_indexes_has_advice_that_works() {
+    let class_of = |text: &str| body(&protobuf(text).serialized().unwrap());
+    let is_explained = |registry: &Registry, line: &str, class: &Value| {
+        let response = registry.decide(line, class).response;
+        assert_ne!(response.status, 200, "{line}");
+        response.body.contains("Version 1 has the same messages")
+    };
+
+    for text in [events(MAP), "message M { optional group G = 1 {} message A {} message B {} }".to_owned()] {
+        let mut registry = Registry::new();
+        assert_eq!(registry.register("s", &body(&text)), 1);
+        registry.send("PUT /mode/s", &json!({ "mode": "READONLY" }));
+
+        for line in ["POST /subjects/s", "POST /subjects/s?normalize=true", "POST /subjects/s/versions"] {
+            assert!(is_explained(&registry, line, &class_of(&text)), "{line}: {text}");
+            assert!(!is_explained(&registry, line, &class_of(&(text.clone() + "message Added {}"))));
+        }
+    }
+
+    let mut registry = Registry::new();
+    assert_eq!(registry.register("s", &body(&events(MAP))), 1);
+    assert_eq!(registry.register("s", &class_of(&events(MAP))), 2);
+    assert_eq!(registry.send("POST /subjects/s", &class_of(&events(MAP)))["id"], 2);
+
+    for _ in 0..2 {
+        assert_eq!(registry.register("s", &body(&events_with_map_last())), 3);
+    }
+    assert_eq!(registry.send("POST /subjects/s", &class_of(&events_with_map_last()))["id"], 3);
+}
+
+#[test]
+fn other_place_of_a_map_adds_no_version_that_is_ambiguous_or_forbidden() {
+    let mut registry = Registry::new();
+    assert_eq!(registry.register("agreed", &body(&events_with_map_last())), 1);
+    assert_eq!(registry.register("agreed", &body(&events(MAP))), 1);
+
+    assert_eq!(registry.register("frozen", &body(&events(MAP))), 2);
+    registry.send("PUT /mode/frozen", &json!({ "mode": "READONLY" }));
+    assert_eq!(registry.register("frozen", &body(&events_with_map_last())), 2);
+
+    registry.adopt("adopted", 3, &body(&events(MAP)));
+    assert_eq!(registry.register("adopted", &body(&events_with_map_last())), 3);
+}
+
+#[test]
+fn new_group_needs_a_text_that_wire_and_protoc_read() {
+    // The columns are the form, the content of a message, and a part of the error.
+    let table = "
+        text       | optional group G = 1 { map<int32, int32> m = 2; } message N {} |
+        descriptor | message N {} optional group G = 1 { optional int32 a = 2; }    |
+        descriptor | optional group G = 1 {} message N {}                           | before it
+        descriptor | optional group G = 1 [deprecated = true] {}                    | its options
+        text       | optional group G = 1 { option deprecated = true; }             | its options
+        text       | optional group G = 1 { optional group H = 2 {} }               | plain fields
+        text       | optional M m = 1 [features = { message_encoding: DELIMITED }]; | DELIMITED";
+
+    for line in table.trim().lines() {
+        let [form, content, reason] = Vec::from_iter(line.split('|').map(str::trim)).try_into().unwrap();
+        let text = format!("message M {{ {content} }}");
+        let schema = body(&if form == "text" { text } else { protobuf(&text).serialized().unwrap() });
+
+        let mut registry = Registry::new();
+        let response = registry.decide("POST /subjects/s/versions", &schema).response;
+        assert_eq!(response.status == 200, reason.is_empty(), "{line}: {}", response.body);
+        assert!(response.body.contains(reason), "{line}: {}", response.body);
+
+        // A version that is stored keeps its producers.
+        registry.send("PUT /config/s", &json!({ "validateNewSchemas": false }));
+        assert_eq!(registry.register("s", &schema), 1);
+        registry.call("DELETE /config/s");
+        assert_eq!(registry.register("s", &schema), 1);
+    }
+}
+
+#[test]
+fn only_a_string_of_proto2_may_be_invalid_utf8() {
+    let is_valid = |text| protobuf(text).validate(&[], b"\x0a\x01\xff").is_ok();
+
+    assert!(is_valid("syntax = 'proto2'; message M { optional string a = 1; }"));
+    assert!(!is_valid("syntax = 'proto3'; message M { string a = 1; }"));
+    assert!(!is_valid("syntax = 'proto3'; message M { repeated string a = 1; string _a = 2; }"));
 }
 
 #[test]

@@ -63,7 +63,7 @@ impl Definition {
     /// Returns the file as it is printed. Its type names must be resolved.
     pub fn arranged(&self, form: Form) -> Self {
         let mut arranged = self.clone();
-        if form == Form::Compiled && !self.has_ambiguous_index() {
+        if matches!(form, Form::Compiled | Form::Unpositioned) {
             arranged.implicit.clear();
             arranged.is_text = false;
         }
@@ -101,7 +101,7 @@ impl Definition {
     }
 
     /// Returns `true` if the index that `protoc` gives to a message means another message in the text.
-    fn has_ambiguous_index(&self) -> bool {
+    pub fn has_ambiguous_index(&self) -> bool {
         let mut is_ambiguous = false;
         for_each_scope(&mut self.file.clone(), &mut |scope_name, scope| {
             let is_declared = |name: &str| !self.implicit.contains(&qualify(scope_name, name));
@@ -141,7 +141,11 @@ impl Definition {
                 let type_name = type_name(&package, &name);
                 let mut fields = scope.field.iter().chain(&scope.extension);
                 let has_field = fields.any(|field| defines(field, nested, &type_name, &use_counts));
-                let is_counted = form != Form::Normalized || !is_map_entry(nested);
+                let is_counted = match form {
+                    Form::Declared | Form::Sorted | Form::Compiled => true,
+                    Form::Normalized => !is_map_entry(nested),
+                    Form::Unpositioned => false,
+                };
                 // Java ignores a `group`, so one that a text has written out stays so.
                 let may_be_implicit = has_field && (is_map_entry(nested) || !is_text);
 
@@ -187,16 +191,19 @@ fn defines(
         return false;
     }
 
-    // Wire reads nothing but fields within a group.
-    let has_only_fields = message.nested_type.is_empty()
+    has_only_fields(message)
+        && if is_map_entry(message) { use_counts[type_name] == 1 } else { is_group_of(field, message) }
+}
+
+/// Returns `true` if `message` declares nothing but fields. Wire reads nothing else within a group.
+pub(super) fn has_only_fields(message: &DescriptorProto) -> bool {
+    message.nested_type.is_empty()
         && message.enum_type.is_empty()
         && message.oneof_decl.is_empty()
         && message.extension.is_empty()
         && message.extension_range.is_empty()
         && message.reserved_range.is_empty()
-        && message.reserved_name.is_empty();
-    has_only_fields
-        && if is_map_entry(message) { use_counts[type_name] == 1 } else { is_group_of(field, message) }
+        && message.reserved_name.is_empty()
 }
 
 /// Returns `true` if `field`, whose type is `message`, has the encoding and the name of its group.

@@ -18,10 +18,13 @@ use super::definition::Definition;
 use super::wire;
 use crate::schema::{Fault, write_zigzag};
 
+/// The change to a schema after which all clients count its messages alike.
+pub(super) const ORDER_ADVICE: &str = "declare nested messages before maps and groups";
+
 /// The messages that have a position.
 #[derive(Clone, Copy)]
 enum Counting {
-    /// The `message` declarations of the stored text. Java counts these, and Ottla writes them.
+    /// The `message` declarations of the stored text. Java counts these.
     Text,
     /// All messages that `protoc` generates. Python, Go and .NET count these in their compiled classes.
     Descriptor,
@@ -39,6 +42,11 @@ pub(super) struct Messages {
 impl Messages {
     pub fn new(file: FileDescriptor, definition: &Definition) -> Self {
         Self { file, implicit: definition.implicit.clone() }
+    }
+
+    /// Returns the file that declares the messages.
+    pub const fn file(&self) -> &FileDescriptor {
+        &self.file
     }
 
     /// Returns each message for which some client writes `indexes`.
@@ -89,24 +97,43 @@ impl Messages {
         })
     }
 
-    /// Appends the indexes of `message` to `out`. Errors: it is a group or within one.
+    /// Appends the indexes of `message` to `out`.
+    ///
+    /// Errors: it is a group or within one, or some clients would take its indexes for another message.
     pub fn write_indexes(&self, message: &MessageDescriptor, out: &mut Vec<u8>) -> Result<(), Fault> {
-        let mut indexes = Vec::new();
-        for level in std::iter::successors(Some(message.clone()), MessageDescriptor::parent_message) {
-            let index = self
-                .children(level.parent_message().as_ref(), Counting::Text)
-                .position(|other| other == level);
-            indexes
-                .push(index.ok_or_else(|| Fault::new(format!("the group `{}` has no index", level.name())))?);
+        let indexes = self.indexes_of(message, Counting::Text)?;
+        let compiled = self.indexes_of(message, Counting::Descriptor)?;
+        if indexes != compiled {
+            return Err(Fault::new(format!(
+                "consumers could read {} as another message: its indexes are {indexes:?} in Java, but \
+                 {compiled:?} in Python, Go and .NET; {ORDER_ADVICE}",
+                message.full_name()
+            )));
         }
 
         if indexes == [0] {
             out.push(0);
         } else {
             write_zigzag(indexes.len() as i64, out);
-            indexes.into_iter().rev().for_each(|index| write_zigzag(index as i64, out));
+            indexes.into_iter().for_each(|index| write_zigzag(index as i64, out));
         }
         Ok(())
+    }
+
+    /// Returns the indexes of `message`, the outermost first. Errors: it is in a group that is not counted.
+    fn indexes_of(&self, message: &MessageDescriptor, counting: Counting) -> Result<Vec<usize>, Fault> {
+        let mut indexes = Vec::new();
+        for level in std::iter::successors(Some(message.clone()), MessageDescriptor::parent_message) {
+            let parent = level.parent_message();
+            let Some(index) = self.children(parent.as_ref(), counting).position(|other| other == level)
+            else {
+                return Err(Fault::new(format!("the group `{}` has no index", level.name())));
+            };
+            indexes.push(index);
+        }
+
+        indexes.reverse();
+        Ok(indexes)
     }
 
     fn at(&self, indexes: &[usize], countings: &[Counting]) -> Vec<MessageDescriptor> {
