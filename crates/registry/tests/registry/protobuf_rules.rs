@@ -1,6 +1,6 @@
 //! Each rule for the evolution of Protobuf schemas, and the printer.
 
-use ottla_registry::schema::{Policy, SchemaType};
+use ottla_registry::schema::{Policy, SchemaType, Source};
 
 use crate::parse;
 
@@ -44,6 +44,11 @@ const FILE_RULES: &str = "
     refused | message A {} message B {} | message A {}
     refused | package a; message A {} | package b; message A {}
     allowed | message A { required int32 a = 1; } | message A { required int32 a = 1; optional int32 b = 2; }
+    allowed | message A { extensions 5; } extend A { optional string x = 5; } | message A { extensions 5; } extend A { optional bytes x = 5; }
+    allowed | message A { extensions 5; } extend A { optional string x = 5; } | message A {}
+    refused | message A { extensions 5; } extend A { optional string x = 5; } | message A { extensions 5; } extend A { optional double x = 5; }
+    refused | message A { extensions 5; } extend A { optional string x = 5; } | message A { optional double x = 5; }
+    refused | message A { optional string x = 5; } | message A { extensions 5; } extend A { optional double x = 5; }
     refused | message A {} | message A { required int32 a = 1; }
     refused | message A { required int32 a = 1; } | message A {}";
 
@@ -60,6 +65,21 @@ fn each_change_has_its_verdict() {
             assert_eq!(problems.is_empty(), verdict == "allowed", "{line}: {problems:?}");
         }
     }
+}
+
+#[test]
+fn file_that_passes_on_an_import_is_compared_by_its_messages() {
+    let passing_on = |imported: &str| {
+        let mut source = Source::new(SchemaType::Protobuf, "import public 'd';");
+        source.imports = vec![("d".to_owned(), imported.into())];
+        source.parse().unwrap()
+    };
+    let old = passing_on("message M { optional string a = 1; }");
+    let is_allowed = |new| passing_on(new).read_problems(&old, Policy::Strict).unwrap().is_empty();
+
+    assert!(is_allowed("message M { optional bytes a = 1; }"));
+    assert!(!is_allowed("message M { optional double a = 1; }"));
+    assert!(!is_allowed("message Other { optional string a = 1; }"));
 }
 
 #[test]

@@ -1,9 +1,10 @@
-//! The comparison of Protobuf schemas, by the rules of Confluent's registry. Fields are matched by number.
+//! The comparison of Protobuf schemas, by the rules of Confluent's registry. Fields and extensions are matched
+//! by number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::collect::CollectTree;
-use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
+use prost_reflect::{Cardinality, ExtensionDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::{Protobuf, all_messages};
 use crate::schema::fault::shortened;
@@ -16,7 +17,10 @@ impl Protobuf {
         if package != written {
             return Ok(vec![format!("the reader's package is `{package}`, but the writer's is `{written}`")]);
         }
-        let mut comparison = Comparison { pending: all_messages(&writer.file), ..Comparison::default() };
+
+        // The records of a file that only passes on an import have the messages of that import.
+        let pending = all_messages(writer.messages.file());
+        let mut comparison = Comparison { pending, ..Comparison::default() };
         comparison.pending.retain(|message| !message.is_map_entry());
         comparison.pending.reverse();
         let mut compared = BTreeSet::new();
@@ -38,6 +42,31 @@ impl Protobuf {
     }
 }
 
+/// The properties of a field or an extension that determine its encoding.
+struct FieldType {
+    kind: Kind,
+    is_group: bool,
+    is_list: bool,
+}
+
+impl FieldType {
+    fn of_field(field: &FieldDescriptor) -> Self {
+        Self { kind: field.kind(), is_group: field.is_group(), is_list: field.is_list() }
+    }
+
+    fn of_extension(extension: &ExtensionDescriptor) -> Self {
+        Self { kind: extension.kind(), is_group: extension.is_group(), is_list: extension.is_list() }
+    }
+
+    /// Returns the type of the field or the extension of `message` that has `number`.
+    fn find(message: &MessageDescriptor, number: u32) -> Option<Self> {
+        match message.get_field(number) {
+            Some(field) => Some(Self::of_field(&field)),
+            None => message.get_extension(number).as_ref().map(Self::of_extension),
+        }
+    }
+}
+
 #[derive(Default)]
 struct Comparison {
     /// The writer's messages that remain to be compared.
@@ -47,6 +76,22 @@ struct Comparison {
 
 impl Comparison {
     fn compare(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
+        for field in reader.fields() {
+            if let Some(written) = FieldType::find(writer, field.number()) {
+                self.compare_types(&FieldType::of_field(&field), &written, field.full_name());
+            }
+        }
+        for extension in reader.extensions() {
+            if let Some(written) = FieldType::find(writer, extension.number()) {
+                self.compare_types(&FieldType::of_extension(&extension), &written, extension.full_name());
+            }
+        }
+
+        self.compare_presence(reader, writer);
+    }
+
+    /// Compares which fields are required, and which exclude each other in a oneof.
+    fn compare_presence(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
         let oneofs = |it: &MessageDescriptor| it.fields().filter_map(|it| oneof_of(&it)).collect_set();
         let own_oneofs = oneofs(reader);
         let written_oneofs = oneofs(writer);
@@ -69,7 +114,6 @@ impl Comparison {
                 self.report(field.full_name(), "the reader requires it, but the writer does not");
             }
             let Some(written) = written else { continue };
-            self.compare_types(&field, &written, field.full_name());
             let origin = oneof_of(&written);
             let Some(oneof) = oneof_of(&field).filter(|it| Some(it) != origin.as_ref()) else { continue };
             if written_oneofs.contains(&oneof) {
@@ -83,26 +127,26 @@ impl Comparison {
         }
     }
 
-    fn compare_types(&mut self, field: &FieldDescriptor, written: &FieldDescriptor, name: &str) {
-        let kind = field.kind();
-        let written_kind = written.kind();
-        let is_readable = match (&kind, &written_kind) {
+    fn compare_types(&mut self, field: &FieldType, written: &FieldType, name: &str) {
+        let kind = &field.kind;
+        let written_kind = &written.kind;
+        let is_readable = match (kind, written_kind) {
             (Kind::Message(own), Kind::Message(other)) if own.is_map_entry() && other.is_map_entry() => {
-                own.fields()
-                    .zip(other.fields())
-                    .for_each(|(own, other)| self.compare_types(&own, &other, name));
+                for (own, other) in own.fields().zip(other.fields()) {
+                    self.compare_types(&FieldType::of_field(&own), &FieldType::of_field(&other), name);
+                }
                 true
             }
             (Kind::Message(own), Kind::Message(other)) => {
                 self.pending.extend(Some(other.clone()).filter(|it| !it.is_map_entry()));
-                own.full_name() == other.full_name() && field.is_group() == written.is_group()
+                own.full_name() == other.full_name() && field.is_group == written.is_group
             }
-            _ => encoding(&kind) == encoding(&written_kind),
+            _ => encoding(kind) == encoding(written_kind),
         };
         let is_number = !matches!(kind, Kind::String | Kind::Bytes | Kind::Message(_));
         if !is_readable {
             self.report(name, &format!("the reader's {kind:?} cannot read the writer's {written_kind:?}"));
-        } else if is_number && field.is_list() != written.is_list() {
+        } else if is_number && field.is_list != written.is_list {
             self.report(name, "a number is repeated in only one of the schemas");
         }
     }
