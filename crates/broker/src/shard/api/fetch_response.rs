@@ -19,7 +19,7 @@ use crate::request::RequestOrigin;
 use crate::request::rejection_log::Cause;
 use crate::request::response::{FrameWriter, ResponseSink};
 use crate::shard::context::ShardContext;
-use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, REPAIR_REPLICA_ID, ReaderKind};
+use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, ReaderKind, RepairScope};
 
 /// Encodes a response with a top-level error and no partitions.
 pub(super) fn encode_error(
@@ -60,7 +60,7 @@ pub(super) fn encode(
 ) {
     let size = || fetched.iter().flat_map(|it| &it.region).map(|region| u64::from(region.size)).sum();
     let charged = apis.state.metered.try_charge_fetch(apis.cx, origin.request, size, now.mono);
-    count_reads(apis.cx, origin, params, &fetched, charged.is_ok());
+    count_reads(apis.cx, origin, params, targets, &fetched, charged.is_ok());
     if let Err(throttle_time_ms) = charged {
         let session_id = apis.state.sessions.on_throttled(session);
         let head = FetchResponseHead { throttle_time_ms, session_id, ..FetchResponseHead::default() };
@@ -128,9 +128,12 @@ fn count_reads(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
     params: &FetchParams,
+    targets: &[FetchTarget],
     fetched: &[Fetched],
     is_sent: bool,
 ) {
+    let is_repair = targets.iter().all(|target| RepairScope::of(params, target).is_some());
+
     for of_topic in fetched.chunk_by(|a, b| a.topic_id == b.topic_id) {
         let Some(topic_id) = of_topic[0].topic_id else { continue };
         let mut counts = TopicCounters::default();
@@ -148,7 +151,7 @@ fn count_reads(
         cx.count_traffic(topic_id, &counts);
 
         // `fetched` has all partitions of the session, so the consumer of a quiet topic counts too.
-        if params.reader() == ReaderKind::Consumer && params.replica_id != REPAIR_REPLICA_ID {
+        if params.reader() == ReaderKind::Consumer && !is_repair {
             cx.count_reader(&origin.context, topic_id, counts.bytes_out);
         }
     }

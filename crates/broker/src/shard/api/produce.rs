@@ -160,7 +160,10 @@ pub(crate) fn handle(
                 response.error_message = denial_message(apis.cx, &origin, &found.key);
                 (response, Pending::Nothing)
             }
-            Err(error) => (Rejection::Code(error).response(apis.cx, apis.replicas, id), Pending::Nothing),
+            Err(error) => {
+                apis.cx.count_writer(params.usage.as_ref(), id.topic_id, 0);
+                (Rejection::Code(error).response(apis.cx, apis.replicas, id), Pending::Nothing)
+            }
             Ok(()) if !apis.cx.is_owner(id) => {
                 let batch = match buffer {
                     Some(buffer) => {
@@ -226,6 +229,10 @@ fn reject_all(
     error: ErrorCode,
     sink: &mut ResponseSink,
 ) -> Dispatch {
+    for requested in partitions {
+        cx.count_writer(origin.context.usage.as_ref(), requested.id.topic_id, 0);
+    }
+
     let outcomes = partitions.iter().enumerate().map(|(request_index, requested)| Outcome {
         request_index,
         topic: topics[requested.topic].key.clone(),

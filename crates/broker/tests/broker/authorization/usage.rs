@@ -57,11 +57,7 @@ fn rights_counted_for_super_user_suffice_for_every_api() {
     let mut failures = Vec::new();
     for api in ApiKey::ALL.iter().copied().filter(|api| is_served(*api, Listener::Broker)) {
         for index in 0..cases(&cluster, api, api.max_version(), Listener::Broker).len() {
-            let mut rights = send(&mut cluster, api, index, ADMIN).unwrap();
-            if api == ApiKey::InitProducerId {
-                // An idempotent producer needs only the right that its first Produce counts (KIP-679).
-                rights.push(Right(AclOperation::Write, ResourceType::Topic, TOPIC));
-            }
+            let rights = send(&mut cluster, api, index, ADMIN).unwrap();
 
             let user = cluster.user_with(&rights);
             if let Err(response) = send(&mut cluster, api, index, &user) {

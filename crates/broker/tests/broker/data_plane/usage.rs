@@ -64,6 +64,26 @@ fn incremental_fetch_without_partitions_counts_as_reader() {
 }
 
 #[test]
+fn producer_for_a_missing_partition_counts_as_writer() {
+    let mut host = setup::broker();
+    host.send(9, &produce_to(ORDERS, 99, 1, batch(host.now, &["a"]))).response();
+
+    assert_eq!(collect(&host), ["User:ANONYMOUS test In orders 0"]);
+}
+
+#[test]
+fn debugging_consumer_counts_as_reader_and_repair_does_not() {
+    let mut host = setup::broker();
+    let mut request = FetchRequest { replica_id: -2, ..fetch(0, 0, 1) };
+    host.send(12, &request).response();
+    assert_eq!(collect(&host), ["User:ANONYMOUS test Out orders 0"]);
+
+    request.topics[0].partitions[0].log_start_offset = 0;
+    host.send(12, &request).response();
+    assert!(collect(&host).is_empty());
+}
+
+#[test]
 fn flood_of_client_ids_is_bounded_and_displaces_no_other_tenant() {
     let budgets = BrokerBudgets::new(ProcessMemory(16 << 20));
     let mut host = setup::start(Options { budgets, ..Options::default() });

@@ -18,7 +18,7 @@ use ottla_protocol::messages::txn_offset_commit_response::{
 
 use super::resources::{Decision, check_topic_id, remove_denied, sort_like};
 use crate::security::access::Access;
-use crate::security::authorizer::ResourceType;
+use crate::security::authorizer::{CLUSTER_NAME, ResourceType};
 use crate::security::operations::AclOperation::{Describe, IdempotentWrite, Read, TwoPhaseCommit, Write};
 use crate::shard::api::groups::distinct;
 use crate::shard::api::init_producer_id;
@@ -35,10 +35,7 @@ pub(super) fn init_producer_id(
             access.check_transaction(Write, id).and_then(|()| access.check_transaction(TwoPhaseCommit, id))
         }
         Some(id) => access.check_transaction(Write, id),
-        // Source: KIP-679.
-        None if access.allows_on_cluster(IdempotentWrite) => Ok(()),
-        None if access.allows_any(Write, ResourceType::Topic) => Ok(()),
-        None => access.check_cluster(IdempotentWrite),
+        None => check_idempotent_write(access),
     };
     Decision::whole(result, init_producer_id::failed)
 }
@@ -114,6 +111,16 @@ pub(super) fn describe(
         response.transaction_states.extend(denied);
         sort_like(&mut response.transaction_states, &order, |state| &state.transactional_id);
     })
+}
+
+/// Checks the right to a producer id, which `WRITE` on any topic includes. Source: KIP-679.
+fn check_idempotent_write(access: Access<'_>) -> Result<(), ErrorCode> {
+    if access.allows_on_cluster(IdempotentWrite) || access.allows_any(Write, ResourceType::Topic) {
+        // The request names no topic, and the producer may not write to one for a long time.
+        access.count(IdempotentWrite, ResourceType::Cluster, CLUSTER_NAME);
+        return Ok(());
+    }
+    access.check_cluster(IdempotentWrite)
 }
 
 fn check_commit(access: Access<'_>, transactional_id: &str, group_id: &str) -> Result<(), ErrorCode> {
