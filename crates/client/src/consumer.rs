@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::record::BatchHeader;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, Offset};
 use tokio::task::JoinSet;
@@ -271,6 +272,12 @@ impl Consumer {
             .iter()
             .find(|record| record.topic == partition.topic && record.partition == partition.partition);
         pending.map(|record| record.offset).or_else(|| self.partitions.get(partition)?.consumed())
+    }
+
+    /// Returns the header of the batch that has just caused [`ConsumeError::Batch`], unless it is invalid.
+    #[must_use]
+    pub fn unreadable_header(&self, partition: &TopicPartition) -> Option<BatchHeader> {
+        self.partitions.get(partition)?.next_header()
     }
 
     /// Returns the end offset of `partition` from the last fetch response: the high watermark, or the last

@@ -135,6 +135,11 @@ impl Chunk {
         self.open.is_some()
     }
 
+    /// Returns the header of the next batch, if it has a valid one. Its CRC is not checked.
+    pub(crate) fn next_header(&self) -> Option<BatchHeader> {
+        BatchHeader::parse(&self.bytes).ok()
+    }
+
     /// Returns the next visible records of one batch, and the offset from which reading continues, or `None`
     /// at the end. A batch that cannot be read is not consumed.
     pub(crate) fn next_records(

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::record::BatchHeader;
 use ottla_protocol::types::{Offset, TopicPartition};
 
 use super::StartOffset;
@@ -140,6 +141,10 @@ impl PartitionState {
     /// Returns `true` if a batch is decoded in part.
     pub(super) fn has_open_batch(&self) -> bool {
         self.chunks.front().is_some_and(Chunk::has_open_batch)
+    }
+
+    pub(super) fn next_header(&self) -> Option<BatchHeader> {
+        self.chunks.front()?.next_header()
     }
 
     /// Decodes the next records of a batch, which may have none. Returns `None` if no batch is buffered.

@@ -31,6 +31,8 @@ pub(super) struct Replay {
     values: BTreeMap<RecordKey, StoredValue>,
     /// The sum of `record_size` in `values`.
     size: usize,
+    /// The time up to which records may be missing, or 0 if none are.
+    skipped_until_ms: i64,
 }
 
 struct StoredValue {
@@ -74,6 +76,12 @@ impl Replay {
         Ok(())
     }
 
+    /// Notes an unreadable batch that was written at `written_ms`. It may have had any broker's rows, so
+    /// each history starts after it. A later replay thus finds the same start.
+    pub fn skip(&mut self, written_ms: i64) {
+        self.skipped_until_ms = self.skipped_until_ms.max(written_ms);
+    }
+
     /// Returns the usage by broker id.
     pub fn finish(self) -> BTreeMap<i32, NodeUsage> {
         let mut nodes: BTreeMap<i32, NodeUsage> = BTreeMap::new();
@@ -90,6 +98,10 @@ impl Replay {
                 // Without its runs, the broker's history is a gap. The timeline sorts before the rows.
                 _ => usage.timeline.runs.clear(),
             }
+        }
+
+        for NodeUsage { timeline, .. } in nodes.values_mut() {
+            timeline.expired_before_ms = timeline.expired_before_ms.max(self.skipped_until_ms);
         }
         nodes
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use ottla_client::{
-    Client, Compression, Consumer, ConsumerOptions, IsolationLevel, NewTopic, Offset, OffsetSpec, Producer,
-    RecordReader, StartOffset, TopicPartition,
+    BatchFault, Client, Compression, ConsumeError, Consumer, ConsumerOptions, IsolationLevel, NewTopic,
+    Offset, OffsetSpec, Producer, RecordReader, StartOffset, TopicPartition,
 };
 use ottla_metadata::node_topics::USAGE_TOPIC;
 use ottla_metadata::topic_name::USAGE;
@@ -71,7 +71,24 @@ pub(super) async fn read(
     let mut replay = Replay::default();
     while consumer.position(&partition).unwrap_or(Offset::ZERO) < end {
         ensure!(Instant::now() < deadline, "{USAGE} was not read in time");
-        for record in consumer.poll(POLL_TIMEOUT).await? {
+        let records = match consumer.poll(POLL_TIMEOUT).await {
+            Err(ConsumeError::Batch { offset, fault, .. }) => {
+                tracing::warn!(%offset, %fault, "skipping a batch of {USAGE}; earlier periods are unknown");
+
+                // Without a reliable header, the end and the time of the batch are unknown.
+                let header = match fault {
+                    BatchFault::Crc { .. } => None,
+                    _ => consumer.unreadable_header(&partition),
+                };
+                replay.skip(header.map_or(i64::MAX, |header| header.max_timestamp.0));
+                let next_offset = header.map_or(offset.next(), |header| header.next_offset());
+                consumer.seek(&partition, StartOffset::At(next_offset))?;
+                continue;
+            }
+            polled => polled?,
+        };
+
+        for record in records {
             replay.add(record.key.as_deref().unwrap_or_default(), record.value.as_deref(), includes)?;
         }
     }
