@@ -17,7 +17,7 @@ use ottla_metadata::inventory::StateKind;
 use ottla_metadata::topic_name::USAGE;
 use ottla_monitor::Monitor;
 use ottla_monitor::usage_history::{expiry_ms, is_stored, restart_if_invalid};
-use ottla_protocol::types::{BrokerEpoch, BrokerId, TopicId};
+use ottla_protocol::types::{BrokerEpoch, BrokerId, TopicId, Uuid};
 
 use self::saved::{Occasion, Saved};
 use crate::Definition;
@@ -47,6 +47,8 @@ struct Service {
     /// The id of the topic that `saved` describes.
     topic_id: Option<TopicId>,
     saved_at: Instant,
+    /// The incarnation ids of the unfenced brokers at `saved_at`, including that of this broker.
+    saved_incarnations: Vec<Uuid>,
     /// The brokers when the absent ones were last read. It is empty unless this broker is the lowest.
     brokers: Vec<BrokerState>,
     read_at: Instant,
@@ -67,6 +69,7 @@ async fn run(monitor: Arc<Monitor>) {
         saved: None,
         topic_id: None,
         saved_at: Instant::now(),
+        saved_incarnations: Vec::new(),
         brokers: Vec::new(),
         read_at: Instant::now(),
     };
@@ -113,11 +116,27 @@ impl Service {
 
         // Neither must wait for the other to succeed.
         let read = self.maybe_read_absent().await;
-        if self.saved_at.elapsed() >= SAVE_INTERVAL {
-            self.save(Occasion::Periodic).await?;
-            self.saved_at = Instant::now();
-        }
+        self.maybe_save().await?;
         read
+    }
+
+    async fn maybe_save(&mut self) -> anyhow::Result<()> {
+        let image = self.monitor.sources.image();
+        let unfenced = image.cluster.brokers.values().filter(|broker| !broker.fenced);
+        let incarnations: Vec<Uuid> = unfenced.map(|broker| broker.incarnation_id).collect();
+
+        // A new run is saved at once, so that its crash is a gap. Without the topic, there is no history in
+        // which the run could be missing.
+        let has_new_run = incarnations.iter().any(|id| !self.saved_incarnations.contains(id));
+        let is_urgent = has_new_run && topic_id(&image).is_some();
+        if !is_urgent && self.saved_at.elapsed() < SAVE_INTERVAL {
+            return Ok(());
+        }
+
+        self.save(Occasion::Periodic).await?;
+        self.saved_at = Instant::now();
+        self.saved_incarnations = incarnations;
+        Ok(())
     }
 
     async fn maybe_load(&mut self) -> anyhow::Result<()> {

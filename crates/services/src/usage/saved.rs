@@ -1,6 +1,6 @@
 //! The decision which records to write, without I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_protocol::collect::CollectTree;
@@ -23,6 +23,8 @@ pub(super) enum Occasion {
 #[derive(Default)]
 pub(super) struct Saved {
     rows: BTreeMap<UsageKey, UsageRow>,
+    /// The incarnation ids of the other brokers' runs in this run's latest save.
+    seen: BTreeSet<String>,
     /// The time of this run's latest save of all changed rows.
     full_save_at: Option<Monotonic>,
 }
@@ -41,11 +43,11 @@ pub(super) struct Changes {
 impl Saved {
     pub fn new(stored: &NodeUsage) -> Self {
         let rows = stored.rows.iter().map(|row| (row.key.clone(), row.clone())).collect_map();
-        Self { rows, full_save_at: None }
+        Self { rows, ..Self::default() }
     }
 
-    /// Returns the records to write now, if any: always the new rows, and the other changes in the first
-    /// save, every hour and at a stop.
+    /// Returns the records to write now, if any: always the new rows and runs, and the other changes in the
+    /// first save, every hour and at a stop.
     pub fn changes(&self, current: NodeUsage, occasion: Occasion, now: Monotonic) -> Option<Changes> {
         let NodeUsage { mut timeline, mut rows } = current;
         let is_due = self.full_save_at.is_none_or(|saved_at| now.since(saved_at) >= FULL_SAVE_INTERVAL);
@@ -56,11 +58,12 @@ impl Saved {
         {
             run.is_complete = false;
         }
+        let has_new_run = timeline.seen.keys().any(|id| !self.seen.contains(id));
         let timeline = Some(timeline);
 
         if occasion == Occasion::Periodic && !is_due {
             rows.retain(|row| !self.rows.contains_key(&row.key));
-            if rows.is_empty() {
+            if rows.is_empty() && !has_new_run {
                 return None;
             }
             return Some(Changes { rows, timeline, ..Changes::default() });
@@ -80,6 +83,7 @@ impl Saved {
             self.rows.remove(key);
         }
         self.rows.extend(changes.rows.into_iter().map(|row| (row.key.clone(), row)));
+        self.seen = changes.timeline.into_iter().flat_map(|timeline| timeline.seen.into_keys()).collect_set();
         self.full_save_at = changes.full_save_at.or(self.full_save_at);
     }
 }
@@ -104,7 +108,7 @@ pub(super) fn removal(stored: &NodeUsage, expiry_ms: i64) -> Option<Changes> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_reports::report::UsageSubject;
+    use ottla_reports::report::{SeenRun, UsageSubject};
 
     use super::*;
 
@@ -141,6 +145,16 @@ mod tests {
         assert_eq!(save(3, Occasion::Periodic, &[("a", 3), ("b", 3)]).unwrap(), "+b");
         assert_eq!(save(61, Occasion::Periodic, &[("a", 3), ("b", 3)]).unwrap(), "+a");
         assert_eq!(save(62, Occasion::Stop, &[("a", 3), ("b", 4)]).unwrap(), "+b");
+    }
+
+    #[test]
+    fn new_run_of_another_broker_is_saved_at_once() {
+        let mut saved = Saved { full_save_at: Some(Monotonic(0)), ..Saved::default() };
+        let mut current = NodeUsage::default();
+        current.timeline.seen.insert("b".to_owned(), SeenRun { node: 2, is_ottla: true, last_seen_ms: 0 });
+
+        saved.apply(saved.changes(current.clone(), Occasion::Periodic, Monotonic(1)).unwrap());
+        assert_eq!(saved.changes(current, Occasion::Periodic, Monotonic(2)), None);
     }
 
     #[test]
