@@ -35,6 +35,8 @@ pub struct Sources {
     pub disk_timers: Vec<Arc<DiskTimers>>,
     /// The id of the cluster.
     pub cluster_id: String,
+    /// The broker epoch of the previous process, according to the log directories.
+    pub previous_broker_epoch: Option<i64>,
     /// The clocks, credentials and threads of the node.
     pub host: Arc<dyn Host>,
     /// The bound address of the inter-broker listener, or `None` if the node is only a controller.

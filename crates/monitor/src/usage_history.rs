@@ -7,7 +7,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ottla_metadata::authorizer::{AclOperation, ResourceType};
+use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::image::{ConfigResourceType, MetadataImage};
 use ottla_metadata::topic_name::USAGE;
 use ottla_protocol::error::ErrorCode;
 use ottla_reports::report::{
@@ -17,6 +18,7 @@ use ottla_reports::report::{
 use tokio::sync::Notify;
 
 use crate::monitor::Monitor;
+use crate::result_size::{RESULT_SIZE_MAX, to_json};
 use crate::sources::Sources;
 use crate::viewer::Viewer;
 
@@ -28,6 +30,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const MEMORY_RETENTION_DAYS: i32 = 35;
 /// Maximum number of own and seen runs in a timeline, which must fit into one record.
 const RUNS_MAX: usize = 5000;
+/// Upper bound in bytes of the JSON around the usage of one absent broker, or of its id among the omitted.
+const NODE_OVERHEAD: usize = 16;
 
 /// The timeline of this broker, and the link to the service that stores it.
 #[derive(Default)]
@@ -154,7 +158,7 @@ impl UsageHistory {
     ) -> Result<UsageReport, ErrorCode> {
         viewer.check_cluster(AclOperation::Describe)?;
 
-        let includes = |key: &UsageKey| is_selected(query, key);
+        let includes = |key: &UsageKey| query.selects(key);
         let problem = self.problem(&monitor.sources);
         let own = self.current(monitor, &includes);
         let now_ms = monitor.sources.host.now().wall.0;
@@ -181,6 +185,11 @@ impl UsageHistory {
                 }
             }
         }
+
+        report.never_idle = never_idle_topics(&image);
+        report.never_idle.retain(|topic, _| viewer.sees_topic(topic));
+
+        omit_absent_beyond(&mut report, RESULT_SIZE_MAX);
         Ok(report)
     }
 
@@ -245,13 +254,16 @@ impl UsageHistory {
 
 /// Returns the run of this process, or `None` if the broker is not registered.
 fn current_run(sources: &Sources) -> Option<UsageRun> {
-    let incarnation_id = sources.image().cluster.broker(sources.config.node.id)?.incarnation_id;
+    let image = sources.image();
+    let registration = image.cluster.broker(sources.config.node.id)?;
 
     // The monotonic clock starts with the node.
     let now = sources.host.now();
     let uptime_ms = Duration::from_nanos(now.mono.0).as_millis() as i64;
     Some(UsageRun {
-        incarnation_id: incarnation_id.to_string(),
+        incarnation_id: registration.incarnation_id.to_string(),
+        broker_epoch: Some(registration.epoch.0),
+        previous_broker_epoch: sources.previous_broker_epoch,
         start_ms: now.wall.0 - uptime_ms,
         end_ms: now.wall.0,
         is_counting: sources.config.monitor.is_usage_enabled,
@@ -274,10 +286,51 @@ fn expire(timeline: &mut UsageTimeline, expiry_ms: i64) {
     timeline.expired_before_ms = before_ms;
 }
 
-fn is_selected(query: &UsageQuery, key: &UsageKey) -> bool {
-    match (&query.topic, key.subject.needed_right()) {
-        (Some(topic), Some(right)) if right.resource_type == ResourceType::Topic => right.name == topic,
-        _ => true,
+/// Returns the topics that may be needed although no request is counted for them, each with the reason.
+fn never_idle_topics(image: &MetadataImage) -> BTreeMap<String, String> {
+    let mut topics = BTreeMap::new();
+    let mut add = |topic: &str, reason: &str| {
+        topics.insert(topic.to_owned(), reason.to_owned());
+    };
+
+    for topic in image.topics.iter() {
+        if topic.partitions.values().any(|partition| !partition.has_leader()) {
+            add(&topic.name, "a partition has no leader, so its clients cannot be seen");
+        }
+    }
+
+    let configs = &image.configs;
+    for (topic, target) in configs.delay_targets() {
+        add(topic, "it is a delay topic");
+        add(target, "it is the target of a delay topic");
+    }
+    for (group, _) in configs.iter().filter(|(resource, _)| resource.kind == ConfigResourceType::Group) {
+        if let Some(topic) = configs.dead_letter_topic(&group.name) {
+            add(topic, "it is the dead-letter topic of a group");
+        }
+    }
+    for topic in configs.mirror_topics().keys() {
+        add(topic, "it is a mirror topic");
+    }
+    topics
+}
+
+/// Moves the absent brokers that would make `report` larger than `size_max` bytes to its omitted ones.
+fn omit_absent_beyond(report: &mut UsageReport, size_max: usize) {
+    let absent = std::mem::take(&mut report.absent);
+    if absent.is_empty() {
+        return;
+    }
+
+    let own_size = to_json(report, size_max).map_or(size_max, |json| json.len());
+    let mut size_left = size_max.saturating_sub(own_size + absent.len() * NODE_OVERHEAD);
+    for (node, usage) in absent {
+        if let Ok(json) = to_json(&usage, size_left) {
+            size_left -= json.len();
+            report.absent.insert(node, usage);
+        } else {
+            report.omitted.insert(node);
+        }
     }
 }
 
@@ -285,5 +338,24 @@ fn is_visible(viewer: &Viewer<'_>, key: &UsageKey) -> bool {
     match key.subject.needed_right() {
         Some(right) => viewer.is_allowed(AclOperation::Describe, right.resource_type, right.name),
         None => key.subject == UsageSubject::Overflow,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn absent_broker_that_does_not_fit_is_omitted() {
+        let mut large = NodeUsage::default();
+        large.timeline.seen.insert("x".repeat(1000), SeenRun { node: 1, is_ottla: true, last_seen_ms: 0 });
+        let absent = [(2, large.clone()), (3, large), (4, NodeUsage::default())].into();
+        let mut report = UsageReport { absent, ..UsageReport::default() };
+
+        omit_absent_beyond(&mut report, 2000);
+
+        assert!(to_json(&report, 2000).is_ok());
+        assert_eq!(Vec::from_iter(report.absent.into_keys()), [2, 4]);
+        assert_eq!(Vec::from_iter(report.omitted), [3]);
     }
 }

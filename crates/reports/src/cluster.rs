@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use crate::report::{
     AnyQuery, BalancerQuery, BalancerReport, InternalTopics, InternalTopicsQuery, Query, StalenessQuery,
+    UsageQuery,
 };
 
 /// Maximum time to wait for one node, so that a frozen node delays a page only briefly.
@@ -139,7 +140,8 @@ impl Cluster {
         let (client, timeout) = match query.clone().into() {
             AnyQuery::Registry(_) => (&self.registry_client, REGISTRY_TIMEOUT),
             AnyQuery::MirrorSource(_) => (&self.client, SOURCE_TIMEOUT),
-            AnyQuery::Usage(query) if query.topic.is_none() => (&self.client, USAGE_TIMEOUT),
+            AnyQuery::Usage(UsageQuery::Topic(_)) => (&self.client, QUERY_TIMEOUT),
+            AnyQuery::Usage(_) => (&self.client, USAGE_TIMEOUT),
             _ => (&self.client, QUERY_TIMEOUT),
         };
         let exchange = async { query_on(&*client.connection(node).await?, query, timeout).await };

@@ -16,7 +16,7 @@ use serde::Serialize;
 pub use self::neighbors::Neighbor;
 pub use self::totals::{Grouping, Total, Totals};
 use crate::report::{
-    FailureReport, FailuresQuery, GroupsQuery, UsageRole, UsageRow, UsageSubject, client_pattern,
+    FailureReport, FailuresQuery, GroupsQuery, UsageQuery, UsageRole, UsageRow, UsageSubject, client_pattern,
 };
 use crate::usage::{self, Gap, Usage, Verdict};
 use crate::{Cluster, QueryError, Unavailable, format};
@@ -40,6 +40,8 @@ pub struct TopicUsers {
     /// The verdict for the period.
     #[serde(rename = "usage")]
     pub verdict: Verdict,
+    /// The reason why the topic is not idle although `users` is empty, besides `gaps`.
+    pub reason_not_idle: Option<String>,
     /// The reasons why `users` may be incomplete.
     pub gaps: Vec<Gap>,
     /// The writers and then the readers, each with the most bytes first.
@@ -100,12 +102,11 @@ impl TopicUsers {
         let failures_query = FailuresQuery { topic: Some(topic.to_owned()), client_id: None };
         let groups_query =
             GroupsQuery { topic: Some(topic.to_owned()), limit: GROUPS_MAX, ..GroupsQuery::default() };
-        // The groups and the neighbors are in the rows of other resources, so all rows are needed.
-        let (usage, node_failures, node_groups) = tokio::try_join!(
-            usage::collect(cluster, None),
-            cluster.query_all(&failures_query),
-            cluster.query_all(&groups_query),
-        )?;
+        let (node_failures, node_groups) =
+            tokio::try_join!(cluster.query_all(&failures_query), cluster.query_all(&groups_query))?;
+
+        // The neighbors are in the rows of other topics.
+        let usage = usage::collect(cluster, UsageQuery::TopicsAndGroups).await?;
 
         let failures = merge_failures(node_failures.results.into_iter().flat_map(|(_, list)| list.items));
         let groups = node_groups.results.iter().flat_map(|(_, list)| &list.items);
@@ -125,6 +126,7 @@ impl TopicUsers {
             since,
             until: usage.now_ms,
             verdict: usage.verdict(topic, since),
+            reason_not_idle: usage.reason_not_idle(topic, since).map(str::to_owned),
             gaps: usage.gaps(since),
             users,
             failures,
@@ -159,6 +161,9 @@ pub fn recent_users(usage: &Usage, topic: &str) -> Vec<String> {
         Some(gap) => lines.push(format!("there may be others: {gap}")),
         None if users.is_empty() => lines.push("no writer or reader in the last 30 days".to_owned()),
         None => {}
+    }
+    if let Some(reason) = usage.reason_not_idle(topic, since) {
+        lines.push(format!("it is not idle: {reason}"));
     }
     lines
 }

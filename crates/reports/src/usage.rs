@@ -34,6 +34,10 @@ pub struct Usage {
     past_gaps: Vec<PastGap>,
     /// The time of the latest write or read of each existing topic.
     used_at_ms: BTreeMap<String, i64>,
+    /// The time of the latest other request that needed `READ` or `WRITE` on each topic, such as a commit.
+    operated_at_ms: BTreeMap<String, i64>,
+    /// The topics that may be needed even without a client, each with the reason.
+    never_idle: BTreeMap<String, String>,
     /// The latest time at which each topic may not have existed yet.
     created_at_ms: BTreeMap<String, i64>,
 }
@@ -42,19 +46,20 @@ pub struct Usage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// The topic had a writer or a reader.
+    /// A client has used its right to write or read the topic.
     Used,
-    /// The whole period was counted, and the topic had neither.
+    /// The whole period was counted, and no client has.
     Idle,
-    /// No use was counted, but the period has a gap, or the topic is newer.
+    /// No use was counted, but the period has a gap, or the topic is newer or may be needed anyway.
     Unknown,
 }
 
-/// Returns the usage of all resources that the user may describe. With `topic`, it omits all other topics.
+/// Returns the rows that `query` selects, of the resources that the user may describe.
+///
+/// The response may take seconds, and delays all later requests to the same brokers. So send others first.
 ///
 /// Errors: the brokers are unknown, or the user lacks `DESCRIBE` on the cluster.
-pub async fn collect(cluster: &Cluster, topic: Option<&str>) -> Result<Usage, QueryError> {
-    let query = UsageQuery { topic: topic.map(str::to_owned) };
+pub async fn collect(cluster: &Cluster, query: UsageQuery) -> Result<Usage, QueryError> {
     Ok(Usage::merge(cluster.query_all(&query).await?))
 }
 
@@ -68,15 +73,23 @@ impl Usage {
 
         // A broker's own report includes its stored rows, so it replaces another broker's copy of them.
         let mut nodes: BTreeMap<i32, NodeUsage> = BTreeMap::new();
+        let mut omitted = BTreeSet::new();
         for (node, report) in reports.results {
             nodes.insert(node.0, report.own);
             for (absent, stored) in report.absent {
                 nodes.entry(absent).or_insert(stored);
             }
 
+            omitted.extend(report.omitted);
+            usage.never_idle.extend(report.never_idle);
             usage.deleted_topic_ids.extend(report.deleted_topic_ids);
             usage.has_hidden_rows |= report.has_hidden_rows;
             usage.current_gaps.extend(report.problem.map(|reason| Gap { node: Some(node.0), reason }));
+        }
+
+        for node in omitted.into_iter().filter(|node| !nodes.contains_key(node)) {
+            let reason = "is not running, and its stored rows do not fit into a response".to_owned();
+            usage.current_gaps.push(Gap { node: Some(node), reason });
         }
 
         usage.counted_since_ms = gaps::history_start_ms(&nodes).unwrap_or(usage.now_ms);
@@ -118,8 +131,11 @@ impl Usage {
     #[must_use]
     pub fn verdict(&self, topic: &str, since_ms: i64) -> Verdict {
         let is_in_period = |time_ms: &i64| *time_ms >= since_ms;
-        if self.used_at_ms.get(topic).is_some_and(is_in_period) {
+        if self.has_traffic(topic, since_ms) || self.has_operation(topic, since_ms) {
             return Verdict::Used;
+        }
+        if self.never_idle.contains_key(topic) {
+            return Verdict::Unknown;
         }
 
         let has_gap = since_ms < self.counted_since_ms
@@ -131,10 +147,37 @@ impl Usage {
         if has_gap || is_newer || is_listed_as_internal(topic) { Verdict::Unknown } else { Verdict::Idle }
     }
 
+    /// Returns the reason why `topic` is not idle although it has had no writer and no reader since
+    /// `since_ms`, as a lowercase clause. It does not repeat [`Self::gaps`].
+    #[must_use]
+    pub fn reason_not_idle(&self, topic: &str, since_ms: i64) -> Option<&str> {
+        if self.has_traffic(topic, since_ms) {
+            None
+        } else if self.has_operation(topic, since_ms) {
+            Some("a client has used it without transferring records, such as to commit offsets")
+        } else {
+            self.never_idle.get(topic).map(String::as_str)
+        }
+    }
+
+    fn has_traffic(&self, topic: &str, since_ms: i64) -> bool {
+        self.used_at_ms.get(topic).is_some_and(|used_ms| *used_ms >= since_ms)
+    }
+
+    fn has_operation(&self, topic: &str, since_ms: i64) -> bool {
+        let Some(operated_ms) = self.operated_at_ms.get(topic) else { return false };
+
+        // These rows have no topic id, so they may be of a deleted topic with the same name.
+        let is_after_creation =
+            self.created_at_ms.get(topic).is_none_or(|created_ms| operated_ms > created_ms);
+        *operated_ms >= since_ms && is_after_creation
+    }
+
     fn index_topic(&mut self, row: &UsageRow) {
         let Some(right) = row.key.subject.needed_right() else { return };
-        let is_creation =
-            right.resource_type == ResourceType::Topic && right.operation == AclOperation::Create;
+        if right.resource_type != ResourceType::Topic {
+            return;
+        }
 
         let times = match &row.key.subject {
             // A topic with the name of a deleted one was created after the last use of that one.
@@ -142,8 +185,11 @@ impl Usage {
                 &mut self.created_at_ms
             }
             UsageSubject::Traffic { .. } => &mut self.used_at_ms,
-            _ if is_creation => &mut self.created_at_ms,
-            _ => return,
+            _ => match right.operation {
+                AclOperation::Create => &mut self.created_at_ms,
+                AclOperation::Read | AclOperation::Write => &mut self.operated_at_ms,
+                _ => return,
+            },
         };
         let latest_ms = times.entry(right.name.to_owned()).or_insert(row.last_seen_ms);
         *latest_ms = row.last_seen_ms.max(*latest_ms);

@@ -109,6 +109,8 @@ pub struct Booted {
     pub origin: DirectoryOrigin,
     /// The broker epoch: the offset of this broker's registration record.
     pub broker_epoch: i64,
+    /// The broker epoch of the previous process, or `None` if there was none, or if its data may be lost.
+    pub previous_broker_epoch: Option<i64>,
     /// Level of `kraft.version`, which is not part of the image. ApiVersions lists it with the other
     /// finalized features unless it is 0.
     pub kraft_version: KRaftLevel,
@@ -231,6 +233,7 @@ impl Node {
             cluster_id,
             origin,
             broker_epoch,
+            previous_broker_epoch: previous_epoch,
             log_dirs: booted_dirs,
             is_cluster_mode: !is_single_node,
         })

@@ -9,7 +9,7 @@ use axum::Json;
 use axum::extract::Path;
 use axum::http::StatusCode;
 use maud::{Markup, html};
-use ottla_reports::report::{FailureReport, UsageRole};
+use ottla_reports::report::{FailureReport, UsageQuery, UsageRole};
 use ottla_reports::topic_users::{DEFAULT_PERIOD, TopicUser, TopicUsers, recent_users, role_name};
 use ottla_reports::usage::{self, Verdict};
 use serde_json::{Value, json};
@@ -46,7 +46,8 @@ pub(super) async fn summary_api(
     let metadata = metadata::describe(cluster.client(), &name).await?;
     let collect = async {
         let _turn = COLLECTIONS.acquire().await;
-        usage::collect(cluster, Some(&name)).await.map(|usage| recent_users(&usage, &name))
+        let usage = usage::collect(cluster, UsageQuery::Topic(name.clone())).await;
+        usage.map(|usage| recent_users(&usage, &name))
     };
     let (topic, users) =
         tokio::join!(detail::load(cluster, &name, &metadata), within(USAGE_TIMEOUT, collect));
@@ -117,6 +118,8 @@ fn render_report(report: TopicUsers, params: &ListParams) -> Result<Markup, Http
             @if users.total > 0 {
                 (user_columns().render(params, html! { @for user in &users.items { (user_row(user)) } }))
                 (view::pager(params, users.total))
+            } @else if let Some(reason) = &report.reason_not_idle {
+                (view::empty_state(Icon::People, "Not idle", view::sentence(reason)))
             } @else if report.verdict == Verdict::Idle {
                 (view::empty_state(Icon::People, "Idle", "No client has written or read it in 30 days."))
             } @else {

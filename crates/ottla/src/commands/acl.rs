@@ -2,6 +2,7 @@
 
 mod explain;
 mod observed;
+mod quoting;
 mod suggest;
 mod unused;
 
@@ -101,7 +102,7 @@ impl Acls {
                 }
                 self.print("", &listed)?;
             }
-            AclCommand::Suggest(options) => self.suggest(&options).await?,
+            AclCommand::Suggest(options) => return self.suggest(&options).await,
             AclCommand::Explain { principal, access, resources, host } => {
                 return self.explain(&principal, host, &access, &resources).await;
             }

@@ -2,15 +2,41 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_metadata::authorizer::AclOperation::{Create, Read, Write};
+use ottla_metadata::authorizer::ResourceType::{Group, Topic};
 use serde::{Deserialize, Serialize};
 
-use super::{USAGE_DAY_MS, UsageRow};
+use super::{USAGE_DAY_MS, UsageKey, UsageRow};
 
 /// A query for a node's usage rows. It needs `DESCRIBE` on the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct UsageQuery {
-    /// The only topic whose rows are returned, or `None` for all. Rows of other resources are not affected.
-    pub topic: Option<String>,
+#[serde(rename_all = "snake_case")]
+pub enum UsageQuery {
+    /// The writes, reads and creations of one topic.
+    Topic(String),
+    /// The writes, reads and creations of all topics.
+    Topics,
+    /// The rows of [`Self::Topics`], and those of the members of groups.
+    TopicsAndGroups,
+    /// All rows.
+    All,
+}
+
+impl UsageQuery {
+    /// Returns `true` if the query selects the row with `key`.
+    #[must_use]
+    pub fn selects(&self, key: &UsageKey) -> bool {
+        let Some(right) = key.subject.needed_right() else { return matches!(self, Self::All) };
+        let is_of_topic = right.resource_type == Topic && matches!(right.operation, Write | Read | Create);
+        let is_of_member = right.resource_type == Group && right.operation == Read;
+
+        match self {
+            Self::Topic(name) => is_of_topic && right.name == name,
+            Self::Topics => is_of_topic,
+            Self::TopicsAndGroups => is_of_topic || is_of_member,
+            Self::All => true,
+        }
+    }
 }
 
 /// The result of a [`UsageQuery`].
@@ -22,6 +48,10 @@ pub struct UsageReport {
     pub own: NodeUsage,
     /// The stored usage of fenced and removed brokers, by id. Only the lowest unfenced broker has it.
     pub absent: BTreeMap<i32, NodeUsage>,
+    /// The brokers that are missing from `absent`, because the result would be too large.
+    pub omitted: BTreeSet<i32>,
+    /// The topics that may be needed even without a client, each with the reason as a lowercase clause.
+    pub never_idle: BTreeMap<String, String>,
     /// The topic ids of the rows whose topics were deleted.
     pub deleted_topic_ids: BTreeSet<String>,
     /// `true` if rows were omitted because the requester may not describe their resources.
@@ -81,6 +111,10 @@ impl UsageTimeline {
 pub struct UsageRun {
     /// The incarnation id of the process, in base64.
     pub incarnation_id: String,
+    /// Its broker epoch at `end_ms`.
+    pub broker_epoch: Option<i64>,
+    /// The broker epoch of the process before it, if the log directories had a reliable one.
+    pub previous_broker_epoch: Option<i64>,
     /// The time of its start.
     pub start_ms: i64,
     /// The time up to which the rows include its clients.

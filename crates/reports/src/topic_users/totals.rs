@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_protocol::collect::CollectTree;
 
 use super::{Traffic, current_traffic, period_start};
-use crate::report::{TopicUsageQuery, TopicsQuery, UsageRole};
+use crate::report::{TopicUsageQuery, TopicsQuery, UsageQuery, UsageRole};
 use crate::usage::{self, Gap};
 use crate::{Cluster, QueryError, Unavailable};
 
@@ -75,7 +75,8 @@ impl Totals {
         grouping: Grouping,
         period: Duration,
     ) -> Result<Self, QueryError> {
-        let (usage, sizes) = tokio::try_join!(usage::collect(cluster, None), read_sizes(cluster))?;
+        let sizes = read_sizes(cluster).await?;
+        let usage = usage::collect(cluster, UsageQuery::Topics).await?;
         let since = period_start(&usage, period);
 
         let mut sums = Sums::new(grouping);

@@ -68,12 +68,19 @@ pub(super) fn find(nodes: &BTreeMap<i32, NodeUsage>, now_ms: i64) -> Vec<PastGap
         let runs = &usage.timeline.runs;
         for (index, run) in runs.iter().enumerate() {
             let seen = unmatched.remove(run.incarnation_id.as_str());
+            let next = runs.get(index + 1);
 
             if !run.is_complete {
                 // The process has ended before its successor started, or else when it was last seen.
-                let next_start_ms = runs.get(index + 1).map(|next| next.start_ms);
+                let next_start_ms = next.map(|next| next.start_ms);
                 let end_ms = next_start_ms.or(seen.map(|seen| seen.last_seen_ms)).unwrap_or(run.end_ms);
                 add(Some(*node), "stopped without saving its usage", end_ms.max(run.end_ms));
+            } else if let Some(next) = next
+                && next.previous_broker_epoch != run.broker_epoch
+            {
+                // A process in between has stored nothing. If all brokers have crashed before their first
+                // saves, it has no witness either.
+                add(Some(*node), "has no history of its run until", next.start_ms);
             } else if !run.is_counting {
                 add(Some(*node), "ran with ottla.usage.enable=false until", run.end_ms);
             }

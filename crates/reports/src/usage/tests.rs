@@ -11,6 +11,8 @@ const HOUR_MS: i64 = 3_600_000;
 fn run(id: &str, start: i64, end: i64) -> UsageRun {
     UsageRun {
         incarnation_id: id.to_owned(),
+        broker_epoch: Some(1),
+        previous_broker_epoch: Some(1),
         start_ms: start * HOUR_MS,
         end_ms: end * HOUR_MS,
         is_counting: true,
@@ -46,6 +48,17 @@ fn written(total: u64) -> UsageRow {
         software: None,
         days: [(0, UsageBytes { total, cross_zone: 0 })].into(),
     }
+}
+
+/// Returns a row without bytes, which was last used at hour 20.
+fn operation(operation: AclOperation, resource_type: ResourceType, name: &str) -> UsageRow {
+    let mut row = written(0);
+    row.key.subject = UsageSubject::Operation {
+        resource_type: resource_type as i8,
+        name: name.to_owned(),
+        operation: operation as i8,
+    };
+    row
 }
 
 fn merge(reports: Vec<UsageReport>) -> Usage {
@@ -122,4 +135,53 @@ fn topic_that_was_created_again_has_no_history() {
     only.own.rows.push(written(1));
     only.deleted_topic_ids.insert("id".to_owned());
     assert_eq!(merge(vec![only]).verdict("orders", 0), Verdict::Unknown);
+}
+
+#[test]
+fn run_that_neither_saved_nor_had_a_witness_is_a_gap() {
+    for (previous_broker_epoch, expected) in [(Some(1), 0), (Some(2), 41), (None, 41)] {
+        let current = UsageRun { previous_broker_epoch, ..run("c", 40, 100) };
+        assert_eq!(idle_since(vec![report(&[run("a", 0, 40), current])]), Some(expected));
+    }
+}
+
+#[test]
+fn commit_of_offsets_is_a_use_and_a_description_is_not() {
+    let mut only = report(&[run("a", 0, 100)]);
+    only.own.rows.push(operation(AclOperation::Read, ResourceType::Topic, "paused"));
+    only.own.rows.push(operation(AclOperation::Describe, ResourceType::Topic, "listed"));
+    only.own.rows.push(operation(AclOperation::Read, ResourceType::Group, "listed"));
+    let usage = merge(vec![only]);
+
+    assert_eq!([20, 21].map(|hour| usage.verdict("paused", hour * HOUR_MS)), [Verdict::Used, Verdict::Idle]);
+    assert!(usage.reason_not_idle("paused", 0).is_some());
+    assert_eq!(usage.verdict("listed", 0), Verdict::Idle);
+}
+
+#[test]
+fn omitted_broker_is_a_gap_unless_it_has_responded() {
+    let mut first = report(&[run("a", 0, 100)]);
+    first.omitted.insert(2);
+
+    assert_eq!(idle_since(vec![first.clone()]), None);
+    assert_eq!(idle_since(vec![first, report(&[run("b", 0, 100)])]), Some(0));
+}
+
+#[test]
+fn queries_select_only_the_rows_that_they_need() {
+    let rows = [
+        written(1),
+        operation(AclOperation::Create, ResourceType::Topic, "other"),
+        operation(AclOperation::Read, ResourceType::Group, "orders"),
+        operation(AclOperation::Describe, ResourceType::Group, "orders"),
+    ];
+    let queries = [
+        UsageQuery::Topic("orders".to_owned()),
+        UsageQuery::Topics,
+        UsageQuery::TopicsAndGroups,
+        UsageQuery::All,
+    ];
+
+    let counts = queries.map(|query| rows.iter().filter(|row| query.selects(&row.key)).count());
+    assert_eq!(counts, [1, 2, 3, 4]);
 }

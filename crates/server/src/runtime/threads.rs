@@ -178,6 +178,7 @@ impl Threads {
             config: config.clone(),
             config_resolver: ConfigResolver::new(Arc::clone(&static_config), config.node.id),
             cluster_id: booted.cluster_id.clone(),
+            previous_broker_epoch: booted.previous_broker_epoch,
             host: Arc::new(MonitorHost {
                 clock,
                 security: Arc::clone(&security),

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use ottla_client::{Acl, AclOperation, AclPermission, PatternType, ResourceType};
-use ottla_reports::report::{NeededRight, OTHER_USERS};
+use ottla_metadata::{authorizer, topic_name};
+use ottla_reports::report::{NeededRight, OTHER_USERS, UsageQuery};
 use ottla_reports::{Cluster, usage};
 
 use super::Acls;
@@ -21,7 +22,7 @@ impl Acls {
     ///
     /// Errors: the brokers have not counted during all of that period.
     pub(super) async fn unused(&self, acls: &[Acl], period: Duration) -> anyhow::Result<Vec<Acl>> {
-        let usage = usage::collect(&Cluster::new(self.admin.client().clone()), None).await?;
+        let usage = usage::collect(&Cluster::new(self.admin.client().clone()), UsageQuery::All).await?;
         let since_ms = super::start_ms(usage.now_ms, period);
         let gaps: Vec<String> = usage.gaps(since_ms).iter().map(ToString::to_string).collect();
         ensure!(
@@ -72,7 +73,7 @@ fn select_unused(acls: &[Acl], observed: &Observed<'_>) -> Vec<Acl> {
         let grants: Vec<&Acl> =
             acls.iter().filter(applies).filter(|acl| acl.permission == AclPermission::ALLOW).collect();
 
-        // DESCRIBE sorts after the operations that imply it, so their ACLs are already marked.
+        // DESCRIBE and IDEMPOTENT_WRITE sort after the rights that imply them, whose ACLs are already marked.
         for right in rights {
             let allowing: Vec<&Acl> = grants.iter().copied().filter(|acl| allows(acl, right)).collect();
             needed.extend(allowing.iter().copied().filter(|acl| has_operation(acl, right)));
@@ -100,10 +101,22 @@ fn is_observable(acl: &Acl, observed: &Observed<'_>) -> bool {
 
     // Controllers do not count, and a right on the cluster can stand in for one on a topic.
     let is_on_cluster = acl.resource_type == ResourceType::CLUSTER;
-    acl.permission == AclPermission::ALLOW && !is_on_cluster && !filters_listings && !is_incomplete
+    // Saving the rows must not change them, so a node-owned topic has none.
+    let is_on_node_topic =
+        acl.resource_type == ResourceType::TOPIC && topic_name::is_node_owned(&acl.resource_name);
+
+    let has_rows = !is_on_cluster && !is_on_node_topic && !filters_listings;
+    acl.permission == AclPermission::ALLOW && has_rows && !is_incomplete
 }
 
 fn allows(acl: &Acl, right: &NeededRight<'_>) -> bool {
+    // WRITE on any topic includes the right to a producer id (KIP-679).
+    if right.operation == authorizer::AclOperation::IdempotentWrite
+        && acl.resource_type == ResourceType::TOPIC
+    {
+        return [AclOperation::WRITE, AclOperation::ALL].contains(&acl.operation);
+    }
+
     let has_name = if acl.pattern_type == PatternType::PREFIXED {
         right.name.starts_with(&acl.resource_name)
     } else {
@@ -115,7 +128,8 @@ fn allows(acl: &Acl, right: &NeededRight<'_>) -> bool {
 }
 
 fn has_operation(acl: &Acl, right: &NeededRight<'_>) -> bool {
-    acl.operation == AclOperation::ALL || acl.operation.0 == right.operation as i8
+    let is_of_type = acl.resource_type.0 == right.resource_type as i8;
+    is_of_type && (acl.operation == AclOperation::ALL || acl.operation.0 == right.operation as i8)
 }
 
 #[cfg(test)]
@@ -155,6 +169,18 @@ mod tests {
     fn implying_acl_is_used_only_if_no_other_allows_the_request() {
         check(&["a describe topic t"], &["a write topic t"], &[]);
         check(&["a describe topic t", "a read topic t"], &["a read topic t"], &["a write topic t"]);
+    }
+
+    #[test]
+    fn producer_that_has_not_written_keeps_its_right_to_a_producer_id() {
+        let init = "a idempotent-write cluster kafka-cluster";
+        check(&[init], &["a write topic t"], &["a read topic t"]);
+        check(&[init, "a write topic t"], &["a write topic t"], &["a write topic u", "a all topic v"]);
+    }
+
+    #[test]
+    fn acl_on_the_usage_topic_is_not_listed() {
+        check(&[], &["a read topic __ottla.usage"], &["a read group __ottla.usage"]);
     }
 
     #[test]

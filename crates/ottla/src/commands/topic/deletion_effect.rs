@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_client::{ConfigResource, Topic};
 use ottla_reports::format::counted;
+use ottla_reports::report::UsageQuery;
 use ottla_reports::topic_users::recent_users;
 use ottla_reports::{Cluster, usage};
 
@@ -22,15 +23,16 @@ impl Topics {
         topics: &[Arc<Topic>],
         out: &mut dyn Write,
     ) -> io::Result<()> {
-        let only_topic = match topics {
+        let query = match topics {
             [] => return Ok(()),
-            [topic] => Some(&*topic.name),
-            _ => None,
+            [topic] => UsageQuery::Topic(topic.name.to_string()),
+            _ => UsageQuery::Topics,
         };
         let cluster = Cluster::new(self.admin.client().clone());
         let mut rows: Vec<_> =
             topics.iter().map(|topic| Row { topic: Arc::clone(topic), size: None }).collect();
-        let (_, usage) = tokio::join!(self.read_sizes(&mut rows), usage::collect(&cluster, only_topic));
+        self.read_sizes(&mut rows).await;
+        let usage = usage::collect(&cluster, query).await;
 
         let mut tiering_reader = TieringReader::new(self.admin.client());
         for Row { topic, size } in rows {

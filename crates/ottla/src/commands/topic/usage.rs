@@ -1,5 +1,6 @@
 //! `ottla topic usage`, and the selection of `ottla topic list --idle`.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use ottla_client::Topic;
 use ottla_metadata::topic_name;
 use ottla_reports::Cluster;
 use ottla_reports::format::{self, counted};
-use ottla_reports::report::FailureReport;
+use ottla_reports::report::{FailureReport, UsageQuery};
 use ottla_reports::topic_users::{Neighbor, TopicUsers, age, period_start, role_name};
 use ottla_reports::usage::{self, Verdict};
 
@@ -38,6 +39,8 @@ impl Topics {
         let period = format::duration(period.as_secs_f64());
         if !report.users.is_empty() {
             print_users(&report, &period)?;
+        } else if let Some(reason) = &report.reason_not_idle {
+            writeln!(terminal::stdout(), "No writer or reader was seen, but {topic} is not idle: {reason}.")?;
         } else if report.verdict == Verdict::Idle {
             writeln!(terminal::stdout(), "No client has written or read {topic} in the last {period}.")?;
         } else {
@@ -68,17 +71,27 @@ impl Topics {
         period: Duration,
     ) -> anyhow::Result<()> {
         let cluster = Cluster::new(self.admin.client().clone());
-        let usage = usage::collect(&cluster, None).await.map_err(explain)?;
+        let usage = usage::collect(&cluster, UsageQuery::Topics).await.map_err(explain)?;
         let since = period_start(&usage, period);
 
         // The registry needs its topic, however long ago it last read or wrote it.
         topics.retain(|topic| &*topic.name != topic_name::SCHEMAS);
 
-        let unknown = topics.iter().filter(|topic| usage.verdict(&topic.name, since) == Verdict::Unknown);
-        let names: Vec<_> = unknown.map(|topic| topic.name.to_string()).collect();
-        if !names.is_empty() {
-            let count = counted(names.len(), "topic");
-            let names = first_names(&names);
+        let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
+        let mut unknown = Vec::new();
+        for topic in topics.iter().filter(|topic| usage.verdict(&topic.name, since) == Verdict::Unknown) {
+            match usage.reason_not_idle(&topic.name, since) {
+                Some(reason) => by_reason.entry(reason).or_default().push(topic.name.to_string()),
+                None => unknown.push(topic.name.to_string()),
+            }
+        }
+
+        for (reason, names) in by_reason {
+            eprintln!("note: not listing {}: {reason}", first_names(&names));
+        }
+        if !unknown.is_empty() {
+            let count = counted(unknown.len(), "topic");
+            let names = first_names(&unknown);
             let gaps = usage.gaps(since);
             if gaps.is_empty() {
                 eprintln!("note: not listing {count} that may be newer than the period ({names})");
@@ -122,8 +135,9 @@ fn print_neighbors(direction: &str, neighbors: &[Neighbor]) -> io::Result<()> {
     let mut out = terminal::stdout();
     writeln!(out, "\n{direction}, inferred from principals and client ids:")?;
     for Neighbor { principal, application, topics } in linked {
-        let line = format!("{} through {principal} {application}", first_names(topics));
-        writeln!(out, "  {}", printable(line.trim_end()))?;
+        let client = if application.is_empty() { String::new() } else { format!(", client {application}") };
+        let line = format!("{} through {principal}{client}", first_names(topics));
+        writeln!(out, "  {}", printable(&line))?;
     }
     Ok(())
 }
@@ -138,7 +152,8 @@ fn print_failures(failures: &[FailureReport]) -> io::Result<()> {
     for FailureReport { principal, client_id, host, api, error, count, .. } in
         failures.iter().take(FAILURES_MAX)
     {
-        table.add_row([principal, client_id, host, api, error, &count.to_string()]);
+        let address = if host.is_empty() { "-".to_owned() } else { host.clone() };
+        table.add_row([principal, client_id, &address, api, error, &count.to_string()]);
     }
     align_right(&mut table, &[5]);
     print_table(&table)?;
