@@ -159,8 +159,8 @@ impl<'a> GroupView<'a> {
         format!(" If the group is no longer needed, remove it with `ottla group delete {id}`.")
     }
 
-    /// Returns the clients to which the listed ones of `partitions` are assigned. They link a lack of progress
-    /// to a `throttled_client`.
+    /// Returns the clients to which the listed ones of `partitions` are assigned. They link a lack of
+    /// progress to a `throttled_client`.
     fn clients_of(&self, partitions: &[&Partition]) -> Vec<Subject> {
         let owners = partitions.iter().take(LISTED_MAX).filter_map(|partition| self.group.owner(partition));
         let mut clients: Vec<_> =

@@ -191,9 +191,9 @@ fn push_newest<T>(history: &mut VecDeque<T>, value: T) {
 mod tests {
     use super::*;
 
-    /// Runs a sample for each character, and returns `has_host_returned` if the topic has stopped. In a sample,
-    /// the host writes (`w`), reads (`r`) or is absent (`-`). At `e` the leader epoch rises, and at `f`
-    /// the node is a follower.
+    /// Runs a sample for each character, and returns `has_host_returned` if the topic has stopped. In a
+    /// sample, the host writes (`w`), reads (`r`) or is absent (`-`). At `e` the leader epoch rises, and at
+    /// `f` the node is a follower.
     fn check(samples: &str) -> Option<bool> {
         let address = Some([10, 0, 0, 7].into());
         let sender = Sender { client: "shop".to_owned(), address, ..Sender::default() };

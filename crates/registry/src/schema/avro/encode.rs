@@ -145,8 +145,8 @@ impl Encoder<'_> {
         };
         let Document::String(text) = value else { return binary_type.parse(value) };
 
-        // A string is either the logical type's text, or has one character for each byte. It can be both: "12"
-        // is twelve, or 0x3132. So the style decides, and never the content.
+        // A string is either the logical type's text, or has one character for each byte. It can be both:
+        // "12" is twelve, or 0x3132. So the style decides, and never the content.
         match input {
             Input::Data(JsonStyle::Plain) => binary_type.parse(value),
             Input::Data(JsonStyle::Avro) => match binary_type {

@@ -18,8 +18,8 @@ pub(super) fn parse(text: &str) -> Result<Document, Fault> {
     Document::parse_lenient_to_depth(&json, JSON_DEPTH_MAX)
 }
 
-/// Replaces each escape of half a surrogate pair with that of U+FFFD. Java accepts one, as in a `doc` that was
-/// cut within an emoji, but UTF-8 cannot hold it.
+/// Replaces each escape of half a surrogate pair with that of U+FFFD. Java accepts one, as in a `doc` that
+/// was cut within an emoji, but UTF-8 cannot hold it.
 fn replace_lone_surrogates(json: &mut [u8]) {
     const REPLACEMENT: &[u8] = br"\uFFFD";
     const ESCAPE_SIZE: usize = REPLACEMENT.len();

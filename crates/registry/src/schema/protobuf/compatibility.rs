@@ -1,5 +1,5 @@
-//! The comparison of Protobuf schemas, by the rules of Confluent's registry. Fields and extensions are matched
-//! by number.
+//! The comparison of Protobuf schemas, by the rules of Confluent's registry. Fields and extensions are
+//! matched by number.
 
 use std::collections::{BTreeMap, BTreeSet};
 

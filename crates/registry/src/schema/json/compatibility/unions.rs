@@ -37,7 +37,8 @@ impl<'a> Comparison<'a> {
     /// Returns `true` if two branches are proved to accept the same document of `written`: one accepts all
     /// documents of a type, and the other does so too, or accepts a part of them.
     fn overlaps(&mut self, union: &Union, written: &Conjunction) -> Result<bool, Fault> {
-        // Schemas of objects often omit `type`. Each such branch accepts every string, which nobody writes.
+        // Schemas of objects often omit `type`. Each such branch accepts every string, but no producer
+        // writes one.
         let omits_type = written.types == Types::ALL && !written.property_names(self.writer).is_empty();
         let types = if omits_type { Types::OBJECT } else { written.types };
 
