@@ -195,17 +195,16 @@ impl Threads {
             total_shard_count: to_shards.len(),
             shard_count: shard_count.into(),
         });
-        let monitor_thread = monitor_thread.start_monitor(MonitorSetup {
-            services: ottla_services::Context {
-                monitor: Arc::clone(&monitor),
-                registry: Arc::clone(&registry),
-                connection_count_max: descriptors.api_connections,
-            },
-            queries,
-            connection_count_max: descriptors.http_connections,
-            events: to_supervisor.clone(),
-            stop,
-        })?;
+
+        let services = ottla_services::Context {
+            monitor: Arc::clone(&monitor),
+            registry: Arc::clone(&registry),
+            connection_count_max: descriptors.api_connections,
+        };
+        let connection_count_max = descriptors.http_connections;
+        let setup =
+            MonitorSetup { services, queries, connection_count_max, events: to_supervisor.clone(), stop };
+        let monitor_thread = monitor_thread.start_monitor(setup)?;
 
         let identity = identity_of(&booted, &config);
         let node = node_thread::NodeSetup {
