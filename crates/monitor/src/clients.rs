@@ -272,8 +272,10 @@ fn count_software(counts: &mut SoftwareCounts, connection: &ConnectionSample) {
 /// Returns the kind of a connection's sender. A client can imitate the names, so they only hide it from the
 /// default list, and never from the diagnosis.
 fn origin(sources: &Sources, connection: &ConnectionSample) -> Origin {
-    let is_internal_name =
-        |name: &str| ["console", "monitor", "node", "usage"].contains(&name) || name.parse::<u32>().is_ok();
+    let is_internal_name = |name: &str| {
+        ["console", "delay", "join", "monitor", "node", "registry", "usage"].contains(&name)
+            || name.parse::<u32>().is_ok()
+    };
     let is_internal = connection.is_inter_broker
         || sources.config.node.controller_listener_names.iter().any(|name| **name == *connection.listener)
         || (connection.software.name() == "ottla-client"

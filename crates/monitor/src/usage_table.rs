@@ -135,7 +135,9 @@ impl UsageTable {
 impl State {
     fn add(&mut self, config: &BrokerConfig, sender: &Sender, counts: &UsageCounts, now_ms: i64) {
         let is_cross_zone = is_in_other_zone(config, sender);
-        let address = sender.address.map(|address| address.to_canonical().to_string());
+        // The HTTP producer sends the unspecified address for a connection that a user's devices share.
+        let address = sender.address.filter(|address| !address.is_unspecified());
+        let address = address.map(|address| address.to_canonical().to_string());
         let has_software = sender.software != ClientSoftware::default();
         let software =
             has_software.then(|| format!("{} {}", sender.software.name(), sender.software.version()));

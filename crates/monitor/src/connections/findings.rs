@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ottla_broker::security::sasl::WRONG_NONCE;
 use ottla_metadata::authorizer::AclOperation;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::{duration, plural};
@@ -140,6 +141,10 @@ fn describe_holders(counts: BTreeMap<String, usize>) -> Vec<String> {
 
 fn remedy(problem: &ConnectionProblem) -> &'static str {
     match problem.kind {
+        Kind::FailedLogins if problem.reason == WRONG_NONCE => {
+            "Upgrade the client's librdkafka to 2.6.1 or later. Older versions cannot log in with SCRAM, even \
+             with the right password."
+        }
         Kind::FailedLogins => {
             "Correct the client's credentials, `sasl.mechanism` or `security.protocol`. `ottla user list` shows \
              the users. If the address is not yours, block it in the firewall."
