@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use ottla_broker::message::{NodeRequest, NodeResponse};
+use ottla_broker::metrics::failures::FailureKey;
 use ottla_broker::request::RequestContext;
 use ottla_broker::request::response::encode_frame;
 use ottla_client::BoxFuture;
@@ -80,6 +81,12 @@ impl Monitor {
             balancer: Mutex::default(),
             encodings: Semaphore::new(1),
         })
+    }
+
+    /// Counts a client's request that a service has rejected without sending it to a broker. The names in
+    /// `key` must have a bounded size.
+    pub fn record_failure(&self, key: FailureKey) {
+        self.failures.record(key);
     }
 
     /// Takes samples and responds to `queries`, until the future is dropped.

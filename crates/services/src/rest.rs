@@ -6,6 +6,7 @@ mod delivery;
 mod produce;
 mod read;
 mod refusal;
+mod rejections;
 mod stream;
 
 use std::net::Ipv4Addr;
@@ -38,6 +39,7 @@ pub(super) const SERVICE: Definition = Definition {
     run: |context| Box::pin(run(context)),
 };
 
+const CLIENT_ID: &str = "ottla-rest";
 const V2_MEDIA_TYPE: &str = "application/vnd.kafka.v2+json";
 /// Maximum time for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
@@ -94,7 +96,7 @@ async fn run(Context { monitor, registry, connection_count_max }: Context) {
         memory: RequestMemory::new(&monitor.sources.config),
         monitor: Arc::clone(&monitor),
         registry,
-        clusters: Clusters::new("ottla-rest", CLIENT_COUNT_MAX),
+        clusters: Clusters::new(CLIENT_ID, CLIENT_COUNT_MAX),
         jobs: Turns::new(JOB_COUNT_MAX),
         has_host_acls: Mutex::default(),
     });
@@ -181,12 +183,20 @@ impl Call<'_> {
 
         let cluster = || json!({ "kind": "KafkaCluster", "cluster_id": cluster_id });
         let value = match (head.method.as_str(), &*segments) {
-            ("POST", ["topics", topic]) => return self.produce_v2(topic, None).await,
+            ("POST", ["topics", topic]) => {
+                return self
+                    .produce_v2(topic, None)
+                    .await
+                    .inspect_err(|error| self.count_rejection(topic, error));
+            }
             ("POST", ["topics", topic, "partitions", index]) => {
-                return self.produce_v2(topic, Some(index)).await;
+                return self
+                    .produce_v2(topic, Some(index))
+                    .await
+                    .inspect_err(|error| self.count_rejection(topic, error));
             }
             ("POST", ["v3", "clusters", _, "topics", topic, "records"]) => {
-                return self.produce_v3(topic).await;
+                return self.produce_v3(topic).await.inspect_err(|error| self.count_rejection(topic, error));
             }
             ("GET", ["topics", topic, "partitions", index, "records"]) => {
                 return self.read_records(topic, index).await;

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::admin::{Cluster, column, node};
+use crate::harness::eventually;
 use crate::schemas::{listener, post, with_listeners};
 
 #[tokio::test]
@@ -23,6 +24,38 @@ async fn request_is_divided_to_fit_the_limit_of_the_topic_or_of_its_leader() {
         assert_eq!(column(&response.json()["offsets"], "offset"), (0..25).collect::<Value>());
         assert_eq!(cluster.run(&format!("consume {topic} --print headers")), lines);
     }
+}
+
+#[tokio::test]
+async fn writes_that_reach_no_broker_are_diagnosed_and_shown_on_their_topic_and_client() {
+    let cluster = Cluster::start([with_listeners(node())]).await;
+    cluster.create("pay", "--partitions 1").await;
+    let rest = listener(&cluster.nodes[0], "rest");
+    let console = cluster.nodes[0].http();
+
+    for (path, text) in [
+        ("/diagnosis?subject=topic:pay", "(User:ANONYMOUS at 127.0.0.1)"),
+        ("/topics/pay", "Rejected requests"),
+        ("/clients", "Rejected requests"),
+    ] {
+        let condition = format!("{path} has {text}");
+        let page = eventually(&condition, async || {
+            let response =
+                post(&rest, "/topics/pay", "binary", &json!({ "records": [{ "value": 1 }] })).await;
+            assert_eq!(response.status, 422);
+            Some(console.get(path).await.body).filter(|page| page.contains(text))
+        });
+        assert!(!page.await.contains("Healthy"), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn registry_is_listed_only_among_the_internal_clients() {
+    let cluster = Cluster::start([with_listeners(node())]).await;
+    cluster.shell.run("schema register pay-value - --type avro", "\"int\"").unwrap();
+
+    cluster.shell.prints("client list --internal", "", "ottla-registry").await;
+    assert!(!cluster.run("client list").contains("ottla-registry"));
 }
 
 #[tokio::test]

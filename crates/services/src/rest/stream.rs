@@ -100,15 +100,26 @@ impl ProduceStream {
         let body = texts.concat().into();
         let request = ApiRequest { head: self.head.clone(), body, requester: self.requester.clone() };
         let mut call = Call { service: &self.service, request: &request, reserved, client };
-        let topic = call.topic_v3(&self.topic).await.map_err(error_receipt)?;
+        let found = call.topic_v3(&self.topic).await;
+        let topic =
+            found.inspect_err(|error| call.count_rejection(&self.topic, error)).map_err(error_receipt)?;
 
         let sizes = texts.iter().map(|text| text.len()).collect();
         match call.produce_objects(&topic, Origin::Stream(sizes)).await {
             // The leaders have denied the user.
             Ok(receipts) if receipts.iter().all(|receipt| receipt.status == 403) => Err(receipts[0].clone()),
             Ok(receipts) => Ok(Outcome::Receipts(receipts)),
-            Err(Refusal::Records(errors)) => Ok(Outcome::Invalid(errors)),
-            Err(Refusal::Request(error)) => Ok(Outcome::Receipts(vec![error_receipt(error); texts.len()])),
+            Err(Refusal::Records(errors)) => {
+                errors.iter().for_each(|(_, error)| call.count_rejection(&self.topic, error));
+                Ok(Outcome::Invalid(errors))
+            }
+            Err(Refusal::Request(error)) => {
+                // A larger group is produced again in halves.
+                if texts.len() == 1 {
+                    call.count_rejection(&self.topic, &error);
+                }
+                Ok(Outcome::Receipts(vec![error_receipt(error); texts.len()]))
+            }
         }
     }
 }
