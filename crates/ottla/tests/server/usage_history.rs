@@ -143,7 +143,7 @@ async fn oversized_batch_restarts_the_history_once() {
     let mut cluster = restarted_node().await;
     let before = with_gaps(&cluster.nodes[0], &[]).await;
 
-    let builder = Client::builder(&cluster.nodes[0].address()).client_id(USAGE_TOPIC.client_id);
+    let builder = Client::builder(cluster.nodes[0].address()).client_id(USAGE_TOPIC.client_id);
     let client = builder.connect().await.unwrap();
     let producer =
         Producer::builder(&client).compression(Compression::Zstd).request_size_max(20 << 20).start();
