@@ -313,8 +313,10 @@ fn characters(value: &Document) -> Result<Vec<u8>, Fault> {
 fn is_kept(text: &str, stored: f64) -> bool {
     let Some(written) = Decimal::parse(text) else { return false };
 
-    // No double is exactly 0.1, so a fraction is compared with the shortest text that identifies the double.
-    let read = if written.is_integer() { format!("{stored:.0}") } else { format!("{stored:e}") };
+    // Programs write a double as the shortest text that identifies it, such as 0.1 or 3.3879237439845463e18.
+    // So only a number in the form of an integer is compared with all digits of the double.
+    let has_integer_form = !text.contains(['.', 'e', 'E']);
+    let read = if has_integer_form { format!("{stored:.0}") } else { format!("{stored:e}") };
     Decimal::parse(&read).is_some_and(|read| read.compare(&written).is_eq())
 }
 
