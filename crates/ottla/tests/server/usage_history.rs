@@ -168,17 +168,18 @@ async fn topics_that_a_config_names_or_that_have_no_leader_are_not_idle() {
     cluster.run("queue create jobs --delay --yes");
     cluster.nodes[2].stop(Signal::TERM).await;
 
-    let probe = async || {
-        let output = cluster.run("topic list --idle 1s --names-only");
-        (output.starts_with("unused\nnote: ") && output.contains("jobs.later: ")).then_some(output)
-    };
-    let output = eventually("only one topic is idle", probe).await;
-    for note in [
+    let notes = [
         "offline: a partition has no leader",
         "jobs: it is the target of a delay topic",
         "jobs.later: it is a delay topic",
         "dlq.jobs: it is the dead-letter topic of a group",
-    ] {
-        assert!(output.contains(note), "{output}");
-    }
+    ];
+
+    // For a moment after its creation, a topic of the queue can count as used, and then has no note.
+    let probe = async || {
+        let output = cluster.run("topic list --idle 1s --names-only");
+        let has_notes = notes.iter().all(|note| output.contains(note));
+        (output.starts_with("unused\nnote: ") && has_notes).then_some(())
+    };
+    eventually("only one topic is idle, and the others have their notes", probe).await;
 }
