@@ -3165,8 +3165,8 @@ impl Arbitrary for messages::remove_access_control_entry_record::RemoveAccessCon
 }
 
 impl Arbitrary for messages::no_op_record::NoOpRecord {
-    fn arbitrary(_random: &mut Random, _version: i16) -> Self {
-        Self {}
+    fn arbitrary(random: &mut Random, _version: i16) -> Self {
+        Self { ottla_audit_events: if random.bool() { random.bytes() } else { Bytes::new() } }
     }
 }
 

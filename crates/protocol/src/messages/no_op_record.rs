@@ -4,12 +4,17 @@
 
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
+
 use crate::message::{self, Message, StoredRecord};
 use crate::wire::{DecodeError, Reader, Writer};
 
 /// Metadata record of type 20: version 0, flexible.
 #[derive(Clone, Debug, PartialEq, Default)]
-pub struct NoOpRecord {}
+pub struct NoOpRecord {
+    /// `OttlaAuditEvents`, tag 10000.
+    pub ottla_audit_events: Bytes,
+}
 
 impl Message for NoOpRecord {
     const NAME: &'static str = "NoOpRecord";
@@ -18,14 +23,27 @@ impl Message for NoOpRecord {
 
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError> {
         message::begin_decode::<Self>(reader, version)?;
-        let this = Self {};
-        reader.skip_tagged_fields()?;
+        let mut this = Self { ottla_audit_events: Bytes::new() };
+        for _ in 0..reader.tagged_field_count()? {
+            let field = reader.tagged_field()?;
+            match field.tag {
+                10000 => this.ottla_audit_events = reader.bytes()?,
+                _ => reader.skip_tagged_field(&field),
+            }
+            reader.end_tagged_field(&field)?;
+        }
         Ok(this)
     }
 
     fn encode(&self, writer: &mut Writer, version: i16) {
         message::begin_encode::<Self>(writer, version);
-        writer.no_tagged_fields();
+        let has_ottla_audit_events = !self.ottla_audit_events.is_empty();
+        writer.unsigned_varint(u32::from(has_ottla_audit_events));
+        if has_ottla_audit_events {
+            let start = writer.begin_tagged_field(10000);
+            writer.bytes(&self.ottla_audit_events);
+            writer.end_tagged_field(start);
+        }
     }
 }
 
