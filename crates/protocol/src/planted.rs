@@ -107,6 +107,14 @@ pub enum Bug {
     TakeGapForCorruption,
     /// A log that is opened without some of its segments serves and replicates the records around them.
     Hole,
+    /// A new leader of the audit topic copies the events of the metadata log without its append condition.
+    CopyEventsUnconditionally,
+    /// The audit log has no `gap` event for the metadata that was trimmed before it was read.
+    HideAuditGap,
+    /// A broker that was down while a topic went to the trash or came back sets its replica aside.
+    ForgetMissedMove,
+    /// A coordinator deletes the offsets of a topic that goes to the trash.
+    DeleteTrashedOffsets,
 }
 
 impl Bug {
