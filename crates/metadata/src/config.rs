@@ -32,11 +32,11 @@ pub mod validate;
 mod value;
 
 pub use broker::{
-    AuthorizerConfig, BalancerConfig, Bounded, BrokerConfig, ClockConfig, ConsumerGroupConfig,
-    DeadLetterConfig, DelayConfig, DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig,
-    LogManagerConfig, MetadataLogConfig, MigrationPolicy, MirrorConfig, MonitorConfig, NetworkConfig,
-    NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig, QuotaWindows, RegistryConfig,
-    RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ScrubberConfig,
+    AuditConfig, AuditedEvents, AuthorizerConfig, BalancerConfig, Bounded, BrokerConfig, ClockConfig,
+    ConsumerGroupConfig, DeadLetterConfig, DelayConfig, DelegationTokenConfig, GroupCoordinatorConfig,
+    InterNodeConfig, LogManagerConfig, MetadataLogConfig, MigrationPolicy, MirrorConfig, MonitorConfig,
+    NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig, QuotaWindows,
+    RegistryConfig, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ScrubberConfig,
     ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};

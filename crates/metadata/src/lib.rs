@@ -4,6 +4,7 @@
 //! arguments.
 
 pub mod api_error;
+pub mod audit;
 pub mod authorizer;
 pub mod bootstrap;
 pub mod config;

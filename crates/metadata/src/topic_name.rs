@@ -27,6 +27,9 @@ pub const SCHEMAS: &str = "_schemas";
 /// The node-owned topic with the history of who has used which resource.
 pub const USAGE: &str = "__ottla.usage";
 
+/// The node-owned topic with the [audit log](crate::audit).
+pub const AUDIT: &str = "__ottla.audit";
+
 /// Returns the broker config key that provides the replication factor of `topic` if it is created without
 /// one.
 #[must_use]

@@ -18,7 +18,8 @@ use super::{ConfigDef, Listener, TokenSecret, TopicConfig};
 use crate::topic_name::INTERNAL_TOPICS;
 
 /// The keys that the sections declare.
-pub(super) const SECTION_KEYS: [&[ConfigDef]; 26] = [
+pub(super) const SECTION_KEYS: [&[ConfigDef]; 27] = [
+    AuditConfig::KEYS,
     BalancerConfig::KEYS,
     MonitorConfig::KEYS,
     NodeConfig::KEYS,
@@ -60,6 +61,8 @@ pub struct BrokerConfig {
     pub inter_node: InterNodeConfig,
     /// Metrics, health probes and the console.
     pub monitor: MonitorConfig,
+    /// The audit log.
+    pub audit: AuditConfig,
     /// Access control.
     pub authorizer: AuthorizerConfig,
     /// Delegation tokens.
@@ -123,6 +126,42 @@ section! {
         maintenance_brokers: Vec<String> = key("ottla.maintenance.brokers", List, Text(""), Numbers, ClusterWide, "ids of the brokers that lead only what no other replica can, and whose replicas are not rebuilt; `ottla cluster maintenance` sets it", Implemented);
         /// `ottla.balancer.full.brokers`.
         full_brokers: Vec<String> = key("ottla.balancer.full.brokers", List, Text(""), Numbers, ClusterWide, "ids of the brokers whose disks are above 85 %, so that new partitions avoid them; the balancer sets it", Implemented);
+    }
+}
+
+section! {
+    /// The audit log (docs/decisions/0085).
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct AuditConfig from keys {
+        is_enabled: bool = key("ottla.audit.enable", Boolean, Text("false"), Any, ClusterWide, "record changes with their authors in the topic __ottla.audit; true by default for a node without process.roles, zookeeper.connect or --ephemeral", Implemented);
+        retention_ms: i64 = key("ottla.audit.retention.ms", Long, Text("7776000000"), AtLeast(-1.0), ClusterWide, "time for which __ottla.audit keeps an event; -1 = forever", Implemented);
+        /// `ottla.audit.events`.
+        events: AuditedEvents {
+            let names: Vec<String> = key("ottla.audit.events", List, Text("changes,denials,failed-logins"), ListOf(AllowEmpty, &["changes", "denials", "failed-logins", "logins"]), ClusterWide, "kinds of events in __ottla.audit; changes are recorded even if the list omits them", Implemented);
+            => AuditedEvents::from_names(&names)
+        };
+    }
+}
+
+/// The optional kinds of events in the audit topic. Changes are always recorded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AuditedEvents {
+    /// Operations that the authorizer has denied.
+    pub has_denials: bool,
+    /// Failed logins.
+    pub has_failed_logins: bool,
+    /// Successful logins.
+    pub has_logins: bool,
+}
+
+impl AuditedEvents {
+    fn from_names(names: &[String]) -> Self {
+        let has = |kind: &str| names.iter().any(|name| name == kind);
+        Self {
+            has_denials: has("denials"),
+            has_failed_logins: has("failed-logins"),
+            has_logins: has("logins"),
+        }
     }
 }
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 use ottla_protocol::types::BrokerId;
 
 use super::{
-    AuthorizerConfig, BalancerConfig, BrokerConfig, ClockConfig, ConsumerGroupConfig, DeadLetterConfig,
-    DelayConfig, DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig,
-    MetadataLogConfig, MirrorConfig, MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig,
-    QuorumVoter, QuotaConfig, RegistryConfig, RemoteMetadataTopicConfig, RemoteStorageConfig,
-    ReplicationConfig, ScrubberConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig,
-    TopicDefaults, TransactionConfig,
+    AuditConfig, AuthorizerConfig, BalancerConfig, BrokerConfig, ClockConfig, ConsumerGroupConfig,
+    DeadLetterConfig, DelayConfig, DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig,
+    LogManagerConfig, MetadataLogConfig, MirrorConfig, MonitorConfig, NetworkConfig, NodeConfig,
+    ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig, RegistryConfig, RemoteMetadataTopicConfig,
+    RemoteStorageConfig, ReplicationConfig, ScrubberConfig, ShareCoordinatorConfig, ShareGroupConfig,
+    StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 use crate::config::listeners::parse_protocol_map;
 use crate::config::section::Keys;
@@ -38,6 +38,7 @@ impl BrokerConfig {
             quorum,
             topic_config: TopicConfig::defaults(layers),
             monitor: MonitorConfig::read(&static_layers)?,
+            audit: AuditConfig::read(layers)?,
             network: NetworkConfig::read(layers)?,
             quotas: QuotaConfig::read(layers)?,
             inter_node: InterNodeConfig::read(layers)?,
@@ -62,6 +63,14 @@ impl BrokerConfig {
             share_coordinator: ShareCoordinatorConfig::read(layers)?,
             transactions: TransactionConfig::read(layers)?,
         })
+    }
+}
+
+impl AuditConfig {
+    /// Resolves this part of a [`BrokerConfig`] alone.
+    #[must_use]
+    pub fn resolve(layers: &ConfigLayers) -> Self {
+        Self::read(layers).expect("no key of this section can be rejected")
     }
 }
 
