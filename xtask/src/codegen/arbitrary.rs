@@ -9,6 +9,8 @@ use super::{names, types};
 pub fn module(messages: &[Message]) -> String {
     let mut text = "//! A random value of every message in every version.
 
+use bytes::Bytes;
+
 use super::{Arbitrary, Random};
 use crate::messages;
 use crate::types::Uuid;

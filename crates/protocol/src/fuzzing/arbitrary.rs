@@ -2,6 +2,8 @@
 
 //! A random value of every message in every version.
 
+use bytes::Bytes;
+
 use super::{Arbitrary, Random};
 use crate::messages;
 use crate::types::Uuid;
