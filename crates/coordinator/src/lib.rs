@@ -18,7 +18,6 @@ mod journal;
 pub mod memory;
 mod messages;
 pub mod partitioner;
-pub mod pattern;
 mod record;
 pub mod share_partition;
 pub mod share_state;

@@ -15,6 +15,7 @@ pub mod features;
 pub mod image;
 pub mod inventory;
 pub mod node_topics;
+pub mod pattern;
 pub mod record;
 pub mod restore;
 pub mod snapshot;

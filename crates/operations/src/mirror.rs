@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use ottla_client::{ApiError, ConfigChange, ConfigResource};
-use ottla_coordinator::pattern::{JOB_STEPS_MAX, Pattern};
 use ottla_metadata::config::mirrors::{self, MirrorState, group_id};
 use ottla_metadata::image::ConfigResourceType;
+use ottla_metadata::pattern::{JOB_STEPS_MAX, Pattern};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use ottla_coordinator::pattern::Pattern;
 use ottla_metadata::image::{ConfigMap, ConfigResourceType, MetadataImage};
+use ottla_metadata::pattern::Pattern;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::record::checksum::crc32c;
 use ottla_protocol::types::Uuid;

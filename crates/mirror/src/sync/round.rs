@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use ottla_coordinator::pattern::{JOB_STEPS_MAX, Pattern};
 use ottla_metadata::config::mirrors::{MirrorSettings, MirrorState, SOURCE, SourceId};
 use ottla_metadata::image::{ConfigResource, MetadataImage};
 use ottla_metadata::inventory::Verdicts;
+use ottla_metadata::pattern::{JOB_STEPS_MAX, Pattern};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::types::{Offset, PartitionId, TopicPartition};
 

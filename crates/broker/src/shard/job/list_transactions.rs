@@ -1,6 +1,6 @@
 //! Matching of transactional ids against the pattern of a ListTransactions request.
 
-use ottla_coordinator::pattern::{JOB_STEPS_MAX, Pattern};
+use ottla_metadata::pattern::{JOB_STEPS_MAX, Pattern};
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::list_transactions_response::{ListTransactionsResponse, TransactionState};

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
 use ottla_metadata::image::MetadataImage;
+use ottla_metadata::pattern::{JOB_STEPS_MAX, Pattern};
 use ottla_protocol::collect::CollectTree;
 
 use super::super::coordinator::{GroupCoordinator, Shared};
@@ -17,7 +18,6 @@ use super::{Change, ConsumerGroup, Decision};
 use crate::journal::DECISION_SIZE_MAX;
 use crate::memory::{Growth, strings_size};
 use crate::messages::ErrorCode;
-use crate::pattern::{JOB_STEPS_MAX, Pattern};
 
 /// Minimum interval between two resolutions of a group's expressions, in milliseconds.
 const REFRESH_INTERVAL_MS_MIN: i64 = 10_000;

@@ -1,4 +1,4 @@
-//! Regular expressions in the syntax of RE2/J, for topic subscriptions and for ListTransactions.
+//! Regular expressions in the syntax of RE2/J, for topic subscriptions, policies and ListTransactions.
 //!
 //! Patterns come from clients, so both compiling and matching have a work limit that does not depend on a
 //! clock. The `regex` crate has no such limit, and its syntax differs from RE2's. `compile` translates an
