@@ -26,6 +26,7 @@ const READERS: &[&str] = &[
     "crates/metadata/src/image.rs",
     "crates/metadata/src/image/configs.rs",
     "crates/metadata/src/config/mirrors.rs",
+    "crates/metadata/src/policy.rs",
     "crates/balancer/src",
     "crates/mirror/src",
     "crates/coordinator/src",

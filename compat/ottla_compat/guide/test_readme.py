@@ -76,6 +76,14 @@ def test_usage_page(checks, shell):
     runner.stop_all()
 
 
+@pytest.mark.full
+@pytest.mark.ottla_only
+def test_protection_page(checks, shell):
+    runner = Runner(checks, {"localhost": shell})
+    runner.run("docs/guide/protection.md")
+    runner.stop_all()
+
+
 @pytest.fixture
 def secure_clients(checks, shell):
     """Runs the page on secure clients, and leaves its broker running."""

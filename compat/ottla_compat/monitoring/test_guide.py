@@ -20,7 +20,9 @@ TESTED_IN_RUST = {
     "mirror_cleanup_held": "mirrors.rs",
     "mirror_failed": "mirrors.rs",
     "missing_log_dir": "backups.rs",
+    "policy_violated": "protection.rs",
     "registry_port_taken": "schemas.rs",
+    "registry_topic_unprotected": "protection.rs",
     "safe_mode": "schemas.rs",
     "schema_input_refused": "schema_workers.rs",
     "scrub_overdue": "corruption.rs",
@@ -29,7 +31,7 @@ TESTED_IN_RUST = {
 }
 # The findings whose remedy has no `ottla` command that changes something.
 WITHOUT_COMMAND = """
-    stale_samples stopped_writes usage_not_saved
+    protection_ignored stale_samples stopped_writes usage_not_saved
     balancer_failing cannot_create_topic cluster_id_mismatch delay_blocked delay_late disk_offline
     stuck_rebalance
     certificate_expired certificate_expiring client_certificate_expiring connection_churn failed_handshakes

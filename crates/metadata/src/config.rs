@@ -19,6 +19,7 @@ pub mod markdown;
 pub mod mirrors;
 mod number_set;
 mod placeholder;
+pub mod protection;
 pub mod queues;
 pub mod schemas;
 mod section;

@@ -16,6 +16,7 @@ pub mod image;
 pub mod inventory;
 pub mod node_topics;
 pub mod pattern;
+pub mod policy;
 pub mod record;
 pub mod restore;
 pub mod snapshot;

@@ -45,6 +45,7 @@ mod service_requests;
 mod sources;
 mod stale_samples;
 mod topic_history;
+mod topic_rules;
 mod traffic;
 pub mod usage;
 pub mod usage_history;

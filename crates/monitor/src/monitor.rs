@@ -284,6 +284,7 @@ impl Monitor {
                     budgets::findings(&self.sources, viewer),
                     balancer::findings(self, viewer),
                     crate::registry::findings(self, viewer),
+                    crate::topic_rules::findings(&self.sources, viewer),
                     self.usage_history.findings(&self.sources, viewer),
                     safe_mode::findings(&self.sources, viewer),
                     crate::clock::findings(&self.sources, viewer),

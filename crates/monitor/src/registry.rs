@@ -2,6 +2,8 @@
 
 use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_metadata::authorizer::AclOperation;
+use ottla_metadata::config::protection::is_protected;
+use ottla_metadata::image::ConfigResource;
 use ottla_metadata::topic_name::SCHEMAS;
 use ottla_reports::format::{bytes, counted};
 use ottla_reports::report::{Finding, Severity, Subject, TakenPort, WorkersReport};
@@ -122,8 +124,38 @@ pub(crate) fn findings(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
         );
     }
 
+    findings.extend(unprotected_topic(monitor, viewer));
     findings.extend(worker_findings(&report.workers, node.0));
     findings
+}
+
+/// Finds a `_schemas` that the registry has not created, or whose protection was lifted.
+fn unprotected_topic(monitor: &Monitor, viewer: &Viewer<'_>) -> Option<Finding> {
+    let image = &viewer.image;
+    if monitor.sources.config.registry.listener.is_none() || image.topics.by_name(SCHEMAS).is_none() {
+        return None;
+    }
+    if is_protected(&image.configs.get_or_empty(&ConfigResource::topic(SCHEMAS))) {
+        return None;
+    }
+
+    // The controller would reject the remedy for a mirror's copy, and while a broker runs Apache Kafka. An
+    // invalid topic must first be replaced or corrected, which the protection would prevent.
+    let is_copy = image.configs.mirror_topics().contains_key(SCHEMAS);
+    let has_kafka_broker = image.cluster.brokers.values().any(|broker| !broker.is_ottla());
+    if is_copy || has_kafka_broker || is_topic_invalid(monitor, viewer) {
+        return None;
+    }
+
+    Some(Finding::new(
+        "registry_topic_unprotected",
+        Severity::Notice,
+        Subject::Topic(SCHEMAS.to_owned()),
+        "The only copy of the schemas is not protected against deletion.",
+        vec![format!("After a deletion of {SCHEMAS}, new schemas would get the ids of the old ones.")],
+        "Run `ottla topic alter _schemas --set ottla.delete.protection=true --set cleanup.policy=compact --set \
+         retention.ms=-1 --set retention.bytes=-1`.",
+    ))
 }
 
 fn worker_findings(workers: &WorkersReport, node_id: i32) -> Vec<Finding> {

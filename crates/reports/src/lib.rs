@@ -14,6 +14,7 @@ pub mod format;
 pub mod health;
 pub mod json;
 pub mod mirrors;
+pub mod protection;
 pub mod queues;
 pub mod report;
 pub mod topic_users;

@@ -4,6 +4,7 @@ use axum::Json;
 use axum::extract::Path;
 use maud::{Markup, html};
 use ottla_client::{ConfigChange, ConfigResource, ConfigSource};
+use ottla_reports::protection::{self, DELETE_PROTECTION};
 use ottla_reports::{Cluster, json};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -57,6 +58,15 @@ pub(super) async fn reset(
 ) -> Result<Json<Value>, HttpError> {
     check_size(&key, "")?;
     confirmation.require(&key)?;
+
+    // The controller would ignore this removal without an error.
+    if key == DELETE_PROTECTION {
+        metadata::check_name(&name)?;
+        if protection::is_protected(&session.cluster.admin(), &name).await? {
+            return Err(HttpError::bad_request(protection::rejection(&name, "remove that config")));
+        }
+    }
+
     alter(&session.cluster, name, ConfigChange::delete(&key)).await?;
     Ok(Json(json!({ "name": key })))
 }

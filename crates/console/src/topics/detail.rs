@@ -11,7 +11,7 @@ use ottla_protocol::types::BrokerId;
 use ottla_registry::{Registry, subject};
 use ottla_reports::health::Partition;
 use ottla_reports::report::{TieringReport, TopicSummary, TopicUsageQuery};
-use ottla_reports::{Cluster, Unavailable};
+use ottla_reports::{Cluster, Unavailable, protection};
 use serde::Serialize;
 
 use super::metadata;
@@ -70,6 +70,8 @@ pub(super) struct TopicDetail {
     /// The first subjects that are named after the topic, in any context. `None` if the registry did not
     /// respond in time.
     pub subjects: Option<Vec<String>>,
+    /// `true` if the topic is protected against deletion, and the user may describe its configs.
+    pub is_protected: bool,
     pub unavailable: Vec<Unavailable>,
     /// The reason why the leaders and ISRs may be out of date.
     pub staleness: Option<String>,
@@ -107,15 +109,24 @@ pub(super) async fn load(
         offline_count: count(|each| each.is_offline()),
         retention: None,
     };
-    let (usages, subjects, staleness) = tokio::join!(
+    let (usages, subjects, is_protected, staleness) = tokio::join!(
         load_usage(cluster, vec![name.to_owned()]),
         subjects(cluster, name),
+        is_protected(cluster, name),
         cluster.staleness()
     );
     let (mut usages, unavailable) = usages?;
     let is_partial = !unavailable.is_empty() || summary.offline_count > 0;
     let row = TopicRow { summary, usage: Usage { is_partial, ..usages.remove(name).unwrap_or_default() } };
-    Ok(TopicDetail { row, id: topic.topic_id.to_string(), subjects, unavailable, staleness })
+    Ok(TopicDetail { row, id: topic.topic_id.to_string(), subjects, is_protected, unavailable, staleness })
+}
+
+/// Returns `false` also if no broker responds in time, so that the rest of the page can still be shown.
+async fn is_protected(cluster: &Cluster, topic: &str) -> bool {
+    let admin = cluster.admin();
+    let result =
+        tokio::time::timeout(metadata::REQUEST_TIMEOUT, protection::is_protected(&admin, topic)).await;
+    matches!(result, Ok(Ok(true)))
 }
 
 async fn subjects(cluster: &Cluster, topic: &str) -> Option<Vec<String>> {

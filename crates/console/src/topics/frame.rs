@@ -23,6 +23,7 @@ pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content:
     let subtitle = html! {
         (health(&topic.row, &session.findings.latest(), topic.staleness.is_some()))
         @if summary.is_internal { (view::badge(Tone::Neutral, "internal")) }
+        @if topic.is_protected { (view::badge(Tone::Info, "Protected")) }
         span.small { "Topic id " span.mono { (topic.id) } }
         @if topic.subjects.is_none() {
             span.small { "· " a href={ "/schemas?filter=" (view::encode(&summary.name)) } { "Find its schemas" } }
@@ -34,7 +35,7 @@ pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content:
     // Clients may not write to internal topics, and changing their partitions would lose the state in them.
     let actions = html! {
         @if !summary.is_internal {
-            (changes::delete_button(&summary.name))
+            @if !topic.is_protected { (changes::delete_button(&summary.name)) }
             button.button.write type="button" data-open="add-partitions" { "Add partitions" }
             (view::open_button("produce", "Produce record"))
         }

@@ -167,6 +167,14 @@ mod tests {
     }
 
     #[test]
+    fn policy_plug_in_is_rejected_with_the_names_of_the_policies() {
+        for key in ["create.topic.policy.class.name", "alter.config.policy.class.name"] {
+            let error = check(&layers(&format!("{key}=a.Policy"))).unwrap_err().to_string();
+            assert!(error.contains("ottla.policy.config.bounds"), "{error}");
+        }
+    }
+
+    #[test]
     fn default_values_are_never_rejected() {
         for def in broker_defs() {
             assert_eq!(check_value(def.name, def.default_text().unwrap_or_default()), Ok(()));

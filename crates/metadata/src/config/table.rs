@@ -41,6 +41,8 @@ pub(super) const NO_OP: &str = "an idle controller writes no NoOpRecords";
 const NO_WINDOWS: &str = "each transfer delays the next one, without sample windows";
 pub(super) const ONE_BATCH: &str = "a metadata batch is written as soon as the previous one is committed";
 const PLUGIN: &str = "Java classes cannot be loaded";
+const POLICY_PLUGIN: &str = "Java classes cannot be loaded; the built-in policies are ottla.policy.topic.name.pattern, \
+    ottla.policy.partitions.max, ottla.policy.replication.factor.min and ottla.policy.config.bounds";
 pub(super) const PRODUCERS: &str = "producer ids are expired during the log retention check";
 const PURGATORY: &str = "completed requests are removed from the purgatory immediately";
 const NO_LINGER: &str = "a coordinator appends its pending records as one batch, without lingering";
@@ -115,7 +117,7 @@ fn sorted<'a>(defs: impl Iterator<Item = &'a ConfigDef>, is_selected: fn(&str) -
 #[rustfmt::skip]
 static OTHER_BROKER_KEYS: &[ConfigDef] = &[
     key("ack.durability", String, Text("auto"), OneOf(DURABILITY), ClusterWide, "durability of a record acknowledged with acks=all: synced = fdatasync on every in-sync replica, replicated = in the page cache of every in-sync replica, auto = synced if min.insync.replicas is 1 or ELR is disabled, otherwise replicated", Implemented),
-    key("alter.config.policy.class.name", Class, Null, Any, ReadOnly, "config change policy plug-in (runs on controller)", Rejected(PLUGIN)),
+    key("alter.config.policy.class.name", Class, Null, Any, ReadOnly, "config change policy plug-in (runs on controller)", Rejected(POLICY_PLUGIN)),
     key("alter.log.dirs.replication.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "number of quota windows for moves between log directories", NotApplicable(NO_WINDOWS)),
     key("alter.log.dirs.replication.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "length of a quota window for moves between log directories", NotApplicable(NO_WINDOWS)),
     key("auto.leader.rebalance.enable", Boolean, Text("true"), Any, ReadOnly, "periodically move leadership back to preferred replicas", Implemented),
@@ -130,7 +132,7 @@ static OTHER_BROKER_KEYS: &[ConfigDef] = &[
     key("connections.max.reauth.ms", Long, Text("0"), Any, ReadOnly, "maximum SASL session lifetime; 0 = unlimited", Implemented),
     internal("controller.performance.always.log.threshold.ms", Long, Text("2000"), AtLeast(0.0), ReadOnly, "duration above which a controller event is logged as slow", NotApplicable(JVM)),
     internal("controller.performance.sample.period.ms", Long, Text("60000"), AtLeast(100.0), ReadOnly, "interval of the controller's performance log", NotApplicable(JVM)),
-    key("create.topic.policy.class.name", Class, Null, Any, ReadOnly, "topic creation policy plug-in (runs on controller)", Rejected(PLUGIN)),
+    key("create.topic.policy.class.name", Class, Null, Any, ReadOnly, "topic creation policy plug-in (runs on controller)", Rejected(POLICY_PLUGIN)),
     key("delete.records.purgatory.purge.interval.requests", Int, Text("1"), Any, ReadOnly, "number of requests between purges of the purgatory", NotApplicable(PURGATORY)),
     key("early.start.listeners", List, Null, ListOf(AllowEmpty, &[]), ReadOnly, "listeners opened before the authorizer is ready (default: controller listeners)", NotApplicable(EARLY_START)),
     key("fetch.purgatory.purge.interval.requests", Int, Text("1000"), Any, ReadOnly, "number of requests between purges of the purgatory", NotApplicable(PURGATORY)),
@@ -199,6 +201,11 @@ static OTHER_BROKER_KEYS: &[ConfigDef] = &[
     key("offsets.load.buffer.size", Int, Text("5242880"), AtLeast(1.0), ReadOnly, "read buffer size for loading coordinator state", NotApplicable(LOAD_BUFFER)),
     key("ottla.ignore.unsupported.dynamic.configs", Boolean, Text("false"), Any, ReadOnly, "start although a rejected key is stored as a dynamic broker config, so that it can be deleted; the key has no effect", Implemented),
     key("ottla.initial.broker.count", Int, Text("0"), AtLeast(0.0), ReadOnly, "number of brokers that ottla.replication.factor.max assumes while fewer are registered; --join sets it on the node that forms a cluster", Implemented),
+    key("ottla.policy.config.bounds", List, Text(""), ListOf(AllowEmpty, &[]), ClusterWide, "allowed ranges of topic configs, such as retention.ms=3600000..2592000000,min.insync.replicas=2..; an unlimited retention exceeds every maximum", Implemented),
+    key("ottla.policy.exempt.pattern", String, Text(""), Any, ClusterWide, "regular expression for the whole names of the topics to which no policy applies", Implemented),
+    key("ottla.policy.partitions.max", Int, Text("2147483647"), AtLeast(1.0), ClusterWide, "maximum number of partitions of a topic that is created or grows", Implemented),
+    key("ottla.policy.replication.factor.min", Int, Text("1"), Between(1.0, 32767.0), ClusterWide, "minimum replication factor of a topic that is created, or whose replicas are reduced", Implemented),
+    key("ottla.policy.topic.name.pattern", String, Text(""), Any, ClusterWide, "regular expression that the whole name of a new topic must match; empty = any name", Implemented),
     key("ottla.replication.factor.max", Int, Text("0"), Between(0.0, 32767.0), ReadOnly, "internal topics and topics without a replication factor get one replica per registered broker, up to this number, unless Kafka's key for them is set; internal topics grow as brokers join; 0 = off", Implemented),
     key("ottla.zookeeper.rollback.enable", Boolean, Text("false"), Any, ClusterWide, "set by the takeover of a ZooKeeper-based cluster, and deleted by `ottla migrate finalize`; while it is set, feature levels cannot be raised and offsets are written in the format of Kafka 2.4", Implemented),
     key("principal.builder.class", Class, Text("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"), Any, PerBroker, "principal builder; must also be a principal serde for forwarding", Rejected(PLUGIN)),

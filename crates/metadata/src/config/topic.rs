@@ -119,6 +119,7 @@ topic_config! {
     delay_source: Vec<String> = key("ottla.delay.source", List, Text(""), ListOf(AllowEmpty, &[]), OnResource, "delay topics whose records this topic accepts", Implemented);
     /// It is empty unless this is a delay topic.
     delay_target: String = key("ottla.delay.target", String, Text(""), Any, OnResource, "makes this a delay topic, whose records are moved to the named topic when they are due", Implemented);
+    delete_protection: bool = key("ottla.delete.protection", Boolean, Text("false"), Any, OnResource, "reject the deletion of the topic or its records, a shorter retention and another cleanup.policy; only an explicit false lifts it, with ALTER on the cluster", Implemented);
     flow_user: String = internal("ottla.flow.user", String, Text(""), Any, OnResource, "the user whose rights and quota the releases of a delay topic use; set by the controller", Implemented);
     key_schema_validation: ValidationLevel = key("ottla.key.schema.validation", String, Text("none"), OneOf(&["none", "id", "payload"]), OnResource, "id = reject keys that name no registered schema of their subject; payload = also those that do not match it", Implemented);
     mirror_attempt: i64 = key("ottla.mirror.attempt", Long, Text("0"), AtLeast(0.0), OnResource, "changed by `ottla mirror resume`, so that failed partitions try again", Implemented);

@@ -24,6 +24,7 @@ use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::types::BrokerId;
 
 use super::followed::update_link_scope;
+use super::protection::check_protected_change;
 use super::{Controller, Outcome, RequestContext};
 use crate::api_error::{ApiError, code_and_message};
 use crate::config::flows::{self, FLOW_USER};
@@ -31,6 +32,7 @@ use crate::config::followed::{FOLLOWED, LINK_SCOPE};
 use crate::config::{ConfigLayers, describe, mirrors, queues, validate};
 use crate::features::MetadataVersion;
 use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
+use crate::policy::{Checker, Policies};
 use crate::topic_name::REMOTE_LOG_METADATA;
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
@@ -92,6 +94,8 @@ impl Controller {
         context: &RequestContext<'_>,
     ) -> Outcome<IncrementalAlterConfigsResponse> {
         let layers = self.layers();
+        let policies = Policies::of(&layers);
+        let mut checker = policies.checker();
         let keys =
             request.resources.iter().map(|resource| (resource.resource_type, &*resource.resource_name));
         let repeated = repeated(keys);
@@ -101,7 +105,8 @@ impl Controller {
             let result = if repeated.contains(&(resource.resource_type, &*resource.resource_name)) {
                 Err(ApiError::invalid_request("Each resource must appear at most once."))
             } else {
-                self.alter_one(resource, context, &layers).map(|altered| records.extend(altered))
+                self.alter_one(resource, context, &layers, &mut checker)
+                    .map(|altered| records.extend(altered))
             };
             let (error_code, error_message) = code_and_message(&result);
             responses.push(AlterConfigsResourceResponse {
@@ -126,6 +131,8 @@ impl Controller {
         context: &RequestContext<'_>,
     ) -> Outcome<AlterConfigsResponse> {
         let layers = self.layers();
+        let policies = Policies::of(&layers);
+        let mut checker = policies.checker();
         let keys =
             request.resources.iter().map(|resource| (resource.resource_type, &*resource.resource_name));
         let repeated = repeated(keys);
@@ -137,7 +144,9 @@ impl Controller {
                 Err(ApiError::invalid_request("Each resource must appear at most once."))
             } else {
                 resource_of(resource.resource_type, &resource.resource_name)
-                    .and_then(|resource| self.replace_all(&resource, values.collect_map(), context, &layers))
+                    .and_then(|resource| {
+                        self.replace_all(&resource, values.collect_map(), context, &layers, &mut checker)
+                    })
                     .map(|altered| records.extend(altered))
             };
             let (error_code, error_message) = code_and_message(&result);
@@ -189,6 +198,7 @@ impl Controller {
         request: &AlterConfigsResource,
         context: &RequestContext<'_>,
         layers: &ConfigLayers,
+        checker: &mut Checker<'_>,
     ) -> Result<Vec<MetadataRecord>, ApiError> {
         let resource = resource_of(request.resource_type, &request.resource_name)?;
         let changes = changes_of(request)?;
@@ -199,6 +209,7 @@ impl Controller {
         }
         let values = self.accept(&resource, &existing, values, context, layers)?;
         self.check_exists(&resource)?;
+        self.check_config_policies(&resource, &values, context.access, checker)?;
         Ok(self.change_records(&resource, &existing, values))
     }
 
@@ -208,6 +219,7 @@ impl Controller {
         requested: NewValues,
         context: &RequestContext<'_>,
         layers: &ConfigLayers,
+        checker: &mut Checker<'_>,
     ) -> Result<Vec<MetadataRecord>, ApiError> {
         let nulls: Vec<_> =
             requested.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| &**name).collect();
@@ -230,6 +242,7 @@ impl Controller {
         values.extend(requested.into_iter().filter(|(name, value)| !unchanged(name, value)));
         let values = self.accept(resource, &existing, values, context, layers)?;
         self.check_exists(resource)?;
+        self.check_config_policies(resource, &values, context.access, checker)?;
         Ok(self.change_records(resource, &existing, values))
     }
 
@@ -277,7 +290,9 @@ impl Controller {
         context: &RequestContext<'_>,
         layers: &ConfigLayers,
     ) -> Result<NewValues, ApiError> {
+        self.complete_protection(resource, existing, &mut values)?;
         self.check(resource, existing, &values, context, layers)?;
+        check_protected_change(resource, existing, &values, context.access)?;
         self.check_followed_change(resource, existing, &values, context.access)?;
         self.authorize_flows(resource, existing, &mut values, context.access)?;
         update_link_scope(existing, &mut values, context.access);
@@ -351,7 +366,7 @@ impl Controller {
     }
 
     /// Checks that no broker would ignore the config `key`.
-    fn check_all_brokers_run_ottla(&self, key: &str) -> Result<(), ApiError> {
+    pub(super) fn check_all_brokers_run_ottla(&self, key: &str) -> Result<(), ApiError> {
         if let Some(broker) = self.latest.cluster.brokers.values().find(|broker| !broker.is_ottla()) {
             return Err(ApiError::invalid_config(format!(
                 "{key} needs the feature ottla.version on all brokers, but broker {} runs Apache Kafka, which would \

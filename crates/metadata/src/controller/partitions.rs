@@ -13,9 +13,10 @@ use ottla_protocol::random::Random;
 use ottla_protocol::types::BrokerId;
 
 use super::topics::quota_exceeded;
-use super::{Controller, Outcome, RequestContext, placement};
+use super::{Controller, Outcome, RequestContext, placement, policies};
 use crate::api_error::ApiError;
 use crate::image::TopicImage;
+use crate::policy::{Checker, Policies};
 use crate::snapshot::partition_record;
 use crate::topic_name;
 
@@ -31,6 +32,8 @@ impl Controller {
         for topic in &request.topics {
             *counts.entry(&topic.name).or_default() += 1;
         }
+        let policies = Policies::of(&self.layers());
+        let mut checker = policies.checker();
         let mut random = Random::new(context.seed);
         let mut records = Vec::new();
         let mut results = Vec::new();
@@ -45,7 +48,7 @@ impl Controller {
         }
         for topic in request.topics.iter().filter(|topic| counts[topic.name.as_str()] == 1) {
             let result = if context.access.may_alter(&topic.name) {
-                self.add_partitions(topic, records.len(), context, &mut random)
+                self.add_partitions(topic, records.len(), context, &mut random, &mut checker)
             } else {
                 Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED.into())
             };
@@ -63,6 +66,7 @@ impl Controller {
         earlier_records: usize,
         context: &mut RequestContext<'_>,
         random: &mut Random,
+        checker: &mut Checker<'_>,
     ) -> Result<Vec<MetadataRecord>, ApiError> {
         let topic = self.latest.topics.by_name(&request.name);
         let topic = topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
@@ -94,6 +98,7 @@ impl Controller {
         check_count(earlier_records + additional)?;
         topic_name::validate_partition_count(&request.name, topic.partitions.len() + additional)
             .map_err(|reason| ApiError::new(ErrorCode::INVALID_PARTITIONS, reason))?;
+        policies::check_growth(&request.name, topic.partitions.len() + additional, context.access, checker)?;
         context.quota.charge(additional).map_err(quota_exceeded)?;
         let replica_lists = match &request.assignments {
             Some(assignments) => {

@@ -23,9 +23,10 @@ use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::types::BrokerId;
 
 use super::leadership::Election;
-use super::{Controller, Outcome};
+use super::{Controller, Outcome, policies};
 use crate::api_error::{ApiError, code_and_message};
 use crate::image::{PartitionRegistration, TopicImage, TopicsImage};
+use crate::policy::{Checker, Policies};
 
 impl Controller {
     /// Handles an AlterPartitionReassignments request. Each partition succeeds or fails independently. Unless
@@ -36,12 +37,15 @@ impl Controller {
         request: &AlterPartitionReassignmentsRequest,
     ) -> Outcome<AlterPartitionReassignmentsResponse> {
         let allow_replication_factor_change = request.allow_replication_factor_change;
+        let policies = Policies::of(&self.layers());
+        let mut checker = policies.checker();
         let mut records = Vec::new();
         let mut changed = BTreeSet::new();
         let mut placed = BTreeMap::<_, Vec<_>>::new();
         let responses = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|requested| {
-                let record = self.reassign(&topic.name, requested, allow_replication_factor_change);
+                let record =
+                    self.reassign(&topic.name, requested, allow_replication_factor_change, &mut checker);
                 let index = requested.partition_index;
                 let key = (topic.name.as_str(), index);
                 let result = match record {
@@ -79,6 +83,7 @@ impl Controller {
         name: &str,
         requested: &ReassignablePartition,
         allow_replication_factor_change: bool,
+        checker: &mut Checker<'_>,
     ) -> Result<Option<MetadataRecord>, ApiError> {
         let index = requested.partition_index;
         let epoch = requested.ottla_partition_epoch;
@@ -109,6 +114,7 @@ impl Controller {
                 if !allow_replication_factor_change {
                     check_replication_factor(partition, target.len())?;
                 }
+                policies::check_reassignment(name, partition, target.len(), checker)?;
                 Ok(self.change_reassignment(topic, index, partition, target))
             }
         }
@@ -208,7 +214,7 @@ impl Controller {
 
 /// Checks that the target has as many replicas as the partition will have after any ongoing reassignment.
 fn check_replication_factor(partition: &PartitionRegistration, target: usize) -> Result<(), ApiError> {
-    let remaining = partition.replicas.iter().filter(|id| !partition.removing_replicas.contains(id)).count();
+    let remaining = partition.target_replica_count();
     if remaining == target {
         return Ok(());
     }

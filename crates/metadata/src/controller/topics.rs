@@ -22,11 +22,12 @@ use ottla_protocol::types::{BrokerId, TopicId, Uuid};
 
 use super::access::QuotaExceeded;
 use super::configs::{AlterOperation, ConfigChange};
-use super::{Controller, Outcome, RequestContext, check_record_count, placement};
+use super::{Controller, Outcome, RequestContext, check_record_count, placement, policies};
 use crate::api_error::ApiError;
 use crate::config::validate::is_true;
 use crate::config::{ConfigLayers, ConfigValue, NumberSet, RemoteStorageConfig, broker_def, describe};
 use crate::image::{ConfigMap, ConfigResource, PartitionRegistration};
+use crate::policy::{Checker, Policies};
 use crate::restore::RestoredTopic;
 use crate::snapshot::partition_record;
 use crate::topic_name;
@@ -47,9 +48,11 @@ impl Controller {
             *counts.entry(&topic.name).or_default() += 1;
         }
         let layers = self.layers();
+        let policies = Policies::of(&layers);
         let mut creation = Creation {
             controller: self,
             layers: &layers,
+            checker: policies.checker(),
             random: Random::new(context.seed),
             records: Vec::new(),
             restored: BTreeMap::new(),
@@ -106,8 +109,11 @@ impl Controller {
         Outcome::atomic(records, DeleteTopicsResponse { throttle_time_ms: 0, responses: deletion.responses })
     }
 
-    /// Rejects the deletion of `__remote_log_metadata` while it is in use. Kafka allows it.
+    /// Rejects the deletion of a protected topic, and of `__remote_log_metadata` while it is in use. Kafka
+    /// allows it.
     fn check_deletable(&self, name: &str) -> Result<(), ApiError> {
+        self.check_unprotected(name)?;
+
         let is_tiered =
             |configs: &ConfigMap| configs.get("remote.storage.enable").is_some_and(|it| is_true(it));
         if name == topic_name::REMOTE_LOG_METADATA
@@ -149,6 +155,7 @@ pub(super) fn quota_exceeded(_: QuotaExceeded) -> ApiError {
 struct Creation<'a> {
     controller: &'a Controller,
     layers: &'a ConfigLayers,
+    checker: Checker<'a>,
     random: Random,
     records: Vec<MetadataRecord>,
     restored: BTreeMap<TopicId, RestoredTopic>,
@@ -192,6 +199,15 @@ impl Creation<'_> {
         let (overrides, config_records) = self.configs(topic, context)?;
         let mut partitions =
             if topic.assignments.is_empty() { self.place(topic)? } else { self.assigned(topic)? };
+        if restored.is_none() {
+            policies::check_creation(
+                &topic.name,
+                &partitions,
+                &overrides,
+                context.access,
+                &mut self.checker,
+            )?;
+        }
         if let Err(exceeded) = context.quota.charge(partitions.len()) {
             self.throttle_time_ms = self.throttle_time_ms.max(exceeded.throttle_time_ms);
             return Err(quota_exceeded(exceeded));

@@ -126,6 +126,12 @@ impl PartitionRegistration {
     pub fn is_reassigning(&self) -> bool {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
+
+    /// Returns the number of replicas that the partition has once any reassignment is complete.
+    #[must_use]
+    pub fn target_replica_count(&self) -> usize {
+        self.replicas.iter().filter(|id| !self.removing_replicas.contains(id)).count()
+    }
 }
 
 /// A topic and its partitions.

@@ -63,8 +63,8 @@ inventory! {
     TopicConfigs {
         name: "topic configs",
         mirror: Follows("Those that concern records and queues, unless `--config` replaces them. `ottla \
-            mirror check` names the others."),
-        promotion: Follows("The links of delay topics become active."),
+            mirror check` names the others, such as the delete protection."),
+        promotion: Follows("The links of delay topics become active. The topics are not protected."),
         backup: Follows(""),
         restore: Follows(""),
         topic_deletion: Follows(""),
@@ -145,7 +145,8 @@ inventory! {
         promotion: Follows("The registry accepts new schemas again."),
         backup: Follows(""),
         restore: StaysBehind("`_schemas` is compacted, and so cannot be tiered."),
-        topic_deletion: StaysBehind("The topic's subjects remain. Deleting `_schemas` deletes all."),
+        topic_deletion: StaysBehind("The topic's subjects remain. Deleting `_schemas` deletes all, \
+            so it is protected."),
     }
 
     /// The compatibility levels and modes of the schema registry.
@@ -220,7 +221,7 @@ inventory! {
         topic_deletion: Rebuilt("A mirror that still selects the topic makes a new copy."),
     }
 
-    /// Dynamic broker configs, which include the balancer's, and subscriptions to client metrics.
+    /// Dynamic broker configs, which include the balancer's and the policies, and subscriptions to client metrics.
     ClusterConfigs {
         name: "broker configs",
         mirror: StaysBehind(""),

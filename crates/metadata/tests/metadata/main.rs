@@ -9,6 +9,8 @@ mod kafka_decisions;
 mod kafka_files;
 mod partitions;
 mod periodic_tasks;
+mod policies;
+mod protection;
 mod remote_log_metadata;
 mod restore;
 mod scram;

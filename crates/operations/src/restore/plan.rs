@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::{Context, anyhow, ensure};
 use ottla_client::TopicPartition;
 use ottla_coordinator::partitioner::partition_for;
+use ottla_metadata::config::protection::DELETE_PROTECTION;
 use ottla_metadata::config::validate::is_true;
 use ottla_metadata::config::{is_service_id, mirrors};
 use ottla_metadata::restore::RestoredTopic;
@@ -88,6 +89,11 @@ impl TopicPlan {
     /// Returns the name of the topic's mirror, if it is a copy.
     pub fn mirror(&self) -> Option<&str> {
         self.configs.get(mirrors::NAME).map(String::as_str)
+    }
+
+    /// Returns `true` if the topic was protected against deletion.
+    pub(super) fn is_protected(&self) -> bool {
+        self.is_set(DELETE_PROTECTION)
     }
 
     fn is_set(&self, key: &str) -> bool {

@@ -21,6 +21,7 @@ use ottla_protocol::messages::create_topics_request::{
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
 use ottla_reports::format::counted;
+use ottla_reports::protection::{DELETE_PROTECTION, protected_topics};
 use ottla_storage::remote::backup::{AclBackup, CLAIM_ID_CONFIG, Owner};
 use ottla_storage::remote::record::{SegmentEvent, SegmentState, metadata_partition};
 
@@ -113,10 +114,29 @@ impl Target {
         self.admin.client().refresh_all().await?;
         self.wait_for_recovery_points(plan).await?;
         self.abort_transactions(plan).await?;
-        let starts = plan.log_starts();
-        self.admin.delete_records(&starts).await.into_iter().try_for_each(|(_, it)| it.map(drop))?;
+        self.raise_log_starts_and_protect(plan).await?;
         let commits = stream::iter(&plan.groups).map(|(group, offsets)| self.commit(group, offsets));
         commits.buffer_unordered(CALLS_IN_FLIGHT_MAX).try_collect().await
+    }
+
+    /// Raises the log start offsets, and then protects the topics that were protected. They are created
+    /// without their protection, because it rejects DeleteRecords.
+    async fn raise_log_starts_and_protect(&self, plan: &Plan) -> anyhow::Result<()> {
+        let protected = plan.topics.iter().filter(|(_, topic)| topic.is_protected());
+        let names: Vec<&str> = protected.map(|(name, _)| name.as_str()).collect();
+
+        // An earlier run has finished a topic that is protected already.
+        let finished = protected_topics(&self.admin, &names).await?.into_iter().collect_set();
+
+        let mut starts = plan.log_starts();
+        starts.retain(|(partition, _)| !finished.contains(&*partition.topic));
+        self.admin.delete_records(&starts).await.into_iter().try_for_each(|(_, result)| result.map(drop))?;
+
+        for name in names.iter().filter(|name| !finished.contains(**name)) {
+            let resource = ConfigResource::Topic((*name).to_owned());
+            self.admin.alter_configs(&resource, &[ConfigChange::set(DELETE_PROTECTION, "true")]).await?;
+        }
+        Ok(())
     }
 
     /// Returns the number of partitions of `__consumer_offsets`, or 1 if `plan` has no group that creates it.
@@ -188,7 +208,8 @@ impl Target {
                 .partitions(i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX))
                 .replication_factor(topic.replication_factor.min(self.broker_count))
                 .config(RestoredTopic::KEY, plan.identity(topic).to_string());
-            let new = topic.configs.iter().fold(new, |new, (key, value)| new.config(key, value));
+            let configs = topic.configs.iter().filter(|(key, _)| *key != DELETE_PROTECTION);
+            let new = configs.fold(new, |new, (key, value)| new.config(key, value));
             let own_count = 1 + topic.partitions.len() + topic.configs.len();
             record_count += own_count;
             match requests.last_mut() {

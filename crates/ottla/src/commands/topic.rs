@@ -25,7 +25,7 @@ use ottla_metadata::topic_name::SCHEMAS;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::counted;
-use ottla_reports::{Cluster, json};
+use ottla_reports::{Cluster, json, protection};
 use serde_json::{Value, json};
 
 use super::explain::print_error;
@@ -213,6 +213,10 @@ impl Topics {
         let mut results: EachResult<String, ()> = Vec::new();
         // A wrong name may be a misplaced word, and then the other names are in doubt too.
         if mode.is_dry_run || names.len() > 1 || confirmation.is_needed() {
+            if let Some(name) = protection::protected_topics(&self.admin, &names).await?.first() {
+                bail!("no topic was deleted\n  {}", protection::rejection(name, "delete it"));
+            }
+
             let described = self.admin.describe_topics(&names).await?;
             let found: Vec<_> =
                 described.iter().filter_map(|(_, topic)| topic.as_ref().ok().cloned()).collect();

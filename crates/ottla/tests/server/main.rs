@@ -35,6 +35,7 @@ mod migrate_check;
 mod migrate_roll;
 mod mirrors;
 mod monitoring;
+mod protection;
 mod queues;
 mod quorum_recovery;
 mod quotas;

@@ -276,6 +276,36 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[tokio::test]
+async fn protected_topic_is_restored_with_its_log_start_offset_and_protection() {
+    let dir = TempDir::new().unwrap();
+    let url = format!("file://{}", dir.path().display());
+    let old = start(tiered(Server::new(2), &url)).await;
+    let client = old.client().await;
+    let mut ledger = Ledger::new(1);
+    client.admin().create_topic(&orders(1)).await.unwrap();
+    ledger.write_all_kinds(&client).await;
+    shell(&old).run("topic delete-records orders --before-offset 2 --yes", "").unwrap();
+    shell(&old).run("topic alter orders --set ottla.delete.protection=true", "").unwrap();
+
+    // A backup that has this topic also has the earlier protection.
+    shell(&old).run("topic create later", "").unwrap();
+    let end = ledger.write_all_kinds(&client).await[0];
+    wait_for_store(&old, &url, |report| {
+        ranges(report, "orders") == [(2, end)] && !ranges(report, "later").is_empty()
+    })
+    .await;
+    destroy([old]).await;
+
+    let new = start(tiered(Server::new(2), &url).set(RESTORE_ENABLE, "true")).await;
+    for _run in 0..2 {
+        restore(&shell(&new), &url).unwrap();
+        shell(&new).fails("topic delete orders --yes", "is protected");
+    }
+    ledger.truncate(&[(2, end)]);
+    ledger.verify(&new.client().await).await;
+}
+
+#[tokio::test]
 async fn restore_changes_nothing_if_it_is_rejected_and_continues_after_interruptions() {
     let mut lost = LostCluster::new().await;
     let line = format!("restore {}", lost.url);

@@ -158,6 +158,8 @@ async fn registry_only_reads_while_another_runs_and_never_reuses_lost_ids() {
         .fails("topic alter _schemas --set cleanup.policy=delete", "must keep cleanup.policy=compact");
     cluster.shell.fails("topic alter _schemas --partitions 2", "must have one partition");
     cluster.shell.fails("topic delete _schemas", "the only copy of the schemas");
+    cluster.shell.fails("topic delete _schemas --yes", "is protected");
+    cluster.run("topic alter _schemas --set ottla.delete.protection=false");
     cluster.run("topic delete _schemas --yes");
     wait_for_finding(node, "registry_lost_schemas").await;
     cluster.run("topic create _schemas");

@@ -7,6 +7,7 @@ use anyhow::{Context, ensure};
 use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_client::{AutoCreate, Client, NewTopic};
 use ottla_metadata::authorizer::{AclOperation, CLUSTER_NAME, ResourceType};
+use ottla_metadata::config::protection::DELETE_PROTECTION;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::topic_name::{CONSUMER_OFFSETS, SCHEMAS};
 use ottla_protocol::api::ApiKey;
@@ -167,7 +168,20 @@ impl Service {
         }
         let topic =
             topic.config("cleanup.policy", "compact").config("unclean.leader.election.enable", "false");
-        match client.admin().create_topic(&topic).await {
+
+        // A dedicated controller protects only a topic that has its own retention.
+        let protected = topic
+            .clone()
+            .config(DELETE_PROTECTION, "true")
+            .config("retention.bytes", "-1")
+            .config("retention.ms", "-1");
+        let mut result = client.admin().create_topic(&protected).await;
+
+        // A controller of Apache Kafka does not know the protection. The diagnosis then reports its absence.
+        if result.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::INVALID_CONFIG)) {
+            result = client.admin().create_topic(&topic).await;
+        }
+        match result {
             Err(error) if error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Err(error.into()),
             _ => Ok(()),
         }

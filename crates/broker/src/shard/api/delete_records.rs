@@ -40,6 +40,8 @@ const LOCAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 enum Deleter {
     /// The synchronizer of a mirror, which deletes the released records of a delay topic's copy.
     Mirror { fence: i32 },
+    /// The scheduler of a delay topic, which deletes the records that it has released.
+    Scheduler,
     /// Any other client or service.
     Other,
 }
@@ -169,7 +171,7 @@ pub(crate) fn delete_in_epoch(
     if apis.replicas.partition(id).is_none_or(|partition| partition.leader_epoch() != leader_epoch) {
         return Err(ErrorCode::FENCED_LEADER_EPOCH);
     }
-    delete(apis, &topic, id, offset.0, Deleter::Other, now)
+    delete(apis, &topic, id, offset.0, Deleter::Scheduler, now)
 }
 
 /// Raises the log start offset of one partition, and returns it.
@@ -186,11 +188,13 @@ fn delete(
     if !partition.is_leader() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
+    let is_protected = partition.topic_config().topic.delete_protection;
     let is_allowed = match deleter {
         Deleter::Mirror { fence } => {
             fence == deletion_fence(id.topic_id) && partition.is_mirror() && partition.is_delay_topic()
         }
-        Deleter::Other => !partition.is_mirror(),
+        Deleter::Scheduler => !partition.is_mirror() && (partition.is_delay_topic() || !is_protected),
+        Deleter::Other => !partition.is_mirror() && !is_protected,
     };
     if !is_allowed {
         return Err(ErrorCode::POLICY_VIOLATION);

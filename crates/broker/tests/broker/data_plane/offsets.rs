@@ -201,6 +201,19 @@ fn deletion_on_only_replica_waits_for_sync_even_without_timeout() {
 }
 
 #[test]
+fn records_of_protected_topic_are_deleted_only_after_lifting() {
+    let mut host = setup::broker();
+    three_records(&mut host);
+
+    host.publish(&[metadata::topic_config(TOPIC, "ottla.delete.protection", Some("true"))]);
+    assert_eq!(deleted(&mut host, TOPIC, &[(0, 2)]), [(-1, ErrorCode::POLICY_VIOLATION.0)]);
+    assert_eq!(found(&host.call(&list_offsets(0, -2))).1, 0);
+
+    host.publish(&[metadata::topic_config(TOPIC, "ottla.delete.protection", Some("false"))]);
+    assert_eq!(deleted(&mut host, TOPIC, &[(0, 2)]), [(2, 0)]);
+}
+
+#[test]
 fn invalid_deletions_are_rejected() {
     let topics = vec![ORDERS, PAYMENTS, OFFSETS];
     let mut host = setup::start(Options {

@@ -11,6 +11,7 @@ use ottla_client::{Offset, TopicPartition};
 use ottla_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_protocol::types::BrokerId;
 use ottla_registry::SCHEMAS;
+use ottla_reports::protection;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -147,6 +148,9 @@ async fn deletable_topic(session: &Session, name: &str) -> Result<MetadataRespon
     }
     // Without the right to describe configs the result is empty, and the broker rejects the deletion.
     let admin = session.cluster.admin();
+    if within(REQUEST_TIMEOUT, protection::is_protected(&admin, name)).await? {
+        return Err(HttpError::bad_request(protection::rejection(name, "delete its records")));
+    }
     let names = [name];
     let policies = within(REQUEST_TIMEOUT, admin.describe_topic_config(&names, "cleanup.policy")).await?;
     if policies.get(name).is_some_and(|policy| policy == "compact") {

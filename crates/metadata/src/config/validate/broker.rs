@@ -7,6 +7,7 @@ use super::groups::{GROUP_BOUNDS, group_int};
 use super::{Configs, TopicValues, local_limit};
 use crate::config::table::GROUP_SYNONYMS;
 use crate::config::{ConfigLayers, ConfigValue, broker_def, topic_defs};
+use crate::policy::Policies;
 
 /// The only replica selector that Kafka ships.
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
@@ -32,7 +33,7 @@ const THREAD_COUNTS: [&str; 10] = [
 #[must_use]
 pub fn broker_errors(layers: &ConfigLayers) -> Vec<String> {
     let keys = Keys(layers);
-    let mut errors = Vec::new();
+    let mut errors = Policies::of(layers).into_errors();
     for def in topic_defs() {
         let default = layers.topic_default(def);
         if let Some(Err(error)) = default.value.map(|value| def.parse(&value)) {

@@ -8,6 +8,7 @@ use ottla_client::{ConfigChange, ConfigResource};
 use ottla_metadata::config::queues::{DELAY_SOURCE, topic_names};
 use ottla_metadata::topic_name;
 use ottla_reports::health::MIN_ISR;
+use ottla_reports::protection::{self, DELETE_PROTECTION};
 use ottla_reports::queues::moved_key_warnings;
 use serde_json::json;
 
@@ -38,6 +39,13 @@ impl Topics {
         let mode = moves.mode;
         let current = lookup::topic(self.admin.client(), topic).await?;
         lookup::config_keys(self.admin.client(), &resource, delete).await?;
+        // The controller would ignore this removal without an error.
+        if delete.iter().any(|key| key == DELETE_PROTECTION) {
+            ensure!(
+                !protection::is_protected(&self.admin, topic).await?,
+                protection::rejection(topic, "remove that config")
+            );
+        }
         if !changes.is_empty() {
             self.admin.validate_configs(&resource, &changes).await?;
             self.check_disabled_tiering(&current, options).await?;

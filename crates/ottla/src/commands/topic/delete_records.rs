@@ -10,6 +10,7 @@ use ottla_client::{IsolationLevel, Offset, OffsetSpec, Timestamp, TopicPartition
 use ottla_metadata::config::mirrors;
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::format::counted;
+use ottla_reports::protection;
 use serde_json::{Value, json};
 
 use super::{Topics, error_json};
@@ -101,6 +102,11 @@ impl Topics {
                 "topic `{name}` is a read-only mirror topic\n  With mirror.follow.log.start=true in the mirror's \
                  file, it follows deletions at its source. `ottla mirror promote {mirror} --topic {name}` makes \
                  it an ordinary topic."
+            );
+
+            ensure!(
+                !protection::is_protected(&self.admin, name).await?,
+                protection::rejection(name, "delete its records")
             );
 
             let policy = self.admin.describe_topic_config(&[name], "cleanup.policy").await?.remove(name);
