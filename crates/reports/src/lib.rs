@@ -6,6 +6,7 @@
 //!
 //! This crate does not depend on the broker.
 
+pub mod audit;
 pub mod clients;
 mod cluster;
 pub mod diagnosis;
