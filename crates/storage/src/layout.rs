@@ -14,6 +14,7 @@
 //!     <20-digit offset>.gaps (Ottla's own, from the first fetched gap on)
 //!     .ottla_absent.<start offset>.<end offset> (Ottla's own, after tiering was disabled)
 //!     .ottla_seal.<base offset>.<end offset>.<size>.<state> (Ottla's own, for each closed segment)
+//!     .ottla_trash.<checkpoints> (Ottla's own, while the topic is in the trash)
 //!     <20-digit offset>.dirty (Ottla's own, from a repair until the log is compacted up to that offset)
 //!     <20-digit base offset>.unreadable .unreplayed (Ottla's own, while the segment has a corrupt range)
 //!   <topic>-<partition>.<32 hex>-delete | -stray | -future/      being deleted | unassigned | being copied
@@ -81,6 +82,8 @@ pub const PARTITION_METADATA: &str = "partition.metadata";
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 /// An empty file in the directory of a replica that may lack records. Apache Kafka ignores it.
 pub const LOSS_MARKER: &str = ".ottla_may_lack_records";
+/// Prefix of the marker of a replica in the [trash](crate::trash). Apache Kafka ignores it.
+pub const TRASH_MARKER_PREFIX: &str = ".ottla_trash.";
 /// An empty file in the directory of a replica whose segments the cleaner has replaced at least once. Apache
 /// Kafka ignores it.
 pub const COMPACTION_MARKER: &str = ".ottla_compacted";

@@ -43,6 +43,7 @@ pub mod scrub_progress;
 mod segment;
 #[cfg(test)]
 mod testing;
+pub mod trash;
 pub mod validation;
 
 pub use error::StorageError;

@@ -78,6 +78,7 @@ use crate::io::Disk;
 use crate::leader_epochs::{EpochEnd, EpochEntry, LeaderEpochs};
 use crate::producer_state::{ProducerStates, ProducerSummary, TransactionChange};
 use crate::segment::Segment;
+pub(crate) use close::suffixed;
 pub use close::{delete_replica, mark_stray};
 pub use corruption::KeptRange;
 use corruption::KeptRanges;

@@ -27,6 +27,11 @@ pub struct JournalContents {
     pub files: Vec<JournalFileName>,
     /// The batches of each log, by the name of its directory.
     pub logs: BTreeMap<String, JournaledBatches>,
+    /// The batches of the topics that had such a name earlier, by the name and the topic's id. One may be in
+    /// the trash.
+    pub of_other_topics: BTreeMap<(String, TopicId), JournaledBatches>,
+    /// The topic of the last commit for each name.
+    pub last_topic_ids: BTreeMap<String, TopicId>,
     /// The corrupt commits. `logs` lacks their batches, so a broker must not start while there is one.
     pub corruption: Vec<CorruptCommit>,
 }
@@ -73,6 +78,9 @@ impl JournalContents {
             }
             valid_sizes.insert(name.salt, (path, valid_size));
         }
+        for (name, batches) in &contents.logs {
+            contents.last_topic_ids.insert(name.clone(), batches.topic_id());
+        }
         Ok(contents)
     }
 
@@ -99,11 +107,25 @@ impl JournalContents {
                 let (name, entry, batches) = Entry::decode(&mut entries).ok_or_else(|| {
                     StorageError::invalid_data(path, format!("malformed commit at position {position}"))
                 })?;
+                self.switch_topic(name, entry.topic_id);
                 self.logs.entry(name.to_owned()).or_default().push(entry, batches);
             }
             position = valid_end;
         }
         Ok((predecessor, valid_end as u64))
+    }
+
+    /// Makes the batches of the topic `id`, if there are any, those of the directory `name` in `logs`.
+    pub fn switch_topic(&mut self, name: &str, id: TopicId) {
+        if self.logs.get(name).is_some_and(|batches| batches.topic_id() == id) {
+            return;
+        }
+        if let Some(other) = self.logs.remove(name) {
+            self.of_other_topics.insert((name.to_owned(), other.topic_id()), other);
+        }
+        if let Some(batches) = self.of_other_topics.remove(&(name.to_owned(), id)) {
+            self.logs.insert(name.to_owned(), batches);
+        }
     }
 }
 
@@ -179,12 +201,10 @@ impl JournaledBatches {
         self.entries.iter().map(|(entry, batches)| (entry, batches.as_slice()))
     }
 
-    /// Adds the next entry. It replaces those of another topic, and those that it overlaps: they were
-    /// truncated, or belong to a deleted replica.
+    /// Adds the next entry. It replaces those that it overlaps: they were truncated, or belong to a deleted
+    /// replica.
     fn push(&mut self, entry: Entry, batches: &[u8]) {
-        let is_replaced = |(earlier, _): &mut (Entry, Vec<u8>)| {
-            earlier.topic_id != entry.topic_id || earlier.end > entry.from
-        };
+        let is_replaced = |(earlier, _): &mut (Entry, Vec<u8>)| earlier.end > entry.from;
         while self.entries.pop_if(is_replaced).is_some() {}
         self.entries.push((entry, batches.to_vec()));
     }

@@ -97,7 +97,7 @@ pub fn mark_stray(disk: &dyn Disk, dir: &Path, unique_id: Uuid) -> Result<PathBu
 }
 
 /// Returns the path that the replica directory `dir` has with the suffix of `kind`.
-pub(super) fn suffixed(dir: &Path, kind: ReplicaDirKind, unique_id: Uuid) -> PathBuf {
+pub(crate) fn suffixed(dir: &Path, kind: ReplicaDirKind, unique_id: Uuid) -> PathBuf {
     match dir.file_name().and_then(|name| name.to_str()).and_then(ReplicaDirName::parse) {
         Some(name) => {
             dir.with_file_name(ReplicaDirName::suffixed(name.topic_partition, kind, unique_id).as_str())

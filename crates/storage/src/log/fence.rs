@@ -36,6 +36,12 @@ impl LogFence {
     pub fn close(&self) {
         *self.0.is_fenced.write().unwrap_or_else(PoisonError::into_inner) = true;
     }
+
+    /// Returns `true` after [`Self::close`].
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        *self.0.is_fenced.read().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl PartialEq for LogFence {

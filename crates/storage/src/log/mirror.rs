@@ -49,7 +49,8 @@ impl Log {
 
     /// Builds the markers that abort the open transactions, at the offsets from the log end offset up to at
     /// most `end`.
-    fn abort_markers(&self, end: Offset, leader_epoch: LeaderEpoch, now: Timestamp) -> Vec<u8> {
+    #[must_use]
+    pub fn abort_markers(&self, end: Offset, leader_epoch: LeaderEpoch, now: Timestamp) -> Vec<u8> {
         let marker = EndTransactionMarker { result: TransactionResult::Abort, coordinator_epoch: 0 };
         let open = self.producers.open_transactions().zip(self.log_end_offset.0..end.0);
         let batches = open.map(|((id, epoch), offset)| {

@@ -171,6 +171,7 @@ impl Log {
             }
             Err(error) => return Err(error.into()),
         };
+        crate::trash::remove_markers(&*disk, dir, entries.iter().map(|entry| entry.name.as_str()))?;
         report.may_lack_records = entries.iter().any(|entry| entry.name == LOSS_MARKER);
         let mut truncation_markers = TruncationMarkers::load(&entries, context.recovery_point);
         if context.had_clean_shutdown {

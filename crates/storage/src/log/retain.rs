@@ -24,7 +24,7 @@ pub struct Unlink {
 
 impl Unlink {
     /// Creates a job that removes a whole directory.
-    pub(super) const fn dir(dir: PathBuf) -> Self {
+    pub(crate) const fn dir(dir: PathBuf) -> Self {
         Self { files: Vec::new(), dir: Some(dir) }
     }
 
