@@ -39,6 +39,7 @@ pub use broker::{
     NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig, QuotaWindows,
     RegistryConfig, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ScrubberConfig,
     ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
+    TrashConfig,
 };
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};

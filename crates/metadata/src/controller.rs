@@ -35,6 +35,7 @@ mod replication_factor;
 mod restore;
 mod scram;
 mod topics;
+mod trash;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -67,6 +68,7 @@ use crate::delta::{DeltaError, MetadataChanges};
 use crate::features::MetadataVersion;
 use crate::image::{ConfigMap, ConfigResource, MetadataImage, Provenance};
 use crate::topic_name;
+use crate::trash::{PARTITIONS_MAX, TrashImage, topic_of_record};
 
 /// Maximum number of records that one user request may generate.
 ///
@@ -156,6 +158,8 @@ pub struct Controller {
     maintenance: NumberSet,
     tasks: PeriodicTasks,
     tokens: DelegationTokens,
+    /// The time of the next check for entries that must leave the trash.
+    next_trash_sweep: Monotonic,
 }
 
 impl Controller {
@@ -181,6 +185,11 @@ impl Controller {
             maintenance: NumberSet::default(),
             tasks: PeriodicTasks::NONE,
             tokens: DelegationTokens::new(tokens, &image.delegation_tokens, now.mono),
+            next_trash_sweep: if image.trash == TrashImage::default() {
+                Monotonic::NEVER
+            } else {
+                now.mono + trash::SWEEP_BACKOFF
+            },
         };
         controller.index_names();
         controller.begin_sessions(now.mono);
@@ -323,6 +332,11 @@ impl Controller {
             && (config.name == MAINTENANCE_BROKERS || config.name == SUSPECT_CLOCK_BROKERS)
         {
             self.update_maintenance();
+        }
+        if let MetadataRecord::Config(config) = record
+            && (topic_of_record(config).is_some() || config.name == PARTITIONS_MAX)
+        {
+            self.next_trash_sweep = Monotonic(0);
         }
         if let MetadataRecord::UnregisterBroker(broker) = record {
             self.heartbeats.remove(BrokerId(broker.broker_id));

@@ -32,8 +32,11 @@ pub struct MetadataChanges {
     pub controllers: BTreeSet<BrokerId>,
     /// Topics that were created or changed.
     pub topics: BTreeMap<TopicId, TopicChanges>,
-    /// Deleted topics, each with its last state.
+    /// Deleted topics, each with its last state. One may be in the trash, or may have come back from it; see
+    /// [`Self::erased_topics`].
     pub deleted_topics: BTreeMap<TopicId, Arc<TopicImage>>,
+    /// Topics that were restored or erased from the trash. One may have gone there again.
+    pub left_trash: BTreeMap<TopicId, Arc<TopicImage>>,
     /// Resources whose configs were set or deleted. Setting the same value again counts, because that is how
     /// an operator makes brokers reload files.
     pub configs: BTreeSet<ConfigResource>,
@@ -68,6 +71,23 @@ impl MetadataChanges {
         self.configs.iter().any(|resource| resource.kind == ConfigResourceType::Broker)
     }
 
+    /// Returns the topics that are gone for good in the newer `image`: those that were deleted without the
+    /// trash, and those that were erased from it.
+    pub fn erased_topics<'a>(
+        &'a self,
+        image: &'a MetadataImage,
+    ) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        let left_trash =
+            self.left_trash.values().filter(|topic| !self.deleted_topics.contains_key(&topic.id));
+        self.deleted_topics.values().chain(left_trash).filter(|topic| !image.keeps_topic(topic.id))
+    }
+
+    /// Returns `true` if a topic has gone to the trash of the newer `image`, or has left the trash.
+    #[must_use]
+    pub fn has_trash_changed(&self, image: &MetadataImage) -> bool {
+        !self.left_trash.is_empty() || self.deleted_topics.keys().any(|id| image.trash.contains(*id))
+    }
+
     /// Computes the changes between two arbitrary images, for example after loading a snapshot.
     #[must_use]
     pub fn between(before: &MetadataImage, after: &MetadataImage) -> Self {
@@ -83,6 +103,9 @@ impl MetadataChanges {
         };
         for topic in before.topics.iter().filter(|topic| after.topics.by_id(topic.id).is_none()) {
             changes.deleted_topics.insert(topic.id, Arc::clone(topic));
+        }
+        for entry in before.trash.entries().filter(|entry| !after.trash.contains(entry.topic.id)) {
+            changes.left_trash.insert(entry.topic.id, Arc::clone(&entry.topic));
         }
         for topic in after.topics.iter() {
             let old = before.topics.by_id(topic.id);

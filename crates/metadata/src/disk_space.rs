@@ -41,6 +41,13 @@ pub fn room_for_moves(total: u64, usable: u64) -> u64 {
     usable.saturating_sub(2 * reserve_max(total))
 }
 
+/// Returns the free space below which the trash gives way: 15 % of the file system, but at most 50 GiB, since
+/// a large disk that is 85 % full is far from its end.
+#[must_use]
+pub fn kept_free_of_trash(reserve: u64, total: u64) -> u64 {
+    (total / 100 * 15).min(50 << 30).max(reserve.saturating_mul(2))
+}
+
 /// Returns the space that one stray copy may take. Several partitions may make theirs at once, and their
 /// replicas must still be able to catch up.
 #[must_use]

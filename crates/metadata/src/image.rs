@@ -20,15 +20,17 @@ pub use configs::{
 };
 pub use features::FeaturesImage;
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId};
+use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId, TopicId};
 pub use quotas::{ClientQuota, ClientQuotaEntity, ClientQuotaType, ClientQuotasImage, EntityMatch, QuotaMap};
 pub use replay::ReplayError;
-pub(crate) use replay::merge_partition;
+pub(crate) use replay::{merge_partition, partition_of_record};
 pub use security::{
     AclsImage, DelegationToken, DelegationTokensImage, ScramCredential, ScramImage, ScramMechanism,
     StandardAcl,
 };
 pub use topics::{LeaderRecoveryState, PartitionRegistration, TopicImage, TopicsImage, UnbrokenSince};
+
+use crate::trash::TrashImage;
 
 /// The position in the metadata log of the last record that an image contains.
 ///
@@ -73,6 +75,8 @@ pub struct MetadataImage {
     pub topics: TopicsImage,
     /// Dynamic configs.
     pub configs: ConfigsImage,
+    /// Deleted topics that can be restored.
+    pub trash: TrashImage,
     /// Client quotas.
     pub client_quotas: ClientQuotasImage,
     /// Producer id blocks.
@@ -90,6 +94,13 @@ pub struct MetadataImage {
 pub const ZOOKEEPER_ROLLBACK_ENABLE: &str = "ottla.zookeeper.rollback.enable";
 
 impl MetadataImage {
+    /// Returns `true` if the topic with this id exists or is in the trash, so that its records and the state
+    /// of its groups must be kept.
+    #[must_use]
+    pub fn keeps_topic(&self, id: TopicId) -> bool {
+        self.topics.by_id(id).is_some() || self.trash.contains(id)
+    }
+
     /// Returns `true` if the cluster can still be returned to ZooKeeper-mode Kafka.
     #[must_use]
     pub fn is_zookeeper_rollback_enabled(&self) -> bool {

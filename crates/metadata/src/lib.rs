@@ -23,3 +23,4 @@ pub mod snapshot;
 #[cfg(feature = "testkit")]
 pub mod testkit;
 pub mod topic_name;
+pub mod trash;

@@ -18,7 +18,8 @@ use super::{ConfigDef, Listener, TokenSecret, TopicConfig};
 use crate::topic_name::INTERNAL_TOPICS;
 
 /// The keys that the sections declare.
-pub(super) const SECTION_KEYS: [&[ConfigDef]; 27] = [
+pub(super) const SECTION_KEYS: [&[ConfigDef]; 28] = [
+    TrashConfig::KEYS,
     AuditConfig::KEYS,
     BalancerConfig::KEYS,
     MonitorConfig::KEYS,
@@ -477,6 +478,15 @@ section! {
         disk_reserve_bytes: u64 = key("ottla.disk.reserve.bytes", Long, Text("1073741824"), AtLeast(0.0), ClusterWide, "free space on a log directory's file system that is reserved for the broker's own writes and not available to producers; at most 5% of the file system", Implemented);
         journal_file_bytes: u64 = key("ottla.journal.file.bytes", Long, Text("16777216"), Between(4096.0, 1073741824.0), ReadOnly, "size of each of the two journal files of a log directory, but at most 1/64 of its file system; the file system is synced whenever one is full", Implemented);
         move_bytes_per_second_max: i64 = key("replica.alter.log.dirs.io.max.bytes.per.second", Long, Text("9223372036854775807"), AtLeast(0.0), ClusterWide, "throttle for moves between log directories, bytes/s", Implemented);
+    }
+}
+
+section! {
+    /// The trash for deleted topics (docs/decisions/0088). Only the active controller reads these keys.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct TrashConfig from keys {
+        retention_ms: i64 = key("ottla.trash.retention.ms", Long, Text("0"), AtLeast(0.0), ClusterWide, "time for which a deleted topic can be restored; 0 deletes at once; a change applies to later deletions; one day by default for a node without process.roles, zookeeper.connect or --ephemeral", Implemented);
+        partitions_max: usize = key("ottla.trash.partitions.max", Int, Text("10000"), Between(1.0, 100000.0), ClusterWide, "number of partitions in the trash beyond which the principal with the most loses its oldest topic", Implemented);
     }
 }
 

@@ -45,6 +45,16 @@ pub trait TopicAccess {
         true
     }
 
+    /// Returns the principal, such as `User:alice`.
+    fn principal(&self) -> String {
+        "User:ANONYMOUS".to_owned()
+    }
+
+    /// Returns `true` if the principal may erase every entry of the trash, as an operator or a broker.
+    fn may_purge_trash(&self) -> bool {
+        true
+    }
+
     /// Returns `true` if the principal may pause, resume and promote mirror topics.
     fn may_control_mirrors(&self) -> bool {
         true

@@ -355,6 +355,11 @@ impl Controller {
             }
             ConfigResourceType::ClientMetrics => validate::client_metrics_configs(name, &all),
             ConfigResourceType::Group => {
+                if crate::trash::parse_name(name).is_some() {
+                    return Err(ApiError::invalid_request(format!(
+                        "The name {name} is reserved for the trash."
+                    )));
+                }
                 validate::group_configs(name, &all, existing, layers)?;
                 self.check_epoch_claim(name, values, context)?;
                 mirrors::check_group(name, &all).map_err(ApiError::invalid_config)

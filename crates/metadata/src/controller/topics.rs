@@ -15,13 +15,13 @@ use ottla_protocol::messages::create_topics_response::{
 use ottla_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use ottla_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
 use ottla_protocol::messages::metadata_record::MetadataRecord;
-use ottla_protocol::messages::remove_topic_record::RemoveTopicRecord;
 use ottla_protocol::messages::topic_record::TopicRecord;
 use ottla_protocol::random::Random;
 use ottla_protocol::types::{BrokerId, TopicId, Uuid};
 
 use super::access::QuotaExceeded;
 use super::configs::{AlterOperation, ConfigChange};
+use super::trash::has_config;
 use super::{Controller, Outcome, RequestContext, check_record_count, placement, policies};
 use crate::api_error::ApiError;
 use crate::config::validate::is_true;
@@ -30,10 +30,14 @@ use crate::image::{ConfigMap, ConfigResource, PartitionRegistration};
 use crate::policy::{Checker, Policies};
 use crate::restore::RestoredTopic;
 use crate::snapshot::partition_record;
-use crate::topic_name;
+use crate::{topic_name, trash};
 
 /// Maximum total number of partitions in one CreateTopics request.
 const PARTITIONS_PER_REQUEST_MAX: i64 = 10_000;
+/// Number of records from which a batch takes no further deletion, while the trash adds records to each.
+pub(super) const DELETION_RECORDS_MAX: usize = 8_000;
+/// Bytes of trash entries from which a batch takes no further deletion.
+const DELETION_BYTES_MAX: usize = 2 << 20;
 
 impl Controller {
     /// Handles a CreateTopics request. Each topic succeeds or fails independently, and all records form one
@@ -96,22 +100,33 @@ impl Controller {
         request: &DeleteTopicsRequest,
         context: &mut RequestContext<'_>,
     ) -> Outcome<DeleteTopicsResponse> {
-        let mut deletion = Deletion { controller: self, responses: Vec::new(), ids: BTreeMap::new() };
-        let enabled = broker_def("delete.topic.enable").and_then(|def| self.layers().value(def));
-        let mut records = Vec::new();
-        if enabled == Some(ConfigValue::Boolean(false)) {
-            deletion.reject_all(request, context.api_version);
-        } else {
+        let mut deletion = Deletion {
+            controller: self,
+            responses: Vec::new(),
+            ids: BTreeMap::new(),
+            bypassing_ids: BTreeSet::new(),
+            records: Vec::new(),
+            entry_bytes: 0,
+        };
+        if self.is_deletion_enabled() {
             deletion.resolve(request, context);
-            records = deletion.delete(context);
+            deletion.delete(context);
+        } else {
+            deletion.reject_all(request, context.api_version);
         }
         Random::new(context.seed).shuffle(&mut deletion.responses);
-        Outcome::atomic(records, DeleteTopicsResponse { throttle_time_ms: 0, responses: deletion.responses })
+        let Deletion { records, responses, .. } = deletion;
+        Outcome::atomic(records, DeleteTopicsResponse { throttle_time_ms: 0, responses })
+    }
+
+    pub(super) fn is_deletion_enabled(&self) -> bool {
+        let enabled = broker_def("delete.topic.enable").and_then(|def| self.layers().value(def));
+        enabled != Some(ConfigValue::Boolean(false))
     }
 
     /// Rejects the deletion of a protected topic, and of `__remote_log_metadata` while it is in use. Kafka
     /// allows it.
-    fn check_deletable(&self, name: &str) -> Result<(), ApiError> {
+    pub(super) fn check_deletable(&self, name: &str) -> Result<(), ApiError> {
         self.check_unprotected(name)?;
 
         let is_tiered =
@@ -191,6 +206,9 @@ impl Creation<'_> {
         topic: &CreatableTopic,
         context: &mut RequestContext<'_>,
     ) -> Result<CreatableTopicResult, ApiError> {
+        if has_config(topic, trash::RESTORE_KEY) {
+            return self.restore_from_trash(topic, context);
+        }
         self.check_name(&topic.name)?;
         crate::node_topics::check_creation(topic)
             .map_err(|reason| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, reason))?;
@@ -237,6 +255,26 @@ impl Creation<'_> {
         ))
     }
 
+    fn restore_from_trash(
+        &mut self,
+        topic: &CreatableTopic,
+        context: &mut RequestContext<'_>,
+    ) -> Result<CreatableTopicResult, ApiError> {
+        let restore = self.controller.restore_from_trash(topic, context)?;
+        if !has_config(topic, trash::REPLACE_KEY) {
+            self.check_name(&topic.name)?;
+        }
+        if let Err(exceeded) = context.quota.charge(restore.partitions.len()) {
+            self.throttle_time_ms = self.throttle_time_ms.max(exceeded.throttle_time_ms);
+            return Err(quota_exceeded(exceeded));
+        }
+
+        self.records.extend(restore.records);
+        let may_describe_configs = context.access.may_describe_configs(&topic.name);
+        let entry = &restore.entry;
+        Ok(self.created(topic, entry.topic.id, &restore.partitions, &entry.configs, may_describe_configs))
+    }
+
     fn check_name(&self, name: &str) -> Result<(), ApiError> {
         let invalid = |reason: String| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, reason);
         let existing = self.controller.latest.topics.by_name(name);
@@ -246,6 +284,9 @@ impl Creation<'_> {
         topic_name::validate(name).map_err(invalid)?;
         if existing.is_some() {
             return Err(already_exists());
+        }
+        if trash::parse_name(name).is_some() || trash::parse_bypass_name(name).is_some() {
+            return Err(invalid(format!("The topic name '{name}' is reserved for the trash.")));
         }
         if topic_name::has_collision_chars(name) {
             let unified = topic_name::unify_collision_chars(name);
@@ -258,7 +299,7 @@ impl Creation<'_> {
     }
 
     fn check_id(&self, id: TopicId) -> Result<(), ApiError> {
-        if self.controller.latest.topics.by_id(id).is_some() || self.restored.contains_key(&id) {
+        if self.controller.latest.keeps_topic(id) || self.restored.contains_key(&id) {
             return Err(ApiError::invalid_request(format!("Another topic has the id {id}.")));
         }
         Ok(())
@@ -445,6 +486,11 @@ struct Deletion<'a> {
     responses: Vec<DeletableTopicResult>,
     /// Topics to delete.
     ids: BTreeMap<TopicId, Arc<str>>,
+    /// Topics to delete without the trash.
+    bypassing_ids: BTreeSet<TopicId>,
+    records: Vec<MetadataRecord>,
+    /// The size of the trash entries in `records`.
+    entry_bytes: usize,
 }
 
 impl Deletion<'_> {
@@ -528,6 +574,14 @@ impl Deletion<'_> {
             let error = ApiError::invalid_request("Duplicate topic name.");
             return self.respond(Some(name), Uuid::ZERO, reject(error));
         }
+        if let Some(id) = trash::parse_name(name) {
+            let purged = self.controller.purge_records(id, context.access);
+            let result = purged.and_then(|records| self.add_records(records));
+            return self.respond(Some(name), id.0, result);
+        }
+        if let Some(id) = trash::parse_bypass_name(name) {
+            return self.resolve_bypass(id, context);
+        }
         let denied = || reject(ErrorCode::TOPIC_AUTHORIZATION_FAILED.into());
         if !context.access.may_describe(name) {
             return self.respond(Some(name), Uuid::ZERO, denied());
@@ -551,18 +605,66 @@ impl Deletion<'_> {
         self.ids.insert(topic.id, Arc::clone(&topic.name));
     }
 
-    fn delete(&mut self, context: &mut RequestContext<'_>) -> Vec<MetadataRecord> {
-        let mut records = Vec::new();
-        for (id, name) in std::mem::take(&mut self.ids) {
-            let partitions =
-                self.controller.latest.topics.by_id(id).map_or(0, |topic| topic.partitions.len());
-            let result = self.controller.check_deletable(&name);
-            let result = result.and_then(|()| context.quota.charge(partitions).map_err(quota_exceeded));
-            if result.is_ok() {
-                records.push(RemoveTopicRecord { topic_id: id.0 }.into());
+    fn resolve_bypass(&mut self, id: TopicId, context: &RequestContext<'_>) {
+        let error = match self.controller.latest.topics.by_id(id) {
+            None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            Some(topic) if !context.access.may_delete(&topic.name) => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            Some(_) => {
+                self.bypassing_ids.insert(id);
+                return;
             }
+        };
+        self.respond(Some(&trash::bypass_name_of(id)), id.0, Err(error.into()));
+    }
+
+    fn delete(&mut self, context: &mut RequestContext<'_>) {
+        for id in std::mem::take(&mut self.bypassing_ids) {
+            let result = if self.ids.contains_key(&id) {
+                Err(ApiError::invalid_request("The topic was already supplied by its name or its id."))
+            } else {
+                self.delete_one(id, Ok(self.controller.final_deletion_records(id)), context)
+            };
+            self.respond(Some(&trash::bypass_name_of(id)), id.0, result);
+        }
+
+        for (id, name) in std::mem::take(&mut self.ids) {
+            let topic = self.controller.latest.topics.by_id(id).expect("the topic was resolved");
+            let result = self.delete_one(id, self.controller.deletion_records(topic, context), context);
             self.respond(Some(&name), id.0, result);
         }
-        records
+    }
+
+    /// Adds the `records` that delete the topic `id`, if it may be deleted.
+    fn delete_one(
+        &mut self,
+        id: TopicId,
+        records: Result<Vec<MetadataRecord>, ApiError>,
+        context: &mut RequestContext<'_>,
+    ) -> Result<(), ApiError> {
+        let topic = self.controller.latest.topics.by_id(id).expect("the topic was resolved");
+        self.controller.check_deletable(&topic.name)?;
+        let records = records?;
+        context.quota.charge(topic.partitions.len()).map_err(quota_exceeded)?;
+        self.add_records(records)
+    }
+
+    /// Errors: `THROTTLING_QUOTA_EXCEEDED` if the entries of the trash have filled the batch. Kafka's admin
+    /// client then sends another request for the remaining topics.
+    fn add_records(&mut self, records: Vec<MetadataRecord>) -> Result<(), ApiError> {
+        let mut entry_values = Vec::new();
+        for record in &records {
+            if let MetadataRecord::Config(config) = record {
+                entry_values.push(config.value.as_deref().unwrap_or_default());
+            }
+        }
+
+        let is_full = self.records.len() >= DELETION_RECORDS_MAX || self.entry_bytes >= DELETION_BYTES_MAX;
+        if is_full && !entry_values.is_empty() {
+            return Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED.into());
+        }
+
+        self.entry_bytes += entry_values.iter().map(|value| value.len()).sum::<usize>();
+        self.records.extend(records);
+        Ok(())
     }
 }

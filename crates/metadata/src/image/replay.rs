@@ -263,22 +263,7 @@ impl MetadataImage {
         changes: &mut MetadataChanges,
     ) -> Result<(), ReplayError> {
         let topic_id = TopicId(record.topic_id);
-        let recovery = record.leader_recovery_state;
-        let partition = PartitionRegistration {
-            replicas: brokers(&record.replicas),
-            directories: directories_of(topic_id, record.replicas.len(), directories(&record.directories))?,
-            isr: brokers(&record.isr),
-            removing_replicas: brokers(&record.removing_replicas),
-            adding_replicas: brokers(&record.adding_replicas),
-            elr: brokers(record.eligible_leader_replicas.as_deref().unwrap_or_default()),
-            last_known_elr: brokers(record.last_known_elr.as_deref().unwrap_or_default()),
-            leader: BrokerId(record.leader),
-            leader_recovery_state: LeaderRecoveryState::from_value(recovery)
-                .ok_or_else(|| invalid_recovery_state("PartitionRecord", recovery))?,
-            leader_epoch: LeaderEpoch(record.leader_epoch),
-            partition_epoch: record.partition_epoch,
-            unbroken_since: UnbrokenSince(LeaderEpoch(record.leader_epoch)),
-        };
+        let partition = partition_of_record(record)?;
         self.update_topic(topic_id, |topic| {
             topic.partitions.insert(record.partition_id, Arc::new(partition));
         })?;
@@ -356,6 +341,12 @@ impl MetadataImage {
         if record.resource_type == 0 {
             return Ok(());
         }
+        if let Some(id) = crate::trash::topic_of_record(record) {
+            if let Some(entry) = self.trash.set(id, &record.name, record.value.as_deref()) {
+                changes.left_trash.insert(id, Arc::clone(&entry.topic));
+            }
+            return Ok(());
+        }
         let kind = ConfigResourceType::from_id(record.resource_type).ok_or(ReplayError::InvalidField {
             record: "ConfigRecord",
             field: "resourceType",
@@ -403,6 +394,27 @@ impl MetadataImage {
         changes.features = true;
         Ok(())
     }
+}
+
+/// Returns the partition that `record` defines.
+pub(crate) fn partition_of_record(record: &PartitionRecord) -> Result<PartitionRegistration, ReplayError> {
+    let topic_id = TopicId(record.topic_id);
+    let recovery = record.leader_recovery_state;
+    Ok(PartitionRegistration {
+        replicas: brokers(&record.replicas),
+        directories: directories_of(topic_id, record.replicas.len(), directories(&record.directories))?,
+        isr: brokers(&record.isr),
+        removing_replicas: brokers(&record.removing_replicas),
+        adding_replicas: brokers(&record.adding_replicas),
+        elr: brokers(record.eligible_leader_replicas.as_deref().unwrap_or_default()),
+        last_known_elr: brokers(record.last_known_elr.as_deref().unwrap_or_default()),
+        leader: BrokerId(record.leader),
+        leader_recovery_state: LeaderRecoveryState::from_value(recovery)
+            .ok_or_else(|| invalid_recovery_state("PartitionRecord", recovery))?,
+        leader_epoch: LeaderEpoch(record.leader_epoch),
+        partition_epoch: record.partition_epoch,
+        unbroken_since: UnbrokenSince(LeaderEpoch(record.leader_epoch)),
+    })
 }
 
 /// Returns the partition after applying a change record. Each field that is present replaces the old value. A

@@ -20,8 +20,8 @@ use crate::features::METADATA_VERSION;
 use crate::image::{BrokerRegistration, ControllerRegistration, MetadataImage, PartitionRegistration};
 
 /// Returns the records that recreate `image`, in this order: features (`metadata.version` first), brokers,
-/// controllers, topics (each followed by its partitions), configs, client quotas, producer ids, access
-/// control entries, SCRAM credentials, delegation tokens.
+/// controllers, topics (each followed by its partitions), configs, the trash, client quotas, producer ids,
+/// access control entries, SCRAM credentials, delegation tokens.
 #[must_use]
 pub fn snapshot_records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
@@ -42,6 +42,7 @@ pub fn snapshot_records(image: &MetadataImage) -> Vec<MetadataRecord> {
         );
     }
     configs(image, &mut records);
+    records.extend(image.trash.records());
     quotas(image, &mut records);
     if let Some(next) = image.producer_ids.next_producer_id {
         let record = ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id: next.0 };

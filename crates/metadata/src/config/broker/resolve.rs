@@ -11,7 +11,7 @@ use super::{
     LogManagerConfig, MetadataLogConfig, MirrorConfig, MonitorConfig, NetworkConfig, NodeConfig,
     ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig, RegistryConfig, RemoteMetadataTopicConfig,
     RemoteStorageConfig, ReplicationConfig, ScrubberConfig, ShareCoordinatorConfig, ShareGroupConfig,
-    StreamsGroupConfig, TopicDefaults, TransactionConfig,
+    StreamsGroupConfig, TopicDefaults, TransactionConfig, TrashConfig,
 };
 use crate::config::listeners::parse_protocol_map;
 use crate::config::section::Keys;
@@ -68,6 +68,14 @@ impl BrokerConfig {
 
 impl AuditConfig {
     /// Resolves this part of a [`BrokerConfig`] alone.
+    #[must_use]
+    pub fn resolve(layers: &ConfigLayers) -> Self {
+        Self::read(layers).expect("no key of this section can be rejected")
+    }
+}
+
+impl TrashConfig {
+    /// Resolves these keys, which are no part of a [`BrokerConfig`].
     #[must_use]
     pub fn resolve(layers: &ConfigLayers) -> Self {
         Self::read(layers).expect("no key of this section can be rejected")

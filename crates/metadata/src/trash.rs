@@ -1,0 +1,228 @@
+//! The trash: deleted topics that can still be restored (docs/decisions/0088).
+//!
+//! A deletion is Kafka's RemoveTopicRecord in any case. With the trash, its batch also stores a [`TrashEntry`]
+//! in the configs of the group [`name_of`] the topic's id, which Apache Kafka keeps without reading them. The
+//! brokers then keep the topic's directories, and a restore creates the topic again with its old id.
+//!
+//! ```text
+//!            DeleteTopics               DeleteTopics of `name_of(id)`, expiry, or lack of room
+//!   live ─────────────────► in trash ───────────────────────────────────────────────────────► erased
+//!     ▲                        │
+//!     └────────────────────────┘
+//!      CreateTopics with `RESTORE_KEY`
+//! ```
+
+mod eviction;
+mod format;
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use ottla_protocol::messages::config_record::ConfigRecord;
+use ottla_protocol::messages::metadata_record::MetadataRecord;
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
+
+pub use self::eviction::{Occupant, select_evictions};
+use crate::image::{ConfigMap, ConfigResourceType, MetadataImage, TopicImage};
+
+/// The cluster config with the time for which a deleted topic can be restored. 0 turns the trash off.
+pub const RETENTION_MS: &str = "ottla.trash.retention.ms";
+/// The cluster config with the capacity of the trash. See [`TrashEntry::weight`].
+pub const PARTITIONS_MAX: &str = "ottla.trash.partitions.max";
+
+/// The config of a CreateTopics request that restores the topic with this id.
+pub const RESTORE_KEY: &str = "ottla.trash.restore";
+/// The config of such a request with the id of the topic that has the name now. That one goes to the trash.
+pub const REPLACE_KEY: &str = "ottla.trash.replace";
+
+const NAME_PREFIX: &str = "__ottla.trash.";
+const BYPASS_NAME_PREFIX: &str = "__ottla.purge.";
+
+/// The key that stays while a restored topic exists. Its value is the leader epoch of the restore.
+const RESTORED_EPOCH_KEY: &str = "ottla.trash.restored.epoch";
+
+/// Bytes of configs that weigh as much as one partition.
+const CONFIG_BYTES_PER_PARTITION: usize = 1024;
+
+/// Returns the name of a trash entry. A DeleteTopics request for it erases the entry, and never a live topic.
+/// Groups keep their offsets in the deleted topic under this name.
+#[must_use]
+pub fn name_of(id: TopicId) -> String {
+    format!("{NAME_PREFIX}{id}")
+}
+
+/// Returns the id in a name from [`name_of`], or `None` for any other name.
+#[must_use]
+pub fn parse_name(name: &str) -> Option<TopicId> {
+    parse_id(name.strip_prefix(NAME_PREFIX)?)
+}
+
+/// Returns the name with which a DeleteTopics request deletes a live topic without the trash.
+#[must_use]
+pub fn bypass_name_of(id: TopicId) -> String {
+    format!("{BYPASS_NAME_PREFIX}{id}")
+}
+
+/// Returns the id in a name from [`bypass_name_of`], or `None` for any other name.
+#[must_use]
+pub fn parse_bypass_name(name: &str) -> Option<TopicId> {
+    parse_id(name.strip_prefix(BYPASS_NAME_PREFIX)?)
+}
+
+/// Parses a topic id in the one spelling in which it is displayed.
+pub(crate) fn parse_id(text: &str) -> Option<TopicId> {
+    let id = TopicId(text.parse().ok()?);
+    (id.to_string() == text).then_some(id)
+}
+
+/// Returns the topic whose trash entry `record` writes or removes, or `None` for any other record.
+#[must_use]
+pub fn topic_of_record(record: &ConfigRecord) -> Option<TopicId> {
+    if record.resource_type != ConfigResourceType::Group.id() {
+        return None;
+    }
+    parse_name(&record.resource_name)
+}
+
+/// Returns the reason if deletions in this cluster are final, whatever [`RETENTION_MS`] is.
+#[must_use]
+pub fn why_unavailable(image: &MetadataImage) -> Option<String> {
+    if let Some(broker) = image.cluster.brokers.values().find(|broker| !broker.is_ottla()) {
+        return Some(format!("broker {} runs Apache Kafka, which would delete its replicas", broker.id));
+    }
+    if image.is_zookeeper_rollback_enabled() {
+        return Some("the cluster can still return to ZooKeeper, which has no trash".to_owned());
+    }
+    None
+}
+
+/// A deleted topic that can be restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TrashEntry {
+    /// The name, the id and the partitions at the time of the deletion.
+    pub topic: Arc<TopicImage>,
+    /// The topic's own configs.
+    pub configs: ConfigMap,
+    /// The principal that has deleted the topic, such as `User:alice`.
+    pub principal: String,
+    /// The time of the deletion.
+    pub deleted_at: Timestamp,
+    /// The time from which the controller erases the entry.
+    pub expires_at: Timestamp,
+    /// The end of the metadata log before the deletion. It orders the entries, whatever the clocks say.
+    pub offset: Offset,
+}
+
+impl TrashEntry {
+    /// Returns the share of [`PARTITIONS_MAX`] that the entry takes: its partitions, and one more for each
+    /// KiB of its configs.
+    #[must_use]
+    pub fn weight(&self) -> usize {
+        let config_bytes: usize = self.configs.iter().map(|(key, value)| key.len() + value.len()).sum();
+        self.topic.partitions.len() + config_bytes / CONFIG_BYTES_PER_PARTITION
+    }
+
+    /// Returns the records that store the entry.
+    pub(crate) fn records(&self) -> Vec<MetadataRecord> {
+        let chunks = format::encode(self).into_iter();
+        chunks.map(|(key, value)| record(self.topic.id, &key, Some(&value))).collect()
+    }
+}
+
+/// The trash, as a part of the metadata image.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TrashImage {
+    /// The values of the ConfigRecords, by the topic's id.
+    stored: OrdMap<TopicId, ConfigMap>,
+    /// The entries that `stored` has completely.
+    entries: OrdMap<TopicId, Arc<TrashEntry>>,
+}
+
+impl TrashImage {
+    /// Returns the entry of the topic with this id.
+    #[must_use]
+    pub fn get(&self, id: TopicId) -> Option<&Arc<TrashEntry>> {
+        self.entries.get(&id)
+    }
+
+    /// Returns `true` if the topic with this id is in the trash.
+    #[must_use]
+    pub fn contains(&self, id: TopicId) -> bool {
+        self.entries.contains_key(&id)
+    }
+
+    /// Returns all entries, sorted by the topic's id.
+    pub fn entries(&self) -> impl Iterator<Item = &Arc<TrashEntry>> {
+        self.entries.values()
+    }
+
+    /// Returns `true` if no topic is in the trash.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Returns the leader epoch with which a live topic came back from the trash, or `None` if it has never
+    /// been there. All records from before the deletion have lower epochs.
+    #[must_use]
+    pub fn restored_epoch(&self, id: TopicId) -> Option<LeaderEpoch> {
+        self.stored.get(&id)?.get(RESTORED_EPOCH_KEY)?.parse().ok().map(LeaderEpoch)
+    }
+
+    /// Returns the records that recreate the trash in a snapshot.
+    pub(crate) fn records(&self) -> Vec<MetadataRecord> {
+        let mut records = Vec::new();
+        for (id, values) in &self.stored {
+            records.extend(values.iter().map(|(key, value)| record(*id, key, Some(value))));
+        }
+        records
+    }
+
+    /// Returns the records that remove everything that is stored about a topic.
+    pub(crate) fn removal_records(&self, id: TopicId) -> Vec<MetadataRecord> {
+        let keys = self.stored.get(&id).into_iter().flat_map(ConfigMap::keys);
+        keys.map(|key| record(id, key, None)).collect()
+    }
+
+    /// Returns the ids of which something is stored, although they have no entry.
+    pub(crate) fn ids_without_entry(&self) -> impl Iterator<Item = TopicId> {
+        self.stored.keys().copied().filter(|id| !self.contains(*id))
+    }
+
+    /// Sets or deletes a stored value. Returns the entry that this has removed.
+    pub(crate) fn set(&mut self, id: TopicId, key: &str, value: Option<&str>) -> Option<Arc<TrashEntry>> {
+        let mut values = self.stored.remove(&id).unwrap_or_default();
+        match value {
+            Some(value) => values.insert(key.into(), value.into()),
+            None => values.remove(key),
+        };
+
+        let removed = match format::decode(id, &values) {
+            Some(entry) => {
+                self.entries.insert(id, Arc::new(entry));
+                None
+            }
+            None => self.entries.remove(&id),
+        };
+        if !values.is_empty() {
+            self.stored.insert(id, values);
+        }
+        removed
+    }
+}
+
+/// Returns the record that stores the leader epoch of a restore.
+pub(crate) fn restored_epoch_record(id: TopicId, epoch: LeaderEpoch) -> MetadataRecord {
+    record(id, RESTORED_EPOCH_KEY, Some(&epoch.0.to_string()))
+}
+
+fn record(id: TopicId, key: &str, value: Option<&str>) -> MetadataRecord {
+    let record = ConfigRecord {
+        resource_type: ConfigResourceType::Group.id(),
+        resource_name: name_of(id),
+        name: key.to_owned(),
+        value: value.map(str::to_owned),
+    };
+    record.into()
+}
