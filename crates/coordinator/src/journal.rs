@@ -231,6 +231,12 @@ impl<R, D> Journal<R, D> {
         }
     }
 
+    /// Returns the replay action of each uncommitted record in log order, with the kind of its batch.
+    pub(crate) fn uncommitted(&self) -> impl Iterator<Item = (BatchKind, &R)> {
+        let batches = self.written.iter().chain(&self.appending).chain(&self.accumulating);
+        batches.flat_map(|batch| batch.replays.iter().map(|replay| (batch.kind, replay)))
+    }
+
     /// Returns the next batch to append, unless an append is in flight. `tombstone` encodes the records of
     /// [`Self::push_tombstone`].
     pub(crate) fn poll(

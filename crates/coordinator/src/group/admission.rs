@@ -50,6 +50,16 @@ impl GroupCoordinator {
         if let Some(response) = self.reject(context, &request) {
             return self.shared.respond(token, response);
         }
+        if matches!(
+            request,
+            GroupRequest::OffsetCommit(_)
+                | GroupRequest::TxnOffsetCommit(_)
+                | GroupRequest::OffsetFetch(_)
+                | GroupRequest::OffsetDelete(_)
+        ) {
+            self.settle_trash_moves();
+        }
+
         match request {
             GroupRequest::JoinGroup(request) => self.join_group(token, context, request),
             GroupRequest::SyncGroup(request) => self.sync_group(token, context, &request),

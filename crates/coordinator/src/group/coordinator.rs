@@ -18,7 +18,9 @@ use super::groups::{Group, Groups};
 use super::interface::{BatchContents, Effect, GroupResponse, Input, OffsetFetch, RequestContext, TxnResult};
 use super::member_ids::MemberIds;
 use super::modern::{GroupUpdate, MemberTimer};
-use super::offsets::{CommittedOffset, DeletedTopics, DeletionRetry, ExpiryScan, OffsetKey, Offsets};
+use super::offsets::{
+    CommittedOffset, DeletedTopics, DeletionRetry, ExpiryScan, OffsetKey, Offsets, TrashMoves,
+};
 use super::rebalances::Rebalances;
 use super::records::{self, GroupRecord, LoadError};
 use super::share::{PendingShareOperations, ShareGroup};
@@ -56,6 +58,8 @@ pub struct GroupCoordinator {
     pub(super) offsets: Offsets,
     pub(super) expiry: ExpiryScan,
     pub(super) deletion_retry: DeletionRetry,
+    /// The moves of offsets into the trash and back.
+    pub(super) trash_moves: TrashMoves,
     /// Consumer, streams and share groups with uncommitted records, each with its last batch.
     pub(super) uncommitted_groups: BTreeMap<Arc<str>, AppendToken>,
     pub(super) clock: SharedClock,
@@ -106,6 +110,8 @@ pub(super) enum TimerKey {
     Expiry,
     /// The next attempt to delete the offsets of deleted topics.
     DeletionRetry,
+    /// The moves of offsets into the trash and back.
+    TrashMoves,
 }
 
 /// The action that applies a record when it is committed.
@@ -137,6 +143,8 @@ pub(super) enum Done {
     GroupDeleted(Box<Group>),
     /// Topics whose offsets were deleted. The deletion is retried if the log rejects the tombstones.
     TopicsDeleted(DeletedTopics),
+    /// Ends a round of moves of offsets into the trash and back.
+    TrashMoves,
     /// Completes or rolls back an update of a consumer group.
     Consumer(Box<GroupUpdate<ConsumerGroup>>),
     /// Completes or rolls back an update of a streams group.
@@ -194,6 +202,7 @@ impl GroupCoordinator {
             offsets: Offsets::new(&memory),
             expiry: ExpiryScan::default(),
             deletion_retry: DeletionRetry::default(),
+            trash_moves: TrashMoves::default(),
             uncommitted_groups: BTreeMap::new(),
             clock: SharedClock::default(),
             sender: Tenant::Unknown,
@@ -281,6 +290,7 @@ impl GroupCoordinator {
         self.activate_groups::<StreamsGroup>();
         self.share_loaded();
         self.clean_up_missing_topics();
+        self.schedule_trash_moves();
         self.schedule_expiry();
     }
 
@@ -333,7 +343,14 @@ impl GroupCoordinator {
                     self.shared.memory.usage = unowned;
                 }
             }
-            Input::Metadata { image, changes } => self.metadata_changed(image, changes.as_deref()),
+            Input::Metadata { image, changes } => {
+                let has_trash_changed =
+                    changes.as_ref().is_none_or(|changes| changes.has_trash_changed(&image));
+                self.metadata_changed(image, changes.as_deref());
+                if has_trash_changed && self.phase == Phase::Active {
+                    self.schedule_trash_moves();
+                }
+            }
             Input::ConsumerGroupConfig(config) => {
                 self.shared.config.consumer_groups = *config;
                 self.update_configs::<ConsumerGroup>();
@@ -433,6 +450,7 @@ impl GroupCoordinator {
             BatchKind::Transactional(producer_id, _) => producer_id,
             BatchKind::Marker(marker) => {
                 self.offsets.replay_marker(marker.producer_id, marker.result);
+                self.on_marker_committed();
                 marker.producer_id
             }
         };
@@ -490,7 +508,8 @@ impl GroupCoordinator {
             Done::GroupDeleted(group) if result == WriteResult::Committed => {
                 self.shared.rebalances.remove_if_missing(group.id(), &self.groups);
             }
-            Done::Nothing | Done::GroupDeleted(_) | Done::TopicsDeleted(_) => {}
+            Done::TrashMoves if result == WriteResult::Committed => self.on_trash_moves_committed(),
+            Done::Nothing | Done::GroupDeleted(_) | Done::TopicsDeleted(_) | Done::TrashMoves => {}
             Done::Respond(reply) => self.shared.finish_reply(reply, result),
             Done::StableFetch(fetch) => {
                 if let Some(fetch) = fetch.take() {
@@ -522,6 +541,7 @@ impl GroupCoordinator {
                     self.shared.rebalances.remove(&group.id);
                 }
             }
+            Done::TrashMoves => self.on_trash_moves_rejected(),
             Done::TopicsDeleted(topics) => self.retry_deletion_later(topics),
             Done::GroupDeleted(group) => {
                 let replaced = self.groups.insert_any(*group);
@@ -553,6 +573,7 @@ impl GroupCoordinator {
             match key {
                 TimerKey::Expiry => self.on_expiry_timer(&entry),
                 TimerKey::DeletionRetry => self.on_deletion_retry_timer(&entry),
+                TimerKey::TrashMoves => self.on_trash_timer(&entry),
                 TimerKey::Member(timer, group, member) => {
                     self.on_member_timer(&entry, timer, &group, &member)
                 }

@@ -22,11 +22,13 @@ mod delete;
 mod expiry;
 mod fetch;
 mod mirrors;
+mod trash;
 
 pub(super) use commit::Committer;
 pub(super) use delete::{DeletedTopics, DeletionRetry};
 pub(super) use expiry::ExpiryScan;
 pub use mirrors::commit_condition;
+pub(super) use trash::TrashMoves;
 
 /// Estimated bytes of the map entries of a group, a topic, a partition and a transactional commit, without
 /// their strings. The first two include the first node of the nested map.

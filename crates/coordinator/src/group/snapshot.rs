@@ -192,7 +192,9 @@ impl GroupCoordinator {
             }
             *work = work.saturating_sub(1);
             let snapshot = |offset| OffsetSnapshot { topic: Arc::clone(topic), partition, offset };
-            offsets.extend(offset.map(snapshot));
+            if ottla_metadata::trash::parse_name(topic).is_none() {
+                offsets.extend(offset.map(snapshot));
+            }
             cursor.offset = Some((Arc::clone(topic), partition));
         }
         cursor.is_group_complete = next_member.is_none() && !has_more_offsets;

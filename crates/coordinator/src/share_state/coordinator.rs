@@ -182,8 +182,7 @@ impl ShareStateCoordinator {
             return;
         }
         let topics: BTreeSet<TopicId> = self.states.keys().map(|key| key.topic_id).collect_set();
-        let lost: Vec<TopicId> =
-            topics.into_iter().filter(|id| self.image.topics.by_id(*id).is_none()).collect();
+        let lost: Vec<TopicId> = topics.into_iter().filter(|id| !self.image.keeps_topic(*id)).collect();
         self.topics_deleted(&lost);
     }
 

@@ -81,6 +81,7 @@ impl ClassicGroup {
             TimerKey::Member(..)
             | TimerKey::StreamsAssignment(_)
             | TimerKey::DeletionRetry
+            | TimerKey::TrashMoves
             | TimerKey::Expiry => None,
         }
     }

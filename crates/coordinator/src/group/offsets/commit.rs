@@ -159,6 +159,12 @@ impl GroupCoordinator {
         let mut records = Vec::new();
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
+            // Only version 6 has a topic id. Kafka stores none otherwise, but without it the offset could not
+            // follow its topic into the trash.
+            let topic_id = match TopicId(topic.topic_id) {
+                TopicId::ZERO => self.topics.topic_id(&topic.name),
+                id => id,
+            };
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 let metadata = partition.committed_metadata.as_deref().unwrap_or_default();
@@ -170,8 +176,7 @@ impl GroupCoordinator {
                         metadata: metadata.into(),
                         commit_timestamp: now,
                         expire_timestamp: None,
-                        // Only version 6 has a topic id.
-                        topic_id: TopicId(topic.topic_id),
+                        topic_id,
                     };
                     records.push(self.offset_record(&group, &topic.name, partition.partition_index, offset));
                 }

@@ -169,7 +169,7 @@ impl GroupCoordinator {
             return;
         }
         let image = Arc::clone(self.topics.image());
-        let is_lost = |id: TopicId| id != TopicId::ZERO && image.topics.by_id(id).is_none();
+        let is_lost = |id: TopicId| id != TopicId::ZERO && !image.keeps_topic(id);
         let mut lost = DeletedTopics::new();
         for (topic, slots) in self.offsets.groups.values().flatten() {
             let ids = slots.values().filter_map(|slot| Some(slot.committed.as_ref()?.offset.topic_id));

@@ -11,6 +11,7 @@ use ottla_metadata::config::mirrors::MIRROR_ID_PREFIX;
 use ottla_metadata::config::queues::REDRIVE_GROUP_SUFFIX;
 use ottla_metadata::config::validate::is_true;
 use ottla_metadata::image::ConfigResource;
+use ottla_metadata::trash;
 use ottla_protocol::time::Timestamp;
 
 use super::super::classic::ExpiryClock;
@@ -137,6 +138,12 @@ impl GroupCoordinator {
         for (topic, slots) in topics {
             // Without them, a redrive would repeat finished jobs.
             if self.is_redrive_progress(group_id, topic) {
+                keeps_any = true;
+                continue;
+            }
+
+            // They are deleted with the topic's entry in the trash.
+            if trash::parse_name(topic).is_some() {
                 keeps_any = true;
                 continue;
             }

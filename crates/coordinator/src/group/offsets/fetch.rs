@@ -1,6 +1,7 @@
 //! OffsetFetch.
 
 use ottla_metadata::config::mirrors::SynchronizerId;
+use ottla_metadata::trash::TrashImage;
 use ottla_protocol::types::TopicId;
 
 use super::super::coordinator::{Done, GroupCoordinator, StableFetch};
@@ -33,7 +34,7 @@ impl GroupCoordinator {
 
         // A synchronizer must see the writes that were accepted in earlier epochs.
         let is_synchronizer = SynchronizerId::parse(&context.client_id).is_some();
-        if !request.require_stable && !is_synchronizer {
+        if !request.require_stable && !is_synchronizer && !self.trash_moves.is_in_flight() {
             let response = self.committed_offsets(&request);
             return self.shared.respond(token, GroupResponse::OffsetFetch(response));
         }
@@ -117,12 +118,13 @@ impl GroupCoordinator {
         require_stable: bool,
     ) -> Vec<OffsetFetchResponseTopics> {
         let known = self.known_offsets(&group.group_id);
+        let trash = &self.topics.image().trash;
         let topics = group.topics.iter().flatten().map(|topic| {
             let slots = known.and_then(|topics| topics.get(topic.name.as_str()));
             let partitions = topic.partition_indexes.iter().map(|&partition| {
                 let slot = slots.and_then(|slots| slots.get(&partition));
-                let fetched =
-                    slot.and_then(|slot| slot.fetch(partition, TopicId(topic.topic_id), require_stable));
+                let fetched = slot
+                    .and_then(|slot| slot.fetch(partition, TopicId(topic.topic_id), require_stable, trash));
                 fetched.unwrap_or_else(|| no_offset(partition))
             });
             OffsetFetchResponseTopics {
@@ -135,12 +137,15 @@ impl GroupCoordinator {
     }
 
     fn all_committed(&self, group_id: &str, require_stable: bool) -> Vec<OffsetFetchResponseTopics> {
+        let trash = &self.topics.image().trash;
         let topics = self.known_offsets(group_id).into_iter().flatten().map(|(name, slots)| {
             let committed = slots.iter().filter(|(_, slot)| slot.committed.is_some());
             OffsetFetchResponseTopics {
                 name: name.to_string(),
                 partitions: committed
-                    .filter_map(|(&partition, slot)| slot.fetch(partition, TopicId::ZERO, require_stable))
+                    .filter_map(|(&partition, slot)| {
+                        slot.fetch(partition, TopicId::ZERO, require_stable, trash)
+                    })
                     .collect(),
                 ..OffsetFetchResponseTopics::default()
             }
@@ -155,12 +160,13 @@ impl GroupCoordinator {
 
 impl Slot {
     /// Returns the OffsetFetch result of the partition, or `None` if it has no offset or the offset has a
-    /// different topic id. A zero `topic_id` matches any.
+    /// different topic id or one in the `trash`. A zero `topic_id` matches any.
     fn fetch(
         &self,
         partition_index: i32,
         topic_id: TopicId,
         require_stable: bool,
+        trash: &TrashImage,
     ) -> Option<OffsetFetchResponsePartitions> {
         if require_stable && !self.open_transactions.is_empty() {
             let error_code = ErrorCode::UNSTABLE_OFFSET_COMMIT.into();
@@ -168,7 +174,7 @@ impl Slot {
         }
         let offset = &self.committed.as_ref()?.offset;
         let is_known = offset.topic_id != TopicId::ZERO && topic_id != TopicId::ZERO;
-        if is_known && offset.topic_id != topic_id {
+        if (is_known && offset.topic_id != topic_id) || trash.contains(offset.topic_id) {
             return None;
         }
         Some(OffsetFetchResponsePartitions {

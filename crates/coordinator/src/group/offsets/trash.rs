@@ -1,0 +1,266 @@
+//! The offsets of topics in the trash (docs/decisions/0088).
+//!
+//! An offset's key has the topic's name, which a new topic may use at once. So while a topic is in the trash,
+//! each of its offsets is stored under [`trash::name_of`] its id, and no request shows it. A restore moves
+//! the offsets back.
+//!
+//! The moves follow from the image and the offsets alone, so a coordinator that has missed a deletion or a
+//! restore makes the same ones. They are decided before any later request for offsets, which therefore cannot
+//! overwrite an offset that has yet to move.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::trash;
+use ottla_protocol::collect::CollectTree;
+use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::types::TopicId;
+
+use super::super::coordinator::{Done, GroupCoordinator, Replay, TimerKey};
+use super::super::records;
+use super::{CommittedOffset, OffsetKey};
+use crate::journal::BatchKind;
+use crate::timers::{Entry, Timer};
+
+/// Backoff before rejected moves are written again, in milliseconds.
+const RETRY_BACKOFF_MS: i64 = 1_000;
+
+/// The value of each key that an uncommitted record sets or deletes.
+type Uncommitted = BTreeMap<OffsetKey, Option<CommittedOffset>>;
+
+/// The progress of the moves of offsets into the trash and back.
+#[derive(Debug, Default)]
+pub(in super::super) struct TrashMoves {
+    /// It is set while offsets may be under the wrong key.
+    timer: Timer,
+    /// Number of rounds of moves that are decided, and are neither committed nor rejected.
+    rounds_in_flight: usize,
+    /// `true` if an open transaction may yet commit an offset of a topic in the trash.
+    awaits_marker: bool,
+}
+
+impl TrashMoves {
+    /// Returns `true` if the committed offsets lack moves that are decided.
+    pub(in super::super) const fn is_in_flight(&self) -> bool {
+        self.rounds_in_flight > 0
+    }
+}
+
+impl GroupCoordinator {
+    /// Schedules the moves, after the loading or a change of the trash.
+    pub(in super::super) fn schedule_trash_moves(&mut self) {
+        self.arm_trash_moves(0);
+    }
+
+    /// Schedules the moves that have waited for the end of a transaction.
+    pub(in super::super) fn on_marker_committed(&mut self) {
+        if self.trash_moves.awaits_marker {
+            self.arm_trash_moves(0);
+        }
+    }
+
+    /// Ends a round of moves that is committed.
+    pub(in super::super) fn on_trash_moves_committed(&mut self) {
+        self.trash_moves.rounds_in_flight -= 1;
+    }
+
+    /// Ends a round of moves that the log has rejected, and schedules another.
+    pub(in super::super) fn on_trash_moves_rejected(&mut self) {
+        self.trash_moves.rounds_in_flight -= 1;
+        self.arm_trash_moves(RETRY_BACKOFF_MS);
+    }
+
+    /// Handles a popped entry of the timer of the moves.
+    pub(in super::super) fn on_trash_timer(&mut self, entry: &Entry) {
+        let Self { trash_moves, shared, .. } = self;
+        if shared.timers.is_due(&mut trash_moves.timer, entry, TimerKey::TrashMoves, shared.now.mono) {
+            self.decide_trash_moves();
+        }
+    }
+
+    /// Decides the scheduled moves at once. Call it before a request reads or changes offsets.
+    pub(in super::super) fn settle_trash_moves(&mut self) {
+        if self.trash_moves.timer.is_set() {
+            self.shared.timers.cancel(&mut self.trash_moves.timer);
+            self.decide_trash_moves();
+        }
+    }
+
+    fn arm_trash_moves(&mut self, timeout_ms: i64) {
+        let now = self.shared.now.mono;
+        self.shared.timers.arm(&mut self.trash_moves.timer, now, timeout_ms, || TimerKey::TrashMoves);
+    }
+
+    fn decide_trash_moves(&mut self) {
+        let image = Arc::clone(self.topics.image());
+        let mut uncommitted = self.uncommitted_offsets();
+        self.trash_moves.awaits_marker = false;
+
+        // A restore can replace a topic, whose offsets must then leave the keys first.
+        let mut has_moved = false;
+        let names = image.trash.entries().map(|entry| &*entry.topic.name).collect_set();
+        for key in self.keys_of_topics(&names) {
+            has_moved |= self.move_into_trash(&image, &key, &mut uncommitted);
+        }
+        for (key, id) in self.keys_in_trash() {
+            has_moved |= self.move_out_of_trash(&image, &key, id, &mut uncommitted);
+        }
+
+        if has_moved {
+            self.trash_moves.rounds_in_flight += 1;
+            let waits = self.shared.journal.push_after_all(Done::TrashMoves, self.shared.now);
+            debug_assert!(waits.is_ok(), "the moves are not committed yet");
+        }
+    }
+
+    /// Moves the offset of `key` if it belongs to a topic in the trash. Returns `true` if that writes records.
+    fn move_into_trash(
+        &mut self,
+        image: &MetadataImage,
+        key: &OffsetKey,
+        uncommitted: &mut Uncommitted,
+    ) -> bool {
+        // A tombstone would drop the pending offset too, although its transaction may be committed already.
+        let is_pending = self.has_pending_offset(key);
+        self.trash_moves.awaits_marker |= is_pending;
+
+        let Some(offset) = self.latest_offset(key, uncommitted) else { return false };
+        let Some(topic_id) = trashed_topic_of(image, &key.topic, &offset) else { return false };
+        let offset = CommittedOffset { topic_id, ..offset };
+        let trash_key = self.offsets.key(&key.group, &trash::name_of(topic_id), key.partition);
+
+        let mut changes = Vec::new();
+        let is_copied = self.latest_offset(&trash_key, uncommitted).as_ref() == Some(&offset);
+        if !is_copied && !has_bug(Bug::DeleteTrashedOffsets) {
+            changes.push((trash_key, Some(offset)));
+        }
+        if !is_pending {
+            changes.push((key.clone(), None));
+        }
+        self.write_move(changes, uncommitted)
+    }
+
+    /// Moves the offset of `trash_key` back if the topic `id` is restored. Returns `true` if that writes
+    /// records.
+    fn move_out_of_trash(
+        &mut self,
+        image: &MetadataImage,
+        trash_key: &OffsetKey,
+        id: TopicId,
+        uncommitted: &mut Uncommitted,
+    ) -> bool {
+        let Some(topic) = image.topics.by_id(id) else { return false };
+        let Some(offset) = self.latest_offset(trash_key, uncommitted) else { return false };
+        let key = self.offsets.key(&trash_key.group, &topic.name, trash_key.partition);
+
+        // An offset of the same topic has never left its key, or was committed after the copy.
+        let mut changes = Vec::new();
+        if self.latest_offset(&key, uncommitted).is_none_or(|current| current.topic_id != id) {
+            changes.push((key, Some(offset)));
+        }
+        changes.push((trash_key.clone(), None));
+        self.write_move(changes, uncommitted)
+    }
+
+    /// Writes `changes` atomically. Returns `false` if there are none.
+    fn write_move(
+        &mut self,
+        changes: Vec<(OffsetKey, Option<CommittedOffset>)>,
+        uncommitted: &mut Uncommitted,
+    ) -> bool {
+        if changes.is_empty() {
+            return false;
+        }
+
+        let mut written = Vec::new();
+        for (key, offset) in changes {
+            uncommitted.insert(key.clone(), offset.clone());
+            written.push((records::offset_commit(&key, offset.as_ref(), true), Replay::Offset(key, offset)));
+        }
+        self.write(BatchKind::Plain, written, Done::Nothing);
+        true
+    }
+
+    fn uncommitted_offsets(&self) -> Uncommitted {
+        let mut uncommitted = Uncommitted::new();
+        for (kind, replay) in self.shared.journal.uncommitted() {
+            if let (BatchKind::Plain, Replay::Offset(key, offset)) = (kind, replay) {
+                uncommitted.insert(key.clone(), offset.clone());
+            }
+        }
+        uncommitted
+    }
+
+    /// Returns the offset that `key` has once all decisions so far are committed, without transactions.
+    fn latest_offset(&self, key: &OffsetKey, uncommitted: &Uncommitted) -> Option<CommittedOffset> {
+        match uncommitted.get(key) {
+            Some(offset) => offset.clone(),
+            None => Some(self.offsets.slot(key)?.committed.as_ref()?.offset.clone()),
+        }
+    }
+
+    /// Returns `true` if a transaction has written an offset for `key`, and its marker is not committed.
+    fn has_pending_offset(&self, key: &OffsetKey) -> bool {
+        let Some(slot) = self.offsets.slot(key) else { return false };
+        if !slot.open_transactions.is_empty() {
+            return true;
+        }
+
+        slot.in_flight > 0
+            && self.shared.journal.uncommitted().any(|(kind, replay)| {
+                kind != BatchKind::Plain && matches!(replay, Replay::Offset(other, _) if other == key)
+            })
+    }
+
+    fn keys_of_topics(&self, names: &BTreeSet<&str>) -> Vec<OffsetKey> {
+        let mut keys = Vec::new();
+        for (group, topics) in &self.offsets.groups {
+            // Either side may have thousands of topics, so the smaller one is iterated.
+            let common: Vec<_> = if topics.len() < names.len() {
+                topics.iter().filter(|(name, _)| names.contains(&***name)).collect()
+            } else {
+                names.iter().filter_map(|name| topics.get_key_value(*name)).collect()
+            };
+            for (topic, slots) in common {
+                keys.extend(slots.keys().map(|partition| key_of(group, topic, *partition)));
+            }
+        }
+        keys
+    }
+
+    /// Returns the keys that have the name of a trash entry, each with the id in that name.
+    fn keys_in_trash(&self) -> Vec<(OffsetKey, TopicId)> {
+        let mut keys = Vec::new();
+        for (group, topics) in &self.offsets.groups {
+            for (topic, slots) in topics {
+                let Some(id) = trash::parse_name(topic) else { continue };
+                keys.extend(slots.keys().map(|partition| (key_of(group, topic, *partition), id)));
+            }
+        }
+        keys
+    }
+}
+
+fn key_of(group: &Arc<str>, topic: &Arc<str>, partition: i32) -> OffsetKey {
+    OffsetKey { group: Arc::clone(group), topic: Arc::clone(topic), partition }
+}
+
+/// Returns the id of the topic in the trash to which `offset`, whose key has `name`, belongs.
+fn trashed_topic_of(image: &MetadataImage, name: &str, offset: &CommittedOffset) -> Option<TopicId> {
+    if offset.topic_id != TopicId::ZERO {
+        return image.trash.contains(offset.topic_id).then_some(offset.topic_id);
+    }
+
+    // Only Apache Kafka and earlier releases write offsets without an id. A restored topic is older than
+    // those that have had its name since, so such an offset is its own.
+    let holder = image.topics.by_name(name);
+    if holder.is_some_and(|topic| image.trash.restored_epoch(topic.id).is_some()) {
+        return None;
+    }
+    let deleted_later = image
+        .trash
+        .entries()
+        .filter(|entry| *entry.topic.name == *name && entry.deleted_at >= offset.commit_timestamp);
+    deleted_later.min_by_key(|entry| entry.offset).map(|entry| entry.topic.id)
+}
