@@ -9,6 +9,7 @@ use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{DirectoryId, Offset, PartitionId, ProducerId, TopicPartition};
 use ottla_storage::journal::Journal;
+use ottla_storage::trash::LogCheckpoints;
 
 use crate::request::route::{Quota, route};
 use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};
@@ -129,6 +130,8 @@ pub struct BootedLogDir {
     /// Checkpointed recovery points that were discarded at startup: the partition directory is gone, or the
     /// value was lowered to the high watermark.
     pub missing: Vec<(TopicPartition, Offset)>,
+    /// The replicas of topics that are in the trash, or whose restore the broker has missed.
+    pub trashed: Vec<TrashedDir>,
     /// The directory's journal, with the batches to replay; `None` if the directory is unusable.
     pub journal: Option<Arc<Journal>>,
 }
@@ -147,6 +150,7 @@ impl BootedLogDir {
             replicas: Vec::new(),
             copies: Vec::new(),
             missing: Vec::new(),
+            trashed: Vec::new(),
             journal: None,
         }
     }
@@ -169,6 +173,27 @@ pub struct ReplicaDir {
     pub high_watermark: Offset,
     /// Offset below which the log is compacted; `None` if it was never compacted.
     pub cleaned_up_to: Option<Offset>,
+}
+
+/// The directory of one replica in the trash (docs/decisions/0088).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TrashedDir {
+    /// The partition.
+    pub id: PartitionId,
+    /// The path of the directory.
+    pub path: PathBuf,
+    /// The log's checkpoints. They are 0 if a crash has preceded the marker.
+    pub checkpoints: LogCheckpoints,
+    /// `true` if the directory is synced, and has its marker.
+    pub is_marked: bool,
+}
+
+impl TrashedDir {
+    /// Returns the name of the directory, under which the journal has its batches.
+    #[must_use]
+    pub fn name(&self) -> String {
+        self.path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+    }
 }
 
 /// A block of producer ids for one shard: `first..first + count`.

@@ -714,7 +714,7 @@ impl Shard {
             OutboundRequestKind::Fetch(leader, number) => {
                 replicas.on_fetch_response(cx, leader, number, response, now)
             }
-            OutboundRequestKind::Interrupt => {}
+            OutboundRequestKind::Interrupt | OutboundRequestKind::PurgeTrash => {}
             OutboundRequestKind::Probe(id) => replicas.on_probe_response(cx, id, response, now),
             OutboundRequestKind::Repair(id) => replicas.on_repair_response(cx, id, response, now),
             OutboundRequestKind::Remote(request) => {
@@ -774,6 +774,9 @@ impl Shard {
                 replicas.on_journal_trimmed(cx, dir_index, result)
             }
             JobDone::Log { partition, done } => replicas.on_log_job_done(cx, partition, *done, now),
+            JobDone::TrashMeasured { dir_index, result } => {
+                replicas.on_trash_measured(cx, dir_index, result, now)
+            }
             JobDone::Closed(result) => replicas.on_logs_closed(result),
             JobDone::Cleaned { partition, bytes, result } => {
                 replicas.on_cleaned(cx, partition, bytes, result, now)

@@ -8,7 +8,7 @@ use std::time::Duration;
 use ottla_metadata::config::{
     AckDurability, BrokerConfig, ConfigLayers, StaticConfig, StaticConfigError, TopicConfig,
 };
-use ottla_metadata::image::{ConfigResource, MetadataImage};
+use ottla_metadata::image::{ConfigMap, ConfigResource, MetadataImage};
 use ottla_metadata::topic_name::{REMOTE_LOG_METADATA, is_internal};
 use ottla_protocol::record::Compression;
 use ottla_protocol::record::validate::TargetCompression;
@@ -101,8 +101,18 @@ impl EffectiveTopicConfig {
     /// Resolves a topic's overrides against the broker's defaults.
     #[must_use]
     pub fn of_topic(name: &str, image: &MetadataImage, broker: &BrokerConfig) -> Self {
-        let overrides = image.configs.get_or_empty(&ConfigResource::topic(name));
-        let mut topic = broker.topic_config.with_overrides(&overrides);
+        Self::with_overrides(name, &image.configs.get_or_empty(&ConfigResource::topic(name)), image, broker)
+    }
+
+    /// Like [`Self::of_topic`], for a topic whose `overrides` are not among the configs of the image.
+    #[must_use]
+    pub fn with_overrides(
+        name: &str,
+        overrides: &ConfigMap,
+        image: &MetadataImage,
+        broker: &BrokerConfig,
+    ) -> Self {
+        let mut topic = broker.topic_config.with_overrides(overrides);
         // A default for all topics must not discard remote records, or the only knowledge of them.
         let is_remote_metadata = name == REMOTE_LOG_METADATA;
         if (topic.remote_storage_enable || is_remote_metadata) && !overrides.contains_key("cleanup.policy") {

@@ -15,6 +15,7 @@ mod interrupted_moves;
 pub(super) mod journal;
 mod previous_incarnation;
 mod restored;
+pub(crate) mod trash;
 mod version_check;
 
 use std::collections::BTreeMap;

@@ -519,10 +519,15 @@ impl QuorumController {
     }
 }
 
-/// Returns the topic that `record` deletes.
+/// Returns the topic that `record` deletes, or removes from the trash. It may not be gone for good.
 fn deleted_topic(record: &MetadataRecord) -> Option<TopicId> {
-    let MetadataRecord::RemoveTopic(record) = record else { return None };
-    Some(TopicId(record.topic_id))
+    match record {
+        MetadataRecord::RemoveTopic(record) => Some(TopicId(record.topic_id)),
+        MetadataRecord::Config(record) if record.value.is_none() => {
+            ottla_metadata::trash::topic_of_record(record)
+        }
+        _ => None,
+    }
 }
 
 /// Returns `true` if `record` elects a leader that is in neither the ISR nor the ELR of `image`.

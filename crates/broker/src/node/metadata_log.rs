@@ -591,10 +591,14 @@ impl MetadataLog {
     /// Records that committed records have deleted these topics, if `image` is that of a cluster with tiered
     /// storage. Blocks on two syncs, so that no snapshot replaces those records first.
     pub(crate) fn record_deleted_topics(&self, image: &MetadataImage, ids: &[TopicId]) {
+        // The list allows the deletion of remote segments, so a topic that can be restored must not be in it.
+        let mut ids: Vec<TopicId> = ids.iter().copied().filter(|id| !image.keeps_topic(*id)).collect();
+        ids.dedup();
+
         if !ids.is_empty()
             && image.topics.by_name(REMOTE_LOG_METADATA).is_some()
             && let Some(log_dir) = self.dir.parent()
-            && let Err(error) = deleted_topics::add(&*self.disk, log_dir, ids)
+            && let Err(error) = deleted_topics::add(&*self.disk, log_dir, &ids)
         {
             tracing::warn!(%error, "failed to record deleted topics; a restart may leave their remote segments");
         }

@@ -449,8 +449,14 @@ impl CoordinatorRuntime {
     ) {
         let image = Arc::clone(&cx.image);
         self.producer_ids.on_metadata(&image);
-        for topic in changes.deleted_topics.values() {
-            self.groups.topic_deleted(&topic.name, topic.id);
+        for topic in changes.erased_topics(&image) {
+            if changes.deleted_topics.contains_key(&topic.id) {
+                self.groups.topic_deleted(&topic.name, topic.id);
+            }
+            // The offsets of a topic in the trash have another name. Its own may be a new topic's by now.
+            if changes.left_trash.contains_key(&topic.id) {
+                self.groups.topic_deleted(&ottla_metadata::trash::name_of(topic.id), topic.id);
+            }
             self.share_states.topic_deleted(&topic.name, topic.id);
         }
         if !changes.configs.is_empty() {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_coordinator::group::ResolvedRegexes;
-use ottla_protocol::types::PartitionId;
+use ottla_protocol::types::{PartitionId, TopicId};
 use ottla_storage::compaction::{CleanError, Cleaning, CleaningStep};
 use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::journal::Journal;
@@ -203,6 +203,15 @@ pub enum Job {
         /// The check.
         verification: Verification,
     },
+    /// Measure the directories in the trash of a log directory.
+    MeasureTrash {
+        /// The file system.
+        disk: Arc<dyn Disk>,
+        /// Index of the directory in the shard's list.
+        dir_index: usize,
+        /// The log directory.
+        path: PathBuf,
+    },
     /// Remove files and directories that have no readers any more.
     Remove {
         /// The file system.
@@ -253,6 +262,13 @@ pub enum JobDone {
         partition: PartitionId,
         /// The log, and the result of the work.
         done: Box<LogJobDone>,
+    },
+    /// The trash of a log directory was measured.
+    TrashMeasured {
+        /// Index of the directory in the shard's list.
+        dir_index: usize,
+        /// The topic id and the size in bytes of each replica.
+        result: Result<Vec<(TopicId, u64)>, StorageError>,
     },
     /// The logs of a directory are closed.
     Closed(Result<(), StorageError>),
@@ -391,6 +407,7 @@ impl Job {
             // A search may visit every segment of a log.
             Self::Search { lookup, .. } | Self::ReadTimestamps(lookup) => JobQueue::Bulk(lookup.dir()),
             Self::Close { path, .. } => JobQueue::Bulk(path),
+            Self::MeasureTrash { path, .. } => JobQueue::Bulk(path),
             Self::Remove { unlink, .. } => unlink.path().map_or(JobQueue::General, JobQueue::Bulk),
             Self::ResolveRegexes { .. }
             | Self::VerifyLogin { .. }
@@ -464,6 +481,9 @@ impl Job {
             }
             Self::VerifyLogin { waiter, verification } => {
                 JobDone::LoginVerified { waiter, verified: verification.run() }
+            }
+            Self::MeasureTrash { disk, dir_index, path } => {
+                JobDone::TrashMeasured { dir_index, result: ottla_storage::trash::measure(&*disk, &path) }
             }
             Self::Remove { disk, unlink } => {
                 if let Err(error) = unlink.run(&*disk) {

@@ -242,7 +242,7 @@ impl RemoteLogManager {
             }
         };
         ids.into_iter().for_each(|id| self.reconcile(replicas, id));
-        changes.into_iter().for_each(|changes| self.deleted_topics.on_metadata(changes, now));
+        changes.into_iter().for_each(|changes| self.deleted_topics.on_metadata(changes, &cx.image, now));
         if changes.is_some_and(|it| it.acls || !it.configs.is_empty() || !it.deleted_topics.is_empty()) {
             self.backups.on_metadata_changed(now);
         }
@@ -468,7 +468,7 @@ impl RemoteLogManager {
     fn on_consumed(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
         for id in self.segments.take_changed() {
             self.reconcile(replicas, id);
-            if cx.image.topics.by_id(id.topic_id).is_none() {
+            if !cx.image.keeps_topic(id.topic_id) {
                 self.deleted_topics.wake(now.mono + RETRY_BACKOFF);
             }
         }

@@ -56,6 +56,7 @@ pub(crate) mod status;
 mod surplus;
 mod sweeps;
 pub(crate) mod tiered;
+mod trash;
 pub(crate) mod verification;
 
 /// Maximum number of logs that are opened in the background per tick, and at a time.
@@ -96,6 +97,7 @@ pub(crate) struct ReplicaManager {
     repairs: BTreeMap<PartitionId, Repair>,
     /// Removed replicas that may be the last intact copies.
     surplus: BTreeMap<PartitionId, surplus::Surplus>,
+    trash: trash::Trash,
     scrubber: Scrubber,
     producer_entries: ProducerEntries,
     /// Partitions whose log has not been opened yet.
@@ -137,6 +139,7 @@ impl ReplicaManager {
             moves: ReplicaMoves::default(),
             repairs: BTreeMap::new(),
             surplus: BTreeMap::new(),
+            trash: trash::Trash::default(),
             scrubber: Scrubber::new(&cx.config, now.mono),
             producer_entries: ProducerEntries::new(&cx.budgets),
             unopened: VecDeque::new(),
@@ -238,12 +241,13 @@ impl ReplicaManager {
             .min(moves)
             .min(self.next_repair(cx))
             .min(self.next_probe(cx));
-        let background = self.logs.next_deadline().min(self.next_scrub(cx));
+        let background = self.logs.next_deadline().min(self.next_scrub(cx)).min(self.next_trash_deadline(cx));
         replication.min(self.next_checkpoint).min(self.next_flush()).min(background)
     }
 
     /// Advances a changed partition: its move, its high watermark, its flush and its ISR.
     pub(crate) fn advance(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
+        self.abort_orphaned_transactions(id, now);
         self.continue_move(cx, id, now);
         self.apply_flush_policy(id, now);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
@@ -281,7 +285,7 @@ impl ReplicaManager {
             // A stopping shard has sent its last report and closed its logs.
             if !cx.is_stopping {
                 self.start_sweep(cx, Task::Producers, now);
-                self.logs.trim_journals(cx, &mut self.partitions);
+                self.logs.trim_journals(cx, &mut self.partitions, |id| self.trash.is_unmarked(id));
                 self.start_sweep(cx, Task::Checkpoint, now);
             }
         }
@@ -297,6 +301,7 @@ impl ReplicaManager {
         self.tick_moves(cx, now);
         self.tick_repairs(cx, now);
         self.tick_surplus(cx, now);
+        self.tick_trash(cx, now);
         self.tick_scrubber(cx, now);
         self.logs.run_removals(cx, now.mono);
         if self.isr_changes.take_due_lag_check(now.mono) {

@@ -381,6 +381,7 @@ impl BrokerHost {
             replicas,
             copies,
             missing,
+            trashed: Vec::new(),
             journal,
         }
     }

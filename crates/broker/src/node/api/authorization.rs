@@ -163,6 +163,16 @@ impl TopicAccess for ClientAccess {
         self.authorizer.is_super_user(&self.context)
     }
 
+    fn principal(&self) -> String {
+        self.context.principal.to_string()
+    }
+
+    fn may_purge_trash(&self) -> bool {
+        let Self { authorizer, context, .. } = self;
+        authorizer.is_allowed(context, AclOperation::ClusterAction, ResourceType::Cluster, CLUSTER_NAME)
+            || authorizer.authorize(context, AclOperation::Alter, ResourceType::Cluster, CLUSTER_NAME)
+    }
+
     fn may_control_mirrors(&self) -> bool {
         self.authorizer.authorize(&self.context, AclOperation::Alter, ResourceType::Cluster, CLUSTER_NAME)
     }

@@ -28,6 +28,7 @@ use ottla_storage::partition_metadata::{self, PartitionMetadata};
 use super::identity::{forget, forget_absent, forget_deleted, lower_recovery_points, repair_topic_id};
 use super::journal::read_journal;
 use super::restored::incarnation_origin;
+use super::trash::TrashScan;
 use super::version_check::{check_compatibility, reject_tiered_replicas};
 use super::{AutoFormat, BootError, NodeSetup};
 use crate::log_event::report_stray;
@@ -367,7 +368,7 @@ pub(in crate::node) fn take_inventory(
     let node_id = config.node.id;
     let mut journaled = read_journal(&**dir.disk(), dir.path(), image, clean_shutdown.is_some())?;
     let mut checkpoints = dir.checkpoints()?;
-    let replica_dirs = dir.replicas()?.dirs;
+    let mut replica_dirs = dir.replicas()?.dirs;
     if clean_shutdown.is_none() {
         forget_deleted(dir, &replica_dirs, &mut checkpoints)?;
     }
@@ -378,6 +379,19 @@ pub(in crate::node) fn take_inventory(
     for (path, reason) in &checkpoints.unreadable {
         tracing::warn!(path = %path.display(), reason, "checkpoint file is unreadable; recovering all segments");
     }
+    let scan = TrashScan {
+        disk: &**dir.disk(),
+        log_dir: dir.path(),
+        directory_id: directory.directory_id,
+        image,
+        node_id,
+    };
+    let found = scan.find(&mut replica_dirs, &checkpoints, &mut journaled)?;
+    let former_names = found.iter().filter_map(|found| Some(found.former.as_ref()?.0.clone())).collect_set();
+    forget(dir, &mut checkpoints, |partition| former_names.contains(partition))?;
+    missing.retain(|(partition, _)| !former_names.contains(partition));
+    let trashed = scan.move_in(found, random)?;
+
     let mut replicas = Vec::new();
     let mut copies = Vec::new();
     let mut to_remove = Vec::new();
@@ -429,7 +443,7 @@ pub(in crate::node) fn take_inventory(
     let file_size = config.log_manager.journal_file_bytes;
     let journal = Journal::new(Arc::clone(dir.disk()), dir.path(), file_size, journaled);
 
-    let has_logs = !replicas.is_empty() || !copies.is_empty();
+    let has_logs = !replicas.is_empty() || !copies.is_empty() || trashed.iter().any(|dir| !dir.is_marked);
     let previous =
         ottla_storage::incarnation::read_if_intact(&**dir.disk(), dir.path(), directory.incarnation_origin);
     let was_only_killed = previous.is_some_and(|previous| !previous.may_have_lost_writes);
@@ -444,6 +458,7 @@ pub(in crate::node) fn take_inventory(
         replicas,
         copies,
         missing,
+        trashed,
         journal: Some(Arc::new(journal)),
     };
     Ok(Inventory { booted, checkpoints, to_remove })

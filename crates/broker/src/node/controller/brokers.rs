@@ -47,6 +47,9 @@ impl Node {
         let time = self.now;
         let swept = self.control().controller.sweep_delegation_tokens(time);
         self.append(swept);
+        let checked_time = self.shared_clock().check(time);
+        let swept = self.control().controller.sweep_trash(now, checked_time);
+        self.append(swept);
         loop {
             let outcome = self.control().controller.run_periodic_tasks(now);
             let has_more = outcome.response;
@@ -70,7 +73,8 @@ impl Node {
             control.controller.partition_tasks_deadline()
         };
         let detectors = self.failure_detector.poll_deadline().min(self.silence_detector.poll_deadline());
-        of_brokers.min(detectors).min(control.controller.token_sweep_deadline())
+        let sweeps = control.controller.token_sweep_deadline().min(control.controller.trash_sweep_deadline());
+        of_brokers.min(detectors).min(sweeps)
     }
 
     fn fence_silent_brokers(&mut self) {

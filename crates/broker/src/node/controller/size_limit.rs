@@ -12,6 +12,7 @@ use ottla_metadata::image::{
     ClientQuotaEntity, ConfigResource, ConfigResourceType, MetadataImage, ScramMechanism,
 };
 use ottla_metadata::record::MetadataRecord;
+use ottla_metadata::trash;
 use ottla_protocol::budget::{Budget, Reservation, Tenant};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::Monotonic;
@@ -224,7 +225,8 @@ impl Item {
 
 fn is_addition(record: &MetadataRecord, image: &MetadataImage) -> bool {
     match record {
-        MetadataRecord::Config(config) => config.value.is_some(),
+        // The trash has its own limit, and a deletion must be possible in any case.
+        MetadataRecord::Config(config) => config.value.is_some() && trash::topic_of_record(config).is_none(),
         MetadataRecord::ClientQuota(quota) => !quota.remove,
         MetadataRecord::DelegationToken(token) => {
             !image.delegation_tokens.by_id.contains_key(&*token.token_id)

@@ -19,8 +19,10 @@ use crate::shard::rpc::ShardEffect;
 impl CoordinatorRuntime {
     /// Passes a new metadata image to the group coordinators: groups may need a new assignment.
     pub(super) fn update_group_metadata(&mut self, cx: &ShardContext, changes: &MetadataChanges, now: Now) {
-        let concerns_groups =
-            !changes.topics.is_empty() || !changes.deleted_topics.is_empty() || !changes.configs.is_empty();
+        let concerns_groups = !changes.topics.is_empty()
+            || !changes.deleted_topics.is_empty()
+            || !changes.left_trash.is_empty()
+            || !changes.configs.is_empty();
         if !concerns_groups || self.groups.is_empty() {
             return;
         }

@@ -11,6 +11,7 @@ use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::log::{Log, LogFence, OpenContext, Recopy, Unlink};
 use ottla_storage::proof::ApprovedPatch;
 use ottla_storage::recovery::{OpenError, RecoveryReport};
+use ottla_storage::trash::{self, LogCheckpoints};
 
 use super::truncation::TruncateTask;
 
@@ -33,6 +34,18 @@ pub(crate) enum LogTask {
     RunDeferredWork(Box<Log>),
     /// Closes the log, replaces corrupt ranges, and opens it again.
     Patch(Box<Log>, Replacement, OpenTask),
+    Mark(MarkTask),
+}
+
+/// The arguments for making a directory of the trash durable (docs/decisions/0088).
+#[derive(Debug)]
+pub(crate) struct MarkTask {
+    pub partition_dir: PathBuf,
+    /// The recovery that the log needs first, if any.
+    pub open: Option<OpenTask>,
+    /// `true` if the log must give way to other replicas once it is restored.
+    pub may_lack_records: bool,
+    pub checkpoints: LogCheckpoints,
 }
 
 /// The arguments for opening and recovering a log.
@@ -61,6 +74,7 @@ pub(crate) enum LogOutcome {
     Opened(Result<Opened, OpenError>),
     Truncated(Box<Log>, Result<Unlink, StorageError>),
     RanDeferredWork(Box<Log>, Result<(), StorageError>),
+    Marked(Result<(), StorageError>),
 }
 
 /// A log that was opened or created.
@@ -94,6 +108,7 @@ impl LogJob {
     pub(crate) fn path(&self) -> &Path {
         match &self.task {
             LogTask::Open(task) | LogTask::Patch(.., task) => &task.partition_dir,
+            LogTask::Mark(task) => &task.partition_dir,
             LogTask::Truncate(log, _) | LogTask::RunDeferredWork(log) => log.dir(),
         }
     }
@@ -116,6 +131,7 @@ impl LogJob {
                 context.had_clean_shutdown = true;
                 LogOutcome::Opened(replacement.apply(*log).map_err(OpenError::from).and_then(|()| open(task)))
             }
+            LogTask::Mark(task) => LogOutcome::Marked(task.run(&fence.disk())),
             LogTask::Truncate(mut log, task) => {
                 log.set_nonblocking(false);
                 let truncated = task.run(&*fence.disk(), &mut log, now);
@@ -129,6 +145,30 @@ impl LogJob {
             }
         };
         LogJobDone { fence, outcome }
+    }
+}
+
+impl MarkTask {
+    /// Recovers the log if necessary, syncs its directory, and creates the marker. Blocks on disk I/O.
+    fn run(self, disk: &Arc<dyn Disk>) -> Result<(), StorageError> {
+        let mut may_lack_records = self.may_lack_records;
+        match self.open.map(|task| task.run(Arc::clone(disk))) {
+            None => {}
+            Some(Ok(Opened { log, report, .. })) => {
+                may_lack_records |= report.may_lack_records;
+                if let Some(log) = log {
+                    log.close()?.run()?;
+                }
+            }
+            Some(Err(OpenError::Storage(error))) if !error.is_corruption() => return Err(error),
+            // The restore fails to open the log in the same way, and reports that.
+            Some(Err(_)) => may_lack_records = true,
+        }
+
+        if may_lack_records {
+            trash::add_loss_marker(&**disk, &self.partition_dir)?;
+        }
+        trash::sync_and_mark(&**disk, &self.partition_dir, self.checkpoints)
     }
 }
 

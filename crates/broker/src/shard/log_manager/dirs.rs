@@ -9,7 +9,7 @@ use ottla_protocol::types::{DirectoryId, Offset, TopicId};
 use ottla_storage::io::{Disk, DiskSpace, StorageError};
 use ottla_storage::journal::Journal;
 
-use crate::message::{BootedLogDir, ReplicaDir};
+use crate::message::{BootedLogDir, ReplicaDir, TrashedDir};
 use crate::request::ShardId;
 
 /// Maximum number of preferred log directories for replicas that do not exist yet.
@@ -87,6 +87,8 @@ pub struct LogDirs {
     missing: BTreeMap<(String, i32), Offset>,
     /// The preferred log directories of replicas that do not exist yet.
     preferred: BTreeMap<(String, i32), usize>,
+    /// The directories of the trash that were found at startup, each with its index in `dirs`.
+    trashed: Vec<(usize, TrashedDir)>,
     was_used: bool,
 }
 
@@ -124,6 +126,7 @@ impl LogDirs {
             for (partition, recovery_point) in &dir.missing {
                 dirs.missing.insert((partition.topic.to_string(), partition.partition), *recovery_point);
             }
+            dirs.trashed.extend(dir.trashed.iter().map(|trashed| (dir_index, trashed.clone())));
             for copy in &dir.copies {
                 let found = FoundCopy { partition_dir: dir.path.join(&copy.name), replica: found(copy) };
                 dirs.copies.insert((copy.topic.clone(), copy.partition), found);
@@ -152,6 +155,11 @@ impl LogDirs {
     /// Takes the replica that was found for a partition at startup. Later calls return `None`.
     pub fn take_found(&mut self, topic: &str, partition: i32) -> Option<FoundReplica> {
         self.found.remove(&(topic.to_owned(), partition))
+    }
+
+    /// Takes the directories of the trash that were found at startup, each with its index in this list.
+    pub fn take_trashed(&mut self) -> Vec<(usize, TrashedDir)> {
+        std::mem::take(&mut self.trashed)
     }
 
     /// Returns the checkpointed offset below which no crash can have lost a record of a replica.
@@ -337,6 +345,7 @@ mod tests {
             replicas: Vec::new(),
             copies: Vec::new(),
             missing: Vec::new(),
+            trashed: Vec::new(),
             journal: None,
         };
         let mut dirs = LogDirs::new(&(0..replicas.len()).map(dir).collect::<Vec<_>>());

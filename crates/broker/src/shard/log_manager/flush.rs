@@ -153,10 +153,16 @@ impl LogManager {
     }
 
     /// Releases the journaled batches of the logs that have been opened or deleted, and starts the trims that
-    /// are due. Call it periodically.
-    pub(crate) fn trim_journals(&mut self, cx: &mut ShardContext, logs: &mut Logs<impl ManagedLog>) {
+    /// are due. Call it periodically. `is_kept` selects the deleted logs that still need their batches.
+    pub(crate) fn trim_journals(
+        &mut self,
+        cx: &mut ShardContext,
+        logs: &mut Logs<impl ManagedLog>,
+        is_kept: impl Fn(PartitionId) -> bool,
+    ) {
         self.flushes.unreplayed.retain(|(id, journal, name)| {
-            let is_needed = logs.get_mut(id).is_some_and(|partition| partition.log_if_open().is_none());
+            let is_needed =
+                is_kept(*id) || logs.get_mut(id).is_some_and(|partition| partition.log_if_open().is_none());
             if !is_needed {
                 journal.mark_replayed(name);
             }

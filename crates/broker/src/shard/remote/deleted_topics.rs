@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::delta::MetadataChanges;
+use ottla_metadata::image::MetadataImage;
 use ottla_metadata::topic_name::REMOTE_LOG_METADATA;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::{Monotonic, Now};
@@ -74,12 +75,12 @@ impl DeletedTopics {
         &self.unknown
     }
 
-    pub fn on_metadata(&mut self, changes: &MetadataChanges, now: Now) {
+    pub fn on_metadata(&mut self, changes: &MetadataChanges, image: &MetadataImage, now: Now) {
         if !changes.is_reloaded {
-            self.confirmed.extend(changes.deleted_topics.keys());
+            self.confirmed.extend(changes.erased_topics(image).map(|topic| topic.id));
         }
-        if !changes.deleted_topics.is_empty() || changes.topics.keys().any(|id| self.missing.contains_key(id))
-        {
+        let has_erased = changes.erased_topics(image).next().is_some();
+        if has_erased || changes.topics.keys().any(|id| self.missing.contains_key(id)) {
             self.wake(now.mono);
         }
     }
@@ -156,7 +157,7 @@ impl RemoteLogManager {
         now: Now,
     ) -> Vec<(RemotePartition, DeletedTopic)> {
         let led = cx.led_partitions(REMOTE_LOG_METADATA);
-        let missing = self.segments.partitions().filter(|it| cx.image.topics.by_id(it.id.topic_id).is_none());
+        let missing = self.segments.partitions().filter(|it| !cx.image.keeps_topic(it.id.topic_id));
         let missing: Vec<_> = missing.cloned().collect();
         let state = &mut self.deleted_topics;
         let since = |id| (id, state.missing.get(&id).copied().unwrap_or(now.mono));

@@ -35,8 +35,14 @@ impl ReplicaManager {
         now: Now,
     ) {
         self.opening.remove(&id);
-        if self.partitions.get_mut(&id).is_some_and(|partition| partition.end_log_job(&done.fence)) {
+        if self.is_job_of_trash(id, &done) {
+            self.on_trash_job_done(cx, id, done, now);
+        } else if self.partitions.get_mut(&id).is_some_and(|partition| partition.end_log_job(&done.fence)) {
             self.apply_log_outcome(cx, id, done.outcome, now);
+            if self.partitions.get(&id).is_some_and(Partition::has_orphaned_transactions) {
+                self.abort_orphaned_transactions(id, now);
+                self.mark_changed(id);
+            }
             self.events.push_back(ReplicaEvent::LogJobEnded(id));
             self.fetchers.values_mut().for_each(|fetcher| fetcher.on_flushed(id));
             self.continue_move(cx, id, now);
@@ -62,6 +68,7 @@ impl ReplicaManager {
                 self.report_quarantined_replicas(cx, &[id]);
                 Ok(())
             }
+            LogOutcome::Marked(_) => unreachable!("only a replica in the trash is marked"),
             LogOutcome::Truncated(log, result) => {
                 partition.on_log_returned(log, now.mono);
                 let due_at = now.mono + partition.topic_config().log.file_delete_delay;

@@ -19,10 +19,11 @@ use ottla_storage::proof::{CommittedDeletion, MetadataSource};
 use ottla_storage::recovery::OnCorruption;
 
 use super::checkpoints::checkpoint_interval;
-use super::partition::{LogState, Partition, Replicas, role_of};
+use super::partition::{LogState, Partition, Replicas, Restored, role_of};
 use super::surplus::is_surplus;
 use super::sweeps::Task;
 use super::tiered::report_missing_remote_storage;
+use super::trash::Taken;
 use super::{ReplicaEvent, ReplicaManager};
 use crate::config::source::EffectiveTopicConfig;
 use crate::log_event::{FailedRead, LogEvent, report_stray};
@@ -45,9 +46,12 @@ impl ReplicaManager {
     pub(crate) fn start(&mut self, cx: &mut ShardContext, now: Now) {
         let image = Arc::clone(&cx.image);
         self.logs.dirs_mut().cordon(&cx.config.node.cordoned_log_dirs);
+        self.load_trash(cx);
         for topic in image.topics.iter() {
             self.apply_partitions(cx, topic, topic.partitions.keys(), MetadataSource::Image, now);
         }
+        self.discard_unused_trash(cx);
+        self.start_mark_jobs(cx, now);
         self.begin_log_checks();
         self.resume_moves(cx, now);
         self.recover_large_logs(cx, now);
@@ -62,15 +66,20 @@ impl ReplicaManager {
         for topic in changes.deleted_topics.values() {
             self.drop_topic(cx, topic, source, now);
         }
+        self.erase_from_trash(cx, changes, source, now);
         self.apply_configs(cx, changes, now);
         for (id, changed) in &changes.topics {
             if let Some(topic) = image.topics.by_id(*id) {
                 self.apply_partitions(cx, topic, changed.partitions.iter(), source, now);
+                if changed.is_new && image.trash.restored_epoch(*id).is_some() {
+                    self.check_restored_logs(topic);
+                }
                 let ids =
                     changed.partitions.iter().map(|index| PartitionId { topic_id: *id, partition: *index });
                 self.release_lost_replicas(cx, ids, now);
             }
         }
+        self.start_mark_jobs(cx, now);
         if !changes.brokers.is_empty() {
             self.start_sweep(cx, Task::Brokers, now);
         }
@@ -87,6 +96,23 @@ impl ReplicaManager {
         }
         if self.checkpoints.is_urgent {
             self.report_changed_checkpoints(cx, None);
+        }
+    }
+
+    /// Checks the logs of a topic that has come back from the trash as after a restart, because the
+    /// controller has not seen what happened to them there. None of them is open yet.
+    fn check_restored_logs(&mut self, topic: &TopicImage) {
+        for index in topic.partitions.keys() {
+            let Some(partition) =
+                self.partitions.get_mut(&PartitionId { topic_id: topic.id, partition: *index })
+            else {
+                continue;
+            };
+
+            // A missing log that had synced records never leads. Assume such records if the whole log directory
+            // is gone, so that the partition waits for its disk instead of continuing empty.
+            let recovery_point = if partition.has_lost_log() { Offset(1) } else { Offset::ZERO };
+            partition.begin_log_check(recovery_point);
         }
     }
 
@@ -110,6 +136,8 @@ impl ReplicaManager {
                 let deletion =
                     CommittedDeletion::by_record(source, &registration.replicas, cx.identity.node_id);
                 self.drop_partition(cx, id, deletion, now);
+                // The same records may have restored the topic, and then have moved the replica away.
+                self.erase_replica_from_trash(cx, id, deletion, now);
                 continue;
             }
             if !self.partitions.contains_key(&id) {
@@ -119,8 +147,12 @@ impl ReplicaManager {
                 let topic_config = topic_config.get_or_insert_with(|| {
                     Arc::new(EffectiveTopicConfig::of_topic(&topic.name, &cx.image, &cx.config))
                 });
-                let partition =
+                let mut partition =
                     self.create_partition(cx, id, topic, registration, Arc::clone(topic_config), now);
+                if let Some(epoch) = cx.image.trash.restored_epoch(topic.id) {
+                    let is_missing = matches!(partition.log_state(), LogState::Closed { is_new: true, .. });
+                    partition.set_restored(Restored { epoch, is_missing }, self.job_from_trash(id));
+                }
                 if partition.lacks_remote_storage() {
                     report_missing_remote_storage(&partition);
                 }
@@ -150,6 +182,7 @@ impl ReplicaManager {
         partition.set_replicas(replicas, now.mono);
         let was_quarantined = partition.standing().is_quarantined();
         partition.set_role(role_of(registration, cx.identity.node_id));
+        let is_restored = partition.is_restored();
         let is_flush_needed = partition.flush_if_exposed();
         if was_quarantined && (leads || !partition.standing().is_quarantined()) {
             self.unopened.push_back(id);
@@ -175,7 +208,7 @@ impl ReplicaManager {
         if resigns {
             self.release_resigned(id);
         }
-        if is_flush_needed || (had_followers && !has_followers && leads) {
+        if is_flush_needed || (is_restored && leads) || (had_followers && !has_followers && leads) {
             self.mark_changed(id);
         }
         if has_followers && leads {
@@ -205,6 +238,11 @@ impl ReplicaManager {
         now: Now,
     ) -> Partition {
         let found = self.logs.dirs_mut().take_found(&topic.name, id.partition);
+        if found.is_none()
+            && let Some(partition) = self.restore_partition(cx, id, topic, &topic_config, now)
+        {
+            return partition;
+        }
         let placement = match &found {
             Some(found) => Placement::Online(found.log_dir),
             None => self.choose_log_dir(cx, topic, id, registration),
@@ -259,6 +297,42 @@ impl ReplicaManager {
             None => {}
         }
         partition
+    }
+
+    /// Returns the partition of a replica whose directory is in the trash, or `None` if there is none.
+    fn restore_partition(
+        &mut self,
+        cx: &mut ShardContext,
+        id: PartitionId,
+        topic: &TopicImage,
+        topic_config: &Arc<EffectiveTopicConfig>,
+        now: Now,
+    ) -> Option<Partition> {
+        let Taken { replica, is_renamed } = self.take_from_trash(cx, &topic.name, id)?;
+        let checkpoints = replica.checkpoints;
+        let state = if is_renamed {
+            let partition_dir = self.logs.dirs().partition_dir(replica.log_dir, &topic.name, id.partition);
+            let open = replica.open_context(topic.id, now, cx.random.next_u64());
+            LogState::Closed { partition_dir, open, is_new: false }
+        } else {
+            // No empty log may take the directory's place. The next start tries again.
+            LogState::Offline(None)
+        };
+
+        let name = Arc::clone(&topic.name);
+        let mut partition = Partition::new(
+            id,
+            name,
+            replica.log_dir,
+            Arc::clone(topic_config),
+            state,
+            checkpoints.high_watermark,
+        );
+        partition.restore_cleaner_checkpoint(checkpoints.cleaned_up_to);
+        if !is_renamed && !self.logs.dirs().get(replica.log_dir).is_offline {
+            partition.set_evidence(Evidence::Inaccessible(Reason::Unreadable));
+        }
+        Some(partition)
     }
 
     /// Returns `true` if the partition depends on this replica, which is in a log directory that the broker
@@ -348,7 +422,14 @@ impl ReplicaManager {
     fn drop_topic(&mut self, cx: &mut ShardContext, topic: &TopicImage, source: MetadataSource, now: Now) {
         let deletion = CommittedDeletion::by_record(source, &[], cx.identity.node_id);
         for index in topic.partitions.keys() {
-            self.drop_partition(cx, PartitionId { topic_id: topic.id, partition: *index }, deletion, now);
+            let id = PartitionId { topic_id: topic.id, partition: *index };
+
+            // The topic may have come back already. Its replicas then take their directories from the trash.
+            if !cx.image.keeps_topic(topic.id) {
+                self.drop_partition(cx, id, deletion, now);
+            } else if let Some(partition) = self.detach_partition(cx, id, None, now) {
+                self.move_to_trash(cx, partition, now);
+            }
         }
         self.logs.dirs_mut().forget_topic(&topic.name);
         if self.deleted_topic_names.len() == DELETED_TOPIC_NAMES_MAX {
@@ -365,8 +446,21 @@ impl ReplicaManager {
         deletion: Option<CommittedDeletion>,
         now: Now,
     ) {
+        if let Some(partition) = self.detach_partition(cx, id, deletion, now) {
+            self.remove_partition_dir(cx, partition, deletion, now);
+        }
+    }
+
+    /// Ends all work on a replica, and returns it. `deletion` applies to the source of a move.
+    fn detach_partition(
+        &mut self,
+        cx: &mut ShardContext,
+        id: PartitionId,
+        deletion: Option<CommittedDeletion>,
+        now: Now,
+    ) -> Option<Partition> {
         self.cancel_move(cx, id, deletion, now);
-        let Some(mut partition) = self.partitions.remove(&id) else { return };
+        let mut partition = self.partitions.remove(&id)?;
         // A reassignment can bring the same partition back, with a new log, before these jobs have ended.
         if partition.is_flushing() {
             self.logs.orphan_flush(id);
@@ -387,7 +481,7 @@ impl ReplicaManager {
         self.checkpoints.on_deleted(&partition);
         self.checkpoints.is_urgent |= cx.is_stopping
             || partition.topic_config().log.file_delete_delay < 2 * checkpoint_interval(&cx.config);
-        self.remove_partition_dir(cx, partition, deletion, now);
+        Some(partition)
     }
 
     fn remove_partition_dir(

@@ -33,10 +33,12 @@ mod key_writes;
 mod log_job;
 pub(crate) mod remote;
 mod replicas;
+mod restored;
 mod standing;
 mod waiters;
 
 pub(crate) use replicas::Replicas;
+pub(crate) use restored::Restored;
 pub(crate) use standing::role_of;
 pub(crate) use waiters::PartitionWaiters;
 
@@ -142,6 +144,8 @@ pub(crate) struct Partition {
     is_log_validated: bool,
     /// `true` if the replica started with an empty log because its former log directory is gone.
     has_lost_log: bool,
+    /// Set if the topic has come back from the trash.
+    restored: Option<Restored>,
     /// The verification state of producers that are about to begin a transaction.
     verifications: Verifications,
     /// The keys that this leader has appended to a topic with conditional append.
@@ -197,6 +201,7 @@ impl Partition {
             has_lowered_retention: false,
             is_log_validated: false,
             has_lost_log: false,
+            restored: None,
             verifications: Verifications::default(),
             key_writes: None,
             copied_up_to: None,

@@ -15,7 +15,8 @@ impl ReplicaManager {
     /// Ends the background work, and closes every log.
     pub(crate) fn stop(&mut self, cx: &mut ShardContext, now: Now) {
         self.logs.stop_cleaning(cx, &mut self.partitions, now);
-        // No job starts from now on.
+        self.start_mark_jobs(cx, now);
+        // No job of a partition starts from now on.
         let has_job = self.partitions.values().filter(|partition| partition.has_log_job());
         self.awaited_at_stop = has_job.map(|partition| partition.id()).collect();
         self.maybe_close_logs(cx);
@@ -84,7 +85,14 @@ impl ReplicaManager {
         let is_busy = !self.has_closed_logs
             || self.logs.is_busy()
             || self.moves.is_running()
+            || self.is_marking_trash()
             || self.partitions.values().any(Partition::is_flushing);
-        (!is_busy).then_some(self.stop_outcome)
+        if is_busy {
+            return None;
+        }
+
+        // A clean stop removes the journal.
+        let of_trash = if self.has_unmarked_trash() { StopOutcome::Unrecovered } else { StopOutcome::Clean };
+        Some(self.stop_outcome.max(of_trash))
     }
 }

@@ -39,6 +39,8 @@ pub(crate) enum OutboundRequestKind {
     AlterPartition,
     /// CreateTopics: automatic creation of a topic.
     CreateTopic(Creation),
+    /// DeleteTopics: the trash gives way on a full disk. The next check repeats a request that has failed.
+    PurgeTrash,
     /// WriteTxnMarkers: a transaction coordinator of this shard ends a transaction.
     WriteMarkers(MarkerPart),
     /// OffsetForLeaderEpoch: a group coordinator checks that a replica knows no newer leader.

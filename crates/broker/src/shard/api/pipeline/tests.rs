@@ -56,6 +56,7 @@ fn start_shard(id: ShardId, authorizer: Option<&str>) -> Shard {
         replicas: Vec::new(),
         copies: Vec::new(),
         missing: Vec::new(),
+        trashed: Vec::new(),
         journal: None,
     };
     let configs = [

@@ -41,7 +41,8 @@ impl Partition {
     ///
     /// Errors: `KAFKA_STORAGE_ERROR` if the log is offline, could not be opened, or [has a
     /// job](Self::has_log_job). In the last case the caller should wait for the job, if it can.
-    /// `NOT_LEADER_OR_FOLLOWER` while the partition [awaits its remote start](Self::awaits_remote_start).
+    /// `NOT_LEADER_OR_FOLLOWER` while the partition [awaits its remote start](Self::awaits_remote_start),
+    /// or [has orphaned transactions](Self::has_orphaned_transactions).
     pub fn get_or_open_log(&mut self, cx: &mut ShardContext, now: Now) -> Result<&mut Log, ErrorCode> {
         self.last_used = now.mono;
         match &self.log {
@@ -49,7 +50,7 @@ impl Partition {
             LogState::Closed { .. } => self.begin_opening(cx, now),
             LogState::Busy { .. } | LogState::Offline(_) => {}
         }
-        if self.awaits_remote_start() {
+        if self.awaits_remote_start() || self.has_orphaned_transactions() {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         self.log_if_open().ok_or(ErrorCode::KAFKA_STORAGE_ERROR)
@@ -143,11 +144,10 @@ impl Partition {
         self.log_job.take_if(|current| current == fence).is_some()
     }
 
-    /// Keeps a job in flight out of the partition directory, whose name a new topic may soon use.
-    pub fn fence_log_job(&mut self) {
-        if let Some(fence) = self.log_job.take() {
-            fence.close();
-        }
+    /// Keeps a job in flight out of the partition directory, whose name a new topic may soon use. Returns
+    /// the job's fence.
+    pub fn fence_log_job(&mut self) -> Option<LogFence> {
+        self.log_job.take().inspect(LogFence::close)
     }
 
     /// Delays the next job, because one has failed.
@@ -273,6 +273,7 @@ impl Partition {
 
         // Any loss is accepted from here on, so that a later change of the role does not close the log.
         self.set_evidence(Evidence::Intact);
+        self.report_incomplete_restore(&log, &report);
         if let Some(offset) = self.cleaned_up_to {
             log.restore_cleaned_up_to(offset);
         }

@@ -1,0 +1,119 @@
+//! The trash gives way when a disk fills. The first shard measures the directories of all shards, and asks
+//! the controller to erase whole entries, so that the trash never lists a topic that cannot be restored.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_metadata::disk_space;
+use ottla_metadata::trash::{self, Occupant, select_evictions};
+use ottla_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::TopicId;
+use ottla_storage::StorageError;
+
+use crate::request::ShardId;
+use crate::shard::context::ShardContext;
+use crate::shard::job::Job;
+use crate::shard::replica::ReplicaManager;
+use crate::shard::rpc::ShardEffect;
+use crate::shard::rpc::outbound::OutboundRequestKind;
+
+/// Time between two looks at the free space, while the trash is not empty.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after a measurement in which the erased directories are removed. An earlier check would erase more.
+const REMOVAL_TIME: Duration = Duration::from_secs(5);
+/// Maximum number of entries that one request erases.
+const PURGES_MAX: usize = 1_000;
+
+/// The schedule of the checks.
+#[derive(Default)]
+pub(super) struct SpaceCheck {
+    next_check: Monotonic,
+    /// Number of measurements in flight.
+    jobs_in_flight: usize,
+}
+
+impl SpaceCheck {
+    pub(super) fn deadline(&self, cx: &ShardContext) -> Monotonic {
+        if cx.id != ShardId(0) || cx.is_stopping || cx.image.trash.is_empty() || self.jobs_in_flight > 0 {
+            return Monotonic::NEVER;
+        }
+        self.next_check
+    }
+}
+
+impl ReplicaManager {
+    /// Starts to measure the trash of each log directory that is short of space, if a check is due.
+    pub(super) fn check_space_of_trash(&mut self, cx: &mut ShardContext, now: Now) {
+        if self.trash.space_check.deadline(cx) > now.mono {
+            return;
+        }
+        self.trash.space_check.next_check = now.mono + CHECK_INTERVAL;
+
+        for (dir_index, dir) in self.logs.dirs().iter().enumerate() {
+            if self.missing_space(cx, dir_index) > 0 {
+                self.trash.space_check.jobs_in_flight += 1;
+                let disk = Arc::clone(&cx.disk);
+                cx.rpc.push(ShardEffect::Run(Job::MeasureTrash { disk, dir_index, path: dir.path.clone() }));
+            }
+        }
+    }
+
+    /// Handles the sizes in bytes of the directories in the trash of a log directory.
+    pub(crate) fn on_trash_measured(
+        &mut self,
+        cx: &mut ShardContext,
+        dir_index: usize,
+        result: Result<Vec<(TopicId, u64)>, StorageError>,
+        now: Now,
+    ) {
+        self.trash.space_check.jobs_in_flight -= 1;
+        self.trash.space_check.next_check = now.mono + REMOVAL_TIME;
+        let dirs = match result {
+            Ok(dirs) => dirs,
+            Err(error) => return tracing::warn!(%error, "failed to measure the trash; will retry"),
+        };
+
+        let mut sizes: BTreeMap<TopicId, u64> = BTreeMap::new();
+        for (id, size) in dirs {
+            *sizes.entry(id).or_default() += size;
+        }
+        let image = Arc::clone(&cx.image);
+        let occupants =
+            sizes.into_iter().filter_map(|(id, size)| Some(Occupant { entry: image.trash.get(id)?, size }));
+        let mut evicted = select_evictions(occupants.collect(), self.missing_space(cx, dir_index));
+        evicted.truncate(PURGES_MAX);
+        if evicted.is_empty() || cx.is_stopping {
+            return;
+        }
+
+        tracing::warn!(
+            path = %self.logs.dirs().get(dir_index).path.display(),
+            topics = evicted.len(),
+            "disk is nearly full; erasing topics from the trash"
+        );
+        let names: Vec<String> = evicted.into_iter().map(trash::name_of).collect();
+        let request = DeleteTopicsRequest {
+            topics: Vec::from_iter(
+                names.into_iter().map(|name| DeleteTopicState { name: Some(name), ..Default::default() }),
+            ),
+            timeout_ms: i32::try_from(cx.config.inter_node.request_timeout.as_millis()).unwrap_or(i32::MAX),
+            ..DeleteTopicsRequest::default()
+        };
+        cx.rpc.send_to_controller(&request, OutboundRequestKind::PurgeTrash);
+    }
+
+    /// Returns the bytes that the trash must free in a log directory.
+    fn missing_space(&self, cx: &ShardContext, dir_index: usize) -> u64 {
+        // Even `statvfs` could hang on such a disk.
+        let dir = self.logs.dirs().get(dir_index);
+        if dir.is_offline || dir.is_stalled {
+            return 0;
+        }
+
+        let Ok(space) = self.logs.dirs().space(&cx.disk, dir_index) else { return 0 };
+        let reserve = disk_space::reserve(cx.config.log_manager.disk_reserve_bytes, space.total);
+        disk_space::kept_free_of_trash(reserve, space.total).saturating_sub(space.usable)
+    }
+}
