@@ -14,7 +14,8 @@ use ottla_broker::metrics::failures::FailureKey;
 use ottla_broker::request::RequestContext;
 use ottla_broker::request::response::encode_frame;
 use ottla_client::BoxFuture;
-use ottla_metadata::topic_name::CONSUMER_OFFSETS;
+use ottla_metadata::authorizer::{AclOperation, ResourceType};
+use ottla_metadata::topic_name::{AUDIT, CONSUMER_OFFSETS, TRANSACTION_STATE};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::ottla_query_response::OttlaQueryResponse;
 use ottla_reports::report::{
@@ -241,12 +242,7 @@ impl Monitor {
             AnyQuery::Topics(query) => json(query, &partitions.topics(self, viewer, query)?),
             AnyQuery::TopicUsage(query) => json(query, &partitions.usage(self, viewer, query)?),
             AnyQuery::TieredTopics(query) => json(query, &partitions.tiered_topics(viewer)),
-            AnyQuery::InternalTopics(query) => {
-                let exists = |name| viewer.image.topics.by_name(name).is_some();
-                let has_consumer_offsets = exists(CONSUMER_OFFSETS);
-                let has_transaction_state = exists("__transaction_state");
-                json(query, &InternalTopics { has_consumer_offsets, has_transaction_state })
-            }
+            AnyQuery::InternalTopics(query) => json(query, &internal_topics(viewer)),
             AnyQuery::TopicLoad(query) => json(query, &partitions.load(viewer, query)),
             AnyQuery::Writes(query) => json(query, &self.usage_table.writes(&self.sources, viewer, query)?),
             AnyQuery::TopicHistory(query) => json(query, &self.topic_history.report(viewer, query)?),
@@ -311,5 +307,17 @@ pub(crate) async fn repeat(interval: Duration, mut sample: impl AsyncFnMut()) {
     loop {
         ticks.tick().await;
         sample().await;
+    }
+}
+
+fn internal_topics(viewer: &Viewer<'_>) -> InternalTopics {
+    let exists = |name| viewer.image.topics.by_name(name).is_some();
+
+    InternalTopics {
+        has_consumer_offsets: exists(CONSUMER_OFFSETS),
+        has_transaction_state: exists(TRANSACTION_STATE),
+        has_audit_log: exists(AUDIT),
+        may_read_audit_log: viewer.is_allowed(AclOperation::Read, ResourceType::Topic, AUDIT)
+            && viewer.check_cluster(AclOperation::Describe).is_ok(),
     }
 }

@@ -2,6 +2,7 @@
 
 mod causes;
 mod checked;
+mod recent_changes;
 mod skew;
 mod stopped_writes;
 
@@ -113,6 +114,7 @@ pub async fn diagnose(cluster: &Cluster) -> Result<Diagnosis, QueryError> {
     );
 
     health::omit_stale(&mut findings);
+    recent_changes::add(cluster, &mut findings).await;
     let findings = fold_effects(findings);
 
     let mut health = Health { checked, ..health(&findings, all.unavailable.len(), is_restricted) };

@@ -112,6 +112,18 @@ impl Admin {
 }
 
 impl GroupReset {
+    /// Returns `true` if the group exists, and is a share group.
+    #[must_use]
+    pub const fn is_share_group(&self) -> bool {
+        self.is_share_group
+    }
+
+    /// Returns the committed offsets, or the start offsets of a share group.
+    #[must_use]
+    pub const fn committed_offsets(&self) -> &BTreeMap<TopicPartition, Offset> {
+        &self.committed
+    }
+
     /// Returns the partitions for which the group has an offset.
     #[must_use]
     pub fn committed_partitions(&self) -> Vec<TopicPartition> {

@@ -210,17 +210,24 @@ pub struct TopicSample {
     pub records_in_rate: f64,
 }
 
-/// A query for the existence of the coordinators' topics. It needs no rights.
+/// A query for the existence of the coordinators' topics and the audit topic. It needs no rights.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct InternalTopicsQuery {}
 
-/// The existence of the coordinators' topics.
+/// The existence of the coordinators' topics and the audit topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "the facts are independent")]
 pub struct InternalTopics {
     /// `true` if `__consumer_offsets` exists.
     pub has_consumer_offsets: bool,
     /// `true` if `__transaction_state` exists.
     pub has_transaction_state: bool,
+    /// `true` if `__ottla.audit` exists.
+    #[serde(default)]
+    pub has_audit_log: bool,
+    /// `true` if the sender has the rights to read `__ottla.audit`.
+    #[serde(default)]
+    pub may_read_audit_log: bool,
 }
 
 /// A query for the node's replicas of a range of partitions.
