@@ -1,6 +1,7 @@
 //! The command-line definition: every command and option, with its help text.
 
 mod acl;
+mod audit;
 mod broker;
 mod change;
 mod client;
@@ -42,6 +43,7 @@ mod values;
 use clap::{Args, Parser, Subcommand};
 
 pub use self::acl::{AccessOptions, AclArgs, AclCommand, AclOptions, ResourceOptions, SuggestOptions};
+pub use self::audit::{AuditOptions, UndoOptions};
 pub use self::broker::{BrokerAlterOptions, BrokerArgs, BrokerCommand, BrokerDescribeOptions};
 pub use self::change::{Confirmation, Mode};
 pub use self::client::{ClientArgs, ClientCommand};
@@ -142,6 +144,10 @@ pub enum Command {
     Diagnose(DiagnoseOptions),
     /// Show the recent changes of the cluster and the log lines of all brokers.
     Events(EventsOptions),
+    /// Show who changed what, with the values before and after, and the denials and failed logins.
+    Audit(AuditOptions),
+    /// Restore the configs, ACL, quotas or offsets from before an event of the audit log.
+    Undo(UndoOptions),
     /// Check whether a node is live, ready or safe to stop, and set the exit code.
     Health(HealthOptions),
     /// Write the configs, findings, metrics and recent logs of all nodes to an archive, without secrets or

@@ -1,6 +1,7 @@
 //! Implementations of all commands except `serve`.
 
 pub mod acl;
+pub mod audit;
 pub mod base64;
 pub mod broker;
 pub mod change;
@@ -41,6 +42,7 @@ mod tiering;
 pub mod time;
 pub mod topic;
 pub mod txn;
+pub mod undo;
 pub mod usage;
 pub mod user;
 pub mod watchdog;
@@ -77,6 +79,8 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Client(args) => block_on(client::run(args)),
         Command::Diagnose(options) => block_on(diagnose::run(options)),
         Command::Events(options) => block_on(events::run(options)),
+        Command::Audit(options) => block_on(audit::run(options)),
+        Command::Undo(options) => block_on(undo::run(options)),
         Command::Health(options) => health::run(&options),
         Command::SupportBundle(options) => block_on(support_bundle::run(options)),
         Command::User(args) => block_on(user::run(args)),
