@@ -13,6 +13,7 @@ mod clients;
 mod diagnosis;
 mod error;
 mod groups;
+mod history;
 mod memory;
 mod mirrors;
 mod overview;
@@ -37,6 +38,7 @@ pub fn routes() -> Router {
         .merge(view::routes())
         .merge(overview::routes())
         .merge(diagnosis::routes())
+        .merge(history::routes())
         .merge(topics::routes())
         .merge(groups::routes())
         .merge(queues::routes())

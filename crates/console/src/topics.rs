@@ -5,6 +5,7 @@ mod configs;
 mod consumers;
 mod detail;
 mod frame;
+mod history;
 mod list;
 mod metadata;
 mod partitions;
@@ -22,6 +23,7 @@ pub(crate) fn routes() -> Router {
         .route("/topics/{name}/groups", get(consumers::page))
         .route("/topics/{name}/usage", get(usage::page))
         .route("/topics/{name}/configs", get(configs::page))
+        .route("/topics/{name}/history", get(history::page))
         .route("/api/v1/topics", get(list::api).post(changes::create))
         .route("/api/v1/topics/{name}", get(detail::api).delete(changes::delete))
         .route("/api/v1/topics/{name}/partitions", get(partitions::api).post(changes::add_partitions))

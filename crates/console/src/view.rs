@@ -59,7 +59,7 @@ pub use assets::routes;
 pub use chart::{Chart, Unit};
 pub use components::{
     Tone, badge, card, card_with, command, empty_state, facts, link, live, meter, name, notice, prose, stale,
-    tabs, tile, tiles, unavailable,
+    tabs, text, tile, tiles, unavailable,
 };
 pub use errors::error_pages;
 pub(crate) use errors::not_found;

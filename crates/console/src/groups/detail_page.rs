@@ -2,6 +2,7 @@
 
 use axum::extract::Query;
 use maud::{Markup, html};
+use ottla_reports::audit::Filter;
 use ottla_reports::report::Rebalance;
 use serde::Deserialize;
 
@@ -9,7 +10,7 @@ use super::detail::{Group, Member, Partition, load, member_columns, partition_co
 use super::list::{RATE_MIN, is_keeping_up, state, trend};
 use crate::view::format::{self, count, duration, optional};
 use crate::view::{self, Action, Chart, Icon, ListParams, Page, Section, Tone, Unit};
-use crate::{HttpError, Session, diagnosis};
+use crate::{HttpError, Session, diagnosis, history};
 
 /// Maximum number of topics that a member's row lists.
 const TOPIC_COUNT_MAX: usize = 5;
@@ -21,6 +22,7 @@ enum Tab {
     Partitions,
     Members,
     Rebalances,
+    History,
 }
 
 #[derive(Deserialize)]
@@ -56,20 +58,41 @@ pub(super) async fn show(
         a.button.write href={ "/groups/reset?id=" (view::encode(&id)) } { "Reset offsets" }
         (delete)
     };
-    let (label, total, table) = match tab {
-        Tab::Partitions => {
-            ("Partitions", group.partitions.total, partitions(&params, &group.partitions.items))
+    let paged = |total: usize, table: Markup, empty: Markup| {
+        html! {
+            @if total > 0 {
+                (table)
+                (view::pager(&params, total))
+            } @else if params.filter.is_empty() {
+                (empty)
+            } @else {
+                (view::empty_state(Icon::Search, "Nothing matches the filter", ""))
+            }
         }
-        Tab::Members => ("Members", group.members.total, members(&params, &group.members.items)),
+    };
+    let (label, list) = match tab {
+        Tab::Partitions => {
+            let help = "The group has no offsets and no assignments yet.";
+            let empty = view::empty_state(Icon::Layers, "No partitions", help);
+            ("Partitions", paged(group.partitions.total, partitions(&params, &group.partitions.items), empty))
+        }
+        Tab::Members => {
+            let help = "The group's offsets can be reset while it is empty.";
+            let empty = view::empty_state(Icon::People, "No members", help);
+            ("Members", paged(group.members.total, members(&params, &group.members.items), empty))
+        }
         Tab::Rebalances => {
-            ("Rebalances", group.rebalances.total, rebalances(&params, &group.rebalances.items))
+            let help = "None since this coordinator loaded the group.";
+            let empty = view::empty_state(Icon::Arrows, "No rebalances", help);
+            ("Rebalances", paged(group.rebalances.total, rebalances(&params, &group.rebalances.items), empty))
+        }
+        Tab::History => {
+            let filter = Filter { group: Some(id.clone()), ..Filter::default() };
+            ("History", history::events(&session, &params, filter).await)
         }
     };
     let url = |label: &str| format!("{}&tab={}#lists", view::group_url(&id), label.to_lowercase());
-    let tabs = ["Partitions", "Members", "Rebalances"].map(|label| (label, url(label)));
-    let list = html! {
-        @if total > 0 { (table) (view::pager(&params, total)) } @else { (empty(tab, &params)) }
-    };
+    let tabs = ["Partitions", "Members", "Rebalances", "History"].map(|label| (label, url(label)));
     Ok(Page::detail(&session, Section::Groups, &id).subtitle(subtitle).actions(actions).render(html! {
         (view::live("summary", summary(&group)))
         div #lists { (view::tabs(&tabs, label)) }
@@ -104,18 +127,6 @@ fn summary(group: &Group) -> Markup {
             (Chart::new("Time lag", Unit::Seconds).without_gaps().series("Oldest unread record", seconds))
         }
     }
-}
-
-fn empty(tab: Tab, params: &ListParams) -> Markup {
-    let (icon, title, help) = match tab {
-        _ if !params.filter.is_empty() => (Icon::Search, "Nothing matches the filter", ""),
-        Tab::Partitions => {
-            (Icon::Layers, "No partitions", "The group has no offsets and no assignments yet.")
-        }
-        Tab::Members => (Icon::People, "No members", "The group's offsets can be reset while it is empty."),
-        Tab::Rebalances => (Icon::Arrows, "No rebalances", "None since this coordinator loaded the group."),
-    };
-    view::empty_state(icon, title, help)
 }
 
 fn partitions(params: &ListParams, partitions: &[Partition]) -> Markup {

@@ -8,12 +8,13 @@ use crate::view::{self, Page, Section, Tone, format};
 use crate::{Session, schemas};
 
 /// The label and the path suffix of each tab.
-const TABS: [(&str, &str); 5] = [
+const TABS: [(&str, &str); 6] = [
     ("Records", ""),
     ("Usage", "/usage"),
     ("Partitions", "/partitions"),
     ("Groups", "/groups"),
     ("Configs", "/configs"),
+    ("History", "/history"),
 ];
 
 /// Returns the page with `content` below the tab whose label is `tab`.

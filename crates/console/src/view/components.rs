@@ -160,11 +160,7 @@ pub fn meter(ratio: f64, tone: Tone) -> Markup {
 /// Returns an untrusted name on one line. It is shortened to fit, and cannot reorder the text around it.
 #[must_use]
 pub fn name(text: &str) -> Markup {
-    let is_invisible =
-        |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let mut characters = text.chars().map(|c| if is_invisible(c) { char::REPLACEMENT_CHARACTER } else { c });
-    let mut shown: String = characters.by_ref().take(NAME_LENGTH_MAX).collect();
-    shown.extend(characters.next().map(|_| '…'));
+    let shown = shortened(text);
     html! {
         @if text.is_empty() {
             span.name.muted { "(empty)" }
@@ -172,6 +168,23 @@ pub fn name(text: &str) -> Markup {
             bdi.name title=[(shown.len() > 20).then_some(&shown)] { (shown) }
         }
     }
+}
+
+/// Returns untrusted text like [`name`], but wraps it instead of fitting it on one line.
+#[must_use]
+pub fn text(text: &str) -> Markup {
+    html! { bdi { (shortened(text)) } }
+}
+
+/// Returns the start of `text`, in which the characters that are invisible or reorder text are replaced.
+fn shortened(text: &str) -> String {
+    let is_invisible =
+        |c: char| c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let mut characters = text.chars().map(|c| if is_invisible(c) { char::REPLACEMENT_CHARACTER } else { c });
+
+    let mut shown: String = characters.by_ref().take(NAME_LENGTH_MAX).collect();
+    shown.extend(characters.next().map(|_| '…'));
+    shown
 }
 
 /// Returns a link whose text is an untrusted [`name`].

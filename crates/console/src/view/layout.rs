@@ -21,13 +21,14 @@ pub enum Section {
     Clients,
     Diagnosis,
     Events,
+    History,
     Users,
     Acls,
     Quotas,
 }
 
 /// The section, label, path and icon of each entry, and the heading that precedes it.
-const NAVIGATION: [(Section, &str, &str, Icon, Option<&str>); 14] = [
+const NAVIGATION: [(Section, &str, &str, Icon, Option<&str>); 15] = [
     (Section::Overview, "Overview", "/", Icon::Grid, None),
     (Section::Brokers, "Brokers", "/brokers", Icon::Servers, None),
     (Section::Topics, "Topics", "/topics", Icon::Layers, None),
@@ -39,6 +40,7 @@ const NAVIGATION: [(Section, &str, &str, Icon, Option<&str>); 14] = [
     (Section::Clients, "Clients", "/clients", Icon::Plug, None),
     (Section::Diagnosis, "Diagnosis", "/diagnosis", Icon::Pulse, Some("Health")),
     (Section::Events, "Events", "/events", Icon::Clock, None),
+    (Section::History, "History", "/history", Icon::History, None),
     (Section::Users, "Users", "/users", Icon::Person, Some("Access")),
     (Section::Acls, "ACLs", "/acls", Icon::Shield, None),
     (Section::Quotas, "Quotas", "/quotas", Icon::Gauge, None),
