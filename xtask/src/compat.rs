@@ -129,6 +129,12 @@ const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/usage -m compat"],
     ),
     Suite::new(
+        "audit",
+        30,
+        "the events of Kafka's tools, and their undo",
+        &["pytest compat/ottla_compat/audit -m compat"],
+    ),
+    Suite::new(
         "combinations",
         15,
         "a queue that moves to another cluster and back",

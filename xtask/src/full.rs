@@ -234,6 +234,11 @@ pub const SUITES: &[Suite] = &[
         &["pytest compat/ottla_compat/usage -m full"],
     ),
     long(
+        "audit",
+        "long and hostile audit logs, and the limits of an undo",
+        &["pytest compat/ottla_compat/audit -m full"],
+    ),
+    long(
         "remedies",
         "staged incidents, whose findings go away after the commands that they print (needs root)",
         &["pytest compat/ottla_compat/remedies -m full"],

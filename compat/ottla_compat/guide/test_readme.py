@@ -70,9 +70,10 @@ def test_page(checks, shell, page):
 
 @pytest.mark.full
 @pytest.mark.ottla_only
-def test_usage_page(checks, shell):
+@pytest.mark.parametrize("page", ["docs/guide/monitoring/usage.md", "docs/guide/audit.md"])
+def test_page_on_operations(checks, shell, page):
     runner = Runner(checks, {"localhost": shell})
-    runner.run("docs/guide/monitoring/usage.md")
+    runner.run(page)
     runner.stop_all()
 
 

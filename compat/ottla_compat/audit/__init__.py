@@ -1,0 +1,1 @@
+"""Suite `audit`: the events of the audit log, and their undo."""
