@@ -189,7 +189,8 @@ class SecureNode(Node):
             "--listen",
             self.address,
         ]
-        configs = {**broker.MANY_SHARDS, **broker.ANY_DISK, **broker.NO_USAGE_HISTORY, **CONFIGS}
+        no_node_topics = {**broker.NO_USAGE_HISTORY, **broker.NO_AUDIT_TOPIC}
+        configs = {**broker.MANY_SHARDS, **broker.ANY_DISK, **no_node_topics, **CONFIGS}
         return command + [f"--set={key}={value}" for key, value in configs.items()], dict(os.environ)
 
     def command(self, *arguments):

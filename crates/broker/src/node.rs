@@ -46,6 +46,7 @@ use event_log::EventLog;
 use job::{Work, WorkDone};
 use lifecycle::controller_channel::{self, ControllerChannel, RegistrationInfo};
 use metadata_log::{QuorumEvent, QuorumJobDone};
+use ottla_metadata::audit::{Operation, Origin};
 use ottla_metadata::config::{BrokerConfig, QuotaWindows, check_startup};
 use ottla_metadata::controller::Outcome;
 use ottla_metadata::delta::MetadataChanges;
@@ -103,7 +104,7 @@ pub(crate) use boot::{dry_run, keep_existing_logs, repair_topic_id, stray_reason
 pub use event_log::CLUSTER_EVENT_TARGET;
 pub use job::{NodeJob, NodeJobDone};
 pub use lifecycle::registration::{JoiningNode, claim};
-pub use messages::{BrokerStart, NodeEffect, NodeFailure, NodeInput, TlsChange};
+pub use messages::{BrokerStart, MetadataRead, NodeEffect, NodeFailure, NodeInput, TlsChange};
 pub use metadata_log::{OpenMetadataLogError, StoredMetadata, read_stored};
 
 /// Stage of the node between startup and shutdown.
@@ -430,6 +431,10 @@ impl Node {
                 self.stop_outcome = self.stop_outcome.max(outcome);
                 Ok(())
             }
+            NodeInput::ReadMetadata(read) => {
+                self.read_metadata(read);
+                Ok(())
+            }
             NodeInput::Stop => {
                 self.stop();
                 Ok(())
@@ -510,6 +515,14 @@ impl Node {
     #[must_use]
     pub fn budgets(&self) -> &BrokerBudgets {
         &self.budgets
+    }
+
+    fn read_metadata(&mut self, read: MetadataRead) {
+        if let Some(control) = &mut self.control
+            && let Some(committed) = control.metadata_log.read_committed(read.from)
+        {
+            (read.reply)(committed);
+        }
     }
 
     fn meter(&self) -> Meter<'_> {
@@ -760,14 +773,19 @@ impl Node {
 
     /// Appends the records of a controller decision. Returns `None` if they do not fit one batch.
     fn append<R>(&mut self, outcome: Outcome<R>) -> Option<(R, Offset)> {
-        self.append_for(&Tenant::Unknown, outcome)
+        self.append_for(&Tenant::Unknown, &Origin::controller(Operation::Other), outcome)
     }
 
-    /// Like [`Self::append`], and charges the metadata that the records add to `sender`.
-    fn append_for<R>(&mut self, sender: &Tenant, outcome: Outcome<R>) -> Option<(R, Offset)> {
+    /// Like [`Self::append`], for a request. Charges the metadata that the records add to `sender`.
+    fn append_for<R>(
+        &mut self,
+        sender: &Tenant,
+        origin: &Origin,
+        outcome: Outcome<R>,
+    ) -> Option<(R, Offset)> {
         let control = self.control.as_mut().expect("the metadata log is open");
         let changed = self.size_limit.changed(&outcome.records, control.controller.image());
-        let appended = control.append(outcome, self.now.wall);
+        let appended = control.append_from(origin, outcome, self.now.wall);
         self.size_limit.measure(changed, sender, control.controller.image());
         appended.inspect_err(|error| tracing::error!(%error, "metadata change rejected")).ok()
     }

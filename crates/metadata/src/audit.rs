@@ -3,11 +3,18 @@
 //! The topic `__ottla.audit` has two partitions. [`METADATA_PARTITION`] has the changes of the metadata, whose
 //! events the controller commits together with the change. [`OTHER_PARTITION`] has all other events.
 //!
+//! ```text
+//! decision ─► Difference ─► events ─► Receipt, in the decision's batch ─► commit ─► copier ─► partition 0
+//! ```
+//!
 //! An event never contains a secret: such a value is [`Value::Hidden`]. Clients choose most of an event's
 //! strings, so call [`Event::bounded`] before an event is queued, stored or logged.
 
 mod action;
 mod bounds;
+pub mod copier;
+mod derive;
+mod receipt;
 mod resource;
 
 use std::fmt;
@@ -17,6 +24,8 @@ use ottla_protocol::types::Uuid;
 
 pub use self::action::Action;
 pub use self::bounds::{EVENT_SIZE_MAX, NAME_SIZE_MAX, VALUE_SIZE_MAX};
+pub use self::derive::{Difference, Operation, Origin};
+pub use self::receipt::Receipt;
 pub use self::resource::Resource;
 
 /// The partition with the changes of the metadata, each exactly once.
@@ -141,18 +150,29 @@ impl Event {
         let changes = changes.join(", ");
 
         // Clients choose these strings. As `&str` fields they are quoted and escaped.
-        tracing::info!(
-            target: LOG_TARGET,
-            action = %self.action.name(),
-            resource = self.resource.to_string().as_str(),
-            principal = self.author.principal.as_str(),
-            address = self.author.address.map(tracing::field::display),
-            client_id = self.author.client_id.as_deref(),
-            changes = (!changes.is_empty()).then_some(changes.as_str()),
-            detail = self.detail.as_deref(),
-            count = (self.count > 1).then_some(self.count),
-            "audit event"
-        );
+        macro_rules! log_line {
+            () => {
+                tracing::info!(
+                    target: LOG_TARGET,
+                    action = %self.action.name(),
+                    resource = self.resource.to_string().as_str(),
+                    principal = self.author.principal.as_str(),
+                    address = self.author.address.map(tracing::field::display),
+                    client_id = self.author.client_id.as_deref(),
+                    changes = (!changes.is_empty()).then_some(changes.as_str()),
+                    detail = self.detail.as_deref(),
+                    count = (self.count > 1).then_some(self.count),
+                    "audit event"
+                )
+            };
+        }
+
+        // The log limits the rate of each statement, and denials must not use up that of changes.
+        if self.action.is_change() {
+            log_line!();
+        } else {
+            log_line!();
+        }
     }
 }
 

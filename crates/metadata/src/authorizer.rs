@@ -109,6 +109,17 @@ pub fn decide<'a>(
         }
     }
 
+    // The events name the resources of all tenants.
+    if resource_type == ResourceType::Topic
+        && operation == AclOperation::Read
+        && name == crate::topic_name::AUDIT
+    {
+        let as_observer = on_cluster(AclOperation::Describe);
+        if !as_observer.is_allowed() {
+            return as_observer;
+        }
+    }
+
     let requirement = reserved::requirement(config, operation, resource_type, name);
     if let Some(Requirement::OnCluster(operation)) = requirement {
         return on_cluster(operation);

@@ -1,12 +1,12 @@
 //! The *node-owned topics*, in which the nodes keep their own state (docs/decisions/0084).
 //!
-//! Only their exact names are reserved. Each has one partition and the configs of the table below.
+//! Only their exact names are reserved. Each has the partitions and the configs of the table below.
 //! The controller accepts no other definition, so even without an authorizer no client can make one lose
 //! records by a config.
 
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 
-use crate::topic_name::{USAGE, is_node_owned};
+use crate::topic_name::{AUDIT, USAGE};
 
 /// The definition of a node-owned topic.
 #[derive(Clone, Copy, Debug)]
@@ -15,6 +15,8 @@ pub struct NodeTopic {
     pub name: &'static str,
     /// The client id of the service that writes the topic. It prevents accidents; ACLs prevent attacks.
     pub client_id: &'static str,
+    /// Number of partitions.
+    pub partition_count: i32,
     /// The keys and values of the topic's configs, for which the brokers' defaults may not fit.
     pub configs: &'static [(&'static str, &'static str)],
 }
@@ -23,6 +25,7 @@ pub struct NodeTopic {
 pub const USAGE_TOPIC: NodeTopic = NodeTopic {
     name: USAGE,
     client_id: "ottla-usage",
+    partition_count: 1,
     configs: &[
         ("cleanup.policy", "compact"),
         ("compression.type", "producer"),
@@ -36,8 +39,27 @@ pub const USAGE_TOPIC: NodeTopic = NodeTopic {
     ],
 };
 
+/// The audit log. The brokers replace its `retention.ms` with `ottla.audit.retention.ms`, sync every append,
+/// and check conditions. Those settings are not stored, so Apache Kafka deletes no event, and knows every key.
+pub const AUDIT_TOPIC: NodeTopic = NodeTopic {
+    name: AUDIT,
+    client_id: "ottla-audit",
+    partition_count: 2,
+    configs: &[
+        ("cleanup.policy", "delete"),
+        ("compression.type", "producer"),
+        ("max.message.bytes", "16777216"),
+        ("message.timestamp.type", "LogAppendTime"),
+        ("retention.bytes", "-1"),
+        ("retention.ms", "-1"),
+        ("segment.bytes", "67108864"),
+        ("segment.ms", "86400000"),
+        ("unclean.leader.election.enable", "false"),
+    ],
+};
+
 /// All node-owned topics.
-pub const NODE_TOPICS: [NodeTopic; 1] = [USAGE_TOPIC];
+pub const NODE_TOPICS: [NodeTopic; 2] = [USAGE_TOPIC, AUDIT_TOPIC];
 
 /// Number of replicas of a node-owned topic in a cluster with at least as many brokers.
 pub const REPLICATION_FACTOR_MAX: usize = 3;
@@ -57,13 +79,11 @@ pub fn rejects_writer(topic: &str, client_id: Option<&str>) -> bool {
 
 /// Errors: the name is reserved, and the request differs from the one that a node sends.
 pub(crate) fn check_creation(topic: &CreatableTopic) -> Result<(), String> {
-    if !is_node_owned(&topic.name) {
-        return Ok(());
-    }
+    let Some(definition) = find(&topic.name) else { return Ok(()) };
 
     // `check_configs` compares the values, but is not called for a topic without configs.
     let has_configs = !topic.configs.is_empty();
-    if has_configs && topic.num_partitions == 1 {
+    if has_configs && topic.num_partitions == definition.partition_count {
         return Ok(());
     }
     Err(format!("The topic name '{}' is reserved for the nodes.", topic.name))

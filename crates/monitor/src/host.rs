@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ottla_broker::message::NodeResponse;
 use ottla_broker::metrics::failures::FailureTable;
+use ottla_broker::node::MetadataRead;
 use ottla_broker::shard::Shard;
 use ottla_client::{BoxFuture, ConnectionOptions};
 use ottla_protocol::time::Now;
@@ -25,6 +26,9 @@ pub trait Host: Send + Sync {
     /// Sends `request` to the shard `index`, or drops it if that shard has stopped. The data shards come
     /// first, and then the controller shard, if there is one.
     fn send(&self, index: usize, request: ShardRequest);
+
+    /// Sends `read` to the control plane, or drops it if that has stopped.
+    fn read_metadata(&self, read: MetadataRead);
 
     /// Returns the options, with this node's credentials, for a connection to `listener` of another node.
     fn connection_options(&self, listener: &str) -> ConnectionOptions;

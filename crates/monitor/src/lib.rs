@@ -10,6 +10,7 @@
 //! A [`Monitor`] runs on each node, and reaches the node's threads only through a [`Host`]. The other end is
 //! [`ottla_reports::Cluster`], a client that queries the monitors of all nodes.
 
+pub mod audit_copier;
 mod balancer;
 mod budgets;
 mod clients;

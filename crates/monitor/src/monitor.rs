@@ -58,6 +58,8 @@ pub struct Monitor {
     pub(crate) mirrors: mirror_state::MirrorState,
     /// The periods that the usage rows cover, and the state of their storage.
     pub usage_history: crate::usage_history::UsageHistory,
+    /// The state of the audit log's copier.
+    pub audit_copier: crate::audit_copier::CopierStatus,
     pub(crate) balancer: Mutex<Option<BalancerReport>>,
     /// Allows one blocking thread to encode the responses of the registry.
     encodings: Semaphore,
@@ -79,6 +81,7 @@ impl Monitor {
             queues: Default::default(),
             mirrors: Default::default(),
             usage_history: Default::default(),
+            audit_copier: Default::default(),
             balancer: Mutex::default(),
             encodings: Semaphore::new(1),
         })
@@ -282,6 +285,7 @@ impl Monitor {
                     crate::registry::findings(self, viewer),
                     crate::topic_rules::findings(&self.sources, viewer),
                     self.usage_history.findings(&self.sources, viewer),
+                    self.audit_copier.findings(&self.sources, viewer),
                     safe_mode::findings(&self.sources, viewer),
                     crate::clock::findings(&self.sources, viewer),
                     crate::stale_samples::findings(self),

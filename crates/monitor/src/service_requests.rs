@@ -1,10 +1,12 @@
-//! The channel from the background services to the shards of their node.
+//! The channel from the background services to the shards and the control plane of their node.
 //!
 //! A service is a client of its cluster, and uses Kafka's APIs for all that they can express.
 //! [`ServiceRequest`] lists everything else that it can do. Each change names a topic id and a leader epoch,
 //! so a shard rejects it if the service has acted on old metadata.
 
+use ottla_broker::node::MetadataRead;
 use ottla_broker::shard::{ReadableRange, Shard, owner_of};
+use ottla_metadata::audit::copier::CommittedMetadata;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::mirror::{MirrorPosition, MirrorRequest};
 use ottla_protocol::time::Now;
@@ -68,6 +70,15 @@ impl Sources {
     pub fn shard_of(&self, topic: &str, partition: i32) -> usize {
         let shard_count = u16::try_from(self.shard_count).unwrap_or(u16::MAX);
         owner_of(topic, partition, shard_count).0.into()
+    }
+
+    /// Returns committed batches of this node's metadata log, from the offset `from` on, or `None` if the log
+    /// cannot be read now. They contain credentials.
+    pub async fn read_metadata(&self, from: Offset) -> Option<CommittedMetadata> {
+        let (sender, result) = oneshot::channel();
+        let reply = Box::new(move |committed| drop(sender.send(committed)));
+        self.host.read_metadata(MetadataRead { from, reply });
+        result.await.ok()
     }
 
     /// Returns the channel to the data shard `index`.

@@ -4,6 +4,7 @@
 //! a paused node may still act on it, so every write of a service must be conditional, or harmless when
 //! repeated.
 
+mod audit_copier;
 mod balancer;
 mod delays;
 pub mod http;
@@ -55,8 +56,15 @@ struct Definition {
     run: fn(Context) -> LocalBoxFuture<'static, ()>,
 }
 
-const SERVICES: [Definition; 6] =
-    [balancer::SERVICE, delays::SERVICE, mirrors::SERVICE, registry::SERVICE, rest::SERVICE, usage::SERVICE];
+const SERVICES: [Definition; 7] = [
+    audit_copier::SERVICE,
+    balancer::SERVICE,
+    delays::SERVICE,
+    mirrors::SERVICE,
+    registry::SERVICE,
+    rest::SERVICE,
+    usage::SERVICE,
+];
 
 /// Starts and stops the services with their roles, until the future is dropped, which stops them all.
 /// In safe mode it starts none.

@@ -9,7 +9,7 @@ use ottla_metadata::config::{
     AckDurability, BrokerConfig, ConfigLayers, StaticConfig, StaticConfigError, TopicConfig,
 };
 use ottla_metadata::image::{ConfigMap, ConfigResource, MetadataImage};
-use ottla_metadata::topic_name::{REMOTE_LOG_METADATA, is_internal};
+use ottla_metadata::topic_name::{AUDIT, REMOTE_LOG_METADATA, is_internal};
 use ottla_protocol::record::Compression;
 use ottla_protocol::record::validate::TargetCompression;
 use ottla_protocol::types::{BrokerId, CleanupPolicy};
@@ -138,7 +138,10 @@ impl EffectiveTopicConfig {
         // Source: Kafka `UnifiedLog.isRemoteLogEnabled`.
         topic.remote_storage_enable &=
             !(topic.cleanup_policy.compact || is_internal(name) || is_remote_metadata);
-        topic.conditional_append_enable |= name == SCHEMAS;
+        if name == AUDIT {
+            topic.retention_ms = broker.audit.retention_ms;
+        }
+        topic.conditional_append_enable |= name == SCHEMAS || name == AUDIT;
         let mut config = Self::new(topic, broker);
         config.schemas = SchemaRules::of(name, &config.topic);
         // Without eligible leader replicas, the last member of the ISR is elected even after it has lost
@@ -148,6 +151,8 @@ impl EffectiveTopicConfig {
         // Their records allow the deletion of local segments, or assign ids, so they must survive a power
         // loss of all nodes.
         config.ack_waits_for_sync |= is_remote_metadata || name == SCHEMAS;
+        // An event may be the only trace of the change that has preceded a power loss.
+        config.ack_waits_for_sync |= name == AUDIT;
         // A registry that has read up to the latest offset rejects the schema ids that it does not know.
         config.needs_current_end = name == SCHEMAS;
         config

@@ -14,6 +14,7 @@ pub(super) mod tls_validation;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_metadata::audit::{Author, Operation, Origin};
 use ottla_metadata::config::mirrors::check_synchronizer;
 use ottla_metadata::controller::{Controller, Outcome, RequestContext};
 use ottla_metadata::image::ClientQuotaType;
@@ -168,6 +169,19 @@ fn is_served_by_any_node(api: ApiKey) -> bool {
     )
 }
 
+/// Returns the client of `request`, also if another broker has forwarded it.
+fn author_of(request: &NodeRequest) -> Author {
+    let context = &request.context;
+    if context.principal == crate::security::Principal::Internal {
+        return Author::service("broker");
+    }
+    Author {
+        principal: context.principal.to_string(),
+        address: Some(context.client_address),
+        client_id: context.client_id.as_deref().map(str::to_owned),
+    }
+}
+
 /// Encodes a complete response frame. Returns `None` if the response is too large for a frame.
 fn response_frame<M: Message>(request: &NodeRequest, response: &M) -> Option<Vec<u8>> {
     let context = &request.context;
@@ -294,7 +308,7 @@ impl Node {
             }
             NodeApi::ElectLeaders => {
                 let timeout = |request: &ElectLeadersRequest| request.timeout_ms;
-                self.decide_within(request, timeout, |controller, request, _| {
+                self.decide_as(Operation::Election, request, timeout, |controller, request, _| {
                     controller.elect_leaders(request)
                 })
             }
@@ -478,11 +492,21 @@ impl Node {
         self.decide_within(request, |_| TIMEOUT_DEFAULT_MS, decide)
     }
 
+    fn decide_within<R: Request>(
+        &mut self,
+        request: NodeRequest,
+        timeout_ms: impl FnOnce(&R) -> i32,
+        decide: impl FnOnce(&Controller, &R, &mut RequestContext<'_>) -> Outcome<R::Response>,
+    ) -> Result<(), NodeFailure> {
+        self.decide_as(Operation::Other, request, timeout_ms, decide)
+    }
+
     /// Decides a request, appends its records, and responds when they are committed or after `timeout_ms`.
     /// With a timeout of 0 or less the request times out without any effect, as in Kafka's
     /// `QuorumController`.
-    fn decide_within<R: Request>(
+    fn decide_as<R: Request>(
         &mut self,
+        operation: Operation,
         request: NodeRequest,
         timeout_ms: impl FnOnce(&R) -> i32,
         decide: impl FnOnce(&Controller, &R, &mut RequestContext<'_>) -> Outcome<R::Response>,
@@ -515,7 +539,9 @@ impl Node {
         outcome.response.set_throttle_time_ms(quota.throttle_time_ms().max(throttle_ms));
         let latest = self.control.as_ref().expect("the metadata log is open").controller.image();
         let is_allowed = self.size_limit.allows(&outcome.records, &sender, latest, now.mono);
-        let Some((response, end_offset)) = is_allowed.then(|| self.append_for(&sender, outcome)).flatten()
+        let origin = Origin { author: author_of(&request), operation };
+        let Some((response, end_offset)) =
+            is_allowed.then(|| self.append_for(&sender, &origin, outcome)).flatten()
         else {
             let frame = error_frame(&request, ErrorCode::POLICY_VIOLATION);
             self.effects.push_back(respond(&request, frame));

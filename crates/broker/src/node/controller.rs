@@ -8,6 +8,7 @@
 //! records. A new leader builds its controller from the committed state plus the uncommitted records in its
 //! log.
 
+mod audit;
 pub(super) mod brokers;
 pub(super) mod duplicate_nodes;
 pub(super) mod failure_detector;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_metadata::audit::{Event, Operation, Origin};
 use ottla_metadata::bootstrap::BootstrapMetadata;
 use ottla_metadata::config::{BrokerConfig, ConfigLayers};
 use ottla_metadata::controller::{
@@ -62,6 +64,8 @@ const SHORT_FETCH_WAIT: Duration = Duration::from_millis(200);
 struct Uncommitted {
     records: Vec<MetadataRecord>,
     appended: Appended,
+    /// The audit events to log after the commit. Only the node that has decided the records has them.
+    events: Vec<Event>,
 }
 
 impl From<LoadedBatch> for Uncommitted {
@@ -69,7 +73,11 @@ impl From<LoadedBatch> for Uncommitted {
         let LoadedBatch { records, provenance, size } = batch;
         let base_offset = records.first().map_or(provenance.last_contained_offset, |(offset, _)| *offset);
         let appended = Appended { base_offset, provenance, size };
-        Self { records: records.into_iter().map(|(_, record)| record).collect(), appended }
+        Self {
+            records: records.into_iter().map(|(_, record)| record).collect(),
+            appended,
+            events: Vec::new(),
+        }
     }
 }
 
@@ -228,7 +236,8 @@ impl QuorumController {
             self.metadata_log.quorum().membership().voters().ids().collect();
         self.controller = self.rebuild_controller(now)?;
         self.is_active = true;
-        self.append(self.controller.activate(&self.bootstrap), now.wall)?;
+        let origin = Origin::controller(Operation::Bootstrap);
+        self.append_from(&origin, self.controller.activate(&self.bootstrap), now.wall)?;
         Ok(())
     }
 
@@ -418,12 +427,22 @@ impl QuorumController {
         self.bytes_after_snapshot
     }
 
+    /// Like [`Self::append_from`], for a decision without a request.
+    pub(super) fn append<R>(&mut self, outcome: Outcome<R>, now: Timestamp) -> Result<(R, Offset), TooLarge> {
+        self.append_from(&Origin::controller(Operation::Other), outcome, now)
+    }
+
     /// Appends the records of a decision and replays them into the controller. Returns the response and the
     /// offset that the high watermark must reach before the response is sent, which covers every record that
     /// the decision may have seen.
     ///
     /// Errors: the records are atomic and do not fit one batch. Nothing is appended then.
-    pub(super) fn append<R>(&mut self, outcome: Outcome<R>, now: Timestamp) -> Result<(R, Offset), TooLarge> {
+    pub(super) fn append_from<R>(
+        &mut self,
+        origin: &Origin,
+        outcome: Outcome<R>,
+        now: Timestamp,
+    ) -> Result<(R, Offset), TooLarge> {
         let Outcome { records, response, atomic } = outcome;
         if !records.is_empty() {
             let version = self.controller.metadata_version();
@@ -431,15 +450,21 @@ impl QuorumController {
                 if atomic { vec![records.len()] } else { MetadataLog::batch_lengths(&records, version) };
             let mut rest = records.into_iter();
             for size in sizes {
-                self.append_batch(rest.by_ref().take(size).collect(), now)?;
+                self.append_batch(rest.by_ref().take(size).collect(), origin, now)?;
             }
         }
         Ok((response, self.metadata_log.next_offset()))
     }
 
-    fn append_batch(&mut self, records: Vec<MetadataRecord>, now: Timestamp) -> Result<(), TooLarge> {
+    fn append_batch(
+        &mut self,
+        mut records: Vec<MetadataRecord>,
+        origin: &Origin,
+        now: Timestamp,
+    ) -> Result<(), TooLarge> {
+        let events = self.audit(&mut records, origin, now);
         let appended = self.metadata_log.append(&records, self.controller.metadata_version(), now)?;
-        let uncommitted = Uncommitted { records, appended };
+        let uncommitted = Uncommitted { records, appended, events };
         for (at, record) in uncommitted.with_provenance() {
             self.counters.appended_records += 1;
             self.counters.unclean_elections +=
@@ -490,6 +515,7 @@ impl QuorumController {
                     self.open_transaction.clear();
                 }
             }
+            audit::log(&next.events);
             self.provenance = next.appended.provenance;
             bytes += next.appended.size;
         }

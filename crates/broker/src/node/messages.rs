@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_metadata::audit::copier::CommittedMetadata;
 use ottla_metadata::config::ConfigLayers;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, Offset};
 use ottla_replication::quorum::Fault;
 use ottla_storage::StorageError;
 
@@ -42,10 +43,26 @@ pub enum NodeInput {
         /// `false` if the node has recovered.
         is_stalled: bool,
     },
+    /// A read of the committed metadata log, for the audit log's copier.
+    ReadMetadata(MetadataRead),
     /// Requests a clean shutdown.
     Stop,
     /// The time returned by [`Node::poll_deadline`](super::Node::poll_deadline) has been reached.
     Tick,
+}
+
+/// A request for the committed batches of this node's metadata log.
+pub struct MetadataRead {
+    /// The first offset to read.
+    pub from: Offset,
+    /// The receiver of the result, which must not block. It is dropped if the log cannot be read now.
+    pub reply: Box<dyn FnOnce(CommittedMetadata) + Send>,
+}
+
+impl std::fmt::Debug for MetadataRead {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MetadataRead").field("from", &self.from).finish_non_exhaustive()
+    }
 }
 
 /// An action that the host must perform for the control plane, in the order returned.

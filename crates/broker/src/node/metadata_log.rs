@@ -302,7 +302,10 @@ impl MetadataLog {
         let values = record::encode_all(records, metadata_version);
         let count = values.len();
         let size = batch::size_of(&values);
-        if count > BATCH_RECORDS_MAX || size > BATCH_SIZE_MAX {
+
+        // The largest request has the maximum number of records, and its audit receipt must not make it fail.
+        let receipt_count = usize::from(matches!(records.last(), Some(MetadataRecord::NoOp(_))));
+        if count - receipt_count > BATCH_RECORDS_MAX || size > BATCH_SIZE_MAX {
             return Err(TooLarge { count, size });
         }
         let base_offset = self.next_offset;
@@ -314,6 +317,15 @@ impl MetadataLog {
             last_contained_log_timestamp: now,
         };
         Ok(Appended { base_offset, provenance, size: size as u64 })
+    }
+
+    /// Returns the size in bytes that the batch of `records` leaves for the field of an audit receipt.
+    pub(crate) fn receipt_size_max(records: &[MetadataRecord], metadata_version: MetadataVersion) -> usize {
+        /// Upper bound in bytes for a `NoOpRecord` in a batch, without the content of its field.
+        const NO_OP_OVERHEAD: usize = 64;
+
+        let size = batch::size_of(&record::encode_all(records, metadata_version));
+        BATCH_SIZE_MAX.saturating_sub(size + NO_OP_OVERHEAD)
     }
 
     /// Splits non-atomic records into runs that [`Self::append`] accepts. Returns the length of each run.

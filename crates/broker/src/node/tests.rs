@@ -1,6 +1,7 @@
 //! Scenarios of the whole control plane on a simulated disk.
 
 mod api;
+mod audit;
 mod authorization;
 mod boot;
 mod cluster;

@@ -271,3 +271,14 @@ fn node_owned_topic_is_written_only_by_nodes_and_not_read_with_a_wildcard() {
     assert_eq!(rights(&[node]), [true; 3]);
     assert!(!wildcard_allows(&[], Create, Topic, "__ottla_usage"), "a name that collides");
 }
+
+#[test]
+fn audit_topic_is_read_with_its_name_and_the_right_to_describe_the_cluster() {
+    let may_read = |more: &[StandardAcl]| wildcard_allows(more, Read, Topic, "__ottla.audit");
+    let by_name = acl("ALLOW User:a * ALL __ottla.audit");
+    let on_cluster = acl_on(ResourceType::Cluster, "ALLOW User:a * DESCRIBE kafka-cluster");
+
+    assert!(!may_read(std::slice::from_ref(&by_name)));
+    assert!(!may_read(std::slice::from_ref(&on_cluster)));
+    assert!(may_read(&[by_name, on_cluster]));
+}

@@ -25,7 +25,9 @@ use super::trash::has_config;
 use super::{Controller, Outcome, RequestContext, check_record_count, placement, policies};
 use crate::api_error::ApiError;
 use crate::config::validate::is_true;
-use crate::config::{ConfigLayers, ConfigValue, NumberSet, RemoteStorageConfig, broker_def, describe};
+use crate::config::{
+    AuditConfig, ConfigLayers, ConfigValue, NumberSet, RemoteStorageConfig, broker_def, describe,
+};
 use crate::image::{ConfigMap, ConfigResource, PartitionRegistration};
 use crate::policy::{Checker, Policies};
 use crate::restore::RestoredTopic;
@@ -139,6 +141,13 @@ impl Controller {
                 "{name} cannot be deleted: without it no remote record can be read. First delete the tiered \
                  topics, and remove the remote storage from the configuration of every node."
             )));
+        }
+
+        if name == topic_name::AUDIT && AuditConfig::resolve(&self.layers()).is_enabled {
+            return Err(ApiError::new(
+                ErrorCode::POLICY_VIOLATION,
+                format!("{name} cannot be deleted while {} is true.", crate::audit::ENABLE),
+            ));
         }
         Ok(())
     }

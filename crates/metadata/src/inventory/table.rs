@@ -272,6 +272,16 @@ inventory! {
         topic_deletion: Rebuilt("A new topic of that name starts a new history. The old one expires."),
     }
 
+    /// The records of `__ottla.audit`.
+    AuditLog {
+        name: "audit log",
+        mirror: StaysBehind("Each cluster records its own changes."),
+        promotion: StaysBehind("Each cluster records its own changes."),
+        backup: Follows(""),
+        restore: StaysBehind("The new cluster starts a new audit log."),
+        topic_deletion: StaysBehind("The events of a deleted topic remain until they expire."),
+    }
+
     /// The nodes' static configs, key stores, and files of mirrors.
     NodeFiles {
         name: "configuration files",

@@ -29,6 +29,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
         out.add(Metric::MetadataErrorCount, &[], 0);
         out.add(Metric::LastAppliedRecordLagMs, &[], lag_ms);
         out.add(Metric::UncleanLeaderElections, &[], status.counters.unclean_elections);
+        monitor.audit_copier.write_metrics(&monitor.sources, out);
         crate::balancer::write_metrics(monitor, out);
         crate::registry::write_metrics(monitor, out);
         out.add(Metric::EarlyFences, &[], status.counters.early_fences);

@@ -92,6 +92,15 @@ metrics! {
         SchemaRejections: Counter "ottla_schema_rejections_total" []
             ""
             "Produced batches with a record that lacks a registered schema, or does not match it.";
+        AuditCopiedEvents: Counter "ottla_audit_copied_events_total" []
+            ""
+            "Events that this node has copied from the metadata log to the audit topic, including gaps.";
+        AuditCopiedGaps: Counter "ottla_audit_copied_gaps_total" []
+            ""
+            "Those that report missing events.";
+        AuditCopyLag: Gauge "ottla_audit_copy_lag_seconds" []
+            ""
+            "Time since this node last had no event to copy; 0 unless it has that role.";
         RegistryVersions: Gauge "ottla_registry_versions" []
             ""
             "Versions of all subjects of the schema registry; 0 until its first use on this node.";

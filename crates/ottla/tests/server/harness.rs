@@ -43,6 +43,8 @@ impl Server {
             .set("ottla.registry.listener", "localhost:0")
             // Nor on whether it has run for long enough to create the topic of the usage history.
             .set("ottla.usage.retention.days", "0")
+            // Nor on the moment at which the audit topic appears.
+            .set("ottla.audit.enable", "false")
             .set("ottla.shard.count", &shard_count.to_string())
     }
 

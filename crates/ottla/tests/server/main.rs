@@ -10,6 +10,7 @@ mod admin;
 mod admin_changes;
 mod admin_nodes;
 mod admin_status;
+mod audit_copier;
 mod backups;
 mod balancer;
 mod command_line;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use anyhow::Context;
+use ottla_broker::node::{MetadataRead, NodeInput};
 use ottla_broker::request::RequestContext;
 use ottla_client::{BoxFuture, ConnectionOptions};
 use ottla_metadata::config::AuthorizerConfig;
@@ -131,6 +132,7 @@ pub(crate) struct MonitorHost {
     pub authorizer: AuthorizerConfig,
     /// All shards: first the data shards, then the controller shard if there is one.
     pub shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
+    pub to_node: std::sync::mpsc::Sender<NodeInput>,
 }
 
 impl Host for MonitorHost {
@@ -140,6 +142,10 @@ impl Host for MonitorHost {
 
     fn send(&self, index: usize, request: ShardRequest) {
         let _ = self.shards[index].send(ShardMessage::Monitor(request));
+    }
+
+    fn read_metadata(&self, read: MetadataRead) {
+        let _ = self.to_node.send(NodeInput::ReadMetadata(read));
     }
 
     fn connection_options(&self, listener: &str) -> ConnectionOptions {

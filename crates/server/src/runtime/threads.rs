@@ -187,6 +187,7 @@ impl Threads {
                 registry: Arc::clone(&registry),
                 authorizer: config.authorizer.clone(),
                 shards: to_shards.clone(),
+                to_node: to_node.clone(),
             }),
             inter_broker_address,
             images: images.subscribe(),

@@ -1,12 +1,13 @@
 //! UpdateFeatures. The controller decides on all features except `kraft.version`, which the quorum stores.
 
+use ottla_metadata::audit::Operation;
 use ottla_metadata::controller::KRaftFeature;
 use ottla_metadata::features::KRAFT_VERSION;
 use ottla_protocol::messages::Message;
 use ottla_protocol::messages::update_features_request::UpdateFeaturesRequest;
 use ottla_protocol::wire::Reader;
 
-use super::respond;
+use super::{TIMEOUT_DEFAULT_MS, respond};
 use crate::message::NodeRequest;
 use crate::node::controller::with_context;
 use crate::node::{Node, NodeFailure};
@@ -38,8 +39,11 @@ impl Node {
                 control.metadata_log.upgrade(wanted, now)?;
             }
         }
+
         // Kafka ignores the timeout of this request.
-        self.decide(request, |controller, request, context| {
+        let timeout = |_: &UpdateFeaturesRequest| TIMEOUT_DEFAULT_MS;
+        let operation = wanted.map_or(Operation::Other, |to| Operation::KRaftUpgrade { from: level, to });
+        self.decide_as(operation, request, timeout, |controller, request, context| {
             controller.update_features(request, &kraft, context)
         })
     }

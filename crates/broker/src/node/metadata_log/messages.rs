@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_metadata::audit::copier::CommittedMetadata;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame;
 use ottla_protocol::time::Now;
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_protocol::wire::{Reader, Writer};
 use ottla_replication::quorum::{
     Attachment, CorrelationId, Destination, Input, Request, RequestContext, RequestFailure, RequestId,
@@ -27,6 +28,8 @@ use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerError, PeerRequest, Pe
 const PRE_VOTE_VERSION: i16 = 2;
 /// Maximum number of log or snapshot bytes in one response, regardless of the requested size.
 const ATTACHMENT_SIZE_MAX: u32 = 8 << 20;
+/// Size in bytes of a read for the audit log, unless its first batch is larger.
+const COMMITTED_READ_SIZE: u32 = 256 << 10;
 
 /// Inbound requests that wait for the quorum's response.
 #[derive(Debug, Default)]
@@ -132,6 +135,22 @@ impl MetadataLog {
         let frame = frame::end_frame(&mut writer, start, 0).is_ok().then(|| writer.into_vec());
         self.events.push_back(QuorumEvent::Respond(envelope::respond(&request, frame)));
         Ok(())
+    }
+
+    /// Returns committed batches from `from` on, or from the log start offset if that is higher. Returns `None`
+    /// if they cannot be read now. Corruption starts a repair. Blocks on one read of the disk.
+    pub(crate) fn read_committed(&mut self, from: Offset) -> Option<CommittedMetadata> {
+        let start_offset = self.log.log_start_offset();
+        let end_offset = self.quorum.high_watermark()?.min(self.log.log_end_offset()).max(start_offset);
+        let last_epoch = self.log.epoch_at(end_offset.plus(-1)).unwrap_or(LeaderEpoch::UNKNOWN);
+
+        let from = from.max(start_offset);
+        let mut batches = Vec::new();
+        if from < end_offset {
+            // A disk that has failed also fails the next append, which stops the node.
+            batches = self.read_records(from, end_offset, COMMITTED_READ_SIZE).ok().flatten()?;
+        }
+        Some(CommittedMetadata { start_offset, end_offset, last_epoch, batches })
     }
 
     /// Returns the bytes of `attachment`, or `None` if they are deleted or corrupt. Corruption starts a

@@ -132,6 +132,7 @@ async fn read(mirror: &Mirror, client: &mut Client, kind: StateKind) -> Option<F
         | StateKind::Placement | StateKind::RemoteSegments
         // Each cluster gets its own when its nodes are formatted.
         | StateKind::FeatureLevels | StateKind::NodeFiles | StateKind::UsageHistory
+        | StateKind::AuditLog
         // The simulated source has no registry, no logins and no mirror of its own.
         | StateKind::Schemas | StateKind::SchemaSettings | StateKind::Users | StateKind::Mirrors => {}
     }
