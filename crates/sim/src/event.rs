@@ -83,6 +83,13 @@ pub enum Event {
         /// The call.
         call: Box<MirrorCall>,
     },
+    /// The audit log's copier reads the metadata log of its node.
+    ReadMetadata {
+        /// Index of the node.
+        machine: usize,
+        /// The read.
+        read: ottla_broker::node::MetadataRead,
+    },
     /// A node's process is started, if it is not running.
     Start(usize),
     /// The fault with this number is injected.

@@ -42,6 +42,8 @@ const AUTHORIZER_STREAM: u64 = 0xac1 << 32;
 const TIERING_STREAM: u64 = 0x71e2 << 32;
 /// Selects the generator that decides whether a seed has the scrubber.
 const SCRUBBER_STREAM: u64 = 0x5c2b << 32;
+/// Selects the generator that decides whether a seed has the audit log.
+const AUDIT_LOG_STREAM: u64 = 0xa0d1 << 32;
 
 /// Index of a task.
 pub type TaskId = usize;
@@ -88,6 +90,10 @@ pub struct Kernel {
     pub has_authorizer: bool,
     /// Whether the brokers run the scrubber, as they do in a quarter of the seeds.
     pub has_scrubber: bool,
+    /// Whether the nodes keep an audit log, as they do in half of the seeds.
+    pub has_audit_log: bool,
+    /// The history of the metadata, in a run with the audit log.
+    pub(crate) committed_states: RefCell<crate::workload::audit_log::check::CommittedStates>,
     /// Whether an operator makes mistakes.
     pub has_operator: bool,
     /// Whether the cluster is the target of a mirror. Its topics are then copies, with their sources' names.
@@ -133,6 +139,8 @@ impl Kernel {
             only: options.only,
             has_authorizer: Random::new(seed ^ AUTHORIZER_STREAM).range(0, 100) < options.authorizer_percent,
             has_scrubber: Random::new(seed ^ SCRUBBER_STREAM).range(0, 100) < 25,
+            has_audit_log: Random::new(seed ^ AUDIT_LOG_STREAM).range(0, 100) < 50,
+            committed_states: RefCell::default(),
             has_operator: options.has_operator,
             has_mirror: options.has_mirror,
             has_combination: options.draws_combination,

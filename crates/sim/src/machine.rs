@@ -399,6 +399,9 @@ impl Machine {
             ("metadata.log.max.record.bytes.between.snapshots", text("20000")),
         ];
         configs.extend(self.quorum_configs(sim));
+        if sim.has_audit_log {
+            configs.push(("ottla.audit.enable", text("true")));
+        }
         if sim.has_scrubber {
             // The rate allows eight steps per second, so that a pass is cheap and meets many faults.
             configs.push(("ottla.scrubber.enable", text("true")));

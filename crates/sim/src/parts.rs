@@ -42,11 +42,13 @@ pub enum Clients {
     Conditions,
     /// The producer of a compacted topic, in a run with one node, with corruption or with a combination.
     Compacted,
+    /// The copiers of the audit log, and a client that changes configs, in a run with the audit log.
+    AuditLog,
 }
 
 impl Clients {
     /// All kinds.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Producers,
         Self::Pipeline,
         Self::Transactions,
@@ -65,6 +67,7 @@ impl Clients {
         Self::Ordered,
         Self::Conditions,
         Self::Compacted,
+        Self::AuditLog,
     ];
 }
 

@@ -21,6 +21,7 @@ use crate::tiering::Retention;
 mod access;
 mod admin;
 mod archive;
+pub mod audit_log;
 mod auditor;
 mod balancer;
 mod churn;
@@ -130,6 +131,7 @@ pub fn begin(context: &ClientContext) {
     let mut kinds = choose_clients(&sim);
     kinds.retain(|kind| sim.is_enabled(Part::Clients(*kind)));
     kinds.retain(|kind| *kind != Clients::Guests || sim.has_authorizer);
+    kinds.retain(|kind| *kind != Clients::AuditLog || sim.has_audit_log);
     kinds.retain(|kind| !matches!(kind, Clients::Archive | Clients::Replay) || sim.tiering.is_some());
     let group_config = share_member::choose_config(&sim);
     sim.spawn(SETUP_TASK, async move {
@@ -153,6 +155,10 @@ pub fn begin(context: &ClientContext) {
 
 /// Reads every log, and then checks that the share group receives all remaining records.
 pub fn audit(context: &ClientContext) {
+    if context.sim.has_audit_log {
+        context.sim.spawn("audit log check", audit_log::audit(context.clone()));
+    }
+
     // The operator of the mirror has checked the copies.
     if context.sim.has_mirror {
         return;
@@ -290,6 +296,7 @@ fn start_clients(context: &ClientContext, kind: Clients) {
         Clients::Balancer | Clients::Ordered | Clients::Compacted => {}
         Clients::Delays => sim.spawn("delays", queues::delays::run(context.clone())),
         Clients::Conditions => sim.spawn("conditions", queues::conditions::run(context.clone())),
+        Clients::AuditLog => sim.spawn("audit log", audit_log::run(context.clone())),
         Clients::Churn => sim.spawn("churn", churn::run(context.clone())),
         Clients::Admin if sim.nodes() > 1 => sim.spawn("administrator", admin::run(context.clone())),
         Clients::Admin => sim.spawn("operator", operator::run(context.clone())),

@@ -250,6 +250,7 @@ impl World {
             cluster_config.has_short_metadata_log = sim.chance(500);
         }
         cluster_config.has_short_metadata_log |= sim.has_operator && sim.chance(300);
+        cluster_config.has_short_metadata_log |= sim.has_audit_log && sim.nodes() == 1 && sim.chance(500);
         sim.log(|| format!("{cluster_config:?}, {:?}", sim.scenario));
         let machines = (0..sim.nodes()).map(|index| Machine::new(index, sim, cluster_config)).collect();
         let mut fault_kinds = ClusterFault::choose(sim);
@@ -450,6 +451,17 @@ impl World {
                     process.send_mirror_call(&sim, call);
                 }
             }
+            Event::ReadMetadata { machine, read } => {
+                if let Some(process) =
+                    self.machines.get_mut(machine).and_then(|machine| machine.process.as_mut())
+                {
+                    process.send_message(
+                        &sim,
+                        0,
+                        Message::Node(ottla_broker::node::NodeInput::ReadMetadata(read)),
+                    );
+                }
+            }
             Event::Start(machine) => self.start(machine),
             Event::Fault(number) => self.fault(number),
             Event::FaultEnd(fault_end) => self.end_fault(fault_end),
@@ -640,7 +652,19 @@ impl World {
                 }
             }
         }
+        self.observe_committed_state(index);
         self.after_disk_work(index);
+    }
+
+    /// Records a node's image for the check of the audit log.
+    fn observe_committed_state(&self, index: usize) {
+        // Until it is ready, the only node of a cluster publishes records that it has not synced.
+        if let Some(process) = &self.machines[index].process
+            && self.sim.has_audit_log
+            && (process.is_ready || self.machines.len() > 1)
+        {
+            self.sim.committed_states.borrow_mut().observe(process.image());
+        }
     }
 
     fn job(&mut self, index: usize, incarnation: u64, work: Work) {
