@@ -346,7 +346,7 @@ async fn poll(consumer: &mut Consumer) -> Result<Vec<Entry>, ReadError> {
     use ottla_client::ReadError::{Busy, TooLarge};
 
     match consumer.poll(POLL_WAIT).await {
-        Ok(records) => Ok(records.iter().map(entry_of).collect()),
+        Ok(records) => Ok(records.iter().filter_map(entry_of).collect()),
         Err(ConsumeError::Batch { fault: BatchFault::Read(Busy), .. }) => {
             sleep(POLL_WAIT).await;
             Ok(Vec::new())
@@ -367,11 +367,12 @@ async fn poll(consumer: &mut Consumer) -> Result<Vec<Entry>, ReadError> {
     }
 }
 
-fn entry_of(record: &ConsumerRecord) -> Entry {
-    let event = decode(record.value.as_deref().unwrap_or_default()).unwrap_or_else(|error| {
+/// Returns `None` for a record without a value, which is a checkpoint of the copier.
+fn entry_of(record: &ConsumerRecord) -> Option<Entry> {
+    let event = decode(record.value.as_deref()?).unwrap_or_else(|error| {
         Event::gap(record.timestamp.0, 1, format!("cannot read this record: {error}"))
     });
-    Entry { id: EventId { partition: record.partition, offset: record.offset }, event }
+    Some(Entry { id: EventId { partition: record.partition, offset: record.offset }, event })
 }
 
 #[cfg(test)]
