@@ -105,6 +105,20 @@ def test_undo_of_offsets_needs_an_empty_group(node):
 
 
 @pytest.mark.full
+def test_undo_restores_the_start_offset_of_a_share_group(node):
+    def reset(*target):
+        return log.attempt(node, "group", "reset", "workers", "--topic=orders", *target)
+
+    node.produce("orders", [("key", "value")] * 5)
+    node.run("consume", "orders", "--share-group=workers", "--from=beginning", "--count=5")
+    until(lambda: reset("--to-offset=1").returncode == 0, "the group is empty")
+
+    event = log.wait_for_event(node, "share-offsets.reset")
+    assert "orders-0: 1 -> 5" in node.run("undo", event["id"])
+    assert reset("--to-current", "--export").stdout == "orders,0,5\n"
+
+
+@pytest.mark.full
 def test_search_of_a_long_log_finds_the_latest_events_in_order(node):
     node.create_topic("early")
     with node.connect() as connection:

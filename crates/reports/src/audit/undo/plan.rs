@@ -100,7 +100,8 @@ impl Target {
     ///
     /// Errors: the event cannot be undone, whatever the state of its resource.
     pub fn of(event: &Event) -> Result<Self, Refusal> {
-        if event.outcome != Outcome::Success {
+        // A failed request may have taken effect, as after a timeout. The current values show whether it has.
+        if event.outcome == Outcome::Denied {
             return Err(Refusal::NoInverse(NO_CHANGE));
         }
         if let Some(reason) = reason_without_inverse(event.action) {

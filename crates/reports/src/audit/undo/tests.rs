@@ -88,6 +88,15 @@ fn values_that_are_already_restored_are_skipped() {
 }
 
 #[test]
+fn failed_request_is_undone_if_it_has_taken_effect() {
+    let reset = group_event(Action::OffsetsReset, &[("orders-0", "7", "0")]);
+    let event = Event { outcome: Outcome::Failure, ..reset };
+
+    assert_eq!(plan(&event, &current(&[("orders-0", "0")]), Refuse), "orders-0: 0 -> 7");
+    assert_eq!(Plan::new(&event, &current(&[("orders-0", "7")]), Refuse), Err(Refusal::AlreadyUndone));
+}
+
+#[test]
 fn other_spelling_of_a_value_is_no_conflict() {
     let is_conflict = |recorded, described| {
         Plan::new(&topic_event(&[("a", "-", recorded)]), &current(&[("a", described)]), Refuse).is_err()
@@ -148,7 +157,7 @@ fn acl_is_deleted_or_created_again() {
 }
 
 #[test]
-fn incomplete_or_failed_event_has_no_target() {
+fn incomplete_or_denied_event_has_no_target() {
     let complete = topic_event(&[("a", "1", "2")]);
     let hidden = Err(Refusal::Hidden("a".to_owned()));
 
