@@ -124,7 +124,8 @@ impl TrashEntry {
     }
 
     /// Returns the records that store the entry.
-    pub(crate) fn records(&self) -> Vec<MetadataRecord> {
+    #[must_use]
+    pub fn records(&self) -> Vec<MetadataRecord> {
         let chunks = format::encode(self).into_iter();
         chunks.map(|(key, value)| record(self.topic.id, &key, Some(&value))).collect()
     }
@@ -180,7 +181,8 @@ impl TrashImage {
     }
 
     /// Returns the records that remove everything that is stored about a topic.
-    pub(crate) fn removal_records(&self, id: TopicId) -> Vec<MetadataRecord> {
+    #[must_use]
+    pub fn removal_records(&self, id: TopicId) -> Vec<MetadataRecord> {
         let keys = self.stored.get(&id).into_iter().flat_map(ConfigMap::keys);
         keys.map(|key| record(id, key, None)).collect()
     }
@@ -213,7 +215,8 @@ impl TrashImage {
 }
 
 /// Returns the record that stores the leader epoch of a restore.
-pub(crate) fn restored_epoch_record(id: TopicId, epoch: LeaderEpoch) -> MetadataRecord {
+#[must_use]
+pub fn restored_epoch_record(id: TopicId, epoch: LeaderEpoch) -> MetadataRecord {
     record(id, RESTORED_EPOCH_KEY, Some(&epoch.0.to_string()))
 }
 

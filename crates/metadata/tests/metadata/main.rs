@@ -15,3 +15,4 @@ mod remote_log_metadata;
 mod restore;
 mod scram;
 mod topics;
+mod trash;
