@@ -26,3 +26,4 @@ mod streams_descriptions;
 mod streams_text;
 mod topics;
 mod transactions;
+mod trash;

@@ -106,6 +106,19 @@ impl ClassicGroup {
         records
     }
 
+    /// Removes every member, for `cause`. Returns the records to write.
+    pub(in super::super) fn remove_all_members(
+        &mut self,
+        shared: &mut Shared,
+        cause: RebalanceCause,
+    ) -> Vec<Record> {
+        let mut records = Vec::new();
+        while let Some(id) = self.members.keys().next().cloned() {
+            records.extend(self.remove_and_rebalance(shared, &id, cause));
+        }
+        records
+    }
+
     /// Removes a pending member id that timed out. Source: Kafka `removePendingMemberAndUpdateClassicGroup`.
     fn expire_pending(&mut self, shared: &mut Shared, member_id: &str) -> EmptyGroupRecord {
         self.remove_pending(shared, member_id);
@@ -114,7 +127,16 @@ impl ClassicGroup {
 
     /// Removes a member whose session timed out. Source: Kafka `removeMemberAndUpdateClassicGroup`.
     fn expire_member(&mut self, shared: &mut Shared, member_id: &str) -> EmptyGroupRecord {
-        self.record_rebalance(shared, RebalanceCause::SessionTimeout, Some(member_id), None);
+        self.remove_and_rebalance(shared, member_id, RebalanceCause::SessionTimeout)
+    }
+
+    fn remove_and_rebalance(
+        &mut self,
+        shared: &mut Shared,
+        member_id: &str,
+        cause: RebalanceCause,
+    ) -> EmptyGroupRecord {
+        self.record_rebalance(shared, cause, Some(member_id), None);
         self.remove_member(shared, member_id, ErrorCode::UNKNOWN_MEMBER_ID);
         match self.state {
             ClassicState::Stable | ClassicState::CompletingRebalance => self.prepare_rebalance(shared),

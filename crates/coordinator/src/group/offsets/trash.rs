@@ -11,13 +11,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_metadata::image::MetadataImage;
+use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_metadata::trash;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::TopicId;
 
 use super::super::coordinator::{Done, GroupCoordinator, Replay, TimerKey};
+use super::super::groups::Group;
+use super::super::rebalances::{RebalanceCause, RebalanceEvent};
 use super::super::records;
 use super::{CommittedOffset, OffsetKey};
 use crate::journal::BatchKind;
@@ -98,19 +100,58 @@ impl GroupCoordinator {
         self.trash_moves.awaits_marker = false;
 
         // A restore can replace a topic, whose offsets must then leave the keys first.
-        let mut has_moved = false;
+        let mut moved = BTreeSet::new();
         let names = image.trash.entries().map(|entry| &*entry.topic.name).collect_set();
         for key in self.keys_of_topics(&names) {
-            has_moved |= self.move_into_trash(&image, &key, &mut uncommitted);
+            if self.move_into_trash(&image, &key, &mut uncommitted) {
+                moved.insert((key.group, key.topic));
+            }
         }
         for (key, id) in self.keys_in_trash() {
-            has_moved |= self.move_out_of_trash(&image, &key, id, &mut uncommitted);
+            let Some(topic) = image.topics.by_id(id) else { continue };
+            if self.move_out_of_trash(topic, &key, &mut uncommitted) {
+                moved.insert((key.group, Arc::clone(&topic.name)));
+            }
+        }
+        if moved.is_empty() {
+            return;
         }
 
-        if has_moved {
-            self.trash_moves.rounds_in_flight += 1;
-            let waits = self.shared.journal.push_after_all(Done::TrashMoves, self.shared.now);
-            debug_assert!(waits.is_ok(), "the moves are not committed yet");
+        self.trash_moves.rounds_in_flight += 1;
+        let waits = self.shared.journal.push_after_all(Done::TrashMoves, self.shared.now);
+        debug_assert!(waits.is_ok(), "the moves are not committed yet");
+
+        for (group, name) in moved {
+            let is_restored = |topic: &Arc<TopicImage>| image.trash.restored_epoch(topic.id).is_some();
+            if names.contains(&*name) && image.topics.by_name(&name).is_some_and(is_restored) {
+                self.fence_consumers(&group, &name);
+            }
+        }
+    }
+
+    /// Removes all members of a group that consumes `topic`, after a restore has replaced another topic of
+    /// that name. They would keep their positions in the other topic, and commit them. A removed member commits
+    /// nothing, joins again, and continues at the restored offsets.
+    fn fence_consumers(&mut self, group_id: &Arc<str>, topic: &str) {
+        let cause = RebalanceCause::TopicsChanged;
+        let group = self.groups.get_any_mut(group_id);
+        match group.filter(|group| !group.is_empty() && group.is_subscribed_to(topic)) {
+            Some(Group::Classic(group)) => {
+                for record in group.remove_all_members(&mut self.shared, cause) {
+                    self.shared.write_group(record, Done::Nothing);
+                }
+            }
+            Some(Group::Consumer(group)) => {
+                let members = Vec::from_iter(group.members.keys().cloned());
+                let event = RebalanceEvent::new(group, cause, None);
+                self.fence_members(group_id, &members, vec![event], None);
+            }
+            Some(Group::Streams(group)) => {
+                for member in Vec::from_iter(group.members.keys().cloned()) {
+                    self.fence_streams_member(group_id, &member, cause, None);
+                }
+            }
+            Some(Group::Share(_)) | None => {}
         }
     }
 
@@ -141,22 +182,19 @@ impl GroupCoordinator {
         self.write_move(changes, uncommitted)
     }
 
-    /// Moves the offset of `trash_key` back if the topic `id` is restored. Returns `true` if that writes
-    /// records.
+    /// Moves the offset of `trash_key` back to the restored `topic`. Returns `true` if that writes records.
     fn move_out_of_trash(
         &mut self,
-        image: &MetadataImage,
+        topic: &TopicImage,
         trash_key: &OffsetKey,
-        id: TopicId,
         uncommitted: &mut Uncommitted,
     ) -> bool {
-        let Some(topic) = image.topics.by_id(id) else { return false };
         let Some(offset) = self.latest_offset(trash_key, uncommitted) else { return false };
         let key = self.offsets.key(&trash_key.group, &topic.name, trash_key.partition);
 
         // An offset of the same topic has never left its key, or was committed after the copy.
         let mut changes = Vec::new();
-        if self.latest_offset(&key, uncommitted).is_none_or(|current| current.topic_id != id) {
+        if self.latest_offset(&key, uncommitted).is_none_or(|current| current.topic_id != topic.id) {
             changes.push((key, Some(offset)));
         }
         changes.push((trash_key.clone(), None));

@@ -15,6 +15,8 @@
 //! offset-delete t-0    delete g h     describe g [v5]    list [state=..] [type=..]    topic-deleted t id=7
 //! txn t-0=5 pid=1      marker pid=1 commit|abort
 //! topics t=3 u=2     topic-gone t     creates or grows topics, deletes a topic
+//! trash t       restore id=116     moves a topic to the trash, and back
+//! recreate t id=7                     creates a topic with another id
 //! beat a epoch=0 [v0] [topics=t+u] [regex=t.*] [owned=t:0,1+u:2] [instance=i]
 //!        [rack=r] [timeout=60s] [assignor=range]
 //!                                     a ConsumerGroupHeartbeat of the member `a`; `full` sends everything
@@ -177,10 +179,13 @@ impl World {
             }
             "limit" => self.config.groups.size_max = words.plain[0].parse().unwrap(),
             "unload" => self.host.coordinator.unload(),
-            "topics" | "topic-gone" | "group-config" | "cluster" => {
+            "topics" | "topic-gone" | "trash" | "restore" | "recreate" | "group-config" | "cluster" => {
                 let changes = match verb {
                     "topics" => self.topics.set(&words.keyed),
                     "cluster" => self.topics.configure_cluster(&words.keyed),
+                    "trash" => self.topics.move_to_trash(words.plain[0]),
+                    "recreate" => self.topics.recreate(words.plain[0], TopicId(words.topic_id())),
+                    "restore" => self.topics.restore(TopicId(words.topic_id())),
                     "topic-gone" => self.topics.delete(words.plain[0]),
                     _ => self.topics.configure(words.plain[0], &words.keyed),
                 };

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use ottla_metadata::delta::{MetadataChanges, MetadataDelta};
-use ottla_metadata::image::{MetadataImage, Provenance, ZOOKEEPER_ROLLBACK_ENABLE};
+use ottla_metadata::image::{ConfigMap, MetadataImage, Provenance, ZOOKEEPER_ROLLBACK_ENABLE};
+use ottla_metadata::trash::{TrashEntry, restored_epoch_record};
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_protocol::messages::feature_level_record::FeatureLevelRecord;
@@ -12,7 +13,8 @@ use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::messages::partition_record::PartitionRecord;
 use ottla_protocol::messages::remove_topic_record::RemoveTopicRecord;
 use ottla_protocol::messages::topic_record::TopicRecord;
-use ottla_protocol::types::Uuid;
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
 
 /// The existing topics and group configs.
 #[derive(Default)]
@@ -50,6 +52,35 @@ impl Topics {
             }
         }
         self.replay(records)
+    }
+
+    /// Deletes a topic into the trash.
+    pub fn move_to_trash(&mut self, name: &str) -> MetadataChanges {
+        let entry = TrashEntry {
+            topic: Arc::clone(self.image.topics.by_name(name).unwrap()),
+            configs: ConfigMap::new(),
+            principal: "User:alice".to_owned(),
+            deleted_at: Timestamp(i64::MAX),
+            expires_at: Timestamp(i64::MAX),
+            offset: Offset::ZERO,
+        };
+        let mut records = vec![RemoveTopicRecord { topic_id: entry.topic.id.0 }.into()];
+        records.extend(entry.records());
+        self.replay(records)
+    }
+
+    /// Takes a topic out of the trash, without its partitions.
+    pub fn restore(&mut self, id: TopicId) -> MetadataChanges {
+        let name = self.image.trash.get(id).unwrap().topic.name.to_string();
+        let mut records = self.image.trash.removal_records(id);
+        records.push(restored_epoch_record(id, LeaderEpoch(1)));
+        records.push(TopicRecord { name, topic_id: id.0 }.into());
+        self.replay(records)
+    }
+
+    /// Creates a topic without partitions whose id is not derived from its name.
+    pub fn recreate(&mut self, name: &str, id: TopicId) -> MetadataChanges {
+        self.replay(vec![TopicRecord { name: name.to_owned(), topic_id: id.0 }.into()])
     }
 
     /// Creates a topic with the given id, unless the topic exists.
