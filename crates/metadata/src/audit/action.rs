@@ -30,8 +30,13 @@ actions! {
 
     /// Creation of a topic. The keys are `partitions`, `replication.factor`, and those of its configs.
     TopicCreate = "topic.create",
-    /// Deletion of a topic. The keys are those of [`Self::TopicCreate`].
+    /// Deletion of a topic. The keys are those of [`Self::TopicCreate`], and `trash.expiration.ms` if the topic
+    /// has gone to the trash.
     TopicDelete = "topic.delete",
+    /// Restore of a topic from the trash. The keys are those of [`Self::TopicDelete`].
+    TopicRestore = "topic.restore",
+    /// Removal of a topic from the trash, which makes its deletion final. The key is `trash.expiration.ms`.
+    TrashPurge = "trash.purge",
     /// Change of a topic's configs, by config key.
     TopicAlter = "topic.alter",
     /// New partitions of a topic. The key is `partitions`.

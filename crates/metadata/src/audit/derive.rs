@@ -149,6 +149,7 @@ impl<'a> Difference<'a> {
 
         let drafts = (self.features().into_iter())
             .chain(self.topic_ids().into_iter().filter_map(|id| self.topic(id)))
+            .chain(self.changes.left_trash.values().filter_map(|topic| self.purge(topic)))
             .chain(self.changes.configs.iter().filter_map(|resource| self.other_configs(resource)))
             .chain(self.changes.client_quotas.iter().filter_map(|entity| self.quotas(entity)))
             .chain(self.user_names().into_iter().filter_map(|name| self.user(name)))
@@ -199,9 +200,13 @@ impl<'a> Difference<'a> {
 
         let (action, mut changes) = match (before, after) {
             (Some(before), Some(after)) => self.partitions(before, after),
+            (None, _) if self.before.trash.contains(id) => {
+                (Action::TopicRestore, dimensions(None, after.map(AsRef::as_ref)))
+            }
             (None, _) => (Action::TopicCreate, dimensions(None, after.map(AsRef::as_ref))),
             (_, None) => (Action::TopicDelete, dimensions(before.map(AsRef::as_ref), None)),
         };
+        changes.extend(self.trash_expiration(id));
 
         // The name may belong to another topic in one of the images.
         let resource = ConfigResource::topic(name);
@@ -210,6 +215,22 @@ impl<'a> Difference<'a> {
         changes.extend(config_changes(resource.kind, old_configs, new_configs));
 
         Draft::if_changed(action, Resource::Topic { name: name.to_string(), id: Some(id.0) }, changes)
+    }
+
+    /// Returns the event of a topic that has left the trash, unless it is restored.
+    fn purge(&self, topic: &TopicImage) -> Option<Draft> {
+        if self.after.keeps_topic(topic.id) {
+            return None;
+        }
+
+        let resource = Resource::Topic { name: topic.name.to_string(), id: Some(topic.id.0) };
+        Draft::if_changed(Action::TrashPurge, resource, Vec::from_iter(self.trash_expiration(topic.id)))
+    }
+
+    /// Returns the change of the Unix time in milliseconds until which the topic is in the trash.
+    fn trash_expiration(&self, id: TopicId) -> Option<Change> {
+        let expiration = |image: &MetadataImage| Some(image.trash.get(id)?.expires_at.0);
+        change("trash.expiration.ms", expiration(self.before), expiration(&self.after))
     }
 
     /// Returns the action of a topic that is in both images, and the changes of its partitions.

@@ -10,6 +10,8 @@ use ottla_protocol::messages::remove_delegation_token_record::RemoveDelegationTo
 use ottla_protocol::messages::remove_topic_record::RemoveTopicRecord;
 use ottla_protocol::messages::topic_record::TopicRecord;
 use ottla_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::Offset;
 
 use super::*;
 use crate::image::StandardAcl;
@@ -229,4 +231,36 @@ fn events_of_a_large_decision_lose_their_changes_and_keep_their_resources() {
     assert_eq!(events.len(), 1000);
     assert!(events.iter().all(|event| event.changes.is_empty() == event.is_truncated));
     assert!(events.iter().map(Event::size).sum::<usize>() < EVENTS_SIZE_MAX + 1000 * 256);
+}
+
+#[test]
+fn deletion_into_the_trash_restore_and_purge_have_one_event_each() {
+    let mut cluster = Cluster::with_orders();
+    let id = TopicId(ORDERS);
+    let entry = crate::trash::TrashEntry {
+        topic: cluster.0.topics.by_id(id).unwrap().clone(),
+        configs: ConfigMap::new(),
+        principal: "User:alice".to_owned(),
+        deleted_at: Timestamp(1),
+        expires_at: Timestamp(9),
+        offset: Offset::ZERO,
+    };
+    let deletion = [vec![RemoveTopicRecord { topic_id: ORDERS }.into()], entry.records()].concat();
+    let summarize = |events: Vec<Event>| {
+        let expiration =
+            |event: &Event| event.changes.iter().find(|change| change.key.starts_with("trash")).cloned();
+        Vec::from_iter(
+            events.iter().map(|event| format!("{} {}", event.action.name(), expiration(event).unwrap())),
+        )
+    };
+
+    let deleted = cluster.events(Operation::Other, &deletion);
+    let removal = cluster.0.trash.removal_records(id);
+    let restored = cluster.events(Operation::Other, &[removal.clone(), orders()].concat());
+    cluster.apply(&deletion);
+    let purged = cluster.events(Operation::Other, &removal);
+
+    assert_eq!(summarize(deleted), ["topic.delete trash.expiration.ms: (none) -> 9"]);
+    assert_eq!(summarize(restored), ["topic.restore trash.expiration.ms: 9 -> (none)"]);
+    assert_eq!(summarize(purged), ["trash.purge trash.expiration.ms: 9 -> (none)"]);
 }

@@ -258,8 +258,13 @@ const fn reason_without_inverse(action: Action) -> Option<&'static str> {
         | Action::ShareOffsetsReset
         | Action::ShareOffsetsDelete => return None,
 
-        Action::TopicCreate => "that would delete the topic's records; use `ottla topic delete`",
-        Action::TopicDelete => "the event does not contain the topic's records",
+        Action::TopicCreate | Action::TopicRestore => {
+            "that would delete the topic's records; use `ottla topic delete`"
+        }
+        Action::TopicDelete => {
+            "the event has no records; `ottla trash restore` brings back a topic that is in the trash"
+        }
+        Action::TrashPurge => "the topic is erased on all replicas",
         Action::PartitionsAdd => "partitions cannot be removed from a topic",
         Action::RecordsDelete => "the records are deleted on all replicas",
         Action::TransactionAbort => "the end of a transaction is final",

@@ -216,6 +216,11 @@ fn state_of(image: &MetadataImage) -> State {
         }
     }
 
+    for entry in image.trash.entries() {
+        let resource = format!("topic {} {}", entry.topic.name, entry.topic.id.0);
+        add(&resource, "trash.expiration.ms", entry.expires_at.0.to_string());
+    }
+
     for (resource, configs) in image.configs.iter() {
         let name = &resource.name;
         let resource = match resource.kind {
