@@ -36,6 +36,8 @@ use crate::network::ADMIN_USER;
 /// The timestamps with which ListOffsets requests the ends of a log.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+/// The speed of a copier's monotonic clock, at which it writes checkpoints within a run.
+const CLOCK_FACTOR: u64 = 300;
 
 /// Creates the topic, and starts the copiers and the administrator.
 pub async fn run(context: ClientContext) {
@@ -142,8 +144,7 @@ impl Host {
     async fn copy_all(&mut self, is_enabled: bool) {
         let sim = self.client.sim.clone();
         let events = AuditedEvents { has_denials: false, has_failed_logins: false, has_logins: false };
-        // The shortest retention makes the copier write checkpoints within a run.
-        let config = AuditConfig { is_enabled, retention_ms: 0, events };
+        let config = AuditConfig { is_enabled, retention_ms: -1, events };
 
         self.is_idle = false;
         loop {
@@ -285,5 +286,5 @@ fn partition() -> TopicPartition {
 }
 
 fn now(sim: &Kernel) -> Now {
-    Now { wall: Timestamp(wall_ms(sim)), mono: Monotonic(sim.now()) }
+    Now { wall: Timestamp(wall_ms(sim)), mono: Monotonic(sim.now() * CLOCK_FACTOR) }
 }
