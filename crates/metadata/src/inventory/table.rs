@@ -279,7 +279,7 @@ inventory! {
         promotion: StaysBehind("Each cluster records its own changes."),
         backup: Follows(""),
         restore: StaysBehind("The new cluster starts a new audit log."),
-        topic_deletion: StaysBehind("The events of a deleted topic remain until they expire."),
+        topic_deletion: Unaffected,
     }
 
     /// The nodes' static configs, key stores, and files of mirrors.
