@@ -21,7 +21,7 @@ use imbl::OrdMap;
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
+use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId};
 
 pub use self::eviction::{Occupant, select_evictions};
 use crate::image::{ConfigMap, ConfigResourceType, MetadataImage, TopicImage};
@@ -41,6 +41,9 @@ const BYPASS_NAME_PREFIX: &str = "__ottla.purge.";
 
 /// The key that stays while a restored topic exists. Its value is the leader epoch of the restore.
 const RESTORED_EPOCH_KEY: &str = "ottla.trash.restored.epoch";
+
+/// No topic has this id. Its keys have the epoch of each broker's last registration after an unclean shutdown.
+const UNCLEAN_BROKERS: TopicId = TopicId::ZERO;
 
 /// Bytes of configs that weigh as much as one partition.
 const CONFIG_BYTES_PER_PARTITION: usize = 1024;
@@ -171,6 +174,14 @@ impl TrashImage {
         self.stored.get(&id)?.get(RESTORED_EPOCH_KEY)?.parse().ok().map(LeaderEpoch)
     }
 
+    /// Returns `true` if a broker has registered after an unclean shutdown since the deletion of `entry`. Its
+    /// disks may then have lost writes, or be those of an earlier time.
+    #[must_use]
+    pub fn was_unclean_since(&self, broker: BrokerId, entry: &TrashEntry) -> bool {
+        let stored = self.stored.get(&UNCLEAN_BROKERS).and_then(|epochs| epochs.get(&*unclean_key(broker)));
+        stored.and_then(|epoch| epoch.parse::<i64>().ok()).is_some_and(|epoch| epoch >= entry.offset.0)
+    }
+
     /// Returns the records that recreate the trash in a snapshot.
     pub(crate) fn records(&self) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
@@ -218,6 +229,15 @@ impl TrashImage {
 #[must_use]
 pub fn restored_epoch_record(id: TopicId, epoch: LeaderEpoch) -> MetadataRecord {
     record(id, RESTORED_EPOCH_KEY, Some(&epoch.0.to_string()))
+}
+
+/// Returns the record that stores the epoch of a broker's registration after an unclean shutdown.
+pub(crate) fn unclean_broker_record(broker: BrokerId, epoch: BrokerEpoch) -> MetadataRecord {
+    record(UNCLEAN_BROKERS, &unclean_key(broker), Some(&epoch.0.to_string()))
+}
+
+fn unclean_key(broker: BrokerId) -> String {
+    format!("ottla.trash.unclean.{broker}")
 }
 
 fn record(id: TopicId, key: &str, value: Option<&str>) -> MetadataRecord {

@@ -136,13 +136,18 @@ impl Controller {
             record.in_controlled_shutdown = broker.in_controlled_shutdown;
             record.broker_epoch = broker.epoch.0;
         } else {
+            let is_clean = existing.is_some_and(|broker| broker.epoch.0 == request.previous_broker_epoch);
             records = if existing.is_none() && self.latest.is_zookeeper_rollback_enabled() {
                 self.takeover_records(id)
             } else {
-                let previous = existing.map_or(-2, |broker| broker.epoch.0);
-                self.shutdown_records(id, previous == request.previous_broker_epoch)
+                self.shutdown_records(id, is_clean)
             };
             record.broker_epoch = next_offset.0;
+
+            // The partitions in the trash do not change, so their restore needs to know this.
+            if !is_clean && !self.latest.trash.is_empty() {
+                records.push(crate::trash::unclean_broker_record(id, BrokerEpoch(record.broker_epoch)));
+            }
         }
         let epoch = BrokerEpoch(record.broker_epoch);
         records.push(record.into());

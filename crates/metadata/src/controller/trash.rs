@@ -252,10 +252,9 @@ impl Controller {
 
     /// Applies to a partition of the trash what has happened to its brokers since the deletion.
     ///
-    /// No record is committed in the trash, so each member of the ISR and the ELR stays eligible unless it
-    /// has lost its log. A broker that has started and is active has checked its directories in the trash,
-    /// and gives way if they may lack records. One that has registered and is not active may have lost
-    /// writes without having recorded that, so it is not eligible.
+    /// No record is committed in the trash, so each member of the ISR and the ELR stays eligible until an
+    /// unclean shutdown, as in a live partition. If all have had one, the active ones stay eligible: they have
+    /// checked their directories in the trash, and give way if those may lack records.
     fn thaw(
         &self,
         entry: &TrashEntry,
@@ -264,9 +263,12 @@ impl Controller {
         min_isr: usize,
     ) -> PartitionRegistration {
         let cluster = &self.latest.cluster;
-        let is_eligible = |id: &BrokerId| {
-            cluster.broker(*id).is_some_and(|broker| !broker.fenced || broker.epoch.0 < entry.offset.0)
-        };
+        let is_intact =
+            |id: &BrokerId| cluster.broker(*id).is_some() && !self.latest.trash.was_unclean_since(*id, entry);
+        let has_checked = |id: &BrokerId| cluster.broker(*id).is_some_and(|broker| !broker.fenced);
+        let has_intact = frozen.isr.iter().chain(&frozen.elr).any(is_intact);
+        let is_eligible = |id: &BrokerId| if has_intact { is_intact(id) } else { has_checked(id) };
+
         let mut before = frozen.clone();
         before.isr.retain(is_eligible);
         before.elr.retain(is_eligible);

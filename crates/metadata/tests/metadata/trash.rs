@@ -130,7 +130,7 @@ fn restore_elects_only_replicas_that_are_known_to_have_the_records() {
     let all_fenced = |scenario: &mut Scenario| (1..=3).for_each(|id| fence(scenario, id));
     assert_eq!(restored_after(all_fenced), "-1 /  / 1,2,3 / 1 / 1.1");
 
-    // Broker 1 has registered again, and has not checked its directories yet.
+    // Broker 1 has registered after an unclean shutdown.
     let one_starting = |scenario: &mut Scenario| {
         (1..=3).for_each(|id| fence(scenario, id));
         restart(scenario, 1);
@@ -141,7 +141,15 @@ fn restore_elects_only_replicas_that_are_known_to_have_the_records() {
         restart(scenario, 1);
         scenario.heartbeat(1, BrokerHeartbeatRequest::default());
     };
-    assert_eq!(restored_after(one_started), "1 / 1 / 2,3 /  / 1.1");
+    assert_eq!(restored_after(one_started), "-1 /  / 2,3 / 1 / 1.1", "its disk may be from a backup");
+
+    // Without an intact replica, those that have checked their directories are eligible.
+    let all_started = |scenario: &mut Scenario| {
+        (1..=3).for_each(|id| fence(scenario, id));
+        (1..=3).for_each(|id| restart(scenario, id));
+        scenario.heartbeat(2, BrokerHeartbeatRequest::default());
+    };
+    assert_eq!(restored_after(all_started), "2 / 2 /  /  / 1.1");
 }
 
 /// Registers a new incarnation of a broker.

@@ -383,11 +383,16 @@ impl ReplicaManager {
         let mut unmarked = None;
         if !dir.is_marked {
             self.trash.due.insert(id);
+
+            // Only the controller can tell that a disk is a snapshot from an earlier incarnation.
+            let entry = cx.image.trash.get(id.topic_id);
+            let is_unclean = state.may_have_lost_writes
+                || entry.is_some_and(|entry| cx.image.trash.was_unclean_since(cx.identity.node_id, entry));
             unmarked = Some(Unmarked {
                 journaled: self.logs.journaled_batches(id, log_dir, dir.name()),
                 may_be_torn: state.may_have_lost_writes,
                 // The controller removes such a broker from the ISRs of live topics only.
-                may_lack_records: state.may_have_lost_writes && registration.replicas.len() > 1,
+                may_lack_records: is_unclean && registration.replicas.len() > 1,
                 is_new: false,
             });
         }
