@@ -529,8 +529,10 @@ impl Node {
         let mut quota =
             self.mutation_quotas.of(&self.published.client_quotas, &request.context, restricted, now.mono);
         let access = self.access(&request);
+        // By a clock that is behind, an entry of the trash would expire early.
+        let corrected_now = self.shared_clock().for_timestamps(now);
         let controller = &self.control().controller;
-        let mut outcome = with_context(now, seed, version, |context| {
+        let mut outcome = with_context(corrected_now, seed, version, |context| {
             decide(controller, &body, &mut RequestContext { access: &access, quota: &mut quota, ..*context })
         });
         // The broker of a forwarded request learns only from the response how much time its client has used.
