@@ -331,7 +331,8 @@ impl World {
         let sim = Rc::clone(&self.sim);
         let (topic, partitions) = TOPICS[sim.index(TOPICS.len())];
         let directory = self.machines[index].replica_dir(topic, sim.index(partitions as usize) as i32);
-        self.machines[index].replica_to_remove = Some(directory);
+        let in_trash = self.choose_trash_dir(index).filter(|_| sim.chance(400));
+        self.machines[index].replica_to_remove = in_trash.or(Some(directory));
         if sim.chance(400) {
             self.machines[index].stop(&sim);
         } else {

@@ -16,10 +16,12 @@ mod expiry;
 mod final_check;
 mod ownership;
 mod share_group;
+mod trash;
 mod witness;
 
 pub use ownership::Lease;
 pub use share_group::{DeadLetter, DeadLetterQueue, Delivery, Exchange, ShareGroupOverrides};
+pub use trash::{Generation, Partition as DraftPartition, Trash};
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,6 +116,8 @@ pub struct History {
     pub may_suspend_expiry: bool,
     /// Counters of completed operations, by kind.
     pub operations: BTreeMap<&'static str, u64>,
+    /// The topics that go to the trash and come back.
+    pub trash: Trash,
     producers: Vec<Guarantee>,
     /// Producer ids and epochs that have been issued.
     identities: BTreeSet<(i64, i16)>,

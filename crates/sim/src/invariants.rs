@@ -199,7 +199,9 @@ impl InvariantChecker {
         }
         *leadership = observed;
         let (epoch, committed) = self.committed.entry(partition).or_insert((leader_epoch, high_watermark));
-        if leader_epoch >= *epoch && log_end_offset < *committed {
+        // The inspection of a restored topic checks that such a loss is reported.
+        let may_have_lost = history.trash.is_beyond_budget(partition.topic_id);
+        if leader_epoch >= *epoch && log_end_offset < *committed && !may_have_lost {
             let detail = format!(
                 "node {} leads {partition} in epoch {leader_epoch} with {log_end_offset} records, {committed} were \
                  committed in epoch {epoch}",
@@ -279,6 +281,9 @@ fn difference(one: &MetadataImage, other: &MetadataImage) -> String {
     }
     if one.configs != other.configs {
         return format!("{:?} and {:?}", one.configs, other.configs);
+    }
+    if one.trash != other.trash {
+        return format!("{:?} and {:?}", one.trash, other.trash);
     }
     "in features, ids, quotas or access control".to_owned()
 }

@@ -21,6 +21,7 @@ use crate::parts::{Part, Parts};
 use crate::random::Random;
 use crate::scenario::Scenario;
 use crate::tiering::Tiering;
+use crate::trash::TrashConfig;
 use crate::world::RunOptions;
 
 /// A microsecond of virtual time.
@@ -107,6 +108,8 @@ pub struct Kernel {
     pub cordoned: RefCell<BTreeSet<BrokerId>>,
     /// The object store and its settings, in a run with tiered storage.
     pub tiering: Option<Tiering>,
+    /// The settings of the trash.
+    pub trash: TrashConfig,
     /// The faults and client kinds that have started, each with its log line.
     pub parts: RefCell<Vec<(Part, String)>>,
     /// The newest metadata image that any node has published.
@@ -123,6 +126,7 @@ impl Kernel {
         let tiering = (random.range(0, 100) < options.tiering_percent).then(|| Tiering::choose(&mut random));
         Rc::new(Self {
             tiering,
+            trash: TrashConfig::choose(seed),
             now: Cell::new(SECOND),
             queue: RefCell::default(),
             random: RefCell::new(Random::new(seed)),

@@ -35,6 +35,7 @@ pub mod random;
 mod replacement;
 pub mod scenario;
 pub mod tiering;
+pub mod trash;
 mod two_clusters;
 mod workload;
 pub mod world;

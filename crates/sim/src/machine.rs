@@ -402,6 +402,7 @@ impl Machine {
         if sim.has_audit_log {
             configs.push(("ottla.audit.enable", text("true")));
         }
+        configs.extend(sim.trash.broker_configs());
         if sim.has_scrubber {
             // The rate allows eight steps per second, so that a pass is cheap and meets many faults.
             configs.push(("ottla.scrubber.enable", text("true")));

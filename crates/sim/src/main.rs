@@ -165,10 +165,7 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
 }
 
 fn run_one(seed: u64, options: RunOptions, logs: Option<&str>) -> bool {
-    if let Some(filter) = logs {
-        let level = tracing_subscriber::EnvFilter::new(filter);
-        tracing_subscriber::fmt().without_time().with_env_filter(level).init();
-    }
+    ottla_sim::trash::reports::subscribe(logs);
     let outcome = run(options, seed, true);
     let counts = |counts: &BTreeMap<&str, u64>| {
         let counts = counts.iter().filter(|(_, count)| **count > 0);

@@ -54,6 +54,11 @@ impl Volumes {
         }
         volumes
     }
+
+    /// Returns `true` while the files of another program fill the disks.
+    pub const fn is_filled(&self) -> bool {
+        self.filled.is_some()
+    }
 }
 
 impl Machine {

@@ -44,11 +44,13 @@ pub enum Clients {
     Compacted,
     /// The copiers of the audit log, and a client that changes configs, in a run with the audit log.
     AuditLog,
+    /// An operator who deletes, restores and purges topics, and their writers.
+    Trash,
 }
 
 impl Clients {
     /// All kinds.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Producers,
         Self::Pipeline,
         Self::Transactions,
@@ -68,6 +70,7 @@ impl Clients {
         Self::Conditions,
         Self::Compacted,
         Self::AuditLog,
+        Self::Trash,
     ];
 }
 

@@ -14,7 +14,7 @@ const SOURCE_STREAM: u64 = 0x50c2 << 32;
 /// Runs one seed. The target has `options.nodes`. A quarter of the sources have one node, whose power loss
 /// removes records that were already fetched.
 pub fn run(options: RunOptions, seed: u64, is_verbose: bool) -> Outcome {
-    let only = options.only.with_clients(&[Clients::Balancer]);
+    let only = options.only.with_clients(&[Clients::Balancer, Clients::Trash]);
     let target = World::new(RunOptions { only, ..options }, seed, is_verbose);
     let source_options = RunOptions {
         nodes: if seed % 4 == 3 { 1 } else { 3 },

@@ -44,6 +44,7 @@ mod share_session;
 mod streams_member;
 mod tail;
 mod transactions;
+mod trash;
 mod watcher;
 mod witness;
 
@@ -68,6 +69,8 @@ const PARCELS_PARTITIONS: i32 = 3;
 pub const PROFILES: &str = compacted::TOPIC;
 /// Is created and deleted repeatedly.
 pub const CHURNED: &str = churn::NAME;
+/// Is deleted, restored and created again repeatedly.
+pub const DRAFTS: &str = trash::NAME;
 const ARCHIVE_PARTITIONS: i32 = 3;
 /// Written after the audit, while the object store is down.
 const TAIL: &str = "tail";
@@ -104,7 +107,8 @@ pub fn is_tiered(sim: &Kernel, topic: &str) -> bool {
         let configs = sim.image.borrow().configs.get_or_empty(&ConfigResource::topic(topic));
         return configs.get("remote.storage.enable").is_some_and(|value| &**value == "true");
     }
-    [ARCHIVE, PARCELS, TAIL, churn::NAME].contains(&topic) || TOPICS.iter().any(|(name, _)| *name == topic)
+    [ARCHIVE, PARCELS, TAIL, CHURNED, DRAFTS].contains(&topic)
+        || TOPICS.iter().any(|(name, _)| *name == topic)
 }
 
 /// Returns `true` if an intact log of a topic can lack offsets: it is compacted, or it is the mirror of a
@@ -298,6 +302,7 @@ fn start_clients(context: &ClientContext, kind: Clients) {
         Clients::Conditions => sim.spawn("conditions", queues::conditions::run(context.clone())),
         Clients::AuditLog => sim.spawn("audit log", audit_log::run(context.clone())),
         Clients::Churn => sim.spawn("churn", churn::run(context.clone())),
+        Clients::Trash => sim.spawn("trash operator", trash::run(context.clone())),
         Clients::Admin if sim.nodes() > 1 => sim.spawn("administrator", admin::run(context.clone())),
         Clients::Admin => sim.spawn("operator", operator::run(context.clone())),
     }

@@ -26,6 +26,7 @@ use crate::process::{Exit, Message, Process};
 use crate::random::Random;
 use crate::replacement::Replacement;
 use crate::tiering::TieringState;
+use crate::trash::{TrashChecker, reports};
 use crate::{combination, workload};
 
 /// Maximum duration of the finishing and audit phases. Exceeding it is a liveness violation.
@@ -75,6 +76,7 @@ pub struct World {
     pub(crate) unreliable_clock: Option<usize>,
     pub(crate) checker: InvariantChecker,
     pub(crate) tiering: Option<TieringState>,
+    pub(crate) trash: TrashChecker,
     pub(crate) operator: Operator,
     /// Number of events handled.
     events: u64,
@@ -173,6 +175,9 @@ impl RunOptions {
 /// Runs one seed. If `is_verbose`, prints the trace.
 #[must_use]
 pub fn run(options: RunOptions, seed: u64, is_verbose: bool) -> Outcome {
+    reports::subscribe(None);
+    reports::clear();
+
     let options = if options.draws_combination { combination::draw(options, seed) } else { options };
     if options.has_mirror {
         return crate::two_clusters::run(options, seed, is_verbose);
@@ -251,7 +256,7 @@ impl World {
         }
         cluster_config.has_short_metadata_log |= sim.has_operator && sim.chance(300);
         cluster_config.has_short_metadata_log |= sim.has_audit_log && sim.nodes() == 1 && sim.chance(500);
-        sim.log(|| format!("{cluster_config:?}, {:?}", sim.scenario));
+        sim.log(|| format!("{cluster_config:?}, {:?}, {:?}", sim.scenario, sim.trash));
         let machines = (0..sim.nodes()).map(|index| Machine::new(index, sim, cluster_config)).collect();
         let mut fault_kinds = ClusterFault::choose(sim);
         // Synced data may be destroyed only where a second replica is always eligible to lead.
@@ -287,6 +292,7 @@ impl World {
             fault_kinds.clear();
         }
         Self {
+            trash: TrashChecker::default(),
             operator: Operator::default(),
             events: 0,
             entered: 0,
@@ -386,11 +392,13 @@ impl World {
         true
     }
 
-    /// Describes an operator's unfinished replacement, repair or mistake, if there is one.
+    /// Describes an operator's unfinished replacement, repair, mistake or purge, if there is one.
     fn unfinished_operation(&self) -> Option<String> {
         let repair = self.corruption.as_ref().map(Corruption::to_string);
         let repair = repair.or_else(|| self.metadata_flip.as_ref().map(MetadataFlip::to_string));
-        self.unfinished_replacement().or(repair).or_else(|| self.operator.unfinished_mistake())
+        let operation =
+            self.unfinished_replacement().or(repair).or_else(|| self.operator.unfinished_mistake());
+        operation.or_else(|| self.unfinished_purge())
     }
 
     /// Returns the machines that belong to the cluster, with their indexes.
@@ -694,8 +702,10 @@ impl World {
         self.after_disk_work(index);
     }
 
-    /// Handles a planned crash or a process exit that the preceding work has triggered.
+    /// Checks the trash, and handles a planned crash or a process exit that the preceding work has triggered.
     fn after_disk_work(&mut self, index: usize) {
+        self.check_trash(index);
+
         let machine = &mut self.machines[index];
         if let Some(planned_crash) =
             machine.planned_crash.filter(|planned_crash| machine.disk.operations() >= planned_crash.operation)

@@ -9,7 +9,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use super::{BASE_OFFSET, Corruption, Kind, LEADER_EPOCH};
 use crate::faults::ClusterFault;
 use crate::kernel::Kernel;
-use crate::workload::{ARCHIVE, PARCELS, PROFILES, ZEROS_SIZE, may_have_gaps};
+use crate::workload::{ARCHIVE, DRAFTS, PARCELS, PROFILES, ZEROS_SIZE, may_have_gaps};
 use crate::world::World;
 
 /// Number of leader epochs that may begin between the choice of a batch and the start of its broker.
@@ -42,7 +42,12 @@ impl World {
         let mut replicas = Vec::new();
         for status in machine.process.as_ref()?.replica_statuses() {
             let Some(topic) = image.topics.by_id(status.partition.topic_id) else { continue };
-            let weight = if [PARCELS, PROFILES].contains(&&*topic.name) { 4 } else { 1 };
+            let weight = match &*topic.name {
+                PARCELS | PROFILES => 4,
+                // The check of the repair finds a replica by its name, which other topics take in between.
+                DRAFTS => 0,
+                _ => 1,
+            };
             replicas.extend(std::iter::repeat_n((&*topic.name, status), weight));
         }
         let (topic, status) = *replicas.get(sim.index(replicas.len()))?;

@@ -20,7 +20,7 @@ use crate::invariants::{InvariantChecker, synced_metadata_end};
 use crate::kernel::{MS, Phase, SECOND};
 use crate::machine::{DesiredState, Machine, Quorum, VOTERS_MAX};
 use crate::workload::recovered::{self, Served};
-use crate::workload::{CHURNED, TOPICS};
+use crate::workload::{CHURNED, DRAFTS, TOPICS};
 use crate::world::World;
 
 /// Maximum duration of a stage, in nanoseconds.
@@ -145,7 +145,9 @@ impl World {
                     sim.spawn("adopt", recovered::adopt(self.context.clone(), self.segment_events()));
                 }
                 // The guide says to repeat the deletions that were made after the backup.
-                let topics = vec![DeleteTopicState { name: Some(CHURNED.to_owned()), ..Default::default() }];
+                let deletion =
+                    |name: &str| DeleteTopicState { name: Some(name.to_owned()), ..Default::default() };
+                let topics = vec![deletion(CHURNED), deletion(DRAFTS)];
                 self.spawn_request(
                     DeleteTopicsRequest { topics, timeout_ms: 5_000, ..Default::default() },
                     drop,

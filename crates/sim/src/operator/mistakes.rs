@@ -284,7 +284,8 @@ impl World {
         let id = BrokerId(node as i32 + 1);
         let present = LOG_DIRS.map(|dir| machine.disk.contents(&Path::new(dir).join("meta.properties")));
         let present = String::from_utf8_lossy(&present.map(Option::unwrap_or_default).concat()).into_owned();
-        let partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+        let topics = image.topics.iter().chain(image.trash.entries().map(|entry| &entry.topic));
+        let partitions = topics.flat_map(|topic| topic.partitions.values());
         let named = partitions.filter_map(|it| it.directory(id));
         machine.lost_dir_ids.extend(named.map(|it| it.to_string()).filter(|it| !present.contains(it)));
     }

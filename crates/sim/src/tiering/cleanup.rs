@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use ottla_metadata::image::ConfigResource;
 use ottla_protocol::record::{batches, records};
-use ottla_protocol::types::{Offset, Uuid};
+use ottla_protocol::types::{Offset, PartitionId, Uuid};
 use ottla_storage::checkpoint::read_epochs;
-use ottla_storage::remote::RemoteSegment;
 use ottla_storage::remote::record::{SegmentEvent, SegmentState};
+use ottla_storage::remote::{RemotePartition, RemoteSegment};
 
 use super::invariants::{TieringChecker, is_complete};
 use super::view::{Replica, View};
@@ -28,6 +28,15 @@ impl TieringChecker {
         for (segment, state) in segments.values().filter(|(_, state)| *state != SegmentState::DeleteFinished)
         {
             let stem = format!("{}{:020}-{}", segment.partition.dir(""), segment.start_offset.0, segment.id);
+            if view.image.trash.contains(segment.partition.id.topic_id) {
+                let is_needed = *state == SegmentState::CopyFinished
+                    && segment.end_offset > self.kept_start(segment.partition.id);
+                if is_needed && !is_complete(&objects, &stem) {
+                    return Some(format!("{stem} is in the trash, and not readable"));
+                }
+                continue;
+            }
+
             let leader = replicas.iter().find(|it| it.status.is_leader && it.partition == segment.partition);
             if leader.is_none_or(|leader| segment.end_offset <= leader.status.log_start_offset) {
                 return Some(format!("{stem} is {state:?}, and its records are deleted"));
@@ -44,8 +53,10 @@ impl TieringChecker {
             return Some(reason);
         }
         stems.sort_unstable();
+        // A partition in the trash has no leader that could sweep it, so it keeps all objects until its purge.
+        let trash_dirs = trash_dirs(view);
         let is_used = |key: &str| match key.rsplit_once('.') {
-            _ if key.starts_with("_ottla/") => true,
+            _ if key.starts_with("_ottla/") || trash_dirs.iter().any(|dir| key.starts_with(dir)) => true,
             Some((_, "log-start")) => replicas.iter().any(|it| key.starts_with(&it.partition.dir(""))),
             Some((stem, _)) => stems.binary_search_by(|it| it.as_str().cmp(stem)).is_ok(),
             None => false,
@@ -104,6 +115,18 @@ impl TieringChecker {
         })?;
         Some(format!("{replica} has the wrong leader epoch for the remote batch at {offset}: {epochs:?}"))
     }
+}
+
+/// Returns the store's directories of the partitions in the trash.
+fn trash_dirs(view: &View<'_>) -> Vec<String> {
+    let mut dirs = Vec::new();
+    for topic in view.image.trash.entries().map(|entry| &entry.topic) {
+        for index in topic.partitions.keys() {
+            let id = PartitionId { topic_id: topic.id, partition: *index };
+            dirs.push(RemotePartition { topic: topic.name.to_string().into(), id }.dir(""));
+        }
+    }
+    dirs
 }
 
 /// Returns the offset below which a replica's records are copied or deleted.

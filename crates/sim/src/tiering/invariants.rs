@@ -17,7 +17,8 @@ use crate::invariants::local_start;
 use crate::kernel::{Kernel, MS};
 use crate::machine::EPOCH;
 use crate::process::Process;
-use crate::workload::{ARCHIVE, CHURNED, mirror};
+use crate::trash::has_topic;
+use crate::workload::{ARCHIVE, mirror};
 
 /// Checker of the invariants of tiered storage, with the states that it has observed.
 #[derive(Default)]
@@ -89,8 +90,8 @@ impl TieringChecker {
         self.record_archive(view, &replicas, &objects, history);
         self.check_log_starts(view, history);
         for replica in &replicas {
-            // The only nodes that know of that topic's deletion may be down.
-            if &*replica.partition.topic != CHURNED {
+            // The only nodes that know that the topic is erased may be down.
+            if has_topic(&view.sim.image.borrow(), replica.partition.id.topic_id) {
                 self.check_coverage(replica, &objects, history);
             }
             self.check_copies(replica, history);

@@ -63,6 +63,12 @@ impl Transactional {
         }
     }
 
+    /// Returns the header fields of a batch of the current transaction.
+    pub const fn sender(&self, base_sequence: i32) -> Sender {
+        let Self { producer_id, producer_epoch, .. } = *self;
+        Sender { producer_id, producer_epoch, base_sequence, is_transactional: true }
+    }
+
     /// Sends one batch until it is acknowledged. Errors: the transaction cannot continue.
     pub async fn send(
         &mut self,
@@ -85,8 +91,7 @@ impl Transactional {
         let base_sequence = self.sequences.get(topic_partition).copied().unwrap_or(0);
         let producer_id = self.producer_id;
         let producer_epoch = self.producer_epoch;
-        let sender = Sender { producer_id, producer_epoch, base_sequence, is_transactional: true };
-        let records = build(sender);
+        let records = build(self.sender(base_sequence));
         loop {
             let (topic_id, node) = client.leader(&topic_partition.0, topic_partition.1).await;
             let request = ProduceRequest {
