@@ -12,7 +12,7 @@ use ottla_storage::remote::{RemotePartition, RemoteSegment};
 
 use super::invariants::{TieringChecker, is_complete};
 use super::view::{Replica, View};
-use crate::workload::is_tiered;
+use crate::workload::{DRAFTS, is_tiered};
 
 /// The remote segments and their states, by id.
 pub(super) type Segments = BTreeMap<Uuid, (Arc<RemoteSegment>, SegmentState)>;
@@ -57,6 +57,7 @@ impl TieringChecker {
         let trash_dirs = trash_dirs(view);
         let is_used = |key: &str| match key.rsplit_once('.') {
             _ if key.starts_with("_ottla/") || trash_dirs.iter().any(|dir| key.starts_with(dir)) => true,
+            Some((_, "log-start")) if is_unknown_draft(key, &segments) => true,
             Some((_, "log-start")) => replicas.iter().any(|it| key.starts_with(&it.partition.dir(""))),
             Some((stem, _)) => stems.binary_search_by(|it| it.as_str().cmp(stem)).is_ok(),
             None => false,
@@ -115,6 +116,14 @@ impl TieringChecker {
         })?;
         Some(format!("{replica} has the wrong leader epoch for the remote batch at {offset}: {epochs:?}"))
     }
+}
+
+/// Returns `true` for a key of a partition of the topic `drafts` that has never had a remote segment. The
+/// brokers find the objects of a deleted topic by the records of its segments. So with or without the trash,
+/// the log start offset that a DeleteRecords request has stored for such a partition stays.
+fn is_unknown_draft(key: &str, segments: &Segments) -> bool {
+    key.starts_with(DRAFTS)
+        && segments.values().all(|(segment, _)| !key.starts_with(&segment.partition.dir("")))
 }
 
 /// Returns the store's directories of the partitions in the trash.
