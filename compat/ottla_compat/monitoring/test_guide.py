@@ -33,7 +33,7 @@ TESTED_IN_RUST = {
 WITHOUT_COMMAND = """
     audit_not_copied protection_ignored stale_samples stopped_writes usage_not_saved
     balancer_failing cannot_create_topic cluster_id_mismatch delay_blocked delay_late disk_offline
-    stuck_rebalance
+    stuck_rebalance audit_events_not_written
     certificate_expired certificate_expiring client_certificate_expiring connection_churn failed_handshakes
     failed_logins invalid_frames limited_connections listener_full token_expiring wrong_advertised_address
     disk_stalled duplicate_node_id early_fence false_fence mirror_not_synchronized no_controller

@@ -9,6 +9,7 @@ use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::budget::{Budget, Tenant};
 use ottla_protocol::record::reader::RecordReader;
 
+use crate::audit_queue::AuditQueue;
 use crate::budget::cleaner_threads::CleanerThreads;
 use crate::budget::pacer::Pacer;
 use crate::quota::client::ClientQuotaUsage;
@@ -35,6 +36,8 @@ pub struct BrokerBudgets {
     pub service_hold: ServiceHold,
     /// The usage of topics and other resources that waits for the monitor.
     pub usage: UsageCollector,
+    /// The audit events that wait for the audit topic.
+    pub audit: AuditQueue,
     /// The clients that send telemetry.
     pub(crate) client_instances: ClientInstances,
     /// Bytes of client telemetry that waits for the monitor.
@@ -92,7 +95,7 @@ impl BrokerBudgets {
     /// Creates unused budgets for a process with the given memory.
     #[must_use]
     pub fn new(process_memory: ProcessMemory) -> Self {
-        Self { process_memory, ..Self::default() }
+        Self { process_memory, audit: AuditQueue::new(process_memory.for_audit()), ..Self::default() }
     }
 
     /// Returns a reader of batches of up to `size_max` decompressed bytes, which charges `tenant`.
@@ -108,6 +111,7 @@ impl BrokerBudgets {
         let count = |value: i32| usize::try_from(value).unwrap_or(0);
         let slots = config.network.fetch_session_cache_slots;
         let share_slots = config.share_groups.sessions_max;
+        let (audit_bytes, audit_bytes_max) = self.audit.change_budget();
         let table = [
             (
                 "coordinator_bytes",
@@ -124,6 +128,7 @@ impl BrokerBudgets {
                 memory.for_connections(config) / 2,
                 Some("ottla.memory.max.bytes"),
             ),
+            ("audit_bytes", audit_bytes, audit_bytes_max, None),
             ("queue_bytes", &self.queue_bytes, memory.for_queues(), None),
             ("response_bytes", &self.response_bytes, memory.for_responses(), None),
             ("validation_bytes", &self.validation_queue_bytes, memory.for_validation(), None),
@@ -215,6 +220,11 @@ impl ProcessMemory {
     /// Limit of the bytes of [`BrokerBudgets::usage`].
     pub(crate) fn for_usage(self) -> usize {
         self.0 / 64
+    }
+
+    /// Limit of the changes in [`BrokerBudgets::audit`].
+    pub(crate) fn for_audit(self) -> usize {
+        self.0 / 128
     }
 
     /// Limit of [`BrokerBudgets::metadata_bytes`]. A node holds several copies during a snapshot.

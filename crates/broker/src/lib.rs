@@ -6,6 +6,7 @@
 //! socket, spawns or sleeps: the host performs their [`effects`](message), and delivers the results as
 //! inputs.
 
+pub mod audit_queue;
 pub mod budget;
 mod cluster_id;
 pub mod config;

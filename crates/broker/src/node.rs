@@ -227,7 +227,8 @@ impl Node {
         let NodeParts { shard_count, metadata_dir, .. } = parts;
         let budgets = BrokerBudgets::new(parts.process_memory);
         let bytes_after_snapshot = control.bytes_after_snapshot();
-        let authorizer = Authorizer::unloaded(&config).with_local_acls(|| control.local_acls());
+        let authorizer =
+            Authorizer::unloaded(&config, &budgets.audit).with_local_acls(|| control.local_acls());
         let phase = if controller_channel.is_some() { Phase::Joining } else { Phase::Starting };
         let sends_heartbeats = controller_channel.is_some() && config.node.roles.broker;
         let trust =
@@ -380,7 +381,7 @@ impl Node {
         }
         self.now = now;
         self.clock.trust.observe(now);
-        self.authorizer.tick(now.mono);
+        self.authorizer.tick(now);
         self.log_session();
         let handled = match input {
             NodeInput::FromShard(NodeMessage::Request(request)) => self.request(request),
@@ -643,6 +644,7 @@ impl Node {
             match event {
                 QuorumEvent::Send(request) => self.effects.push_back(NodeEffect::SendToPeer(request)),
                 QuorumEvent::Respond(response) => self.effects.push_back(NodeEffect::Respond(response)),
+                QuorumEvent::Audited { event, context } => self.record_change(*event, &context),
                 QuorumEvent::Fetched(batch) => {
                     // A replaced voter must not acknowledge these records in its successor's name.
                     self.check_fetched_registrations(&batch)?;

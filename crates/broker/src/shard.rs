@@ -196,6 +196,8 @@ impl Shard {
     /// Errors: the configs contradict each other.
     pub fn new(setup: ShardSetup, now: Now) -> Result<Self, StaticConfigError> {
         let config = Arc::new(setup.config_source.broker_at_start(&setup.image)?);
+        setup.budgets.audit.configure(&config);
+
         let cx = ShardContext {
             id: setup.id,
             shard_count: setup.shard_count.max(1),
@@ -206,8 +208,8 @@ impl Shard {
             schemas: setup.schemas,
             // The shard of the controller listeners starts before the node has caught up with the log.
             authorizer: match setup.id.0 < setup.shard_count.max(1) {
-                true => Authorizer::new(&config, &setup.image),
-                false => Authorizer::unloaded(&config),
+                true => Authorizer::new(&config, &setup.image, &setup.budgets.audit),
+                false => Authorizer::unloaded(&config, &setup.budgets.audit),
             },
             config,
             source: setup.config_source,
@@ -278,7 +280,7 @@ impl Shard {
     ) -> Dispatch {
         let start = sink.bytes.len();
         let first_effect = self.cx.rpc.effect_count();
-        self.cx.authorizer.tick(now.mono);
+        self.cx.authorizer.tick(now);
         self.cx.rejections.tick(now.mono);
         let dispatch = api::pipeline::process(&mut self.apis(), connection, request, frame, sink, now);
         self.dispatch_events(now);
@@ -596,7 +598,7 @@ impl Shard {
                         self.coordinators.on_share_job_done(partition, job, outcomes, now);
                     }
                     ShareEvent::Summaries { waiter, summaries } => {
-                        api::share::offsets::on_summaries(&mut self.apis(), waiter, summaries);
+                        api::share::on_summaries(&mut self.apis(), waiter, summaries, now);
                     }
                 }
             } else {
@@ -639,7 +641,7 @@ impl Shard {
             }
             RpcEvent::FanOutCompleted { id, purpose, responses } => match purpose {
                 FanOutPurpose::Delayed(waiter) => delayed::on_fan_out_completed(apis, waiter, responses, now),
-                FanOutPurpose::Coordinators => api::coordinators::finish(apis, id, responses),
+                FanOutPurpose::Coordinators => api::coordinators::finish(apis, id, responses, now),
                 FanOutPurpose::Persister(part) => {
                     apis.share.on_local_states(apis.cx, apis.replicas, part, responses, now)
                 }
@@ -840,6 +842,7 @@ impl Shard {
         changes.deleted_topics.keys().for_each(|id| self.cx.topic_metrics.remove(*id));
         self.api.on_metadata(&self.cx, changes);
         self.replicas.apply_metadata(&mut self.cx, changes, now);
+        self.cx.budgets.audit.configure(&self.cx.config);
         self.dispatch_events(now);
         if changes.acls && self.cx.authorizer.is_enabled() {
             delayed::end_revoked_fetches(&mut self.apis(), now);
@@ -858,6 +861,7 @@ impl Shard {
         if self.replicas.tick(&mut self.cx, now) && !self.cx.is_stopping {
             api::evict_idle(&mut self.apis(), now);
             self.coordinators.evict_members(&self.cx, now);
+            self.cx.budgets.audit.tick(now.mono);
         }
         self.remote.apply_late_configs(&mut self.replicas);
         self.remote.run(&mut self.cx, &mut self.replicas, now);
@@ -867,7 +871,7 @@ impl Shard {
         if let Some((partition, backup)) = self.coordinators.collect_offsets(&mut self.offsets_collector) {
             self.remote.back_up_offsets(&mut self.cx, partition, backup, now);
         }
-        self.cx.authorizer.tick(now.mono);
+        self.cx.authorizer.tick(now);
         self.cx.rejections.tick(now.mono);
         self.cx.rpc.fail_unsent();
         self.cx.topic_creation.expire_failures(now.mono);

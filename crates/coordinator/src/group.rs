@@ -33,7 +33,7 @@ pub use interface::{
     BatchContents, Effect, GroupRequest, GroupResponse, Input, OffsetFetch, RequestContext, Requester,
     StreamsHeartbeat, TxnMarker, TxnResult,
 };
-pub use offsets::commit_condition;
+pub use offsets::{AUDITED_PARTITIONS_MAX, commit_condition, confirmed_events};
 pub use rebalances::{RebalanceCause, RebalanceEvent, RebalanceHistory};
 pub use records::LoadError;
 pub use share::{ShareJob, ShareJobToken, ShareOperation};

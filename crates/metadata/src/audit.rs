@@ -138,6 +138,13 @@ impl Event {
         Self { outcome: Outcome::Failure, detail: Some(cause.into()), count: lost_count, ..event }
     }
 
+    /// Returns the event of a change whose request has failed after its write began, such as by a timeout.
+    #[must_use]
+    pub fn with_unknown_effect(self) -> Self {
+        let detail = Some("the request has failed, but may have taken effect".to_owned());
+        Self { outcome: Outcome::Failure, detail, ..self }
+    }
+
     /// Writes the event to the node's log, at the level INFO. The line has only the first changes.
     pub fn log(&self) {
         let changes = self.changes.iter().take(LOGGED_CHANGES_MAX);

@@ -273,7 +273,7 @@ fn count_software(counts: &mut SoftwareCounts, connection: &ConnectionSample) {
 /// default list, and never from the diagnosis.
 fn origin(sources: &Sources, connection: &ConnectionSample) -> Origin {
     let is_internal_name = |name: &str| {
-        ["console", "delay", "join", "monitor", "node", "registry", "usage"].contains(&name)
+        ["audit", "console", "delay", "join", "monitor", "node", "registry", "usage"].contains(&name)
             || name.parse::<u32>().is_ok()
     };
     let is_internal = connection.is_inter_broker

@@ -11,6 +11,7 @@
 //! [`ottla_reports::Cluster`], a client that queries the monitors of all nodes.
 
 pub mod audit_copier;
+mod audit_writer;
 mod balancer;
 mod budgets;
 mod clients;
@@ -53,6 +54,7 @@ pub mod usage_history;
 mod usage_table;
 mod viewer;
 
+pub use self::audit_writer::AuditWriterState;
 pub use self::clusters::{Clusters, Unreachable};
 pub use self::host::{Host, ShardReader, ShardRequest};
 pub use self::monitor::Monitor;

@@ -60,6 +60,8 @@ pub struct Monitor {
     pub usage_history: crate::usage_history::UsageHistory,
     /// The state of the audit log's copier.
     pub audit_copier: crate::audit_copier::CopierStatus,
+    /// The state of the service that writes the node's audit queue.
+    pub audit_writer: crate::AuditWriterState,
     pub(crate) balancer: Mutex<Option<BalancerReport>>,
     /// Allows one blocking thread to encode the responses of the registry.
     encodings: Semaphore,
@@ -82,6 +84,7 @@ impl Monitor {
             mirrors: Default::default(),
             usage_history: Default::default(),
             audit_copier: Default::default(),
+            audit_writer: Default::default(),
             balancer: Mutex::default(),
             encodings: Semaphore::new(1),
         })
@@ -281,6 +284,7 @@ impl Monitor {
                     connections::findings(self, viewer),
                     expiry::findings(self, viewer),
                     budgets::findings(&self.sources, viewer),
+                    self.audit_writer.findings(&self.sources, viewer),
                     balancer::findings(self, viewer),
                     crate::registry::findings(self, viewer),
                     crate::topic_rules::findings(&self.sources, viewer),

@@ -100,6 +100,18 @@ pub fn needs(request: &Request) -> Needs {
     }
 }
 
+/// Returns the subject in the path of `request`, or an empty string if it has none.
+#[must_use]
+pub fn subject_of(request: &Request) -> String {
+    let target = Target::parse(&request.path);
+    match &*target.segments() {
+        ["subjects" | "config" | "mode", name, ..] | ["compatibility", "subjects", name, ..] => {
+            subject::qualify(&target.context, name)
+        }
+        _ => String::new(),
+    }
+}
+
 /// Handles a request. Unless it [needs](needs) only an index, this may block for seconds.
 #[must_use]
 pub fn decide(state: &State, request: &Request, caller: &Caller<'_>, workers: &Workers) -> Decision {

@@ -12,6 +12,7 @@
 
 pub mod api;
 mod attributes;
+pub mod audit;
 mod client;
 mod decimal;
 pub mod filter;

@@ -5,6 +5,7 @@
 //! repeated.
 
 mod audit_copier;
+pub mod audit_writer;
 mod balancer;
 mod delays;
 pub mod http;
@@ -56,8 +57,9 @@ struct Definition {
     run: fn(Context) -> LocalBoxFuture<'static, ()>,
 }
 
-const SERVICES: [Definition; 7] = [
+const SERVICES: [Definition; 8] = [
     audit_copier::SERVICE,
+    audit_writer::SERVICE,
     balancer::SERVICE,
     delays::SERVICE,
     mirrors::SERVICE,

@@ -7,6 +7,7 @@
 //! ```
 //! It reads nothing until its first use.
 
+mod audit;
 mod reader;
 mod writer;
 
@@ -34,11 +35,13 @@ use ottla_protocol::record::RecordView;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_registry::Registry;
 use ottla_registry::api::{self, ApiError, Caller, Code, Decision, Needs, Request, Response};
+use ottla_registry::record::Record;
 use ottla_registry::state::State;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use self::audit::PendingEvents;
 use super::{Context, Definition};
 use crate::http::{Api, ApiRequest, Listener, RequestMemory, Requester};
 
@@ -51,6 +54,8 @@ pub(super) const SERVICE: Definition = Definition {
 
 /// The client id of the registry's connections, and of the quota of its writes for a user.
 const CLIENT_ID: &str = "ottla-registry";
+/// The HTTP status of a request that the ACLs deny.
+const DENIED_STATUS: u16 = 403;
 /// Maximum time for one request. It is below the timeout of a query.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time after which a read uses the schemas that the node has, although there may be newer ones.
@@ -299,7 +304,8 @@ impl Service {
         // Every other request can be repeated with the same result, even a registration.
         let is_refusable = request.method != "DELETE";
 
-        let result = timeout(CALL_TIMEOUT, self.respond(Arc::new((request, requester)))).await;
+        let call = Arc::new((request, requester));
+        let result = timeout(CALL_TIMEOUT, self.respond(Arc::clone(&call))).await;
         let timed_out = || {
             let cause = self
                 .shared
@@ -311,6 +317,11 @@ impl Service {
                 .error(format!("The operation timed out, and a change may still take effect: {cause}"))
         };
         let response = result.unwrap_or_else(|_| Err(timed_out())).unwrap_or_else(Response::from);
+
+        if response.status == DENIED_STATUS {
+            let (request, requester) = &*call;
+            audit::record_denial(&self.monitor.sources, request, requester);
+        }
 
         let size = response.body.len();
         if is_refusable && size > RequestMemory::BASE_SIZE {
@@ -398,11 +409,26 @@ impl Service {
                 }
             }
 
-            if decision.records.is_empty() || self.write(&snapshot, &decision.records).await? {
+            if decision.records.is_empty()
+                || self.write_audited(requester, &snapshot, &decision.records).await?
+            {
                 return Ok(decision.response);
             }
             self.refreshed().await;
         }
+    }
+
+    /// Like [`Self::write`], and records the audit events of `requester`.
+    async fn write_audited(
+        &self,
+        requester: &Requester,
+        snapshot: &Snapshot,
+        records: &[Record],
+    ) -> Result<bool, ApiError> {
+        let events = PendingEvents::new(&self.monitor.sources, requester, &snapshot.state, records);
+        let result = self.write(snapshot, records).await;
+        events.finish(matches!(result, Ok(true)));
+        result
     }
 
     fn as_caller<T>(&self, requester: &Requester, work: impl FnOnce(&Caller<'_>) -> T) -> T {

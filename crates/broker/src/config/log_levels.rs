@@ -140,6 +140,14 @@ impl LogLevels {
         list
     }
 
+    /// Returns the levels of the root and of the loggers that do not inherit theirs.
+    pub(crate) fn own_levels(&self) -> BTreeMap<&'static str, LogLevel> {
+        let levels = self.lock();
+        let mut own = levels.own.clone();
+        own.insert(ROOT_LOGGER, levels.root);
+        own
+    }
+
     /// Validates a change. Errors: the logger or the level does not exist, or the change deletes the root
     /// level.
     pub fn check(&self, logger: &str, change: LevelChange<'_>) -> Result<(), ApiError> {

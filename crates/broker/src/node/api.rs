@@ -7,6 +7,7 @@ mod cluster;
 mod configs;
 mod delegation_tokens;
 mod features;
+mod local_changes;
 mod quorum;
 mod reassignments;
 pub(super) mod tls_validation;
@@ -14,7 +15,7 @@ pub(super) mod tls_validation;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_metadata::audit::{Author, Operation, Origin};
+use ottla_metadata::audit::{Operation, Origin};
 use ottla_metadata::config::mirrors::check_synchronizer;
 use ottla_metadata::controller::{Controller, Outcome, RequestContext};
 use ottla_metadata::image::ClientQuotaType;
@@ -38,6 +39,7 @@ use ottla_protocol::wire::{Reader, Writer};
 
 use super::controller::{QuorumController, with_context};
 use super::{Node, NodeEffect, NodeFailure, Phase};
+use crate::audit_queue::author_of;
 use crate::message::{NodeRequest, NodeResponse, ProducerIdBlock};
 use crate::node::forward::envelope;
 use crate::quota::client::QuotaAccount;
@@ -167,19 +169,6 @@ fn is_served_by_any_node(api: ApiKey) -> bool {
             | ApiKey::DescribeCluster
             | ApiKey::DescribeDelegationToken
     )
-}
-
-/// Returns the client of `request`, also if another broker has forwarded it.
-fn author_of(request: &NodeRequest) -> Author {
-    let context = &request.context;
-    if context.principal == crate::security::Principal::Internal {
-        return Author::service("broker");
-    }
-    Author {
-        principal: context.principal.to_string(),
-        address: Some(context.client_address),
-        client_id: context.client_id.as_deref().map(str::to_owned),
-    }
 }
 
 /// Encodes a complete response frame. Returns `None` if the response is too large for a frame.
@@ -408,9 +397,15 @@ impl Node {
         is_from_client: bool,
     ) -> Result<(), NodeFailure> {
         let local = self.local_configs(&request, is_from_client);
+        let sender = request.context.clone();
+        let previous_levels = self.log_levels.own_levels();
+
         let decided = self.decide(request, |controller, request, context| {
             configs::incremental_alter_configs(controller, &local, request, context)
         });
+
+        // This comes first, because the new filter may suppress the event's line in the log.
+        self.record_logger_changes(&previous_levels, &sender);
         self.effects.extend(self.log_levels.take_directives().map(NodeEffect::SetLogFilter));
         decided
     }
@@ -541,7 +536,7 @@ impl Node {
         outcome.response.set_throttle_time_ms(quota.throttle_time_ms().max(throttle_ms));
         let latest = self.control.as_ref().expect("the metadata log is open").controller.image();
         let is_allowed = self.size_limit.allows(&outcome.records, &sender, latest, now.mono);
-        let origin = Origin { author: author_of(&request), operation };
+        let origin = Origin { author: author_of(&request.context), operation };
         let Some((response, end_offset)) =
             is_allowed.then(|| self.append_for(&sender, &origin, outcome)).flatten()
         else {

@@ -114,6 +114,13 @@ pub(crate) enum QuorumEvent {
     Send(PeerRequest),
     /// Send the response to a request from another replica or an administrator.
     Respond(NodeResponse),
+    /// Record the audit event of a change of the voters.
+    Audited {
+        /// The event.
+        event: Box<ottla_metadata::audit::Event>,
+        /// The context of the request.
+        context: Box<crate::request::RequestContext>,
+    },
     /// A batch from the leader was appended. It may still be truncated.
     Fetched(LoadedBatch),
     /// The log was truncated to this offset.

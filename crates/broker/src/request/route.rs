@@ -9,8 +9,10 @@ use ottla_protocol::api::{ApiKey, Listener};
 use crate::security::authorizer::{Permission, ResourceType};
 use crate::security::operations::AclOperation;
 
+mod auditing;
 mod handlers;
 
+pub use auditing::{Auditing, auditing};
 pub(crate) use handlers::{
     GroupApi, Handler, NodeApi, ShardApi, ShareApi, ShareStateApi, SplitApi, TransactionApi,
 };

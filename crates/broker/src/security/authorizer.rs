@@ -14,13 +14,15 @@ use ottla_metadata::config::mirrors::is_mirror_client;
 use ottla_metadata::config::queues::DELAY_CLIENT_ID;
 use ottla_metadata::config::{AuthorizerConfig, BrokerConfig};
 use ottla_metadata::image::{AclsImage, MetadataImage};
+use ottla_metadata::node_topics::AUDIT_TOPIC;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::time::Monotonic;
+use ottla_protocol::time::Now;
 
 use super::Principal;
 use super::operations::AclOperation;
+use crate::audit_queue::AuditQueue;
 use crate::request::RequestContext;
 pub(crate) use audit::TARGET as AUDIT_TARGET;
 use audit::{AuditLog, Event};
@@ -52,17 +54,17 @@ struct Policy {
 
 impl Authorizer {
     /// Creates an authorizer with the ACLs of `image`.
-    pub fn new(config: &BrokerConfig, image: &MetadataImage) -> Self {
-        let mut authorizer = Self::unloaded(config);
+    pub fn new(config: &BrokerConfig, image: &MetadataImage, audit_queue: &AuditQueue) -> Self {
+        let mut authorizer = Self::unloaded(config, audit_queue);
         authorizer.update(image);
         authorizer
     }
 
     /// Creates an authorizer that allows only super users until the first [`Self::update`].
-    pub fn unloaded(config: &BrokerConfig) -> Self {
+    pub fn unloaded(config: &BrokerConfig, audit_queue: &AuditQueue) -> Self {
         Self(config.authorizer.is_enabled.then(|| {
             let config = Arc::new(config.authorizer.clone());
-            let audit_log = Arc::default();
+            let audit_log = Arc::new(AuditLog::new(audit_queue.clone()));
             Arc::new(Policy { config, acls: None, local_acls: None, is_from_client: false, audit_log })
         }))
     }
@@ -105,8 +107,8 @@ impl Authorizer {
         }
     }
 
-    /// Advances the rate limit of the audit log.
-    pub fn tick(&self, now: Monotonic) {
+    /// Advances the rate limit of the audit log, and sets the time of the following denials.
+    pub fn tick(&self, now: Now) {
         if let Some(policy) = &self.0 {
             policy.audit_log.tick(now);
         }
@@ -195,7 +197,7 @@ impl Authorizer {
         resource_type: ResourceType,
         name: &str,
     ) -> bool {
-        self.check(&Event { context, operation, resource_type, name: Some(name) }, AuditLog::access)
+        self.check_access(&Event { context, operation, resource_type, name: Some(name) })
     }
 
     /// Like [`Self::authorize`], for filtering a list or for a permission that has an alternative. A denial
@@ -217,7 +219,7 @@ impl Authorizer {
         operation: AclOperation,
         resource_type: ResourceType,
     ) -> bool {
-        self.check(&Event { context, operation, resource_type, name: None }, AuditLog::access)
+        self.check_access(&Event { context, operation, resource_type, name: None })
     }
 
     /// Returns the `AuthorizedOperations` bit field of a resource. Source: KIP-430.
@@ -236,6 +238,15 @@ impl Authorizer {
     /// Returns the policy that applies to the request, or `None` if it is allowed everything.
     fn policy(&self, context: &RequestContext) -> Option<&Policy> {
         self.0.as_deref().filter(|_| context.principal != Principal::Internal)
+    }
+
+    fn check_access(&self, event: &Event<'_>) -> bool {
+        let is_allowed = self.check(event, AuditLog::access);
+        if !is_allowed && let Some(policy) = &self.0 {
+            let tenant = self.tenant(&event.context.principal, event.context.client_address);
+            policy.audit_log.record_denial(event, &tenant);
+        }
+        is_allowed
     }
 
     fn check(&self, event: &Event<'_>, log: fn(&AuditLog, &Event<'_>, Rule<'_>)) -> bool {
@@ -287,16 +298,19 @@ fn is_change_by_node(api: ApiKey) -> bool {
     matches!(api, ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter | ApiKey::IncrementalAlterConfigs)
 }
 
-/// Returns `true` for an access that a node needs to join its cluster, to release delayed records or to
-/// mirror. Granting
-/// it with ClusterAction adds no power: that permission already allows to fetch every partition, and to send
-/// an Envelope to a controller.
+/// Returns `true` for an access that a node needs to join its cluster, to release delayed records, to
+/// mirror or to write audit events. Granting it with ClusterAction adds no power: that permission already
+/// allows to fetch every partition, and to send an Envelope to a controller.
 fn is_needed_by_node(event: &Event<'_>) -> bool {
     if event.context.client_id.as_deref().is_some_and(is_mirror_client) {
         return true;
     }
     match event.context.api_key {
         ApiKey::DescribeTopicPartitions => event.operation == AclOperation::Describe,
+        ApiKey::InitProducerId => {
+            event.operation == AclOperation::IdempotentWrite
+                && event.context.client_id.as_deref() == Some(AUDIT_TOPIC.client_id)
+        }
         ApiKey::Metadata
         | ApiKey::Fetch
         | ApiKey::OffsetForLeaderEpoch

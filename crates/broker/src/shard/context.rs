@@ -41,6 +41,7 @@ use crate::shard::rpc::fan_out::{CoordinatorRequest, SubResponse};
 use crate::shard::rpc::fetch::TopicKey;
 use crate::shard::rpc::outbound::OutboundRequestKind;
 
+mod audit;
 mod lease;
 mod pauses;
 mod topic_creation;
@@ -198,6 +199,13 @@ impl ShardContext {
         let topic = self.image.topics.by_name(topic).ok_or(ErrorCode::NOT_COORDINATOR)?;
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         if count == 0 { Err(ErrorCode::NOT_COORDINATOR) } else { Ok(partition_for(key, count)) }
+    }
+
+    /// Returns `true` if the metadata image has this broker as the coordinator of `group`.
+    pub fn is_group_coordinator(&self, group: &str) -> bool {
+        let leader =
+            self.group_partition(group).ok().and_then(|index| self.leader_of(CONSUMER_OFFSETS, index));
+        leader == Some(self.identity.node_id)
     }
 
     /// Returns the broker that coordinates a transactional id, if there is one.

@@ -21,6 +21,7 @@ use ottla_coordinator::group::{
 };
 use ottla_coordinator::share_state::ShareStateCoordinator;
 use ottla_coordinator::transaction::TransactionCoordinator;
+use ottla_metadata::audit::{Author, Event};
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_protocol::backoff::ExponentialBackoff;
@@ -45,7 +46,7 @@ use crate::shard::job::Job;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::{LogState, Partition};
 use crate::shard::rpc::ShardEffect;
-use crate::shard::rpc::fan_out::{CoordinatorRequest, SubResponse};
+use crate::shard::rpc::fan_out::{CoordinatorRequest, Sender, SubResponse};
 
 mod batch;
 mod consumer_groups;
@@ -112,6 +113,10 @@ trait Coordinator: Sized {
     );
     /// Sets the sender of the following requests, if the state that they create is charged to it.
     fn set_sender(&mut self, _sender: Tenant) {}
+    /// Returns the audit events that `request` would have if it succeeded now.
+    fn expected_events(&self, _request: &Self::Request, _author: &Author, _now: Now) -> Vec<Event> {
+        Vec::new()
+    }
     /// Returns `true` if the pending effects must be performed before the next request.
     fn is_urgent(&self) -> bool {
         false
@@ -167,7 +172,7 @@ trait Coordinator: Sized {
 struct CoordinatorRequestPart<C: Coordinator> {
     /// The receiver of the response.
     reply_to: RequestId,
-    sender: Tenant,
+    sender: Sender,
     context: C::Context,
     partition: i32,
     request: C::Request,
@@ -187,6 +192,8 @@ pub(crate) struct CoordinatorRuntime {
     producer_ids: ProducerIds,
     /// The requests that coordinators are handling, by token, each with the memory reserved for its response.
     in_flight: BTreeMap<u64, (RequestId, Option<Reservation>)>,
+    /// The expected audit events of those requests that have any, each with the tenant of its sender.
+    expected_events: BTreeMap<RequestToken, (Tenant, Vec<Event>)>,
     next_token: u64,
     next_loader_id: u64,
     confirmations: Confirmations,
@@ -211,6 +218,7 @@ impl CoordinatorRuntime {
             share_states: CoordinatorTable::new(),
             producer_ids: ProducerIds::default(),
             in_flight: BTreeMap::new(),
+            expected_events: BTreeMap::new(),
             next_token: 0,
             next_loader_id: 0,
             confirmations: Confirmations::default(),
@@ -498,7 +506,7 @@ impl CoordinatorRuntime {
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
-        origin: (RequestId, Tenant),
+        origin: (RequestId, Sender),
         partition: Result<i32, ErrorCode>,
         request: CoordinatorRequest,
         now: Now,
@@ -520,7 +528,7 @@ impl CoordinatorRuntime {
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
-        (reply_to, sender): (RequestId, Tenant),
+        (reply_to, sender): (RequestId, Sender),
         partition: Result<i32, ErrorCode>,
         context: C::Context,
         request: C::Request,
@@ -651,7 +659,7 @@ impl CoordinatorRuntime {
             C::table(self).0.slots.get(&partition).map(|slot| slot.coordinator.response_size(&request));
         let memory = match size
             .ok_or(ErrorCode::NOT_COORDINATOR)
-            .and_then(|size| cx.reserve_response(&sender, size))
+            .and_then(|size| cx.reserve_response(&sender.tenant, size))
         {
             Ok(memory) => memory,
             Err(error) => {
@@ -661,9 +669,19 @@ impl CoordinatorRuntime {
         let token = RequestToken(self.next_token);
         self.next_token += 1;
         self.in_flight.insert(token.0, (reply_to, memory));
+
+        if let Some(author) = &sender.author
+            && let Some(slot) = C::table(self).0.slots.get(&partition)
+        {
+            let events = slot.coordinator.expected_events(&request, author, now);
+            if !events.is_empty() {
+                self.expected_events.insert(token, (sender.tenant.clone(), events));
+            }
+        }
+
         let (table, producer_ids) = C::table(self);
         if let Some(slot) = table.slots.get_mut(&partition) {
-            slot.coordinator.set_sender(sender);
+            slot.coordinator.set_sender(sender.tenant);
             slot.coordinator.request(token, context, request, now, producer_ids);
             table.dirty.insert(partition);
             if slot.coordinator.is_urgent() {

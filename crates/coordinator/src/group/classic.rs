@@ -229,6 +229,11 @@ impl ClassicGroup {
         self.subscribed_topics.as_ref().map_or(self.is_consumer(), |topics| topics.contains(topic))
     }
 
+    /// Returns `true` if the group only stores offsets, and has never had a member.
+    pub(super) fn is_simple(&self) -> bool {
+        self.protocol_type.is_none()
+    }
+
     /// Returns the start of the retention period of the group's offsets, or `None` if no offset may expire in
     /// the current state.
     pub(super) fn expiry_clock(&self) -> Option<ExpiryClock> {

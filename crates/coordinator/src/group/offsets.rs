@@ -17,6 +17,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId, TopicId};
 use super::interface::TxnResult;
 use crate::memory::{MemoryBudget, adjust};
 
+mod audit;
 mod commit;
 mod delete;
 mod expiry;
@@ -24,6 +25,7 @@ mod fetch;
 mod mirrors;
 mod trash;
 
+pub use audit::{AUDITED_PARTITIONS_MAX, confirmed_events};
 pub(super) use commit::Committer;
 pub(super) use delete::{DeletedTopics, DeletionRetry};
 pub(super) use expiry::ExpiryScan;

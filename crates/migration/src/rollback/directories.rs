@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::ensure;
+use ottla_broker::audit_queue::PENDING_MARKER;
 use ottla_config::problem::Problem;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::Offset;
@@ -158,7 +159,8 @@ pub(super) fn restore(
             entries.iter().filter(|entry| entry.kind == EntryKind::File).map(|entry| entry.name.as_str());
         let prefixes = [REMOTE_METADATA_SNAPSHOT_PREFIX, SCRUB_PROGRESS_PREFIX];
         let numbered = files.filter(|name| prefixes.iter().any(|prefix| name.starts_with(prefix)));
-        let own = [INCARNATION, COMMITTED_METADATA, DELETED_TOPICS, SUSPECT_CLOCK, NODE_STATE_FILE];
+        let own =
+            [INCARNATION, COMMITTED_METADATA, DELETED_TOPICS, SUSPECT_CLOCK, PENDING_MARKER, NODE_STATE_FILE];
         for name in numbered.chain([META_PROPERTIES_COPY, BOOTSTRAP_CHECKPOINT]).chain(own) {
             disk.remove_file(&dir.join(name))?;
         }

@@ -44,6 +44,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
     }
     write_quorum(out, now, window_start);
     write_process(out, monitor);
+    crate::audit_writer::write_metrics(out, &monitor.sources);
     crate::clock::write_metrics(out, &monitor.sources);
     budgets::write_metrics(out, &monitor.sources);
 }

@@ -607,6 +607,15 @@ metrics! {
         DiskWriteBytes: Gauge "kafka_server_kafkaserver_linux_disk_write_bytes" []
             "kafka.server:type=KafkaServer,name=linux-disk-write-bytes"
             "Bytes that the process has written to disks.";
+        AuditQueueEvents: Gauge "ottla_audit_queue_events" []
+            ""
+            "Audit events that wait for this node's write to partition 1 of `__ottla.audit`.";
+        AuditQueueWritten: Counter "ottla_audit_queue_written_total" []
+            ""
+            "Audit events that this node has written to partition 1 of `__ottla.audit`.";
+        AuditQueueDropped: Counter "ottla_audit_queue_dropped_total" []
+            ""
+            "Audit events that this node has dropped, because their tenant has used up its share of the queue.";
         BudgetUsed: Gauge "ottla_budget_used" ["budget"]
             ""
             "Usage of a budget that clients share. Its name ends with its unit.";

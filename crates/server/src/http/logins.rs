@@ -7,6 +7,7 @@ use axum::http::header::{AUTHORIZATION, COOKIE, USER_AGENT};
 use axum::http::{HeaderMap, StatusCode};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use ottla_broker::audit_queue::AuditedLogin;
 use ottla_broker::security::sasl::{Login, SaslListener};
 use ottla_console::HttpError;
 use ottla_monitor::usage::reported_client_id;
@@ -173,7 +174,10 @@ impl Logins {
             result.inspect_err(|_| failed.record(address, Instant::now()))
         });
         let reason = match checking.await.map_err(internal_error)? {
-            Ok(login) => return Ok(login),
+            Ok(login) => {
+                self.record_login(sources, peer, headers, Some(&login.user), None);
+                return Ok(login);
+            }
             Err(reason) => reason,
         };
         self.report_failure(sources, peer, headers, known_user.as_deref(), reason);
@@ -181,7 +185,27 @@ impl Logins {
         Err(unauthorized(message))
     }
 
-    /// Logs a failed login, and counts it among the problems of connections.
+    /// Records the audit event of a login, with the reason for its `failure` if it has failed.
+    fn record_login(
+        &self,
+        sources: &Sources,
+        peer: &Peer,
+        headers: &HeaderMap,
+        user: Option<&str>,
+        failure: Option<&str>,
+    ) {
+        let client_id = client_id(headers);
+        let login = AuditedLogin {
+            user,
+            address: peer.address,
+            client_id: (!client_id.is_empty()).then_some(&*client_id),
+            listener: &self.listener,
+            failure,
+        };
+        sources.budgets.audit.record_login(login, sources.host.now());
+    }
+
+    /// Logs and audits a failed login, and counts it among the problems of connections.
     fn report_failure(
         &self,
         sources: &Sources,
@@ -190,6 +214,8 @@ impl Logins {
         user: Option<&str>,
         reason: &str,
     ) {
+        self.record_login(sources, peer, headers, user, Some(reason));
+
         let client_id = client_id(headers);
         if let Some(suppressed) = self.failures.allow() {
             let address = peer.address;

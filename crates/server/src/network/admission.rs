@@ -3,8 +3,9 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, ToSocketAddrs};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use ottla_broker::audit_queue::{AuditQueue, AuditedLogin};
 use ottla_broker::quota::connection::{ConnectionLimits, ConnectionQuota, ConnectionRejection};
 use ottla_broker::quota::connection_rate::{ConnectionRates, ConnectionThrottle};
 use ottla_metadata::config::{BrokerConfig, ConfigLayers};
@@ -28,6 +29,8 @@ pub(crate) struct Admission {
     /// Number of failed TLS handshakes, by listener.
     failed_handshakes: Mutex<BTreeMap<Arc<str>, u64>>,
     pub problems: ConnectionProblems,
+    /// The receiver of the logins with certificates, and the clock that its other users have.
+    audit: OnceLock<(AuditQueue, Clock)>,
 }
 
 type Lookup = dyn Fn(&str) -> Option<IpAddr> + Send + Sync;
@@ -81,7 +84,13 @@ impl Admission {
             descriptors,
             failed_handshakes: Mutex::default(),
             problems: ConnectionProblems::default(),
+            audit: OnceLock::new(),
         })
+    }
+
+    /// Sets the queue for [`Admitted::record_login`]. Only the first call has an effect.
+    pub(crate) fn set_audit_queue(&self, queue: AuditQueue, clock: Clock) {
+        let _ = self.audit.set((queue, clock));
     }
 
     /// Applies a changed configuration without blocking: the caller is the control plane. Host names keep
@@ -206,6 +215,19 @@ impl Admitted {
     /// See [`Admission::record_problem`].
     pub(crate) fn record_problem(&self, kind: ConnectionProblemKind, peer: Peer, reason: &str) {
         self.admission.record_problem(kind, peer, reason);
+    }
+
+    /// Records the audit event of a login with a certificate: its user, or the reason for its failure.
+    pub(crate) fn record_login(&self, result: Result<&str, &str>) {
+        let Some((queue, clock)) = self.admission.audit.get() else { return };
+        let login = AuditedLogin {
+            user: result.ok(),
+            address: self.ip,
+            client_id: None,
+            listener: &self.listener,
+            failure: result.err(),
+        };
+        queue.record_login(login, clock.now());
     }
 
     /// Counts the failure of this connection's TLS handshake.

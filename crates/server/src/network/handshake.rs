@@ -128,6 +128,9 @@ impl Handshake {
         };
         match result.unwrap_or_else(|_| Err(io::Error::other("the handshake timed out"))) {
             Ok(established) => {
+                if let Principal::User(user) = &established.principal {
+                    admitted.record_login(Ok(user));
+                }
                 if let Ok(stream) = stream.into_std() {
                     to_shard(ListenerEvent::Accepted(stream, admitted, Some(established)));
                 }
@@ -144,6 +147,9 @@ impl Handshake {
                 let reason = explain(&error);
                 admitted.record_problem(ConnectionProblemKind::FailedHandshakes, peer, &reason);
                 failures.log(&admitted.listener, remote_addr, &reason);
+                if is_failed_login(&error) {
+                    admitted.record_login(Err(&reason));
+                }
 
                 let _ = stream.shutdown().await;
                 let mut rest = stream.take(HANDSHAKE_BYTES_MAX);
@@ -193,6 +199,16 @@ fn explain(error: &io::Error) -> String {
         }
         _ => error.to_string(),
     }
+}
+
+/// Returns `true` if the handshake has failed because the client's certificate is missing or invalid.
+fn is_failed_login(error: &io::Error) -> bool {
+    rejection(error).is_some_and(|rejection| {
+        matches!(
+            rejection.error,
+            rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented
+        )
+    })
 }
 
 fn rejection(error: &io::Error) -> Option<&Rejection> {

@@ -17,7 +17,7 @@ use ottla_metadata::config::{BrokerConfig, ConfigLayers, check_startup};
 use ottla_migration::configuration::adopt_node_state;
 use ottla_protocol::messages::create_topics_request::CreatableTopic;
 use ottla_registry::workers::{Isolation, PoolSize, WorkerPool};
-use ottla_services::SharedRegistry;
+use ottla_services::{SharedRegistry, audit_writer};
 use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
 use tokio::runtime::{EnterGuard, Runtime};
@@ -227,7 +227,9 @@ impl Supervisor {
         // After a failure the threads are not joined, because they may never exit. The next start recovers
         // the logs.
         let threads = tokio::task::LocalSet::new().block_on(&runtime, supervision)?;
+        let monitor = Arc::clone(&threads.monitor);
         threads.join()?;
+        audit_writer::on_node_stop(&monitor.sources);
         logging::report_remaining_losses();
         tracing::info!(uptime_s = Duration::from_nanos(clock.monotonic().0).as_secs(), "node stopped");
         Ok(())
@@ -386,13 +388,17 @@ async fn supervise(
                    },
                    Some(request) = inboxes.to_peers.recv() => peers.send(request).unwrap_or_else(&*on_response),
                    () = stop_requested() => {
-                       // The listeners and the control plane must still serve the last write of the usage.
-                       let monitor = Arc::clone(&threads.monitor);
-                       last_saves.spawn_local(async move { monitor.usage_history.stop(&monitor.sources).await });
+                       // The listeners and the control plane must still serve the services' last writes.
+                       last_saves.spawn_local(save_before_shutdown(Arc::clone(&threads.monitor)));
                    }
                    Some(_) = last_saves.join_next() => begin_shutdown(&threads, &mut acceptors, &mut broker_listeners),
                }
     }
+}
+
+/// Waits for the last writes of the usage and of the audit queue, for at most two seconds.
+async fn save_before_shutdown(monitor: Arc<ottla_monitor::Monitor>) {
+    tokio::join!(monitor.usage_history.stop(&monitor.sources), audit_writer::flush(&monitor.sources));
 }
 
 fn begin_shutdown(threads: &Threads, acceptors: &mut Acceptors, broker_listeners: &mut BrokerListeners) {

@@ -197,6 +197,9 @@ impl Threads {
             shard_count: shard_count.into(),
         });
 
+        admission.set_audit_queue(budgets.audit.clone(), clock);
+        ottla_services::audit_writer::on_node_start(&monitor.sources);
+
         let services = ottla_services::Context {
             monitor: Arc::clone(&monitor),
             registry: Arc::clone(&registry),

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_metadata::audit::copier::CommittedMetadata;
+use ottla_metadata::audit::{Action, Event, Resource};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame;
 use ottla_protocol::time::Now;
-use ottla_protocol::types::{LeaderEpoch, Offset};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use ottla_protocol::wire::{Reader, Writer};
 use ottla_replication::quorum::{
     Attachment, CorrelationId, Destination, Input, Request, RequestContext, RequestFailure, RequestId,
@@ -20,6 +21,7 @@ use ottla_storage::log::ReadRequest;
 
 use super::batch::MetadataReadError;
 use super::{MetadataLog, QuorumError, QuorumEvent};
+use crate::audit_queue::author_of;
 use crate::message::NodeRequest;
 use crate::node::forward::envelope;
 use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerError, PeerRequest, PeerResponse};
@@ -35,6 +37,8 @@ const COMMITTED_READ_SIZE: u32 = 256 << 10;
 #[derive(Debug, Default)]
 pub(super) struct InboundRequests {
     by_id: BTreeMap<RequestId, NodeRequest>,
+    /// The audit events of the requests that change the voters.
+    expected_events: BTreeMap<RequestId, Event>,
     last_id: u64,
 }
 
@@ -59,7 +63,11 @@ impl MetadataLog {
         };
         self.mismatches.check_request(context, message.cluster_id(), now.mono);
         let listener = context.listener.to_string();
+        let is_leader = self.quorum.is_leader();
+        let event = if is_leader { voter_event(&request, &message, now) } else { None };
         let id = self.inbound.add(request);
+        self.inbound.expected_events.extend(event.map(|event| (id, event)));
+
         self.quorum
             .handle(Input::Request { context: RequestContext { id, listener }, request: message }, now);
         self.drain_effects(now)
@@ -121,6 +129,8 @@ impl MetadataLog {
         attachment: Option<Attachment>,
     ) -> Result<(), QuorumError> {
         let Some(request) = self.inbound.by_id.remove(&id) else { return Ok(()) };
+        self.maybe_audit(id, &request, response.error_code());
+
         if let Some(attachment) = attachment {
             match self.read_attachment(attachment)? {
                 Some(bytes) => response.attach(&bytes.into()),
@@ -151,6 +161,21 @@ impl MetadataLog {
             batches = self.read_records(from, end_offset, COMMITTED_READ_SIZE).ok().flatten()?;
         }
         Some(CommittedMetadata { start_offset, end_offset, last_epoch, batches })
+    }
+
+    /// Emits the audit event of a request that changes the voters, unless it has had no effect.
+    fn maybe_audit(&mut self, id: RequestId, request: &NodeRequest, error: ErrorCode) {
+        let Some(event) = self.inbound.expected_events.remove(&id) else { return };
+        let event = match error {
+            ErrorCode::NONE => event,
+            // The leader may have appended the new voters before its timeout or its resignation.
+            ErrorCode::REQUEST_TIMED_OUT | ErrorCode::NOT_LEADER_OR_FOLLOWER => event.with_unknown_effect(),
+            _ => return,
+        };
+        self.events.push_back(QuorumEvent::Audited {
+            event: Box::new(event),
+            context: Box::new(request.context.clone()),
+        });
     }
 
     /// Returns the bytes of `attachment`, or `None` if they are deleted or corrupt. Corruption starts a
@@ -205,6 +230,16 @@ impl MetadataLog {
         read_exact_at(&*file, &mut bytes, position)?;
         Ok(bytes)
     }
+}
+
+/// Returns the audit event that `message` has if it succeeds, or `None` if it does not change the voters.
+fn voter_event(request: &NodeRequest, message: &Request, now: Now) -> Option<Event> {
+    let (action, voter_id) = match message {
+        Request::AddRaftVoter(body) => (Action::VoterAdd, body.voter_id),
+        Request::RemoveRaftVoter(body) => (Action::VoterRemove, body.voter_id),
+        _ => return None,
+    };
+    Some(Event::new(now.wall.0, author_of(&request.context), action, Resource::Node(BrokerId(voter_id))))
 }
 
 /// Gives a response without its attachment an error after which the replica fetches again. An empty response

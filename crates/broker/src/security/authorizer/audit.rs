@@ -1,14 +1,18 @@
-//! The audit log: denials at INFO, grants at DEBUG, and the filtering of lists at TRACE.
+//! The authorizer's log: denials at INFO, grants at DEBUG, and the filtering of lists at TRACE. A denial is
+//! also an event for the audit topic.
 //!
 //! Source: Kafka `StandardAuthorizerData.logAuditMessage`.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ottla_metadata::audit::{self, Action, Outcome, Resource};
 use ottla_metadata::authorizer::{AclOperation, ResourceType, Rule};
-use ottla_protocol::time::Monotonic;
+use ottla_protocol::budget::Tenant;
+use ottla_protocol::time::{Monotonic, Now};
 use tracing::Level;
 
+use crate::audit_queue::{AuditQueue, author_of};
 use crate::request::RequestContext;
 
 /// The `tracing` target, which is also the name of Kafka's logger.
@@ -27,12 +31,18 @@ pub(super) struct Event<'a> {
     pub name: Option<&'a str>,
 }
 
-/// The rate limit of the audit log. Only the jobs of its shard share it with the shard's thread.
+/// The receivers of the decisions of one shard, or of the control plane.
 #[derive(Debug, Default)]
-pub(super) struct AuditLog(Mutex<Window>);
+pub(super) struct AuditLog {
+    /// The rate limit of the log. Only the jobs of its shard share it with the shard's thread.
+    window: Mutex<Window>,
+    queue: AuditQueue,
+}
 
 #[derive(Debug, Default)]
 struct Window {
+    /// The time of the last [`AuditLog::tick`].
+    now: Now,
     ends_at: Monotonic,
     logged: u32,
     suppressed: u64,
@@ -62,7 +72,41 @@ macro_rules! log {
     };
 }
 
+impl Event<'_> {
+    /// Returns the resource in the terms of the audit topic.
+    fn resource(&self) -> Resource {
+        let name = self.name.unwrap_or("*");
+        match self.resource_type {
+            ResourceType::Topic => Resource::Topic { name: name.to_owned(), id: None },
+            ResourceType::Group => Resource::Group(name.to_owned()),
+            ResourceType::TransactionalId => Resource::TransactionalId(name.to_owned()),
+            ResourceType::User => Resource::User(name.strip_prefix("User:").unwrap_or(name).to_owned()),
+            ResourceType::Cluster | ResourceType::DelegationToken => Resource::Cluster,
+        }
+    }
+}
+
 impl AuditLog {
+    pub fn new(queue: AuditQueue) -> Self {
+        Self { window: Mutex::default(), queue }
+    }
+
+    /// Queues the audit event of a denied access. The rate limit of the log does not apply, because one
+    /// tenant can use it up for all.
+    pub fn record_denial(&self, event: &Event<'_>, tenant: &Tenant) {
+        if !self.queue.includes_denials() {
+            return;
+        }
+
+        let now = self.window().now;
+        let denial = audit::Event {
+            outcome: Outcome::Denied,
+            detail: Some(format!("{} for {}", event.operation.name(), event.context.api_key)),
+            ..audit::Event::new(now.wall.0, author_of(event.context), Action::Authorize, event.resource())
+        };
+        self.queue.record(denial, tenant, now.mono);
+    }
+
     /// Logs the decision of an attempted access.
     pub fn access(&self, event: &Event<'_>, rule: Rule<'_>) {
         if rule.is_allowed() {
@@ -78,19 +122,22 @@ impl AuditLog {
     }
 
     /// Starts a new interval if the current one has ended, and logs the number of suppressed denials.
-    pub fn tick(&self, now: Monotonic) {
+    pub fn tick(&self, now: Now) {
         if let suppressed @ 1.. = self.advance(now) {
             tracing::info!(target: TARGET, suppressed, "too many denied operations; some were not logged");
         }
     }
 
     /// Returns the number of denials suppressed in the interval that has ended, if one has.
-    fn advance(&self, now: Monotonic) -> u64 {
+    fn advance(&self, now: Now) -> u64 {
         let mut window = self.window();
-        if now < window.ends_at {
+        window.now = now;
+        if now.mono < window.ends_at {
             return 0;
         }
-        std::mem::replace(&mut *window, Window { ends_at: now + INTERVAL, ..Window::default() }).suppressed
+
+        let next = Window { now, ends_at: now.mono + INTERVAL, ..Window::default() };
+        std::mem::replace(&mut *window, next).suppressed
     }
 
     fn admit_denial(&self) -> bool {
@@ -102,7 +149,7 @@ impl AuditLog {
     }
 
     fn window(&self) -> MutexGuard<'_, Window> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.window.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -113,10 +160,10 @@ mod tests {
     #[test]
     fn flood_of_denials_is_limited_and_counted() {
         let log = AuditLog::default();
-        let start = Monotonic(0);
-        log.tick(start);
+        let after = |elapsed| Now { mono: Monotonic(0) + elapsed, ..Now::default() };
+        log.tick(after(Duration::ZERO));
         assert_eq!((0..1_000).filter(|_| log.admit_denial()).count(), 200);
-        assert_eq!([log.advance(start + INTERVAL / 2), log.advance(start + INTERVAL)], [0, 800]);
+        assert_eq!([log.advance(after(INTERVAL / 2)), log.advance(after(INTERVAL))], [0, 800]);
         assert!(log.admit_denial());
     }
 }

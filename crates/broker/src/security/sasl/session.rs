@@ -144,6 +144,12 @@ impl Session {
         self.login.is_some()
     }
 
+    /// Returns the principal of the last login, unless another login is in progress or has failed.
+    pub fn authenticated_principal(&self) -> Option<Principal> {
+        let State::Authenticated = self.state else { return None };
+        Some(self.login.as_ref()?.principal.clone())
+    }
+
     /// Returns the maximum size in bytes of an acceptable frame, or `None` if no login is in progress.
     pub fn frame_size_max(&self) -> Option<usize> {
         match self.state {

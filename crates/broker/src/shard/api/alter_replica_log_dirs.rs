@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use ottla_protocol::collect::CollectTree;
+use ottla_metadata::audit::{Action, Change, Value};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
 use ottla_protocol::messages::alter_replica_log_dirs_response::{
@@ -15,6 +15,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{PartitionId, TopicPartition, Uuid};
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
 
+use crate::request::RequestContext;
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;
 
@@ -27,6 +28,7 @@ pub(super) type PartitionResults = BTreeMap<(String, i32), ErrorCode>;
 pub(crate) fn handle(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
+    context: &RequestContext,
     request: &AlterReplicaLogDirsRequest,
     now: Now,
 ) -> AlterReplicaLogDirsResponse {
@@ -38,11 +40,25 @@ pub(crate) fn handle(
                 .extend(topic.partitions.iter().map(|index| ((topic.name.clone(), *index), &*dir.path)));
         }
     }
-    let results = destinations.into_iter().map(|((topic, partition), path)| {
-        let error = alter(cx, replicas, &topic, partition, path, now).err().unwrap_or(ErrorCode::NONE);
-        ((topic, partition), error)
-    });
-    response(results.collect_map())
+
+    let mut results = PartitionResults::new();
+    let mut moves = BTreeMap::<String, Vec<Change>>::new();
+    for ((topic, partition), path) in destinations {
+        let result = alter(cx, replicas, &topic, partition, path, now);
+        if let Ok(Some(previous)) = result {
+            let before = Value::of(replicas.log_dirs().get(previous).path.display());
+            let change = Change::of_partition(&topic, partition, before, Value::of(path));
+            moves.entry(topic.clone()).or_default().push(change);
+        }
+        results.insert((topic, partition), result.err().unwrap_or(ErrorCode::NONE));
+    }
+
+    for (topic, changes) in moves {
+        let mut event = cx.topic_event(context, Action::ReplicaMove, &topic, changes, now);
+        event.detail = Some(format!("on broker {}", cx.identity.node_id));
+        cx.record_change(context, event, now);
+    }
+    response(results)
 }
 
 /// Builds the response, with topics sorted by name and partitions by index.
@@ -60,6 +76,8 @@ pub(super) fn response(results: PartitionResults) -> AlterReplicaLogDirsResponse
     }
 }
 
+/// Starts, redirects or cancels the move of one replica. Returns the index of the directory that the replica
+/// was in or moving to, if that has changed.
 fn alter(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
@@ -67,7 +85,7 @@ fn alter(
     partition: i32,
     path: &str,
     now: Now,
-) -> Result<(), ErrorCode> {
+) -> Result<Option<usize>, ErrorCode> {
     let name = TopicPartition::new(topic, partition);
     let copy = ReplicaDirName::suffixed(name, ReplicaDirKind::Future, Uuid::from_u128(u128::MAX));
     if copy.as_str().len() > DIR_NAME_MAX {
@@ -99,6 +117,8 @@ fn alter(
     if !replica.is_online() || (has_offline && replica.log_dir() != at) {
         return Err(ErrorCode::KAFKA_STORAGE_ERROR);
     }
+
+    let previous = replicas.destination(id);
     replicas.move_replica(cx, id, at, now);
-    Ok(())
+    Ok(if replicas.destination(id) == previous { None } else { previous })
 }

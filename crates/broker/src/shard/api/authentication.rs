@@ -10,11 +10,13 @@ use ottla_protocol::time::{Monotonic, Now};
 
 use super::delayed::DelayedOperation;
 use super::{Apis, api_versions, decode};
+use crate::audit_queue::AuditedLogin;
 use crate::budget::fair_queue::FairQueue;
 use crate::log_throttle::LogThrottle;
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId, error_response};
+use crate::security::Principal;
 use crate::security::sasl::session::{Action, SharedSession};
 use crate::security::sasl::{LOGIN_TIMEOUT, LoginContext, SaslListener, Verification, Verified};
 use crate::shard::context::ShardContext;
@@ -55,6 +57,35 @@ pub(crate) struct LoginRequest {
     remote_addr: SocketAddr,
     listener: Arc<str>,
     client_id: Option<Arc<str>>,
+}
+
+impl LoginRequest {
+    /// Returns `None` if the connection does not use SASL.
+    fn of(connection: &ConnectionState, id: RequestId) -> Option<Self> {
+        Some(Self {
+            id,
+            session: connection.sasl.clone()?,
+            remote_addr: connection.remote_addr(),
+            listener: Arc::clone(connection.listener()),
+            client_id: connection.client_id().cloned(),
+        })
+    }
+
+    /// Records the audit event of a login, if this frame was its last step.
+    fn record_if_logged_in(&self, cx: &ShardContext, now: Now) {
+        let principal = self.session.lock().authenticated_principal();
+        if let Some(user) = principal.as_ref().map(Principal::name) {
+            self.record(cx, Some(user), None, now);
+        }
+    }
+
+    fn record(&self, cx: &ShardContext, user: Option<&str>, failure: Option<&str>, now: Now) {
+        let address = self.remote_addr.ip();
+        let client_id = self.client_id.as_deref();
+        cx.budgets
+            .audit
+            .record_login(AuditedLogin { user, address, client_id, listener: &self.listener, failure }, now);
+    }
 }
 
 /// Makes a new connection authenticate before it is served, and starts its deadline.
@@ -104,6 +135,9 @@ pub(super) fn authenticate(
             return Some(respond_api_versions(apis, connection, frame, sink).unwrap_or(Dispatch::Close));
         }
         Action::Respond(response) => {
+            if let Some(request) = LoginRequest::of(connection, id) {
+                request.record_if_logged_in(apis.cx, now);
+            }
             sink.append(response);
             return Some(Dispatch::Done);
         }
@@ -117,13 +151,12 @@ pub(super) fn authenticate(
         },
         action @ (Action::Verify(_) | Action::Fail { .. }) => action,
     };
-    let Some(session) = connection.sasl.clone().filter(|_| !apis.cx.is_stopping) else {
+    if apis.cx.is_stopping {
         return Some(Dispatch::Close);
-    };
-    let remote_addr = connection.remote_addr();
-    let listener = Arc::clone(connection.listener());
-    let client_id = connection.client_id().cloned();
-    defer(apis, LoginRequest { id, session, remote_addr, listener, client_id }, action, now);
+    }
+
+    let Some(request) = LoginRequest::of(connection, id) else { return Some(Dispatch::Close) };
+    defer(apis, request, action, now);
     Some(Dispatch::Deferred)
 }
 
@@ -159,7 +192,10 @@ pub(super) fn expire(cx: &mut ShardContext, delayed: DelayedLogin) {
 fn defer(apis: &mut Apis<'_>, request: LoginRequest, action: Action, now: Now) {
     let connection = request.id.connection;
     match action {
-        Action::Respond(response) => apis.cx.rpc.push(ShardEffect::Respond { request: request.id, response }),
+        Action::Respond(response) => {
+            request.record_if_logged_in(apis.cx, now);
+            apis.cx.rpc.push(ShardEffect::Respond { request: request.id, response });
+        }
         Action::Verify(verification) => {
             let address = request.remote_addr.ip();
             let delayed = DelayedLogin::Verification(request, Some(verification));
@@ -169,11 +205,13 @@ fn defer(apis: &mut Apis<'_>, request: LoginRequest, action: Action, now: Now) {
         }
         Action::Fail { response, reason } => {
             apis.cx.metrics.listener_mut(&request.listener).failed_logins += 1;
+
+            let user = request.session.lock().attempt.user.clone();
+            let user = user.as_deref();
+            request.record(apis.cx, user, Some(&reason), now);
             if let Some(suppressed) = apis.state.logins.failure_log.allow(now.mono) {
                 let address = request.remote_addr;
                 let listener = &*request.listener;
-                let user = request.session.lock().attempt.user.clone();
-                let user = user.as_deref();
                 let client_id = request.client_id.as_deref();
                 tracing::warn!(user, client_id, %address, listener, reason, suppressed, "authentication failed");
             }

@@ -1,8 +1,11 @@
 //! Fan-out of a client's request to the coordinators that it concerns, and the merge of their responses.
 
+use std::sync::Arc;
+
 use ottla_coordinator::group::{self, GroupRequest};
 use ottla_coordinator::share_state::ShareStateRequest;
 use ottla_coordinator::transaction::TransactionRequest;
+use ottla_metadata::audit::Author;
 use ottla_metadata::config::mirrors::{check_synchronizer, is_mirror_client};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::budget::Tenant;
@@ -10,12 +13,13 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Now;
 
 use super::{Apis, groups, share, transactions};
+use crate::audit_queue::author_of;
 use crate::request::route::{InterBroker, route};
 use crate::request::{RequestContext, RequestOrigin};
 use crate::security::authorizer::ResourceType;
 use crate::security::operations::AclOperation;
 use crate::shard::context::ShardContext;
-use crate::shard::rpc::fan_out::{CoordinatorRequest, FanOutPurpose, SubRequest, SubResponse};
+use crate::shard::rpc::fan_out::{CoordinatorRequest, FanOutPurpose, Sender, SubRequest, SubResponse};
 
 /// A request that waits for coordinators. It has no deadline: a coordinator always responds, also when it is
 /// unloaded.
@@ -44,7 +48,14 @@ pub(super) fn send_to_groups(
 ) {
     let context = group_context(apis.cx, &origin.context);
     let wrap = |request| CoordinatorRequest::Group(context.clone(), request);
-    send(apis, CoordinatorFanOut { origin, merge: Merge::Group(kind) }, parts, wrap, now);
+
+    let is_audited = parts.iter().any(|(_, request)| request.may_be_audited());
+    let is_mirrored_commit = is_audited
+        && origin.context.api_key == ApiKey::OffsetCommit
+        && apis.cx.is_mirror_service(&origin.context);
+    let author = (is_audited && !is_mirrored_commit).then(|| Arc::new(author_of(&origin.context)));
+
+    send(apis, CoordinatorFanOut { origin, merge: Merge::Group(kind) }, author.as_ref(), parts, wrap, now);
 }
 
 /// Sends `parts` to the transaction coordinators. [`transactions::finish`] gets their responses.
@@ -57,7 +68,7 @@ pub(super) fn send_to_transactions(
 ) {
     let version = origin.context.api_version;
     let wrap = |request| CoordinatorRequest::Transaction(version, request);
-    send(apis, CoordinatorFanOut { origin, merge: Merge::Transaction(kind) }, parts, wrap, now);
+    send(apis, CoordinatorFanOut { origin, merge: Merge::Transaction(kind) }, None, parts, wrap, now);
 }
 
 /// Sends `parts` to the share coordinators. [`share::state::respond`] gets their responses.
@@ -71,6 +82,7 @@ pub(super) fn send_to_share_states(
     send(
         apis,
         CoordinatorFanOut { origin, merge: Merge::ShareState(layout) },
+        None,
         parts,
         CoordinatorRequest::ShareState,
         now,
@@ -80,6 +92,7 @@ pub(super) fn send_to_share_states(
 fn send<R>(
     apis: &mut Apis<'_>,
     pending: CoordinatorFanOut,
+    author: Option<&Arc<Author>>,
     parts: Parts<R>,
     wrap: impl Fn(R) -> CoordinatorRequest,
     now: Now,
@@ -95,7 +108,7 @@ fn send<R>(
     apis.state.coordinator_fan_outs.insert(fan_out, pending);
     for (id, (partition, request)) in ids.zip(parts) {
         let request = wrap(request);
-        let sender = tenant.clone();
+        let sender = Sender { tenant: tenant.clone(), author: author.cloned() };
         let owner = apis.cx.coordinator_shard(&request, partition);
         if owner == apis.cx.id {
             let partition = check_synchronizer(&apis.cx.image.configs, client_id.as_deref()).and(partition);
@@ -110,14 +123,15 @@ fn send<R>(
 }
 
 /// Builds the response to the request of a completed fan-out, and sends it.
-pub(crate) fn finish(apis: &mut Apis<'_>, fan_out: u64, responses: Vec<SubResponse>) {
+pub(crate) fn finish(apis: &mut Apis<'_>, fan_out: u64, responses: Vec<SubResponse>, now: Now) {
     let Some(CoordinatorFanOut { origin, merge }) = apis.state.coordinator_fan_outs.remove(&fan_out) else {
         return;
     };
     let responses = responses.into_iter();
     match merge {
         Merge::Group(kind) => {
-            groups::finish(apis, &origin, kind, responses.filter_map(SubResponse::into_group).collect());
+            let parts = responses.filter_map(SubResponse::into_group).collect();
+            groups::finish(apis, &origin, kind, parts, now);
         }
         Merge::Transaction(kind) => {
             transactions::finish(

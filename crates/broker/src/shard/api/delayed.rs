@@ -10,8 +10,8 @@ use ottla_protocol::types::{PartitionId, ProducerId};
 use ottla_storage::StorageError;
 
 use super::{
-    Apis, authentication, delete_records, fetch, init_producer_id, list_offsets, log_wait, produce, share,
-    split, transactions, verification,
+    Apis, authentication, delete_records, fetch, groups, init_producer_id, list_offsets, log_wait, produce,
+    share, split, transactions, verification,
 };
 use crate::request::{ConnectionId, RequestOrigin};
 use crate::shard::purgatory::DelayedOperationId;
@@ -50,6 +50,8 @@ pub(crate) enum DelayedOperation {
     ShareSessionLimit(Box<share::fetch::SessionLimitRejection>),
     /// A DescribeShareGroupOffsets, until coordinators and leaders have responded.
     ShareOffsets(Box<share::offsets::DelayedShareOffsets>),
+    /// A change of a share group's offsets, until the previous ones are read for its audit event.
+    ShareChange(Box<groups::share_changes::DelayedShareChange>),
     /// A SASL login, until its deadline, its verification or its failure delay has ended.
     Login(Box<authentication::DelayedLogin>),
 }
@@ -91,6 +93,7 @@ fn expire(apis: &mut Apis<'_>, id: DelayedOperationId, now: Now) {
         Some(DelayedOperation::Share(delayed)) => share::fetch::expire(apis.cx, *delayed),
         Some(DelayedOperation::ShareSessionLimit(request)) => share::fetch::reject_session(apis.cx, &request),
         Some(DelayedOperation::ShareOffsets(delayed)) => share::offsets::expire(apis.cx, *delayed),
+        Some(DelayedOperation::ShareChange(delayed)) => groups::share_changes::send(apis, *delayed, now),
         Some(DelayedOperation::Login(delayed)) => authentication::expire(apis.cx, *delayed),
         None => {}
     }

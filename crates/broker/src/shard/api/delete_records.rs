@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_coordinator::delay::deletion_fence;
+use ottla_metadata::audit::{Action, Change, Value};
 use ottla_metadata::authorizer::AclOperation;
-use ottla_metadata::config::mirrors::is_mirror_client;
+use ottla_metadata::config::queues::DELAY_CLIENT_ID;
 use ottla_metadata::topic_name;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
@@ -23,7 +24,7 @@ use ottla_storage::proof::DeletedPrefix;
 
 use super::Apis;
 use super::delayed::DelayedOperation;
-use crate::request::RequestOrigin;
+use crate::request::{RequestContext, RequestOrigin};
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::partition::Partition;
@@ -46,6 +47,13 @@ enum Deleter {
     Other,
 }
 
+/// The log start offset of a partition before and after a deletion.
+#[derive(Clone, Copy)]
+struct LogStarts {
+    before: Offset,
+    after: Offset,
+}
+
 /// A DeleteRecords that waits until every live replica has raised its log start offset.
 pub(crate) struct DelayedDeleteRecords {
     origin: RequestOrigin,
@@ -62,8 +70,7 @@ pub(crate) fn handle(
     request: DeleteRecordsRequest,
     now: Now,
 ) -> Option<DeleteRecordsResponse> {
-    let is_mirror_service = origin.context.client_id.as_deref().is_some_and(is_mirror_client)
-        && apis.cx.access(&origin.context).allows_on_cluster(AclOperation::ClusterAction);
+    let is_mirror_service = apis.cx.is_mirror_service(&origin.context);
     let deleter =
         if is_mirror_service { Deleter::Mirror { fence: request.timeout_ms } } else { Deleter::Other };
 
@@ -77,6 +84,7 @@ pub(crate) fn handle(
         let requested: BTreeMap<i32, i64> =
             topic.partitions.iter().map(|p| (p.partition_index, p.offset)).collect_map();
         let mut partitions = Vec::with_capacity(requested.len());
+        let mut changes = Vec::new();
         for (partition, offset) in requested {
             let id = PartitionId { topic_id: topic_id.unwrap_or_default(), partition };
             let result = topic_id
@@ -84,7 +92,16 @@ pub(crate) fn handle(
                 .and_then(|_| delete(apis, &topic.name, id, offset, deleter, now));
             let mut error = result.err().unwrap_or(ErrorCode::NONE);
             let mut low_watermark = -1;
-            if let Ok(log_start) = result {
+            if let Ok(LogStarts { before, after: log_start }) = result {
+                if log_start > before && !is_routine(apis, &origin.context, id) {
+                    changes.push(Change::of_partition(
+                        &topic.name,
+                        partition,
+                        Value::of(before),
+                        Value::of(log_start),
+                    ));
+                }
+
                 let reached = apis.replicas.partition(id).map_or(Offset::UNKNOWN, Partition::low_watermark);
                 low_watermark = reached.0;
                 if reached < log_start {
@@ -99,6 +116,14 @@ pub(crate) fn handle(
                 error_code: error.into(),
             });
         }
+
+        // The leader has deleted the records, even if the request later times out.
+        if !changes.is_empty() {
+            let event =
+                apis.cx.topic_event(&origin.context, Action::RecordsDelete, &topic.name, changes, now);
+            apis.cx.record_change(&origin.context, event, now);
+        }
+
         if !partitions.is_empty() {
             response.topics.push(DeleteRecordsTopicResult { partitions, name: topic.name });
         }
@@ -120,6 +145,15 @@ pub(crate) fn handle(
         }
     }
     None
+}
+
+/// Returns `true` if a node deletes the released records of a delay topic or of its copy, which is no event
+/// of the audit log.
+fn is_routine(apis: &Apis<'_>, context: &RequestContext, id: PartitionId) -> bool {
+    let is_delay_service = context.client_id.as_deref() == Some(DELAY_CLIENT_ID)
+        && apis.cx.access(context).allows_on_cluster(AclOperation::ClusterAction);
+    let is_service = is_delay_service || apis.cx.is_mirror_service(context);
+    is_service && apis.replicas.partition(id).is_some_and(Partition::is_delay_topic)
 }
 
 /// Completes the requests whose offsets the low watermark has reached.
@@ -171,10 +205,10 @@ pub(crate) fn delete_in_epoch(
     if apis.replicas.partition(id).is_none_or(|partition| partition.leader_epoch() != leader_epoch) {
         return Err(ErrorCode::FENCED_LEADER_EPOCH);
     }
-    delete(apis, &topic, id, offset.0, Deleter::Scheduler, now)
+    delete(apis, &topic, id, offset.0, Deleter::Scheduler, now).map(|log_starts| log_starts.after)
 }
 
-/// Raises the log start offset of one partition, and returns it.
+/// Raises the log start offset of one partition.
 fn delete(
     apis: &mut Apis<'_>,
     topic: &str,
@@ -182,7 +216,7 @@ fn delete(
     offset: i64,
     deleter: Deleter,
     now: Now,
-) -> Result<Offset, ErrorCode> {
+) -> Result<LogStarts, ErrorCode> {
     let missing = apis.cx.missing_partition_error(id);
     let partition = apis.replicas.partition_mut(id).ok_or(missing)?;
     if !partition.is_leader() {
@@ -217,18 +251,18 @@ fn delete(
     }
 
     // An offset below the log start offset is not an error: the response reports the current one.
-    let log_start = offset.max(log.deleted_end());
-    let is_raised = log_start > log.deleted_end();
+    let before = log.deleted_end();
+    let log_start = offset.max(before);
     let Some(deleted) = DeletedPrefix::by_order(role, log_start, high_watermark) else {
         return Err(apis.cx.beyond_log_end_error(now).unwrap_or(ErrorCode::OFFSET_OUT_OF_RANGE));
     };
 
     log.delete_prefix(deleted);
-    if is_raised {
+    if log_start > before {
         notify_followers(apis, id, now);
     }
     apis.replicas.mark_changed(id);
-    Ok(log_start)
+    Ok(LogStarts { before, after: log_start })
 }
 
 /// Completes the followers' pending fetches, so that they learn the log start offset without waiting for

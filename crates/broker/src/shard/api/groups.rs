@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_coordinator::group::{GroupRequest, GroupResponse, reduce_list_filters};
+use ottla_metadata::audit::Event;
 use ottla_metadata::topic_name::CONSUMER_OFFSETS;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::delete_groups_request::DeleteGroupsRequest;
@@ -38,6 +39,7 @@ pub(super) mod consumer;
 mod describe;
 pub(super) mod offsets;
 mod share;
+pub(super) mod share_changes;
 pub(super) mod streams;
 
 /// The state needed to merge the group coordinators' responses (the parts) into the client's response.
@@ -66,6 +68,9 @@ pub(crate) enum MergeState {
     ShareDescribe { order: Vec<String>, include_operations: bool },
     /// DescribeShareGroupOffsets: one part for each of these groups of a delayed request.
     ShareOffsets { waiter: DelayedOperationId, slots: Vec<usize> },
+    /// AlterShareGroupOffsets or DeleteShareGroupOffsets: one part; the audit event of a success, and whether
+    /// this broker was the group's coordinator.
+    ShareChange { expected: Box<Event>, was_coordinator: bool },
     /// WriteTxnMarkers: one part for each of these slots of a delayed request.
     Markers { waiter: DelayedOperationId, slots: Vec<usize> },
 }
@@ -174,6 +179,7 @@ pub(crate) fn finish(
     origin: &RequestOrigin,
     kind: MergeState,
     parts: Vec<GroupResponse>,
+    now: Now,
 ) {
     match kind {
         MergeState::Single => finish_single(apis.cx, origin, parts),
@@ -195,6 +201,9 @@ pub(crate) fn finish(
             share::respond(apis.cx, origin, describe::groups(&order, include_operations, parts));
         }
         MergeState::ShareOffsets { waiter, slots } => share_offsets::listed(apis, waiter, &slots, parts),
+        MergeState::ShareChange { expected, was_coordinator } => {
+            share_changes::finish(apis.cx, origin, *expected, was_coordinator, parts, now);
+        }
         MergeState::List => apis.cx.respond_with(origin, &list_response(parts)),
         MergeState::Delete(order) => {
             let mut results = BTreeMap::new();

@@ -111,7 +111,8 @@ pub(super) fn run(
         }
         ShardApi::AlterReplicaLogDirs => {
             let request = decode(bytes, version)?;
-            respond(sink, context, alter_replica_log_dirs::handle(apis.cx, apis.replicas, &request, now))
+            let response = alter_replica_log_dirs::handle(apis.cx, apis.replicas, context, &request, now);
+            respond(sink, context, response)
         }
         ShardApi::DescribeProducers => {
             let request = decode(bytes, version)?;

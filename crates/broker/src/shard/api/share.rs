@@ -1,12 +1,16 @@
 //! ShareFetch, ShareAcknowledge, DescribeShareGroupOffsets and the share coordinator APIs.
 
+use ottla_coordinator::share_state::{ShareStateRequest, ShareStateResponse};
 use ottla_protocol::time::Now;
 use ottla_protocol::wire::DecodeError;
 
+use super::delayed::DelayedOperation;
+use super::groups::share_changes;
 use super::{Apis, decode};
 use crate::request::RequestOrigin;
 use crate::request::response::Dispatch;
 use crate::request::route::ShareApi;
+use crate::shard::purgatory::DelayedOperationId;
 
 pub(crate) mod fetch;
 pub(crate) mod offsets;
@@ -32,4 +36,17 @@ pub(crate) fn handle(
         ShareApi::DescribeShareGroupOffsets => offsets::describe(apis, origin, decode(body, version)?, now),
     }
     Ok(Dispatch::Deferred)
+}
+
+/// Passes state summaries to the request that has read them, if it still waits.
+pub(crate) fn on_summaries(
+    apis: &mut Apis<'_>,
+    waiter: DelayedOperationId,
+    summaries: Vec<(ShareStateRequest, ShareStateResponse)>,
+    now: Now,
+) {
+    match apis.state.purgatory.get_mut(waiter) {
+        Some(DelayedOperation::ShareChange(_)) => share_changes::on_summaries(apis, waiter, summaries, now),
+        _ => offsets::on_summaries(apis, waiter, summaries),
+    }
 }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use ottla_coordinator::group::{
     AppendToken, Effect, GroupConfigs, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
-    RebalanceEvent, RequestContext, RequestToken,
+    RebalanceEvent, RequestContext, RequestToken, confirmed_events,
 };
+use ottla_metadata::audit::{Author, Event};
 use ottla_metadata::topic_name::CONSUMER_OFFSETS;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
@@ -53,6 +54,10 @@ impl Coordinator for GroupCoordinator {
         now: Now,
     ) -> Option<CoordinatorRequestPart<Self>> {
         runtime.hold_unconfirmed(cx, replicas, part, now)
+    }
+
+    fn expected_events(&self, request: &GroupRequest, author: &Author, now: Now) -> Vec<Event> {
+        self.expected_events(request, author, now.wall)
     }
 
     fn is_urgent(&self) -> bool {
@@ -162,7 +167,14 @@ impl Coordinator for GroupCoordinator {
             Effect::ShareState(job) => {
                 runtime.events.push_back(CoordinatorEvent::ShareStateJob { partition, job })
             }
-            Effect::Respond { token, response } => runtime.respond::<Self>(cx, token, response),
+            Effect::Respond { token, response } => {
+                if let Some((tenant, expected)) = runtime.expected_events.remove(&token) {
+                    for event in confirmed_events(expected, &response) {
+                        cx.budgets.audit.record(event, &tenant, now.mono);
+                    }
+                }
+                runtime.respond::<Self>(cx, token, response);
+            }
         }
     }
 }

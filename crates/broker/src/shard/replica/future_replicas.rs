@@ -173,6 +173,14 @@ impl ReplicaManager {
         copies.map(|(id, dir_move)| (*id, dir_move.log_dir, dir_move.state))
     }
 
+    /// Returns the index of the directory that a replica is moving to, or else of the one that it is in.
+    pub(crate) fn destination(&self, id: PartitionId) -> Option<usize> {
+        match self.moves.moves.get(&id) {
+            Some(dir_move) => Some(dir_move.log_dir),
+            None => self.partitions.get(&id).map(|partition| partition.log_dir()),
+        }
+    }
+
     /// Begins to move a replica to the directory at `log_dir`. Does nothing if it is there or moving there; a
     /// move to another directory is cancelled.
     pub(crate) fn move_replica(&mut self, cx: &mut ShardContext, id: PartitionId, log_dir: usize, now: Now) {

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use ottla_coordinator::group::{self, GroupRequest, GroupResponse};
 use ottla_coordinator::share_state::{ShareStateRequest, ShareStateResponse};
 use ottla_coordinator::transaction::{TransactionRequest, TransactionResponse};
+use ottla_metadata::audit::Author;
 use ottla_metadata::topic_name::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
@@ -30,7 +31,7 @@ pub(crate) enum SubRequest {
     /// A request for the coordinator on `partition` of its internal topic. With an error instead of a
     /// partition, the response is the coordinator's error response.
     Coordinator {
-        sender: Tenant,
+        sender: Sender,
         /// The client id, whose synchronizer epoch is checked against the image of the coordinator's shard.
         client_id: Option<Arc<str>>,
         partition: Result<i32, ErrorCode>,
@@ -40,6 +41,20 @@ pub(crate) enum SubRequest {
     ShareRead(ShareReadRequest),
     /// Apply a member's acknowledgements to one share partition.
     ShareAcknowledge(Acknowledge),
+}
+
+/// The sender of a request for a coordinator.
+pub(crate) struct Sender {
+    /// The tenant that is charged for the request's state and response.
+    pub tenant: Tenant,
+    /// The author for the audit log, or `None` if the request can have no event.
+    pub author: Option<Arc<Author>>,
+}
+
+impl From<Tenant> for Sender {
+    fn from(tenant: Tenant) -> Self {
+        Self { tenant, author: None }
+    }
 }
 
 /// A request for one coordinator.

@@ -196,7 +196,7 @@ pub(super) fn send(share: &mut SharePartitionManager, cx: &mut ShardContext, mut
         let request = CoordinatorRequest::ShareState(call.requests[*index].clone());
         (
             cx.coordinator_shard(&request, partition),
-            SubRequest::Coordinator { sender: Tenant::Cluster, client_id: None, partition, request },
+            SubRequest::Coordinator { sender: Tenant::Cluster.into(), client_id: None, partition, request },
         )
     });
     let requests: Vec<_> = requests.collect();

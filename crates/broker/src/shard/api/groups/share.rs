@@ -14,7 +14,7 @@ use ottla_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeat
 use ottla_protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
 use ottla_protocol::time::Now;
 
-use super::{MergeState, describe, distinct, send_to_group};
+use super::{MergeState, describe, distinct, send_to_group, share_changes};
 use crate::request::RequestOrigin;
 use crate::shard::api::Apis;
 use crate::shard::api::authorization::groups::share_topics;
@@ -61,8 +61,7 @@ pub(super) fn alter_offsets(
         };
         return apis.cx.respond_with(&origin, &response);
     }
-    let group = request.group_id.clone();
-    send_to_group(apis, origin, &group, GroupRequest::AlterShareGroupOffsets(request), now);
+    share_changes::alter(apis, origin, request, now);
 }
 
 pub(super) fn delete_offsets(
@@ -79,8 +78,7 @@ pub(super) fn delete_offsets(
         };
         return apis.cx.respond_with(&origin, &response);
     }
-    let group = request.group_id.clone();
-    send_to_group(apis, origin, &group, GroupRequest::DeleteShareGroupOffsets(request), now);
+    share_changes::delete(apis, origin, request, now);
 }
 
 pub(super) fn handle_describe(

@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ottla_coordinator::group::{GroupRequest, GroupResponse, TxnMarker};
+use ottla_metadata::audit::{Action, Change, Value};
+use ottla_metadata::authorizer::AclOperation;
 use ottla_metadata::topic_name::CONSUMER_OFFSETS;
+use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WriteTxnMarkersRequest};
 use ottla_protocol::messages::write_txn_markers_response::{
@@ -33,6 +36,10 @@ use crate::shard::purgatory::DelayedOperationId;
 /// Maximum number of markers that a shard appends for one request; each is a separate write. The others get
 /// `REQUEST_TIMED_OUT`, on which transaction coordinators send them again.
 const APPENDS_MAX: usize = 10_000;
+
+/// The end of the client id of Kafka's transaction coordinator. Source: Kafka
+/// `TransactionMarkerChannelManager`.
+const KAFKA_CLIENT_ID_SUFFIX: &str = "-txn-marker-sender";
 
 /// A WriteTxnMarkers that waits for some of its markers.
 pub(crate) struct DelayedWriteTxnMarkers {
@@ -66,9 +73,11 @@ pub(super) fn write(apis: &mut Apis<'_>, origin: RequestOrigin, request: &WriteT
     let mut slots = Vec::new();
     let mut append_count = 0;
     let is_from_coordinator = is_from_node(&origin);
+    let is_from_operator = is_from_operator(apis.cx, &origin);
     for marker in &request.markers {
         let contents = contents(marker);
         for topic in &marker.topics {
+            let first_slot = slots.len();
             let topic_id = apis.cx.image.topics.by_name(&topic.name).map(|topic| topic.id);
             let name: Arc<str> = topic.name.as_str().into();
             for index in &topic.partition_indexes {
@@ -91,6 +100,10 @@ pub(super) fn write(apis: &mut Apis<'_>, origin: RequestOrigin, request: &WriteT
                 let index = *index;
                 slots.push(Slot { producer_id, topic, index, id, state });
             }
+
+            if is_from_operator {
+                record_markers(apis.cx, &origin, contents, &slots[first_slot..], now);
+            }
         }
     }
     let waiting = slots.iter().filter(|slot| !matches!(slot.state, State::Done(_))).count();
@@ -98,6 +111,25 @@ pub(super) fn write(apis: &mut Apis<'_>, origin: RequestOrigin, request: &WriteT
         return respond(apis.cx, &origin, slots);
     }
     park(apis, DelayedWriteTxnMarkers { origin, slots, waiting, unsynced: BTreeMap::new() }, now);
+}
+
+/// Records the audit event of an operator's markers in one topic, for the `slots` that were not rejected.
+fn record_markers(cx: &ShardContext, origin: &RequestOrigin, marker: TxnMarker, slots: &[Slot], now: Now) {
+    let is_rejected = |slot: &&Slot| matches!(slot.state, State::Done(error) if error != ErrorCode::NONE);
+    let indexes = slots.iter().filter(|slot| !is_rejected(slot)).map(|slot| slot.index).collect_set();
+    let Some(Slot { topic, .. }) = slots.first() else { return };
+    if indexes.is_empty() {
+        return;
+    }
+
+    let producer_id = marker.producer_id;
+    let change = |index| Change::of_partition(topic, index, Value::of(producer_id), Value::Absent);
+    let changes = indexes.into_iter().map(change).collect();
+    let mut event = cx.topic_event(&origin.context, Action::TransactionAbort, topic, changes, now);
+
+    let result = if marker.result == TransactionResult::Commit { "commit" } else { "abort" };
+    event.detail = Some(format!("{result} marker for producer {producer_id}"));
+    cx.record_change(&origin.context, event, now);
 }
 
 fn contents(marker: &WritableTxnMarker) -> TxnMarker {
@@ -116,6 +148,15 @@ fn is_from_node(origin: &RequestOrigin) -> bool {
     // also arrives on the internal one. Its context is still the client's.
     let is_from_this_node = *origin.context.listener == *INTERNAL_LISTENER;
     is_from_this_node || origin.context.client_id.as_deref().is_some_and(is_node_client_id)
+}
+
+/// Returns `true` unless a transaction coordinator has sent the request. Its client id alone proves nothing:
+/// a principal with only `ALTER` on the cluster is always an operator.
+fn is_from_operator(cx: &ShardContext, origin: &RequestOrigin) -> bool {
+    let is_from_kafka =
+        origin.context.client_id.as_deref().is_some_and(|id| id.ends_with(KAFKA_CLIENT_ID_SUFFIX));
+    let has_id_of_broker = is_from_node(origin) || is_from_kafka;
+    !(has_id_of_broker && cx.access(&origin.context).allows_on_cluster(AclOperation::ClusterAction))
 }
 
 /// Like [`append`], for a coordinator that may have been restored from a backup (docs/decisions/0077).
