@@ -157,6 +157,8 @@ public final class DirectoryClient {
     /** Prints the state, one item per line. Every broker must print the same for the same directory. */
     private static void read(Admin admin, String broker) throws Exception {
         Set<String> topics = new TreeSet<>(admin.listTopics().names().get());
+        // Only Ottla marks the topics of its nodes as internal.
+        topics.removeIf(name -> name.startsWith("__ottla."));
         Map<TopicPartition, OffsetSpec> partitions = new TreeMap<>(DirectoryClient::compare);
         admin.describeTopics(topics).allTopicNames().get().forEach((name, topic) -> {
             System.out.println("topic " + name + " " + topic.topicId() + " " + topic.partitions().size());

@@ -29,6 +29,9 @@ BROKER_CONFIGS = {
     "log.cleaner.dedupe.buffer.size": "10485760",
     "offsets.topic.num.partitions": "3",
     "transaction.state.log.num.partitions": "3",
+    # Apache Kafka ignores these keys.
+    "ottla.audit.enable": "true",
+    "ottla.trash.retention.ms": "86400000",
 }
 
 

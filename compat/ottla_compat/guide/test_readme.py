@@ -79,9 +79,10 @@ def test_page_on_operations(checks, shell, page):
 
 @pytest.mark.full
 @pytest.mark.ottla_only
-def test_protection_page(checks, shell):
+@pytest.mark.parametrize("name", ["protection", "trash"])
+def test_page_about_deletions(checks, shell, name):
     runner = Runner(checks, {"localhost": shell})
-    runner.run("docs/guide/protection.md")
+    runner.run(f"docs/guide/{name}.md")
     runner.stop_all()
 
 

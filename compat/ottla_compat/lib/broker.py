@@ -40,6 +40,9 @@ NO_USAGE_HISTORY = {"ottla.usage.retention.days": "0"}
 # So would the audit topic.
 NO_AUDIT_TOPIC = {"ottla.audit.enable": "false"}
 
+# As in Apache Kafka, a deletion frees the disk. The tests of the trash turn it on.
+NO_TRASH = {"ottla.trash.retention.ms": "0"}
+
 # These JVMs are short-lived. Without the optimizing compiler and G1, they start with 40 % less CPU.
 KAFKA_JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Djava.awt.headless=true"]
 
@@ -121,7 +124,8 @@ class Broker:
         # Use a static quorum, like the Apache Kafka broker.
         command += ["--set", f"controller.quorum.voters=1@127.0.0.1:{self.port + 1}"]
         shards = MANY_SHARDS if self.has_many_shards else {}
-        for name, value in {**shards, **ANY_DISK, **NO_USAGE_HISTORY, **NO_AUDIT_TOPIC, **self.configs}.items():
+        defaults = {**shards, **ANY_DISK, **NO_USAGE_HISTORY, **NO_AUDIT_TOPIC, **NO_TRASH}
+        for name, value in {**defaults, **self.configs}.items():
             command += ["--set", f"{name}={value}"]
         return command + os.environ.get("OTTLA_SERVE_ARGS", "").split(), dict(os.environ)
 

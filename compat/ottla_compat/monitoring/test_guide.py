@@ -31,7 +31,7 @@ TESTED_IN_RUST = {
 }
 # The findings whose remedy has no `ottla` command that changes something.
 WITHOUT_COMMAND = """
-    audit_not_copied protection_ignored stale_samples stopped_writes usage_not_saved
+    audit_not_copied protection_ignored stale_samples stopped_writes trash_unavailable usage_not_saved
     balancer_failing cannot_create_topic cluster_id_mismatch delay_blocked delay_late disk_offline
     stuck_rebalance audit_events_not_written
     certificate_expired certificate_expiring client_certificate_expiring connection_churn failed_handshakes

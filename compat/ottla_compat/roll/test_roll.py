@@ -35,6 +35,9 @@ CONFIGS = {
     # Each program starts from snapshots that the other has written.
     "metadata.log.max.record.bytes.between.snapshots": "8000",
     "log.cleaner.dedupe.buffer.size": str(4 << 20),
+    # Apache Kafka ignores these keys.
+    "ottla.audit.enable": "true",
+    "ottla.trash.retention.ms": "86400000",
 }
 # Kafka 3 logs through log4j 1.
 KAFKA_OPTS = f"-Dlog4j.configuration=file:{paths.COMPAT}/kafka/log4j-zookeeper.properties"

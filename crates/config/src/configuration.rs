@@ -28,13 +28,14 @@ use crate::zookeeper::ZooKeeperSettings;
 
 /// The defaults of a partial configuration, besides [`REPLICATION_DEFAULTS`]: a combined broker and
 /// controller.
-const ZERO_CONFIGURATION: [(&str, &str); 10] = [
+const ZERO_CONFIGURATION: [(&str, &str); 11] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
     ("controller.listener.names", "CONTROLLER"),
     ("log.dirs", "ottla-data"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("ottla.audit.enable", "true"),
+    ("ottla.trash.retention.ms", "86400000"),
     ("ottla.balancer.enable", "true"),
     ("ottla.scrubber.enable", "true"),
     ("ottla.usage.retention.days", "35"),

@@ -17,11 +17,12 @@ use crate::{Environment, Options};
 const FREE_PORT: &str = "127.0.0.1:0";
 
 /// The defaults that replace those of a partial configuration.
-pub(crate) const DEFAULTS: [(&str, &str); 24] = [
+pub(crate) const DEFAULTS: [(&str, &str); 25] = [
     ("ottla.http.listener", FREE_PORT),
     ("ottla.registry.listener", FREE_PORT),
     // Many brokers share a machine, and its temporary directory may be small.
     ("ottla.shard.count", "1"),
+    ("ottla.trash.retention.ms", "0"),
     ("ottla.disk.reserve.bytes", "0"),
     ("ottla.audit.enable", "false"),
     ("ottla.usage.retention.days", "0"),

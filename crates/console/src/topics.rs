@@ -11,10 +11,11 @@ mod metadata;
 mod partitions;
 mod produce;
 mod records;
+mod trash;
 mod usage;
 
 use axum::Router;
-use axum::routing::{get, put};
+use axum::routing::{delete, get, post, put};
 
 pub(crate) fn routes() -> Router {
     Router::new()
@@ -33,5 +34,9 @@ pub(crate) fn routes() -> Router {
         .route("/api/v1/topics/{name}/usage/summary", get(usage::summary_api))
         .route("/api/v1/topics/{name}/configs", get(configs::api))
         .route("/api/v1/topics/{name}/configs/{key}", put(configs::set).delete(configs::reset))
+        .route("/trash", get(trash::page))
+        .route("/api/v1/trash", get(trash::api))
+        .route("/api/v1/trash/{id}", delete(trash::purge))
+        .route("/api/v1/trash/{id}/restore", post(trash::restore))
         .merge(records::routes())
 }

@@ -49,6 +49,7 @@ mod stale_samples;
 mod topic_history;
 mod topic_rules;
 mod traffic;
+mod trash;
 pub mod usage;
 pub mod usage_history;
 mod usage_table;

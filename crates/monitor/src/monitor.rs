@@ -269,6 +269,10 @@ impl Monitor {
 
             AnyQuery::Usage(query) => json(query, &self.usage_history.report(self, viewer, query)?),
             AnyQuery::Mirrors(query) => json(query, &self.mirrors.reports(viewer)?),
+            AnyQuery::Trash(query) => json(query, &crate::trash::report(&self.sources, viewer, query)),
+            AnyQuery::RestoreLosses(query) => {
+                json(query, &crate::trash::restore_losses(self, viewer, query)?)
+            }
 
             AnyQuery::Registry(_) | AnyQuery::MirrorSource(_) => Err(ErrorCode::INVALID_REQUEST),
 
@@ -288,6 +292,7 @@ impl Monitor {
                     balancer::findings(self, viewer),
                     crate::registry::findings(self, viewer),
                     crate::topic_rules::findings(&self.sources, viewer),
+                    crate::trash::findings(&self.sources, viewer),
                     self.usage_history.findings(&self.sources, viewer),
                     self.audit_copier.findings(&self.sources, viewer),
                     safe_mode::findings(&self.sources, viewer),

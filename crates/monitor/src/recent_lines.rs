@@ -58,6 +58,22 @@ pub(crate) fn lines() -> Vec<Arc<Line>> {
     entries().into_iter().map(|entry| entry.line).collect()
 }
 
+/// Returns the warnings and errors from the Unix time `since` on, in milliseconds, newest first. Returns `None`
+/// if one with an event may have been evicted.
+pub(crate) fn warnings_since(since: i64) -> Option<Vec<Arc<Line>>> {
+    let rings = RINGS.lock().unwrap_or_else(PoisonError::into_inner);
+    let [_, warnings, _] = &*rings;
+    lines_since(warnings, since)
+}
+
+fn lines_since(ring: &VecDeque<Entry>, since: i64) -> Option<Vec<Arc<Line>>> {
+    let recent = ring.iter().filter(|entry| entry.line.at.as_millisecond() >= since);
+    let lines: Vec<_> = recent.map(|entry| Arc::clone(&entry.line)).collect();
+
+    // A ring evicts its oldest line, so a recent one is gone only if the ring is full of recent ones.
+    (lines.len() < LINES_MAX).then_some(lines)
+}
+
 fn push_to(ring: &mut VecDeque<Entry>, mut line: Line) {
     // The order of the cluster's changes matters, and the diagnosis reads each line that has an event.
     let may_merge = line.target != CLUSTER_EVENT_TARGET && line.event.is_none();
@@ -138,6 +154,19 @@ mod tests {
             ],
             event: None,
         }
+    }
+
+    #[test]
+    fn lines_since_a_time_are_unknown_once_they_fill_the_ring() {
+        let mut ring = VecDeque::new();
+        for number in 1..LINES_MAX {
+            push_to(&mut ring, line(&number.to_string(), "a", 1));
+        }
+        assert_eq!(lines_since(&ring, 0).map(|lines| lines.len()), Some(LINES_MAX - 1));
+
+        push_to(&mut ring, line("last", "a", 1));
+        assert!(lines_since(&ring, 0).is_none());
+        assert_eq!(lines_since(&ring, 1).map(|lines| lines.len()), Some(0));
     }
 
     #[test]

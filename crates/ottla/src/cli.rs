@@ -35,6 +35,7 @@ mod support_bundle;
 #[cfg(test)]
 mod tests;
 mod topic;
+mod trash;
 mod txn;
 mod usage;
 mod user;
@@ -82,8 +83,9 @@ pub use self::storage::{
 pub use self::support_bundle::SupportBundleOptions;
 pub use self::topic::{
     DeleteRecordsOptions, PartitionFilter, RecordBound, TopicAlterOptions, TopicArgs, TopicCommand,
-    TopicOrder,
+    TopicDeleteOptions, TopicOrder,
 };
+pub use self::trash::{TrashArgs, TrashCommand, TrashRestoreOptions};
 pub use self::txn::{TxnArgs, TxnCommand};
 pub use self::usage::{UsageGrouping, UsageOptions};
 pub use self::user::{ClientConfigOptions, ClientLibrary, PasswordOptions, UserArgs, UserCommand};
@@ -120,6 +122,8 @@ pub enum Command {
     Serve(ServeOptions),
     /// Create, list, describe, alter and delete topics, and delete records.
     Topic(TopicArgs),
+    /// List, restore and erase deleted topics.
+    Trash(TrashArgs),
     /// Send lines or JSON objects as records to a topic.
     Produce(ProduceOptions),
     /// Print the records of topics.

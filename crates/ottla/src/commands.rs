@@ -41,6 +41,7 @@ pub mod terminal;
 mod tiering;
 pub mod time;
 pub mod topic;
+pub mod trash;
 pub mod txn;
 pub mod undo;
 pub mod usage;
@@ -67,6 +68,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Serve(_) => Err(anyhow!("`serve` is not one of the client commands")),
         Command::Topic(args) => block_on(topic::run(args)),
+        Command::Trash(args) => block_on(trash::run(args)),
         Command::Produce(options) => block_on(produce::run(options)),
         Command::Consume(options) => block_on(consume::run(options)),
         Command::Group(args) => block_on(group::run(args)),

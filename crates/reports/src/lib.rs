@@ -19,6 +19,7 @@ pub mod protection;
 pub mod queues;
 pub mod report;
 pub mod topic_users;
+pub mod trash;
 pub mod usage;
 
 pub use self::cluster::{Cluster, FanOut, QueryError, Unavailable, accepts_connections, query_on};

@@ -17,6 +17,8 @@ use ottla_storage::layout::{
 };
 use ottla_storage::log::ScanDepth;
 use ottla_storage::log_dir::{Checkpoints, LogDir, LogDirError};
+use ottla_storage::partition_metadata::{self, PartitionMetadata};
+use ottla_storage::trash;
 
 use super::finding::{Finding, Repair};
 use super::replica::ReplicaCheck;
@@ -161,6 +163,20 @@ impl DirectoryCheck<'_> {
         Ok(self.disk.exists(&lock)? && self.disk.lock(&lock).is_ok_and(|lock| lock.is_none()))
     }
 
+    /// Returns `true` unless the `-stray` directory is known not to belong to the trash.
+    fn may_be_in_trash(&self, name: &ReplicaDirName, path: &Path) -> Result<bool, StorageError> {
+        let Some(id) = trash::topic_id_of(name) else { return Ok(false) };
+        if let Some(image) = self.image {
+            // A broker that has missed the restore takes the directory back at its start.
+            return Ok(image.trash.contains(id) || image.trash.restored_epoch(id).is_some());
+        }
+
+        // Without the metadata, only the name is evidence: that of any other stray has a random id.
+        Ok(
+            matches!(partition_metadata::read(&**self.disk, path)?, PartitionMetadata::Known(stored) if stored == id),
+        )
+    }
+
     fn check_replica(
         &self,
         disk: &dyn Disk,
@@ -182,6 +198,11 @@ impl DirectoryCheck<'_> {
             ReplicaDirKind::Future => {
                 let description = "a move between directories was not finished";
                 findings.push(Finding::note(path, description).with_start("the directory is left unchanged"));
+                return Ok(None);
+            }
+            ReplicaDirKind::Stray if self.may_be_in_trash(name, path)? => {
+                let description = "a replica of a deleted topic, which `ottla trash restore` may need";
+                findings.push(Finding::note(path, description).with_start("the trash keeps the directory"));
                 return Ok(None);
             }
             ReplicaDirKind::Stray => {

@@ -146,12 +146,12 @@ pub(super) fn add_partitions_dialog(topic: &TopicSummary) -> Markup {
     })
 }
 
-pub(super) fn delete_button(name: &str) -> Markup {
+pub(super) fn delete_button(name: &str, consequence: &str) -> Markup {
     let url = format!("/api/v1{}", view::topic_url(name));
 
     Action::new("Delete topic", "DELETE", &url)
         .class("danger")
-        .confirm_by_typing("This deletes the topic with all its records. It cannot be undone.", name)
+        .confirm_by_typing(&format!("This deletes the topic with all its records. {consequence}"), name)
         .details(&format!("{url}/usage/summary"))
         .done(&format!("Deleted the topic {name}."))
         .then("/topics")

@@ -11,7 +11,7 @@ use ottla_protocol::types::BrokerId;
 use ottla_registry::{Registry, subject};
 use ottla_reports::health::Partition;
 use ottla_reports::report::{TieringReport, TopicSummary, TopicUsageQuery};
-use ottla_reports::{Cluster, Unavailable, protection};
+use ottla_reports::{Cluster, Unavailable, protection, trash};
 use serde::Serialize;
 
 use super::metadata;
@@ -72,6 +72,9 @@ pub(super) struct TopicDetail {
     pub subjects: Option<Vec<String>>,
     /// `true` if the topic is protected against deletion, and the user may describe its configs.
     pub is_protected: bool,
+    /// The sentence that states whether a deletion can be undone.
+    #[serde(skip)]
+    pub deletion_consequence: String,
     pub unavailable: Vec<Unavailable>,
     /// The reason why the leaders and ISRs may be out of date.
     pub staleness: Option<String>,
@@ -109,16 +112,25 @@ pub(super) async fn load(
         offline_count: count(|each| each.is_offline()),
         retention: None,
     };
-    let (usages, subjects, is_protected, staleness) = tokio::join!(
+    let (usages, subjects, is_protected, deletion_consequence, staleness) = tokio::join!(
         load_usage(cluster, vec![name.to_owned()]),
         subjects(cluster, name),
         is_protected(cluster, name),
+        deletion_consequence(cluster, name),
         cluster.staleness()
     );
     let (mut usages, unavailable) = usages?;
     let is_partial = !unavailable.is_empty() || summary.offline_count > 0;
     let row = TopicRow { summary, usage: Usage { is_partial, ..usages.remove(name).unwrap_or_default() } };
-    Ok(TopicDetail { row, id: topic.topic_id.to_string(), subjects, is_protected, unavailable, staleness })
+    Ok(TopicDetail {
+        row,
+        id: topic.topic_id.to_string(),
+        subjects,
+        is_protected,
+        deletion_consequence,
+        unavailable,
+        staleness,
+    })
 }
 
 /// Returns `false` also if no broker responds in time, so that the rest of the page can still be shown.
@@ -127,6 +139,12 @@ async fn is_protected(cluster: &Cluster, topic: &str) -> bool {
     let result =
         tokio::time::timeout(metadata::REQUEST_TIMEOUT, protection::is_protected(&admin, topic)).await;
     matches!(result, Ok(Ok(true)))
+}
+
+/// Treats the trash as off if no broker describes it in time.
+async fn deletion_consequence(cluster: &Cluster, topic: &str) -> String {
+    let report = tokio::time::timeout(metadata::REQUEST_TIMEOUT, trash::load(cluster, &[topic])).await;
+    trash::deletion_consequence(&report.ok().and_then(Result::ok).unwrap_or_default())
 }
 
 async fn subjects(cluster: &Cluster, topic: &str) -> Option<Vec<String>> {

@@ -36,7 +36,7 @@ pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content:
     // Clients may not write to internal topics, and changing their partitions would lose the state in them.
     let actions = html! {
         @if !summary.is_internal {
-            @if !topic.is_protected { (changes::delete_button(&summary.name)) }
+            @if !topic.is_protected { (changes::delete_button(&summary.name, &topic.deletion_consequence)) }
             button.button.write type="button" data-open="add-partitions" { "Add partitions" }
             (view::open_button("produce", "Produce record"))
         }

@@ -69,7 +69,10 @@ pub(super) async fn page(
     let matching = if params.filter.is_empty() { "topic" } else { "matching topic" };
     Ok(Page::new(&session, Section::Topics, "Topics")
         .subtitle(html! { (format::plural(list.topics.total, matching)) })
-        .actions(view::open_button("create", "Create topic"))
+        .actions(html! {
+            a.button href="/trash" { "Trash" }
+            (view::open_button("create", "Create topic"))
+        })
         .render(html! {
             (view::filter_box_with(&params, "Filter topics", internal))
             (view::live("topics", content))

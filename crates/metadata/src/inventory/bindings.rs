@@ -13,6 +13,9 @@ impl StateKind {
     #[must_use]
     pub fn of_metadata_record(record: &MetadataRecord) -> Option<Self> {
         match record {
+            MetadataRecord::Config(config) if crate::trash::topic_of_record(config).is_some() => {
+                Some(Self::Trash)
+            }
             MetadataRecord::Config(config) => {
                 Self::of_configs(ConfigResourceType::from_id(config.resource_type)?)
             }

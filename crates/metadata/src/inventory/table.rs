@@ -252,6 +252,17 @@ inventory! {
         topic_deletion: Follows(""),
     }
 
+    /// The deleted topics that can be restored, with their records, configs and offsets.
+    Trash {
+        name: "the trash",
+        mirror: StaysBehind(""),
+        promotion: StaysBehind(""),
+        backup: Follows("A topic that has expired since is erased after the start."),
+        restore: StaysBehind("The objects of its tiered topics stay in the bucket, and the report names them."),
+        topic_deletion: Follows("If the trash is on, it keeps all that is deleted with the topic. That is erased \
+            when the entry expires, when the trash needs the space, or with `ottla trash empty`."),
+    }
+
     /// The registrations of nodes, and the replicas, leaders and ISRs of partitions.
     Placement {
         name: "placement",

@@ -32,6 +32,7 @@ pub(super) fn write(out: &mut Writer, monitor: &Monitor, now: &Reading, window_s
         monitor.audit_copier.write_metrics(&monitor.sources, out);
         crate::balancer::write_metrics(monitor, out);
         crate::registry::write_metrics(monitor, out);
+        crate::trash::write_metrics(&monitor.sources, out);
         out.add(Metric::EarlyFences, &[], status.counters.early_fences);
         out.add(Metric::FalseFences, &[], status.counters.false_fences);
         out.add_quantiles(Metric::EventQueueTimeMs, &[], &now.queue_time, &start.queue_time);

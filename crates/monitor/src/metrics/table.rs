@@ -101,6 +101,12 @@ metrics! {
         AuditCopyLag: Gauge "ottla_audit_copy_lag_seconds" []
             ""
             "Time since this node last had no event to copy; 0 unless it has that role.";
+        TrashTopics: Gauge "ottla_trash_topics" []
+            ""
+            "Deleted topics that can be restored. Every controller reports the same number.";
+        TrashPartitions: Gauge "ottla_trash_partitions" []
+            ""
+            "Their partitions, which ottla.trash.partitions.max limits.";
         RegistryVersions: Gauge "ottla_registry_versions" []
             ""
             "Versions of all subjects of the schema registry; 0 until its first use on this node.";

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use ottla_client::{
     ApiError, Consumer, Error, IsolationLevel, OffsetSpec, Partition, StartOffset, Topic, TopicFetch,
     TopicPartition,
@@ -15,6 +15,8 @@ use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::BatchView;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, Uuid};
+use ottla_reports::Cluster;
+use ottla_reports::report::TrashQuery;
 use ottla_storage::remote::record::{SegmentEvent, SegmentState, metadata_partition};
 use ottla_storage::remote::{ListedPartition, ListedSegment, RemotePartition, RemoteSegment};
 
@@ -128,7 +130,8 @@ pub(super) fn find<'a>(topics: &'a Topics, partition: &RemotePartition) -> Optio
 }
 
 impl RemoteAdmin<'_> {
-    /// Returns the unknown segments of the topics with these `names`, or of all topics if there are none.
+    /// Returns the unknown segments of the topics with these `names`, or of all topics if there are none. A
+    /// topic in the trash has none.
     ///
     /// Errors: the store or the cluster fails, or the client may not read a topic that has objects.
     pub fn survey(&self, names: &[String]) -> anyhow::Result<Vec<UnknownPartition>> {
@@ -137,7 +140,13 @@ impl RemoteAdmin<'_> {
         let mut listing = self.storage.list_partitions()?;
         listing
             .retain(|(partition, _)| names.is_empty() || names.iter().any(|name| **name == *partition.topic));
+
+        // A topic may enter or leave the trash while the topics are described, so it is read before and after.
+        let mut trashed = self.trashed_topic_ids()?;
         let topics = self.describe_topics(&listing)?;
+        trashed.extend(self.trashed_topic_ids()?);
+        listing.retain(|(partition, _)| !trashed.contains(&partition.id.topic_id.to_string()));
+
         self.progress.begin("reading __remote_log_metadata", None);
         let mut records = self.runtime.block_on(self.read_records(&listing))?;
         let mut found = Vec::new();
@@ -189,6 +198,20 @@ impl RemoteAdmin<'_> {
             found.push(UnknownPartition { partition, segments, recorded, log_start_offsets, missing });
         }
         Ok(found)
+    }
+
+    /// Returns the ids of the topics in the trash, whose objects a restore needs. The client sees all whose
+    /// names [`Self::describe_topics`] accepts.
+    fn trashed_topic_ids(&self) -> anyhow::Result<BTreeSet<String>> {
+        let cluster = Cluster::new(self.client.clone());
+        let reports = self.runtime.block_on(cluster.query_all(&TrashQuery::default()))?;
+
+        // Any broker may have described the topics, and its metadata may lag.
+        if let Some(missing) = reports.unavailable.iter().find(|broker| !broker.is_apache_kafka) {
+            bail!("cannot read the trash of broker {}: {}", missing.node, missing.reason);
+        }
+        let entries = reports.results.into_iter().flat_map(|(_, report)| report.entries);
+        Ok(entries.map(|entry| entry.topic_id).collect_set())
     }
 
     /// Returns those topics of `listing` that exist. One that the client may not describe is an error,

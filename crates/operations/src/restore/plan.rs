@@ -291,7 +291,7 @@ impl Plan {
                      one out of the prefix, and add --include-unlisted",
                 ),
                 None if !selection.includes_unlisted => {
-                    (false, "has segments, but is in no backup; --include-unlisted restores it")
+                    (false, "has segments, but is in no backup; --include-unlisted restores it, also if it was in the trash")
                 }
                 None => {
                     let mut topic = TopicPlan {

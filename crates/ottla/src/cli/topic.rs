@@ -184,20 +184,30 @@ Examples:
     },
     /// Delete topics with all their records. If one of them does not exist, none is deleted.
     #[command(after_help = "\
+If the cluster's trash is on, `ottla trash restore` brings a topic back until it expires there.
+
 Examples:
   ottla topic delete orders --dry-run
-  ottla topic delete orders returns --if-exists")]
-    Delete {
-        /// Names of the topics
-        #[arg(required = true, value_name = "TOPIC")]
-        topics: Vec<String>,
-        /// Succeed without changes if a topic does not exist
-        #[arg(long)]
-        if_exists: bool,
-        /// The mode and the confirmation.
-        #[command(flatten)]
-        confirmation: Confirmation,
-    },
+  ottla topic delete orders returns --if-exists
+  ottla topic delete orders --purge")]
+    Delete(TopicDeleteOptions),
+}
+
+/// Options of `ottla topic delete`.
+#[derive(Debug, Args)]
+pub struct TopicDeleteOptions {
+    /// Names of the topics
+    #[arg(required = true, value_name = "TOPIC")]
+    pub topics: Vec<String>,
+    /// Succeed without changes if a topic does not exist
+    #[arg(long)]
+    pub if_exists: bool,
+    /// Erase the records at once, instead of keeping them in the trash
+    #[arg(long)]
+    pub purge: bool,
+    /// The mode and the confirmation.
+    #[command(flatten)]
+    pub confirmation: Confirmation,
 }
 
 /// The order of `ottla topic list`.

@@ -1,6 +1,7 @@
 //! `ottla topic`: creates, lists, describes, alters and deletes topics.
 
 mod alter;
+mod delete;
 mod delete_records;
 mod deletion_effect;
 mod disable_tiering;
@@ -17,15 +18,12 @@ use std::sync::Arc;
 
 use anyhow::bail;
 use ottla_client::{
-    Admin, ConfigEntry, ConfigResource, ConfigSource, EachResult, Error, NewTopic, OffsetSpec, Topic,
-    TopicPartition,
+    Admin, ConfigEntry, ConfigResource, ConfigSource, EachResult, NewTopic, OffsetSpec, Topic, TopicPartition,
 };
-use ottla_metadata::inventory::Operation;
-use ottla_metadata::topic_name::SCHEMAS;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::BrokerId;
 use ottla_reports::format::counted;
-use ottla_reports::{Cluster, json, protection};
+use ottla_reports::{Cluster, json};
 use serde_json::{Value, json};
 
 use super::explain::print_error;
@@ -33,7 +31,7 @@ use super::lookup;
 use super::offsets::OffsetReader;
 use super::output::{align_right, config_value, error_json, or_broken_pipe, print_json, print_table, table};
 use super::tiering::{self, TieringReader, Tiers};
-use crate::cli::{Confirmation, Mode, PartitionFilter, TopicArgs, TopicCommand};
+use crate::cli::{Mode, PartitionFilter, TopicArgs, TopicCommand};
 use crate::commands::terminal;
 
 /// Runs `ottla topic`.
@@ -68,9 +66,7 @@ impl Topics {
             TopicCommand::SkipCorrupt { topics, force, confirmation } => {
                 self.skip_corrupt(&topics, force, confirmation).await
             }
-            TopicCommand::Delete { topics, if_exists, confirmation } => {
-                self.delete(&topics, if_exists, confirmation).await
-            }
+            TopicCommand::Delete(options) => self.delete(&options).await,
         }
     }
 
@@ -194,63 +190,6 @@ impl Topics {
             print_json(&list.into())?;
         }
         Ok(exit)
-    }
-
-    async fn delete(
-        &self,
-        names: &[String],
-        if_exists: bool,
-        confirmation: Confirmation,
-    ) -> anyhow::Result<ExitCode> {
-        let mode = confirmation.mode;
-        let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        anyhow::ensure!(
-            confirmation.is_confirmed || !names.contains(&SCHEMAS),
-            "{SCHEMAS} has the only copy of the schemas\n  Without it, records cannot be decoded, or are decoded \
-             with a later schema that gets the same id. Add --yes to delete it anyway."
-        );
-        let ignored = if_exists.then_some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-        let mut results: EachResult<String, ()> = Vec::new();
-        // A wrong name may be a misplaced word, and then the other names are in doubt too.
-        if mode.is_dry_run || names.len() > 1 || confirmation.is_needed() {
-            if let Some(name) = protection::protected_topics(&self.admin, &names).await?.first() {
-                bail!("no topic was deleted\n  {}", protection::rejection(name, "delete it"));
-            }
-
-            let described = self.admin.describe_topics(&names).await?;
-            let found: Vec<_> =
-                described.iter().filter_map(|(_, topic)| topic.as_ref().ok().cloned()).collect();
-            if mode.is_dry_run && !self.is_json {
-                self.write_deletion_effect(&found, &mut terminal::stdout()).await?;
-            } else if confirmation.is_needed() {
-                self.write_deletion_effect(&found, &mut terminal::stderr()).await?;
-            }
-            results.extend(described.into_iter().map(|(name, topic)| (name, topic.map(drop))));
-        }
-        let fails = |error: &Error| ignored.is_none() || error.code() != ignored;
-        if results.iter().any(|(_, result)| result.as_ref().is_err_and(fails)) {
-            results.retain(|(_, result)| result.is_err());
-            eprintln!("no topic was deleted");
-        } else if !mode.is_dry_run {
-            let existing: Vec<_> =
-                results.iter().filter(|it| it.1.is_ok()).map(|(name, _)| name.as_str()).collect();
-            if !existing.is_empty() {
-                confirmation
-                    .confirm(&format!("Delete {} with all records, forever?", existing.join(", ")))?;
-            }
-            results = self.admin.delete_topics(&names).await?;
-        }
-
-        if !self.is_json && results.iter().any(|(_, result)| result.is_ok()) {
-            eprintln!("note: {}", Operation::TopicDeletion.note());
-        }
-
-        let done = mode.select("deleted", "would delete");
-        let left_behind = Operation::TopicDeletion.left_behind();
-        self.report(mode, results, ignored, |name, ()| {
-            (format!("{done} topic {name}"), json!({ "topic": name, "stays_behind": left_behind }))
-        })
-        .await
     }
 
     /// Prints the result for each topic: successes to standard output, and errors other than `ignored` to

@@ -45,6 +45,8 @@ impl Server {
             .set("ottla.usage.retention.days", "0")
             // Nor on the moment at which the audit topic appears.
             .set("ottla.audit.enable", "false")
+            // Most tests expect a deletion to remove the files.
+            .set("ottla.trash.retention.ms", "0")
             .set("ottla.shard.count", &shard_count.to_string())
     }
 

@@ -53,5 +53,6 @@ mod share_groups;
 mod support_bundle;
 mod tiered;
 mod tls;
+mod trash;
 mod unknown_states;
 mod usage_history;

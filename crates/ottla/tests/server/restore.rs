@@ -306,6 +306,44 @@ async fn protected_topic_is_restored_with_its_log_start_offset_and_protection() 
 }
 
 #[tokio::test]
+async fn topic_in_the_trash_is_named_and_keeps_its_objects_but_is_not_restored() {
+    let dir = TempDir::new().unwrap();
+    let url = format!("file://{}", dir.path().display());
+    let old = start(tiered(Server::new(2), &url).set("ottla.trash.retention.ms", "86400000")).await;
+    let fill = async || {
+        let client = old.client().await;
+        let id = client.admin().create_topic(&orders(1)).await.unwrap().id;
+        let mut ledger = Ledger::new(1);
+        ledger.write_all_kinds(&client).await;
+        let end = ledger.write_all_kinds(&client).await[0];
+        wait_for_store(&old, &url, |report| {
+            report["topics"].to_string().contains(&id.to_string()) && ranges(report, "orders") == [(0, end)]
+        })
+        .await;
+        (id, ledger, end)
+    };
+
+    let (trashed_id, ..) = fill().await;
+    shell(&old).run("topic delete orders", "").unwrap();
+    let (_, mut ledger, end) = fill().await;
+    shell(&old).prints("remote list", "", "no unknown segments").await;
+    destroy([old]).await;
+
+    let trashed_dir = dir.path().join(format!("orders-{trashed_id}"));
+    let objects = files(&trashed_dir);
+    let new = start(tiered(Server::new(2), &url).set(RESTORE_ENABLE, "true")).await;
+    let warnings = restore(&shell(&new), &url).unwrap()["warnings"].to_string();
+    assert!(
+        warnings.contains(&format!("with id {trashed_id} has segments, but is not restored")),
+        "{warnings}"
+    );
+    assert!(!objects.is_empty() && files(&trashed_dir) == objects);
+
+    ledger.truncate(&[(0, end)]);
+    ledger.verify(&new.client().await).await;
+}
+
+#[tokio::test]
 async fn restore_changes_nothing_if_it_is_rejected_and_continues_after_interruptions() {
     let mut lost = LostCluster::new().await;
     let line = format!("restore {}", lost.url);
