@@ -74,7 +74,14 @@ impl Partition {
         let LogState::Closed { is_new, .. } = self.log else { return };
 
         self.decision.recovery_point_at_stop = recovery_point;
-        self.decision.standing = Standing::at_start(self.decision.role);
+
+        // A restore puts a replica in the ISR of a partition with a leader, although the partition is not new.
+        let role = self.decision.role;
+        self.decision.standing = if self.is_restored() && role.is_trusted() {
+            Standing::Unchecked
+        } else {
+            Standing::at_start(role)
+        };
         if is_new {
             self.set_evidence(Evidence::DirectoryMissing { was_synced: recovery_point > Offset::ZERO });
         }
