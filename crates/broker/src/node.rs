@@ -99,6 +99,8 @@ mod warnings;
 
 #[cfg(any(test, feature = "testkit"))]
 pub(crate) use boot::journal::read_journal;
+#[cfg(any(test, feature = "testkit"))]
+pub(crate) use boot::trash::TrashScan;
 pub use boot::{AutoFormat, BootError, Booted, NodeSetup, recover_interrupted_moves};
 pub(crate) use boot::{dry_run, keep_existing_logs, repair_topic_id, stray_reason};
 pub use event_log::CLUSTER_EVENT_TARGET;

@@ -13,12 +13,14 @@ use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::clock::ClockTrust;
 use ottla_protocol::message::{Request, Response};
+use ottla_protocol::random::Random;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, ProducerId, TopicId, TopicPartition, Uuid};
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
-use ottla_storage::journal::Journal;
+use ottla_storage::journal::{Journal, JournalContents};
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
+use ottla_storage::log_dir::Checkpoints;
 use ottla_storage::remote::RemoteStorage;
 use ottla_storage::remote::simulated::SimulatedStore;
 
@@ -30,9 +32,10 @@ use crate::config::source::ConfigResolver;
 use crate::kraft_level::KRaftLevel;
 use crate::message::{
     BootedLogDir, NodeMessage, NodeRequest, PartitionCheckpoint, ProducerIdBlock, ReplicaDir, StopOutcome,
+    TrashedDir,
 };
 use crate::metrics::{ShardMetrics, TopicCounters};
-use crate::node::{read_journal, recover_interrupted_moves};
+use crate::node::{TrashScan, read_journal, recover_interrupted_moves};
 use crate::peer::PeerRequest;
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Dispatch, ResponseSink};
@@ -264,6 +267,17 @@ impl BrokerHost {
     /// Replaces the shards with new ones, built from the disk and `image`. `is_clean` is the clean shutdown
     /// flag.
     pub fn boot(&mut self, is_clean: bool) {
+        let options = &self.options;
+        let node_id = BrokerId(self.options.node_id);
+        let mut dirs: Vec<_> = (0..options.log_dirs).map(|index| self.scan_dir(index, is_clean)).collect();
+        for unneeded in recover_interrupted_moves(&self.disk, &self.image, node_id, &mut dirs).unwrap() {
+            assert!(self.disk.remove_dir_all(&unneeded).unwrap());
+        }
+        self.boot_with(&dirs);
+    }
+
+    /// Like [`Self::boot`], with the log directories as a node's boot has found them.
+    pub fn boot_with(&mut self, dirs: &[BootedLogDir]) {
         self.jobs.clear();
         self.to_node.clear();
         self.responses.clear();
@@ -271,10 +285,6 @@ impl BrokerHost {
         self.boot_count = self.boot_count.wrapping_add(1);
         let options = &self.options;
         let node_id = BrokerId(self.options.node_id);
-        let mut dirs: Vec<_> = (0..options.log_dirs).map(|index| self.scan_dir(index, is_clean)).collect();
-        for unneeded in recover_interrupted_moves(&self.disk, &self.image, node_id, &mut dirs).unwrap() {
-            assert!(self.disk.remove_dir_all(&unneeded).unwrap());
-        }
         let (roles, listeners, voters) = if options.is_cluster_mode {
             ("broker", "PLAINTEXT://localhost:9092", "100@localhost:9093")
         } else {
@@ -312,7 +322,7 @@ impl BrokerHost {
                 clock: ClockTrust::without_peers(self.now).shared(),
             },
             disk: Arc::new(self.disk.clone()),
-            log_dirs: LogDirs::new(&dirs),
+            log_dirs: LogDirs::new(dirs),
             config_source: ConfigResolver::new(Arc::clone(&config), node_id),
             image: Arc::clone(&self.image),
             budgets: options.budgets.clone(),
@@ -331,7 +341,11 @@ impl BrokerHost {
     /// Lists a log directory as the node's boot does, and removes the directories of deleted replicas.
     fn scan_dir(&self, index: usize, clean_shutdown: bool) -> BootedLogDir {
         let path = PathBuf::from(DIRS[index]);
-        let checkpoints: Vec<_> = self.checkpoints().filter(|entry| entry.log_dir == index).collect();
+        let directory_id = DirectoryId(Uuid::from_u128(self.options.first_directory_id + index as u128));
+        let mut checkpoints: Vec<_> = self.checkpoints().filter(|entry| entry.log_dir == index).collect();
+        let mut contents = read_journal(&self.disk, &path, &self.image, clean_shutdown).unwrap();
+        let trashed = self.scan_trash(&path, directory_id, &mut checkpoints, &mut contents);
+
         let exists =
             |topic: &str, partition| self.disk.list(&path.join(format!("{topic}-{partition}"))).is_ok();
         let replica = |name: String, topic: &str, partition: i32| {
@@ -365,9 +379,7 @@ impl BrokerHost {
             .filter(|it| self.options.is_cluster_mode && !exists(&it.topic, it.partition))
             .map(|it| (TopicPartition::new(&*it.topic, it.partition), it.recovery_point))
             .collect();
-        let directory_id = DirectoryId(Uuid::from_u128(self.options.first_directory_id + index as u128));
         let is_offline = self.options.offline_dir == Some(index);
-        let contents = read_journal(&self.disk, &path, &self.image, clean_shutdown).unwrap();
         let journal = Journal::new(self.disk.shared(), &path, self.options.journal_file_bytes, contents);
         let journal = Some(Arc::new(journal));
         BootedLogDir {
@@ -381,9 +393,40 @@ impl BrokerHost {
             replicas,
             copies,
             missing,
-            trashed: Vec::new(),
+            trashed,
             journal,
         }
+    }
+
+    /// Returns the directories of the trash in `log_dir`. Those whose deletion the broker has missed are
+    /// renamed, and lose their `entries` in the checkpoints.
+    fn scan_trash(
+        &self,
+        log_dir: &Path,
+        directory_id: DirectoryId,
+        entries: &mut Vec<&PartitionCheckpoint>,
+        journal: &mut JournalContents,
+    ) -> Vec<TrashedDir> {
+        let name_of = |entry: &PartitionCheckpoint| TopicPartition::new(&*entry.topic, entry.partition);
+        let mut checkpoints = Checkpoints::default();
+        for entry in entries.iter() {
+            checkpoints.recovery_points.insert(name_of(entry), entry.recovery_point);
+            checkpoints.log_start_offsets.insert(name_of(entry), entry.log_start_offset);
+            checkpoints.high_watermarks.insert(name_of(entry), entry.high_watermark);
+        }
+
+        let mut dirs = Vec::new();
+        for entry in self.disk.list(log_dir).unwrap() {
+            dirs.extend(ReplicaDirName::parse(&entry.name).map(|name| (name, log_dir.join(&entry.name))));
+        }
+
+        let node_id = BrokerId(self.options.node_id);
+        let scan = TrashScan { disk: &self.disk, log_dir, directory_id, image: &self.image, node_id };
+        let found = scan.find(&mut dirs, &checkpoints, journal).unwrap();
+        for (former_name, _) in found.iter().filter_map(|found| found.former.as_ref()) {
+            entries.retain(|entry| name_of(entry) != *former_name);
+        }
+        scan.move_in(found, &mut Random::new(self.boot_count.into())).unwrap()
     }
 
     /// Returns the checkpoints that the shards reported last.

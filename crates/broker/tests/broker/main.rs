@@ -4,3 +4,4 @@ mod authorization;
 mod data_plane;
 mod reference_pages;
 mod replication;
+mod trash_crashes;

@@ -21,6 +21,7 @@ mod tiered_faults;
 mod tiered_limits;
 mod tiered_offsets;
 mod transactions;
+mod trash;
 
 use std::time::Duration;
 

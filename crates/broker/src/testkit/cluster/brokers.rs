@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_metadata::delta::MetadataChanges;
+use ottla_metadata::features::OTTLA_VERSION;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::testkit::Scenario;
 use ottla_protocol::api::ApiKey;
@@ -12,7 +13,7 @@ use ottla_protocol::message::{Message, Request};
 use ottla_protocol::messages::alter_partition_request::AlterPartitionRequest;
 use ottla_protocol::messages::assign_replicas_to_dirs_request as assign;
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
-use ottla_protocol::messages::broker_registration_request::{BrokerRegistrationRequest, Listener};
+use ottla_protocol::messages::broker_registration_request::{BrokerRegistrationRequest, Feature, Listener};
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId, Uuid};
@@ -100,13 +101,18 @@ impl Cluster {
         let port = PORT + u16::try_from(id).unwrap();
         let listener =
             Listener { name: "PLAINTEXT".into(), host: "localhost".into(), port, security_protocol: 0 };
-        let request = BrokerRegistrationRequest {
+        let mut request = BrokerRegistrationRequest {
             incarnation_id: Uuid::from_u128(1000 + self.start_count),
             listeners: vec![listener],
             previous_broker_epoch,
             rack: Some(format!("rack{id}")),
             ..Scenario::registration(id)
         };
+        if self.registers_as_ottla {
+            let name = OTTLA_VERSION.into();
+            request.features.push(Feature { name, min_supported_version: 0, max_supported_version: 1 });
+        }
+
         let controller = self.controller();
         controller.controller.end_session(BrokerId(id));
         assert_eq!(controller.register_with(&request), 0);
