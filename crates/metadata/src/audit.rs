@@ -1,7 +1,7 @@
 //! The events of the audit log: the author, the resource and the values of each change (docs/decisions/0085).
 //!
-//! The topic `__ottla.audit` has two partitions. [`METADATA_PARTITION`] has the changes of the metadata, whose
-//! events the controller commits together with the change. [`OTHER_PARTITION`] has all other events.
+//! The topic `__ottla.audit` has two partitions. [`METADATA_PARTITION`] has the changes of the metadata,
+//! whose events the controller commits together with the change. [`OTHER_PARTITION`] has all other events.
 //!
 //! ```text
 //! decision ─► Difference ─► events ─► Receipt, in the decision's batch ─► commit ─► copier ─► partition 0

@@ -40,7 +40,8 @@ pub const USAGE_TOPIC: NodeTopic = NodeTopic {
 };
 
 /// The audit log. The brokers replace its `retention.ms` with `ottla.audit.retention.ms`, sync every append,
-/// and check conditions. Those settings are not stored, so Apache Kafka deletes no event, and knows every key.
+/// and check conditions. Those settings are not stored, so Apache Kafka deletes no event, and knows every
+/// key.
 pub const AUDIT_TOPIC: NodeTopic = NodeTopic {
     name: AUDIT,
     client_id: "ottla-audit",

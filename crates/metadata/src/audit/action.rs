@@ -30,8 +30,8 @@ actions! {
 
     /// Creation of a topic. The keys are `partitions`, `replication.factor`, and those of its configs.
     TopicCreate = "topic.create",
-    /// Deletion of a topic. The keys are those of [`Self::TopicCreate`], and `trash.expiration.ms` if the topic
-    /// has gone to the trash.
+    /// Deletion of a topic. The keys are those of [`Self::TopicCreate`], and `trash.expiration.ms` if the
+    /// topic has gone to the trash.
     TopicDelete = "topic.delete",
     /// Restore of a topic from the trash. The keys are those of [`Self::TopicDelete`].
     TopicRestore = "topic.restore",
@@ -41,7 +41,8 @@ actions! {
     TopicAlter = "topic.alter",
     /// New partitions of a topic. The key is `partitions`.
     PartitionsAdd = "topic.add-partitions",
-    /// Start or cancellation of reassignments in a topic. Partition keys have the target replicas, as `1,2,3`.
+    /// Start or cancellation of reassignments in a topic. Partition keys have the target replicas, as
+    /// `1,2,3`.
     Reassign = "topic.reassign",
     /// A requested election in a topic. Partition keys have the leader.
     ElectLeaders = "topic.elect-leaders",

@@ -15,7 +15,8 @@ const EVENT_OVERHEAD: usize = 192;
 const CHANGE_OVERHEAD: usize = 32;
 
 impl Event {
-    /// Returns an upper bound for the event's size in the metadata log in bytes. It also estimates its memory.
+    /// Returns an upper bound for the event's size in the metadata log in bytes. It also estimates its
+    /// memory.
     #[must_use]
     pub fn size(&self) -> usize {
         let author_size = self.author.principal.len() + self.author.client_id.as_ref().map_or(0, String::len);

@@ -1,10 +1,10 @@
 //! The copier of events from the committed metadata log to the first partition of the audit topic.
 //!
 //! ```text
-//! load the last record ─► read the metadata after its position ─► append, if the partition ends as expected
-//!        ▲                        ▲                                          │ success       │ any other result
-//!        │                        └──────────────────────────────────────────┘               │
-//!        └───────────────────────────────────────────────────────────────────────────────────┘
+//! load the last record ─► read the metadata after its position ─► append at the expected offset
+//!        ▲                        ▲                                 │ success    │ any other result
+//!        │                        └─────────────────────────────────┘            │
+//!        └───────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
 //! Each record has the [`Position`] that follows its event, so the partition is the only durable state. Each
@@ -33,12 +33,14 @@ use crate::config::AuditConfig;
 
 /// Maximum time for which the stored position is older than the copier's.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(600);
-/// Bounds for the age of the last record at which it is repeated, so that retention never deletes the position.
+/// Bounds for the age of the last record at which it is repeated, so that retention never deletes the
+/// position.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(60);
 const REFRESH_INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Time for which a gap also stands for the losses with the same cause that directly follow it.
 const GAP_MERGE_TIME: Duration = Duration::from_secs(3600);
-/// Size in bytes of the events after which an append is complete. Escapes can make their JSON 6 times as large.
+/// Size in bytes of the events after which an append is complete. Escapes can make their JSON 6 times as
+/// large.
 const APPEND_SIZE: usize = 512 << 10;
 
 /// The reason why events may be missing.

@@ -87,7 +87,8 @@ pub(super) fn is_administrative(record: &MetadataRecord) -> bool {
             change.replicas.is_some() || change.removing_replicas.is_some()
         }
         // Ottla writes an empty one for an upgrade of `kraft.version`. An idle controller of Apache Kafka
-        // writes them too, which reveals its time as the active controller even if it has only elected leaders.
+        // writes them too, which reveals its time as the active controller even if it has only elected
+        // leaders.
         MetadataRecord::NoOp(record) => record.ottla_audit_events.is_empty(),
 
         MetadataRecord::RegisterBroker(_)
@@ -192,7 +193,8 @@ impl<'a> Difference<'a> {
         self.changes.deleted_topics.keys().copied().chain(existing.collect_set()).collect()
     }
 
-    /// Returns the one event of a topic. For example, that of a reassignment includes the config that pins it.
+    /// Returns the one event of a topic. For example, that of a reassignment includes the config that pins
+    /// it.
     fn topic(&self, id: TopicId) -> Option<Draft> {
         let before = self.before.topics.by_id(id);
         let after = self.after.topics.by_id(id);
@@ -414,7 +416,8 @@ fn config_changes(
     changes
 }
 
-/// Returns a config's value, unless it is a password or contains one. An unknown key may be a plug-in's secret.
+/// Returns a config's value, unless it is a password or contains one. An unknown key may be a plug-in's
+/// secret.
 fn config_value(kind: ConfigResourceType, key: &str, value: Option<&str>) -> Value {
     let Some(value) = value else { return Value::Absent };
 

@@ -1,7 +1,7 @@
 //! The *receipt*: the record that follows the records of a decision in their batch, and holds their events.
 //!
-//! It is a `NoOpRecord` with a tagged field, which Apache Kafka ignores. The field has the protocol's flexible
-//! encoding:
+//! It is a `NoOpRecord` with a tagged field, which Apache Kafka ignores. The field has the protocol's
+//! flexible encoding:
 //!
 //! ```text
 //! version: i8 (0)   record_count: u32   time_ms: i64   author   events

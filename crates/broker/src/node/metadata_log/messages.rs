@@ -147,8 +147,8 @@ impl MetadataLog {
         Ok(())
     }
 
-    /// Returns committed batches from `from` on, or from the log start offset if that is higher. Returns `None`
-    /// if they cannot be read now. Corruption starts a repair. Blocks on one read of the disk.
+    /// Returns committed batches from `from` on, or from the log start offset if that is higher. Returns
+    /// `None` if they cannot be read now. Corruption starts a repair. Blocks on one read of the disk.
     pub(crate) fn read_committed(&mut self, from: Offset) -> Option<CommittedMetadata> {
         let start_offset = self.log.log_start_offset();
         let end_offset = self.quorum.high_watermark()?.min(self.log.log_end_offset()).max(start_offset);

@@ -4,7 +4,9 @@ use std::fmt;
 
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::record::queue_headers::EXPECTED_OFFSET;
-use ottla_protocol::record::{BatchBuilder, BatchOptions, RecordHeader, RecordView, batches, records};
+use ottla_protocol::record::{
+    BatchBuilder, BatchOptions, Compression, RecordHeader, RecordView, batches, records,
+};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
@@ -15,8 +17,6 @@ use crate::audit::Event;
 const POSITION_HEADER: &str = "ottla-metadata-position";
 /// The header with the media type of a value. Source: the Kafka binding of CloudEvents 1.0.
 const CONTENT_TYPE_HEADER: &str = "content-type";
-/// Maximum size in bytes of the records of one batch.
-const BATCH_SIZE_MAX: usize = 16 << 20;
 
 /// A point in the metadata log, before which all events are copied or reported as missing.
 ///
@@ -106,8 +106,8 @@ impl fmt::Display for Position {
 }
 
 impl Append {
-    /// Returns the record batch. `encode` returns the value for an event and the offset that it will have, in the
-    /// media type `content_type`.
+    /// Returns the record batch. `encode` returns the value for an event and the offset that it will have, in
+    /// the media type `content_type`.
     pub fn to_batch(
         &self,
         now: Timestamp,
@@ -153,8 +153,12 @@ fn last_position(end_offset: Offset, fetched: &[u8]) -> Option<Position> {
         batches(fetched).map_while(Result::ok).find(|batch| batch.header().next_offset() == end_offset)?;
     batch.verify_crc().ok()?;
 
-    let bytes = batch.uncompressed_records(BATCH_SIZE_MAX).ok()?;
-    let last = records(&bytes, batch.header().record_count).map_while(Result::ok).last()?;
+    // No copier compresses its batches.
+    if batch.header().attributes.compression() != Ok(Compression::None) {
+        return None;
+    }
+
+    let last = records(batch.records_bytes(), batch.header().record_count).map_while(Result::ok).last()?;
     Position::of(&last)
 }
 

@@ -1,14 +1,11 @@
 //! The copier's view of the metadata log: the events of each batch, and the changes that lack them.
 
-use ottla_protocol::record::{BatchView, batches, records};
+use ottla_protocol::record::{BatchView, Compression, batches, records};
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use crate::audit::derive::is_administrative;
 use crate::audit::{Event, Receipt};
 use crate::record::MetadataRecord;
-
-/// Maximum size in bytes of the records of one batch.
-const BATCH_SIZE_MAX: usize = 16 << 20;
 
 /// The result of a read of one node's committed metadata log.
 #[derive(Clone, PartialEq, Eq)]
@@ -73,10 +70,14 @@ impl CommittedMetadata {
 /// A batch may contain several decisions, but never a part of one without its receipt.
 fn items_of(batch: &BatchView<'_>) -> Result<Vec<(Offset, Item)>, String> {
     let header = batch.header();
-    let bytes = batch.uncompressed_records(BATCH_SIZE_MAX).map_err(|error| error.to_string())?;
+
+    // No controller of Ottla compresses its batches.
+    if header.attributes.compression() != Ok(Compression::None) {
+        return Ok(vec![(header.last_offset(), Item::Unaudited)]);
+    }
 
     let mut items = Vec::new();
-    for record in records(&bytes, header.record_count) {
+    for record in records(batch.records_bytes(), header.record_count) {
         let record = record.map_err(|error| error.to_string())?;
         let offset = header.base_offset.plus(record.offset_delta.into());
         let value = record.value.unwrap_or_default();

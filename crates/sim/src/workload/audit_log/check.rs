@@ -1,8 +1,8 @@
 //! The check that committed changes and audit events match one to one, outside reported gaps.
 //!
 //! It shares no code with the derivation of events. It describes each committed image as a map of values, and
-//! applies the events to a copy of the first one. Each event must start from the values of that model, so none
-//! is repeated or invented. The model must pass through each image, so none is missing.
+//! applies the events to a copy of the first one. Each event must start from the values of that model, so
+//! none is repeated or invented. The model must pass through each image, so none is missing.
 
 use std::collections::BTreeMap;
 
@@ -194,8 +194,8 @@ fn apply(model: &mut State, event: &Event) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns `true` for the key of a partition's replicas. The event that creates a partition does not have them,
-/// so the model takes them from the next state.
+/// Returns `true` for the key of a partition's replicas. The event that creates a partition does not have
+/// them, so the model takes them from the next state.
 fn is_partition((resource, key): &(String, String)) -> bool {
     resource.starts_with("topic ") && key.ends_with(|last: char| last.is_ascii_digit())
 }
