@@ -119,7 +119,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs that a single node can exhibit.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 22] = [
         Self::AcknowledgeUnsynced,
         Self::IgnoreFailedSync,
         Self::ForgetDirectorySync,
@@ -140,6 +140,8 @@ impl Bug {
         Self::SkipOverdueRecords,
         Self::ForgetKeyWrites,
         Self::TakeGapForCorruption,
+        Self::CopyEventsUnconditionally,
+        Self::HideAuditGap,
     ];
 
     /// The bugs that need a cluster of several nodes.
