@@ -18,7 +18,9 @@ use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId, error_response};
 use crate::security::Principal;
 use crate::security::sasl::session::{Action, SharedSession};
-use crate::security::sasl::{LOGIN_TIMEOUT, LoginContext, SaslListener, Verification, Verified};
+use crate::security::sasl::{
+    LOGIN_TIMEOUT, LoginAttempt, LoginContext, SaslListener, Verification, Verified,
+};
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
 use crate::shard::purgatory::DelayedOperationId;
@@ -206,9 +208,13 @@ fn defer(apis: &mut Apis<'_>, request: LoginRequest, action: Action, now: Now) {
         Action::Fail { response, reason } => {
             apis.cx.metrics.listener_mut(&request.listener).failed_logins += 1;
 
-            let user = request.session.lock().attempt.user.clone();
+            // A frame that follows the failure fails too, but is no further attempt.
+            let LoginAttempt { user, failure: earlier_failure } = request.session.lock().attempt.clone();
             let user = user.as_deref();
-            request.record(apis.cx, user, Some(&reason), now);
+            if earlier_failure.is_none() {
+                request.record(apis.cx, user, Some(&reason), now);
+            }
+
             if let Some(suppressed) = apis.state.logins.failure_log.allow(now.mono) {
                 let address = request.remote_addr;
                 let listener = &*request.listener;

@@ -126,7 +126,9 @@ impl GroupCoordinator {
             event.detail = Some("a share group, whose start offsets are not recorded".to_owned());
         }
 
+        // The offsets of a topic in the trash have a name that no client can commit to.
         let offsets = self.offsets.iter_after(group_id, None);
+        let offsets = offsets.filter(|(topic, ..)| self.topics.topic(topic).is_some());
         self.with_changes(event, offsets.map(|(topic, index, offset)| (&**topic, index, offset, None)))
     }
 
