@@ -9,6 +9,8 @@
 //! budget bounds the rest. Changes have their own budget, so no flood of denials or logins displaces one.
 
 mod series;
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
 use std::net::IpAddr;

@@ -3,6 +3,7 @@
 //! The test in this file follows the route table: it sends every API on every kind of listener that serves
 //! it, in its lowest and highest version, with and without each right that [`cases`] lists.
 
+mod audit;
 mod cases;
 mod impersonation;
 mod isolation;

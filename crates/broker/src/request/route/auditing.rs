@@ -28,8 +28,8 @@ pub const fn auditing(api: ApiKey) -> Auditing {
     use {Action as A, ApiKey as K, Auditing::Events};
     match api {
         // The controller commits these events together with the change.
-        K::CreateTopics                 => Events(&[A::TopicCreate]),
-        K::DeleteTopics                 => Events(&[A::TopicDelete]),
+        K::CreateTopics                 => Events(&[A::TopicCreate, A::TopicRestore, A::TopicDelete]),
+        K::DeleteTopics                 => Events(&[A::TopicDelete, A::TrashPurge]),
         K::CreatePartitions             => Events(&[A::PartitionsAdd]),
         K::AlterPartitionReassignments  => Events(&[A::Reassign]),
         K::ElectLeaders                 => Events(&[A::ElectLeaders]),

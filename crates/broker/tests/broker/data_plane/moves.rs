@@ -589,3 +589,22 @@ fn many_moves_keep_no_more_files_open_than_budget() {
     let names = host.disk.list(Path::new("/more")).unwrap().into_iter().map(|entry| entry.name);
     assert_eq!(names.filter(|name| name.starts_with("orders-") && !name.ends_with("-future")).count(), 60);
 }
+
+#[test]
+fn move_and_its_cancellation_are_audit_events() {
+    let broker_configs = vec![("ottla.audit.enable", "true")];
+    let mut host = setup::start(Options { log_dirs: 2, broker_configs, ..Options::default() });
+    let queue = host.options.budgets.audit.clone();
+    let mut changes_of = |path: &str| {
+        assert_eq!(alter(&mut host, ORDERS.name, path), ErrorCode::NONE);
+        queue.flush();
+        let events = queue.peek(usize::MAX, ottla_protocol::time::Monotonic(0));
+        queue.discard();
+        events.iter().flat_map(|event| &event.changes).map(ToString::to_string).collect::<Vec<_>>()
+    };
+
+    assert_eq!(changes_of("/data"), [""; 0]);
+    assert_eq!(changes_of("/more"), ["orders-0: /data -> /more"]);
+    assert_eq!(changes_of("/more"), [""; 0]);
+    assert_eq!(changes_of("/data"), ["orders-0: /more -> /data"]);
+}

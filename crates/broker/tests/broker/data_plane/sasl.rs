@@ -124,3 +124,33 @@ fn general_failure(mechanism: &str) -> String {
         "Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
     )
 }
+
+#[test]
+fn logins_are_audit_events_that_name_only_existing_users() {
+    let broker_configs = vec![("ottla.audit.enable", "true"), ("ottla.audit.events", "logins,failed-logins")];
+    let mut host = setup::start(Options { broker_configs, ..Options::default() });
+    host.run_until_idle();
+    let listener = sasl::listener(None);
+    let mut client = Client { connection: host.connect_with_sasl("PLAINTEXT", &listener), host, listener };
+
+    client.begin("PLAIN");
+    client.accepted(ALICE);
+    for token in ["\0alice\0planted", "\0planted\0alice"] {
+        client.begin("PLAIN");
+        client.rejected(token);
+    }
+
+    let queue = &client.host.options.budgets.audit;
+    queue.flush();
+    let events = queue.peek(usize::MAX, ottla_protocol::time::Monotonic(0));
+    let lines = events
+        .iter()
+        .map(|event| format!("{} by {}: {}", event.resource, event.author.principal, event.outcome.name()));
+    let expected = [
+        "user alice by User:alice: success",
+        "user alice by User:ANONYMOUS: failure",
+        "user  by User:ANONYMOUS: failure",
+    ];
+    assert_eq!(lines.collect::<Vec<_>>(), expected);
+    assert!(!format!("{events:?}").contains("planted"));
+}

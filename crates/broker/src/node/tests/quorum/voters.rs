@@ -149,6 +149,20 @@ fn removed_and_unregistered_voter_does_not_block_feature_updates() {
     assert_eq!(response.error_code, 0, "{:?}", response.error_message);
 }
 
+#[test]
+fn each_change_of_the_voters_is_one_audit_event() {
+    let cluster = grow_and_shrink(joining);
+    let mut changes = Vec::new();
+    for host in cluster.nodes.values() {
+        let queue = &host.node.budgets().audit;
+        queue.flush();
+        let events = queue.peek(usize::MAX, cluster.now.mono).into_iter();
+        let events = events.filter(|event| event.outcome == ottla_metadata::audit::Outcome::Success);
+        changes.extend(events.map(|event| format!("{} {}", event.action.name(), event.resource)));
+    }
+    assert_eq!(changes, ["voter.add node 2", "voter.add node 3", "voter.remove node 1"]);
+}
+
 /// Adds two voters and removes the first one.
 fn grow_and_shrink(setup: fn(i32) -> NodeSetup) -> Cluster {
     let mut cluster = start(&[1], setup);
