@@ -179,7 +179,10 @@ impl Forwarder {
 /// of the connection, which is this node's.
 fn needs_envelope(context: &RequestContext) -> bool {
     let api = context.api_key;
-    context.principal != Principal::Internal && api.is_forwardable() && !api.is_cluster_action()
+
+    // `ApiKey::is_cluster_action` does not identify a node's own requests. Kafka also sets that flag for
+    // UpdateFeatures and DescribeQuorum, which clients send.
+    context.principal != Principal::Internal && api.is_forwardable() && api != ApiKey::AllocateProducerIds
 }
 
 /// Builds the response frame of a request that was sent without an envelope.

@@ -2,12 +2,14 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use ottla_protocol::api::Listener;
 use ottla_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use ottla_protocol::messages::allocate_producer_ids_response::AllocateProducerIdsResponse;
 use ottla_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use ottla_protocol::messages::envelope_request::EnvelopeRequest;
 
 use super::*;
+use crate::request::route::route;
 use crate::request::{ConnectionId, RequestId, ShardId};
 
 fn at(ms: u64) -> Monotonic {
@@ -142,6 +144,19 @@ fn envelope_errors_reach_client_as_unknown_server_error() {
         assert_eq!(outgoing.id, id as u64);
         let forwarded = forwarder.on_response(outgoing.id, &body, at(2)).unwrap();
         assert_eq!(forwarded.result.unwrap_err(), ErrorCode::UNKNOWN_SERVER_ERROR);
+    }
+}
+
+/// Without an envelope, the controller would authorize the request with the broker's principal.
+#[test]
+fn every_api_that_a_client_can_have_forwarded_is_enveloped() {
+    let apis = ApiKey::ALL.iter().copied();
+    let apis = apis.filter(|api| api.is_forwardable() && route(*api).handler(Listener::Broker).is_some());
+    let apis: Vec<_> = apis.collect();
+    assert!(apis.contains(&ApiKey::UpdateFeatures) && apis.contains(&ApiKey::DescribeQuorum));
+
+    for api_key in apis {
+        assert!(needs_envelope(&RequestContext { api_key, ..of_client(1).context }), "{api_key}");
     }
 }
 
