@@ -228,7 +228,7 @@ def make_changes(checks, users, rows):
     def new_events():
         return [event for event in users.changes() if event["id"] not in known]
 
-    until(lambda: len(new_events()) >= len(rows), "every change has an event")
+    cluster.wait(lambda: len(new_events()) >= len(rows), TIMEOUT_S)
     events = new_events()
     found = [(event["principal"], event["action"], event["resource"]["name"]) for event in events]
     expected = [(f"User:{user}", action, name) for user, _, action, name, *_ in rows]
@@ -260,12 +260,20 @@ def check_undo(checks, users):
     users.node.run("acl", "add", "carol", "--operation=read", f"--topic={log.TOPIC}")
     hidden = users.ottla("carol", "audit")
     checks.expect("READ alone does not show the log", "DESCRIBE on the cluster" in hidden.stderr, hidden)
-    users.node.run("acl", "add", "carol", "--operation=describe", "--cluster")
+    describe = [
+        "carol",
+        "--operation=describe",
+        "--operation=describe-configs",
+        "--cluster",
+        "--topic=orders",
+    ]
+    users.node.run("acl", "add", *describe)
     until(lambda: users.ottla("carol", "audit").returncode == 0, "carol may read the log")
     denied = users.ottla("carol", "undo", events[1]["id"])
-    checks.expect("an undo has the caller's rights", "AUTHORIZATION_FAILED" in denied.stderr, denied)
+    is_denied = "alter the configs" in denied.stderr and "AUTHORIZATION_FAILED" in denied.stderr
+    checks.expect("an undo has the caller's rights", is_denied, denied)
     users.node.run("acl", "remove", "carol", "--operation=read", f"--topic={log.TOPIC}")
-    users.node.run("acl", "remove", "carol", "--operation=describe", "--cluster")
+    users.node.run("acl", "remove", *describe)
     checks.expect("refusals and dry runs change nothing", users.descriptions() == changed)
 
     for event in reversed(events):
@@ -304,7 +312,8 @@ def check_records(checks, node):
         for partition in (0, 1):
             data = wire.fetch(connection, log.TOPIC, partition, 0)[-1]
             for header, body in wire.batches(data):
-                envelopes += [json.loads(value) for _, _, value in wire.records(header, body)]
+                # A record without a value is a checkpoint.
+                envelopes += [json.loads(value) for _, _, value in wire.records(header, body) if value]
 
     checks.expect("the topic has all events", len(envelopes) >= len(REVERSIBLE) * 2, len(envelopes))
     required = {"specversion", "id", "source", "type"}
@@ -319,6 +328,11 @@ def test_changes_have_their_authors_and_are_undone(checks, users):
     consumer = [clients.python(), "-c", ASSIGNED_CONSUMER, node.address]
     subprocess.run(consumer, check=True, timeout=TIMEOUT_S, env=clients.python_environment())
     users.ottla("carol", "topic", "list", password=f"{PLANTED}-wrong")
+
+    downgrade = ["downgrade", "--feature", "share.version=0"]
+    done = users.tools.call(TOOLS["features"], *users.options("carol"), *downgrade)
+    is_denied = done["exit"] != 0 and "authoriz" in (done["stdout"] + done["stderr"]).lower()
+    checks.expect("a feature update is forwarded with the client's rights", is_denied, done)
 
     check_undo(checks, users)
     check_irreversible_changes(checks, users)

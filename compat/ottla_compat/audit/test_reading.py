@@ -111,11 +111,13 @@ def test_undo_restores_the_start_offset_of_a_share_group(node):
 
     node.produce("orders", [("key", "value")] * 5)
     node.run("consume", "orders", "--share-group=workers", "--from=beginning", "--count=5")
-    until(lambda: reset("--to-offset=1").returncode == 0, "the group is empty")
+    until(lambda: reset("--to-offset=4").returncode == 0, "the group is empty")
+    log.wait_for_event(node, "share-offsets.reset")
+    assert reset("--to-offset=1").returncode == 0
 
-    event = log.wait_for_event(node, "share-offsets.reset")
-    assert "orders-0: 1 -> 5" in node.run("undo", event["id"])
-    assert reset("--to-current", "--export").stdout == "orders,0,5\n"
+    event = log.wait_for_event(node, "share-offsets.reset", "4 -> 1")
+    assert "orders-0: 1 -> 4" in node.run("undo", event["id"])
+    assert reset("--to-current", "--export").stdout == '"orders",0,4\n'
 
 
 @pytest.mark.full
@@ -138,7 +140,9 @@ def test_search_of_a_long_log_finds_the_latest_events_in_order(node):
 
 @pytest.mark.full
 def test_foreign_record_is_a_gap_and_hostile_names_forge_no_row(node):
-    node.produce(log.TOPIC, [(None, "[" * 100_000)], partition=1)
+    # The topic accepts only the client id of its writers.
+    with wire.Connection(node.address, TIMEOUT_S, client_id="ottla-audit") as connection:
+        assert wire.produce(connection, log.TOPIC, 1, wire.batch([b"[" * 100_000]))[0] == wire.NONE
     node.commit(["a\n0-1  forged\x1b[2J"], "orders", 4)
     node.commit(["a\n0-1  forged\x1b[2J"], "orders", 1)
     log.wait_for_event(node, "offsets.reset")

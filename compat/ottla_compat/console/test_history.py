@@ -54,14 +54,15 @@ def test_group_tab_and_cluster_page_list_their_events(tab, node):
     expect(tab.row("topic orders")).to_contain_text("topic.create")
     tab.check_layout("history")
     page.get_by_placeholder("Filter events").fill("billing")
-    expect(page.locator("tbody tr")).to_have_count(1)
+    expect(tab.row("topic.create")).to_have_count(0)
+    expect(tab.row("offsets.reset")).to_have_count(1)
 
 
 def test_user_without_the_rights_sees_no_event_and_causes_no_denial(tab, node):
     password = json.loads(node.run("user", "create", "alice", "--generate-password", "--json"))["password"]
-    node.run("acl", "add", "alice", "--topic=orders", "--cluster", "--operation=describe")
+    node.run("acl", "add", "alice", "--topic=*", "--cluster", "--operation=describe")
     node.run("topic", "create", "salaries")
-    node.run("topic", "alter", "orders", "--set", "ottla.delay.target=salaries")
+    node.run("topic", "alter", "orders", "--set", "ottla.delay.target=salaries", "--delete", "retention.ms")
     node.run("topic", "delete", "salaries")
     change = log.wait_for_event(node, "topic.alter")
 
