@@ -3,6 +3,7 @@
 mod adopted;
 mod api;
 mod attributes;
+mod audit;
 mod avro_texts;
 mod contexts;
 mod external;
