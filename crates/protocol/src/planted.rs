@@ -119,7 +119,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs that a single node can exhibit.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::AcknowledgeUnsynced,
         Self::IgnoreFailedSync,
         Self::ForgetDirectorySync,
@@ -140,12 +140,13 @@ impl Bug {
         Self::SkipOverdueRecords,
         Self::ForgetKeyWrites,
         Self::TakeGapForCorruption,
+        Self::DeleteTrashedOffsets,
         Self::CopyEventsUnconditionally,
         Self::HideAuditGap,
     ];
 
     /// The bugs that need a cluster of several nodes.
-    pub const MULTI_NODE: [Self; 15] = [
+    pub const MULTI_NODE: [Self; 16] = [
         Self::HighWatermarkTooFar,
         Self::SkipTruncation,
         Self::TrustUncleanReplicas,
@@ -161,6 +162,7 @@ impl Bug {
         Self::FillDisks,
         Self::Hole,
         Self::UnblockKeyEarly,
+        Self::ForgetMissedMove,
     ];
 
     /// The bugs that need tiered storage.
