@@ -21,7 +21,7 @@ use imbl::OrdMap;
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::time::Timestamp;
-use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId};
+use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 
 pub use self::eviction::{Occupant, select_evictions};
 use crate::image::{ConfigMap, ConfigResourceType, MetadataImage, TopicImage};
@@ -41,6 +41,8 @@ const BYPASS_NAME_PREFIX: &str = "__ottla.purge.";
 
 /// The key that stays while a restored topic exists. Its value is the leader epoch of the restore.
 const RESTORED_EPOCH_KEY: &str = "ottla.trash.restored.epoch";
+/// The key with the number of partitions that the restore has created. It stays for as long.
+const RESTORED_PARTITIONS_KEY: &str = "ottla.trash.restored.partitions";
 
 /// No topic has this id. Its keys have the epoch of each broker's last registration after an unclean shutdown.
 const UNCLEAN_BROKERS: TopicId = TopicId::ZERO;
@@ -174,6 +176,17 @@ impl TrashImage {
         self.stored.get(&id)?.get(RESTORED_EPOCH_KEY)?.parse().ok().map(LeaderEpoch)
     }
 
+    /// Like [`Self::restored_epoch`], but `None` for a partition that was added after the restore. Its epochs
+    /// begin at 0, although none of its records is from before the deletion.
+    #[must_use]
+    pub fn restored_epoch_of(&self, id: PartitionId) -> Option<LeaderEpoch> {
+        let count: i32 = self.stored.get(&id.topic_id)?.get(RESTORED_PARTITIONS_KEY)?.parse().ok()?;
+        if id.partition >= count {
+            return None;
+        }
+        self.restored_epoch(id.topic_id)
+    }
+
     /// Returns `true` if a broker has registered after an unclean shutdown since the deletion of `entry`. Its
     /// disks may then have lost writes, or be those of an earlier time.
     #[must_use]
@@ -225,10 +238,13 @@ impl TrashImage {
     }
 }
 
-/// Returns the record that stores the leader epoch of a restore.
+/// Returns the records that store the leader epoch and the number of partitions of a restore.
 #[must_use]
-pub fn restored_epoch_record(id: TopicId, epoch: LeaderEpoch) -> MetadataRecord {
-    record(id, RESTORED_EPOCH_KEY, Some(&epoch.0.to_string()))
+pub fn restore_records(id: TopicId, epoch: LeaderEpoch, partition_count: usize) -> [MetadataRecord; 2] {
+    [
+        record(id, RESTORED_EPOCH_KEY, Some(&epoch.0.to_string())),
+        record(id, RESTORED_PARTITIONS_KEY, Some(&partition_count.to_string())),
+    ]
 }
 
 /// Returns the record that stores the epoch of a broker's registration after an unclean shutdown.

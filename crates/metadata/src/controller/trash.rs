@@ -142,7 +142,7 @@ impl Controller {
         let epochs = entry.topic.partitions.values().map(|partition| partition.leader_epoch.0);
         let epoch = LeaderEpoch(epochs.max().unwrap_or(0).saturating_add(1));
         records.extend(self.latest.trash.removal_records(id));
-        records.push(trash::restored_epoch_record(id, epoch));
+        records.extend(trash::restore_records(id, epoch, entry.topic.partitions.len()));
         records.push(TopicRecord { name: topic.name.clone(), topic_id: id.0 }.into());
         records.extend(config_records(entry));
 

@@ -16,7 +16,7 @@ use ottla_protocol::messages::create_topics_request::CreateTopicsRequest;
 use ottla_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::time::{Monotonic, Timestamp};
-use ottla_protocol::types::{BrokerId, TopicId, Uuid};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicId, Uuid};
 
 use super::protection::{alter_as, ottla_cluster};
 
@@ -108,6 +108,11 @@ fn restored_topic_has_its_id_and_configs_after_a_snapshot() {
     assert_eq!(restore_as(&mut scenario, &AllowAll, "orders", &[id]), ErrorCode::NONE);
     assert_eq!((id_of(&scenario, "orders"), &scenario.image().configs), (id, &before.configs));
     assert!(scenario.image().trash.is_empty());
+
+    // The transactions of a partition that is added later are no orphans, although its epoch is lower.
+    let epoch_of =
+        |partition| scenario.image().trash.restored_epoch_of(PartitionId { topic_id: id, partition });
+    assert_eq!([epoch_of(599), epoch_of(600)], [Some(LeaderEpoch(1)), None]);
 
     // A final deletion leaves nothing behind.
     assert_eq!(delete_as(&mut scenario, &AllowAll, &bypass_name_of(id)), ErrorCode::NONE);

@@ -149,7 +149,7 @@ impl ReplicaManager {
                 });
                 let mut partition =
                     self.create_partition(cx, id, topic, registration, Arc::clone(topic_config), now);
-                if let Some(epoch) = cx.image.trash.restored_epoch(topic.id) {
+                if let Some(epoch) = cx.image.trash.restored_epoch_of(id) {
                     let is_missing = matches!(partition.log_state(), LogState::Closed { is_new: true, .. });
                     partition.set_restored(Restored { epoch, is_missing }, self.job_from_trash(id));
                 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_metadata::delta::{MetadataChanges, MetadataDelta};
 use ottla_metadata::image::{ConfigMap, MetadataImage, Provenance, ZOOKEEPER_ROLLBACK_ENABLE};
-use ottla_metadata::trash::{TrashEntry, restored_epoch_record};
+use ottla_metadata::trash::{TrashEntry, restore_records};
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_protocol::messages::feature_level_record::FeatureLevelRecord;
@@ -73,7 +73,7 @@ impl Topics {
     pub fn restore(&mut self, id: TopicId) -> MetadataChanges {
         let name = self.image.trash.get(id).unwrap().topic.name.to_string();
         let mut records = self.image.trash.removal_records(id);
-        records.push(restored_epoch_record(id, LeaderEpoch(1)));
+        records.extend(restore_records(id, LeaderEpoch(1), 0));
         records.push(TopicRecord { name, topic_id: id.0 }.into());
         self.replay(records)
     }
