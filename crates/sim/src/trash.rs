@@ -38,6 +38,9 @@ pub struct TrashConfig {
     pub retention_ms: u64,
     /// `ottla.trash.partitions.max`.
     pub partitions_max: usize,
+    /// Whether an operator restores topics. Only half of the seeds have one, because it slows a run by a
+    /// sixth.
+    pub has_restores: bool,
 }
 
 impl TrashConfig {
@@ -51,7 +54,7 @@ impl TrashConfig {
             _ => LONG_RETENTION_MS,
         };
         let partitions_max = if random.chance(200) { 6 + random.index(10) } else { 10_000 };
-        Self { retention_ms, partitions_max }
+        Self { retention_ms, partitions_max, has_restores: random.chance(500) }
     }
 
     /// Returns the broker configs.

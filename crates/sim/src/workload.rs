@@ -134,6 +134,7 @@ pub fn begin(context: &ClientContext) {
     let own = context.clone();
     let mut kinds = choose_clients(&sim);
     kinds.retain(|kind| sim.is_enabled(Part::Clients(*kind)));
+    kinds.retain(|kind| *kind != Clients::Trash || sim.trash.has_restores);
     kinds.retain(|kind| *kind != Clients::Guests || sim.has_authorizer);
     kinds.retain(|kind| *kind != Clients::AuditLog || sim.has_audit_log);
     kinds.retain(|kind| !matches!(kind, Clients::Archive | Clients::Replay) || sim.tiering.is_some());
