@@ -305,15 +305,15 @@ def check_irreversible_changes(checks, users):
         checks.expect(f"the undo of {event['action']} is refused with a reason", is_explained, done)
 
 
-def check_records(checks, node):
-    """Checks the records as another program reads them."""
-    envelopes = []
+def check_records(checks, node, tools):
+    """Checks the records as Kafka's console consumer reads them."""
     with node.connect() as connection:
-        for partition in (0, 1):
-            data = wire.fetch(connection, log.TOPIC, partition, 0)[-1]
-            for header, body in wire.batches(data):
-                # A record without a value is a checkpoint.
-                envelopes += [json.loads(value) for _, _, value in wire.records(header, body) if value]
+        record_count = sum(wire.fetch(connection, log.TOPIC, partition, 0)[1] for partition in (0, 1))
+    options = ["--bootstrap-server", node.address, "--topic", log.TOPIC, "--from-beginning"]
+    lines = tools.call(TOOLS["consume"], *options, "--max-messages", record_count)["stdout"].splitlines()
+
+    # A record without a value is a checkpoint.
+    envelopes = [json.loads(line) for line in lines if line.startswith("{")]
 
     checks.expect("the topic has all events", len(envelopes) >= len(REVERSIBLE) * 2, len(envelopes))
     required = {"specversion", "id", "source", "type"}
@@ -346,4 +346,4 @@ def test_changes_have_their_authors_and_are_undone(checks, users):
     of_consumer = [event for event in log.events(node, "--group=assigned") if event["action"] != "acl.create"]
     checks.expect("a consumer with assign() causes no event", of_consumer == [], of_consumer)
     checks.expect("the log has no gap", log.events(node, "--action=gap") == [])
-    check_records(checks, node)
+    check_records(checks, node, users.tools)
