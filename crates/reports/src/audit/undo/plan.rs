@@ -7,6 +7,8 @@ use ottla_client::{
     Acl, AclOperation, AclPermission, ConfigResource, PatternType, QuotaEntity, ResourceType,
 };
 use ottla_metadata::audit::{Action, Change, Event, Outcome, Resource, Value};
+use ottla_metadata::config::protection::DELETE_PROTECTION;
+use ottla_metadata::config::validate::is_true;
 use ottla_protocol::types::Uuid;
 use serde_json::{Value as Json, json};
 
@@ -198,6 +200,12 @@ impl Plan {
         if on_conflict == OnConflict::Refuse && !conflicts.is_empty() {
             return Err(Refusal::Changed(conflicts));
         }
+        if removes_protection(&changes) {
+            return Err(Refusal::NoInverse(
+                "the topic is protected; first run `ottla topic alter TOPIC --set ottla.delete.protection=false`, \
+                 and then undo with --force",
+            ));
+        }
         Ok(Self { resource: event.resource.clone(), target, changes, conflicts })
     }
 
@@ -240,6 +248,15 @@ pub(super) fn topic_of<'a>(event: &'a Event, change: &'a Change) -> Option<(&'a 
         }
         _ => None,
     }
+}
+
+/// Returns `true` if `changes` remove the config of a protected topic, which the controller would ignore.
+fn removes_protection(changes: &[Change]) -> bool {
+    changes.iter().any(|change| {
+        change.key == DELETE_PROTECTION
+            && change.before.text().is_some_and(is_true)
+            && change.after == Value::Absent
+    })
 }
 
 const NO_CHANGE: &str = "the event has changed nothing";

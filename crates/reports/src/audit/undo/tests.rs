@@ -68,6 +68,15 @@ fn undo_restores_changed_set_and_deleted_values_and_no_others() {
 }
 
 #[test]
+fn protection_is_removed_only_after_it_was_lifted() {
+    let key = "ottla.delete.protection";
+    let event = topic_event(&[(key, "-", "true")]);
+
+    assert!(plan(&event, &current(&[(key, "true")]), Refuse).starts_with("refused: the topic is protected"));
+    assert_eq!(plan(&event, &current(&[(key, "false")]), Overwrite), format!("{key}: false -> (none)"));
+}
+
+#[test]
 fn later_change_is_overwritten_only_on_request() {
     let event = topic_event(&[("a", "1", "2"), ("b", "-", "3")]);
     let now = current(&[("a", "9"), ("b", "3")]);
