@@ -1,4 +1,4 @@
-"""Apache Kafka opens a directory with a topic in the trash and a restored one, and leaves the trash intact."""
+"""Apache Kafka opens a directory with a topic in the trash and a restored one, and keeps the trash."""
 
 import subprocess
 

@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from ottla_compat.lib import broker, cluster, javatools, paths, wire
+from ottla_compat.lib import broker, clients, cluster, javatools, paths, wire
 from ottla_compat.tiered.bucket import Bucket
 from ottla_compat.tiered.topic import TIERED, TIMEOUT_S, Topic
 
@@ -20,6 +20,21 @@ CONFIGS = {
 }
 # A consumer that finds no committed offset reads all records again.
 SETTINGS = ["auto.offset.reset=earliest", "auto.commit.interval.ms=200", "metadata.max.age.ms=500"]
+# Unlike kcat, this consumer outlives the errors of a deleted topic.
+LIBRDKAFKA_CONSUMER = """
+import sys
+from confluent_kafka import Consumer
+
+settings = dict(setting.split("=") for setting in sys.argv[1:])
+consumer = Consumer({**settings, "topic.metadata.refresh.interval.ms": 500})
+consumer.subscribe(["orders"])
+while True:
+    record = consumer.poll(1)
+    if record is not None and not record.error():
+        print(f"Offset:{record.offset()}")
+"""
+# The committed offset of a group without members. Its record is only in the bucket.
+IDLE_OFFSET = 100
 
 
 def java_consumer(address, group):
@@ -30,9 +45,8 @@ def java_consumer(address, group):
 
 
 def librdkafka_consumer(address, group):
-    line = [paths.need("kcat"), "-b", address, "-E", "-q", "-u", "-f", "Offset:%o\n"]
-    line += [word for setting in SETTINGS for word in ("-X", setting)]
-    return [*line, "-X", "topic.metadata.refresh.interval.ms=500", "-G", group, "orders"]
+    settings = [f"bootstrap.servers={address}", f"group.id={group}", *SETTINGS]
+    return [clients.python(), "-u", "-c", LIBRDKAFKA_CONSUMER, *settings]
 
 
 @contextlib.contextmanager
@@ -59,11 +73,6 @@ def committed_offset(topic, group):
     topics = [{"Name": topic.name, "PartitionIndexes": [0]}]
     response = topic.request("OffsetFetch", 5, GroupId=group, Topics=topics)
     return next((it["Partitions"][0]["CommittedOffset"] for it in response["Topics"]), -1)
-
-
-def has_assignment(topic, group):
-    [described] = topic.request("DescribeGroups", 4, Groups=[group])["Groups"]
-    return any(topic.name.encode() in member["MemberAssignment"] for member in described["Members"])
 
 
 def ottla(node, *arguments):
@@ -103,6 +112,16 @@ def test_groups_continue_in_a_restored_tiered_topic(node, bucket, tools, checks)
     topic.fill()
     assert topic.wait_until_tiered(0) is not None
     groups = ["java", "librdkafka"]
+    offsets = [{"Name": topic.name, "Partitions": [{"PartitionIndex": 0, "CommittedOffset": IDLE_OFFSET}]}]
+    topic.retry("FindCoordinator", 2, Key="idle", KeyType=0)
+    topic.retry(
+        "OffsetCommit",
+        7,
+        lambda response: response["Topics"][0]["Partitions"][0],
+        GroupId="idle",
+        GenerationIdOrMemberEpoch=-1,
+        Topics=offsets,
+    )
 
     def have_committed_all():
         return all(committed_offset(topic, group) == len(topic.records) for group in groups)
@@ -115,21 +134,29 @@ def test_groups_continue_in_a_restored_tiered_topic(node, bucket, tools, checks)
         objects = bucket.objects("orders")
         delete(tools, node)
 
-        # Without their partition, the consumers forget their positions, and need the committed offsets.
-        wait("the groups have no partition", lambda: not any(has_assignment(topic, it) for it in groups))
         assert [committed_offset(topic, group) for group in groups] == [-1, -1]
         assert ottla(node, "remote", "list") == []
 
         restored = ottla(node, "trash", "restore", "orders")
-        assert restored["partitions"] == [{"partition": 0, "start_offset": 0, "end_offset": len(topic.records)}]
+        assert restored["partitions"] == [
+            {"partition": 0, "start_offset": 0, "end_offset": len(topic.records)}
+        ]
         wait("the offsets are back", have_committed_all)
 
         topic.append()
         wait("the groups have committed the new records", have_committed_all)
         expected = list(range(len(topic.records)))
-        wait("all records are printed", lambda: min(len(read_by_java), len(read_by_librdkafka)) >= len(expected))
+        wait(
+            "all records are printed",
+            lambda: min(len(read_by_java), len(read_by_librdkafka)) >= len(expected),
+        )
         assert read_by_java == expected
         assert read_by_librdkafka == expected
+
+    # A running consumer may have kept its position, but a new one has only the committed offset.
+    with consuming(librdkafka_consumer(node.address, "idle")) as read_by_idle:
+        wait("the idle group has read all records", lambda: expected[-1] in read_by_idle)
+        assert read_by_idle == expected[IDLE_OFFSET:]
 
     assert set(objects) <= set(bucket.objects("orders"))
     topic.check(checks, "after the restore")

@@ -58,8 +58,8 @@ pub(crate) fn lines() -> Vec<Arc<Line>> {
     entries().into_iter().map(|entry| entry.line).collect()
 }
 
-/// Returns the warnings and errors from the Unix time `since` on, in milliseconds, newest first. Returns `None`
-/// if one with an event may have been evicted.
+/// Returns the warnings and errors from the Unix time `since` on, in milliseconds, newest first. Returns
+/// `None` if one with an event may have been evicted.
 pub(crate) fn warnings_since(since: i64) -> Option<Vec<Arc<Line>>> {
     let rings = RINGS.lock().unwrap_or_else(PoisonError::into_inner);
     let [_, warnings, _] = &*rings;

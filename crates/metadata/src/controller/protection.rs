@@ -135,7 +135,7 @@ impl Controller {
     }
 }
 
-/// Checks the changed `values` of a resource, which are valid and [complete](Controller::complete_protection).
+/// Checks the changed `values` of a resource, after [`Controller::complete_protection`] and validation.
 ///
 /// Errors: the resource is a protected topic, and the change would delete records or may not lift the
 /// protection.

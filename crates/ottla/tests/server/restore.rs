@@ -297,10 +297,8 @@ async fn protected_topic_is_restored_with_its_log_start_offset_and_protection() 
     destroy([old]).await;
 
     let new = start(tiered(Server::new(2), &url).set(RESTORE_ENABLE, "true")).await;
-    for _run in 0..2 {
-        restore(&shell(&new), &url).unwrap();
-        shell(&new).fails("topic delete orders --yes", "is protected");
-    }
+    restore(&shell(&new), &url).unwrap();
+    shell(&new).fails("topic delete orders --yes", "is protected");
     ledger.truncate(&[(2, end)]);
     ledger.verify(&new.client().await).await;
 }

@@ -47,7 +47,8 @@ pub struct TrashedTopic {
     pub is_name_taken: bool,
 }
 
-/// A query for the records that a node has found missing in a restored topic. It needs `DESCRIBE` on the topic.
+/// A query for the records that a node has found missing in a restored topic. It needs `DESCRIBE` on the
+/// topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RestoreLossesQuery {
     /// The topic's name.

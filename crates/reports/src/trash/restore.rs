@@ -1,7 +1,7 @@
 //! A restore from the trash, and the check of its result.
 //!
-//! A leader logs what a restored partition lacks before it responds to ListOffsets. So the restore is complete
-//! if every partition has responded, and no broker has logged a loss since the restore began.
+//! A leader logs what a restored partition lacks before it responds to ListOffsets. So the restore is
+//! complete if every partition has responded, and no broker has logged a loss since the restore began.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -78,7 +78,8 @@ impl Restore<'_> {
 
     /// Restores the topic, and waits for its partitions, at most for the client's API timeout.
     ///
-    /// Errors: the controller rejects the restore or does not respond. Any later failure is part of the result.
+    /// Errors: the controller rejects the restore or does not respond. Any later failure is part of the
+    /// result.
     pub async fn run(self) -> Result<Restored, Error> {
         let marks = self.marks().await;
         self.cluster.admin().create_topic(&self.request()).await.map_err(|error| self.reworded(error))?;
