@@ -221,7 +221,8 @@ inventory! {
         topic_deletion: Rebuilt("A mirror that still selects the topic makes a new copy."),
     }
 
-    /// Dynamic broker configs, which include the balancer's and the policies, and subscriptions to client metrics.
+    /// Dynamic broker configs, which include the balancer's and the policies, and subscriptions to client
+    /// metrics.
     ClusterConfigs {
         name: "broker configs",
         mirror: StaysBehind(""),
