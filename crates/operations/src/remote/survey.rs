@@ -141,7 +141,7 @@ impl RemoteAdmin<'_> {
         listing
             .retain(|(partition, _)| names.is_empty() || names.iter().any(|name| **name == *partition.topic));
 
-        // A topic may enter or leave the trash while the topics are described, so it is read before and after.
+        // A topic may enter or leave the trash meanwhile, so the trash is read before and after.
         let mut trashed = self.trashed_topic_ids()?;
         let topics = self.describe_topics(&listing)?;
         trashed.extend(self.trashed_topic_ids()?);
