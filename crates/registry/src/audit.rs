@@ -6,6 +6,7 @@
 use ottla_metadata::audit::{Action, Author, Change, Event, Resource, Value};
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::time::Timestamp;
+use ottla_security::json;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json};
 
@@ -70,7 +71,7 @@ fn of_version(state: &State, subject: &str, number: i32, value: Option<&[u8]>) -
     };
 
     let Some(value) = value else { return Some(deletion("permanent")) };
-    let fields: Fields = serde_json::from_slice(value).ok()?;
+    let fields = serde_json::from_slice::<Fields>(value).ok()?;
     if fields.deleted == Some(true) {
         return Some(deletion("soft"));
     }
@@ -97,8 +98,8 @@ fn of_subject(state: &State, subject: &str) -> Operation {
 fn of_setting(state: &State, kind: Setting, scope: &str, value: Option<&[u8]>) -> Option<Operation> {
     let none = Map::new();
     let before = state.setting(kind, scope).and_then(Json::as_object).unwrap_or(&none);
-    let after: Map<String, Json> =
-        value.and_then(|value| serde_json::from_slice(value).ok()).unwrap_or_default();
+    let stored = value.and_then(|value| json::parse_unbounded(value).ok());
+    let after = stored.as_ref().and_then(Json::as_object).unwrap_or(&none);
 
     let mut changes = Vec::new();
     for name in before.keys().chain(after.keys()).map(String::as_str).collect_set() {
