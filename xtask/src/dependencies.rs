@@ -21,7 +21,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("security", ""),
     ("migration", "protocol storage replication metadata broker security config"),
     ("client", "protocol security"),
-    ("reports", "protocol metadata client"),
+    ("reports", "protocol metadata security client"),
     ("config", "protocol storage replication metadata broker security client"),
     ("monitor", "protocol storage metadata coordinator broker client reports"),
     ("operations", "protocol storage metadata coordinator mirror client reports"),

@@ -1,8 +1,9 @@
 //! The trash: deleted topics that can still be restored (docs/decisions/0088).
 //!
-//! A deletion is Kafka's RemoveTopicRecord in any case. With the trash, its batch also stores a [`TrashEntry`]
-//! in the configs of the group [`name_of`] the topic's id, which Apache Kafka keeps without reading them. The
-//! brokers then keep the topic's directories, and a restore creates the topic again with its old id.
+//! A deletion is Kafka's RemoveTopicRecord in any case. With the trash, its batch also stores a
+//! [`TrashEntry`] in the configs of the group [`name_of`] the topic's id, which Apache Kafka keeps without
+//! reading them. The brokers then keep the topic's directories, and a restore creates the topic again with
+//! its old id.
 //!
 //! ```text
 //!            DeleteTopics               DeleteTopics of `name_of(id)`, expiry, or lack of room
@@ -44,7 +45,8 @@ const RESTORED_EPOCH_KEY: &str = "ottla.trash.restored.epoch";
 /// The key with the number of partitions that the restore has created. It stays for as long.
 const RESTORED_PARTITIONS_KEY: &str = "ottla.trash.restored.partitions";
 
-/// No topic has this id. Its keys have the epoch of each broker's last registration after an unclean shutdown.
+/// No topic has this id. Its keys have the epoch of each broker's last registration after an unclean
+/// shutdown.
 const UNCLEAN_BROKERS: TopicId = TopicId::ZERO;
 
 /// Bytes of configs that weigh as much as one partition.

@@ -154,7 +154,8 @@ impl TrashChecker {
         }
     }
 
-    /// Checks that a topic with the name [`DRAFTS`] always has the partitions and the configs of its creation.
+    /// Checks that a topic with the name [`DRAFTS`] always has the partitions and the configs of its
+    /// creation.
     fn check_definition(&mut self, image: &MetadataImage, history: &mut History) {
         let Some(topic) = image.topics.by_name(DRAFTS) else { return };
         let mut configs = image.configs.get_or_empty(&ConfigResource::topic(DRAFTS));
@@ -175,7 +176,8 @@ impl TrashChecker {
             let topic = image.topics.by_name(DRAFTS)?;
             Some((topic.id, image.trash.restored_epoch(topic.id)))
         };
-        let (old, new) = (holder(&self.image), holder(image));
+        let old = holder(&self.image);
+        let new = holder(image);
         if old == new {
             return;
         }
@@ -284,7 +286,8 @@ pub(crate) fn has_topic(image: &MetadataImage, id: TopicId) -> bool {
     image.topics.by_id(id).is_some() || image.trash.contains(id)
 }
 
-/// Checks that a directory that a broker has set aside is not its only copy of a replica that a restore needs.
+/// Checks that a directory that a broker has set aside is not its only copy of a replica that a restore
+/// needs.
 fn check_stray(machine: &Machine, path: &Path, history: &mut History) {
     let Some(image) = machine.process.as_ref().map(Process::image) else { return };
     let Some(name) = path.file_name().and_then(|name| ReplicaDirName::parse(name.to_str()?)) else { return };

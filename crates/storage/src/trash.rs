@@ -64,8 +64,9 @@ pub fn topic_id_of(name: &ReplicaDirName) -> Option<TopicId> {
 
 /// Renames the replica's directory `dir` to `trashed`. Does not sync.
 ///
-/// Returns the removal of an empty `-delete` directory of the same partition. As after any deletion, it makes a
-/// start after a crash discard the partition's checkpoints, which must not apply to a new topic of the name.
+/// Returns the removal of an empty `-delete` directory of the same partition. As after any deletion, it makes
+/// a start after a crash discard the partition's checkpoints, which must not apply to a new topic of the
+/// name.
 ///
 /// Errors: the disk fails, or `dir` does not exist.
 pub fn move_in(disk: &dyn Disk, dir: &Path, trashed: &Path, unique_id: Uuid) -> Result<Unlink, StorageError> {

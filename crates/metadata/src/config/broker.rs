@@ -64,6 +64,8 @@ pub struct BrokerConfig {
     pub monitor: MonitorConfig,
     /// The audit log.
     pub audit: AuditConfig,
+    /// The trash for deleted topics.
+    pub trash: TrashConfig,
     /// Access control.
     pub authorizer: AuthorizerConfig,
     /// Delegation tokens.
@@ -482,7 +484,7 @@ section! {
 }
 
 section! {
-    /// The trash for deleted topics (docs/decisions/0088). Only the active controller reads these keys.
+    /// The trash for deleted topics (docs/decisions/0088).
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct TrashConfig from keys {
         retention_ms: i64 = key("ottla.trash.retention.ms", Long, Text("0"), AtLeast(0.0), ClusterWide, "time for which a deleted topic can be restored; 0 deletes at once; a change applies to later deletions; one day by default for a node without process.roles, zookeeper.connect or --ephemeral", Implemented);

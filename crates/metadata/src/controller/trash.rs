@@ -253,8 +253,8 @@ impl Controller {
     /// Applies to a partition of the trash what has happened to its brokers since the deletion.
     ///
     /// No record is committed in the trash, so each member of the ISR and the ELR stays eligible until an
-    /// unclean shutdown, as in a live partition. If all have had one, the active ones stay eligible: they have
-    /// checked their directories in the trash, and give way if those may lack records.
+    /// unclean shutdown, as in a live partition. If all have had one, the active ones stay eligible: they
+    /// have checked their directories in the trash, and give way if those may lack records.
     fn thaw(
         &self,
         entry: &TrashEntry,

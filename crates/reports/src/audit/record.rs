@@ -29,6 +29,8 @@ pub const CONTENT_TYPE: &str = "application/cloudevents+json";
 
 /// Maximum size in bytes of the record of a bounded event. An escape turns one byte into six.
 pub const RECORD_SIZE_MAX: usize = 8 * ottla_metadata::audit::EVENT_SIZE_MAX;
+/// Maximum number of JSON values in a record. Each one stands for several bytes of its event.
+const VALUE_COUNT_MAX: usize = ottla_metadata::audit::EVENT_SIZE_MAX / 2;
 
 /// The reason why a record is not an event.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,7 +73,7 @@ pub fn decode(value: &[u8]) -> Result<Event, DecodeError> {
     if value.len() > RECORD_SIZE_MAX {
         return Err(DecodeError::TooLarge);
     }
-    let envelope: Json = serde_json::from_slice(value).map_err(|_| DecodeError::NotJson)?;
+    let envelope = ottla_security::json::parse(value, VALUE_COUNT_MAX).map_err(|_| DecodeError::NotJson)?;
     let data = &envelope["data"];
 
     let author = Author {

@@ -53,7 +53,8 @@ impl TieringChecker {
             return Some(reason);
         }
         stems.sort_unstable();
-        // A partition in the trash has no leader that could sweep it, so it keeps all objects until its purge.
+        // A partition in the trash has no leader that could sweep it, so it keeps all objects until its
+        // purge.
         let trash_dirs = trash_dirs(view);
         let is_used = |key: &str| match key.rsplit_once('.') {
             _ if key.starts_with("_ottla/") || trash_dirs.iter().any(|dir| key.starts_with(dir)) => true,

@@ -31,8 +31,8 @@ thread_local! {
     static REPORTS: RefCell<Vec<Report>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Subscribes to the brokers' logs, and prints the lines that match `filter`. Only the first call in a process
-/// has an effect.
+/// Subscribes to the brokers' logs, and prints the lines that match `filter`. Only the first call in a
+/// process has an effect.
 pub fn subscribe(filter: Option<&str>) {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

@@ -109,8 +109,8 @@ impl ReplicaManager {
                 continue;
             };
 
-            // A missing log that had synced records never leads. Assume such records if the whole log directory
-            // is gone, so that the partition waits for its disk instead of continuing empty.
+            // A missing log that had synced records never leads. Assume such records if the whole log
+            // directory is gone, so that the partition waits for its disk instead of continuing empty.
             let recovery_point = if partition.has_lost_log() { Offset(1) } else { Offset::ZERO };
             partition.begin_log_check(recovery_point);
         }

@@ -507,8 +507,8 @@ impl ReplicaManager {
     }
 }
 
-/// Closes the log of a partition. Returns its directory, its checkpoints and the work that it needs, or `None`
-/// if the replica has lost its directory. `own_dir` is the directory unless the log knows another.
+/// Closes the log of a partition. Returns its directory, its checkpoints and the work that it needs, or
+/// `None` if the replica has lost its directory. `own_dir` is the directory unless the log knows another.
 fn take_directory(
     partition: &mut Partition,
     own_dir: PathBuf,

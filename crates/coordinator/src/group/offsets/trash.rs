@@ -130,8 +130,8 @@ impl GroupCoordinator {
     }
 
     /// Removes all members of a group that consumes `topic`, after a restore has replaced another topic of
-    /// that name. They would keep their positions in the other topic, and commit them. A removed member commits
-    /// nothing, joins again, and continues at the restored offsets.
+    /// that name. They would keep their positions in the other topic, and commit them. A removed member
+    /// commits nothing, joins again, and continues at the restored offsets.
     fn fence_consumers(&mut self, group_id: &Arc<str>, topic: &str) {
         let cause = RebalanceCause::TopicsChanged;
         let group = self.groups.get_any_mut(group_id);
@@ -155,7 +155,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Moves the offset of `key` if it belongs to a topic in the trash. Returns `true` if that writes records.
+    /// Moves the offset of `key` if it belongs to a topic in the trash. Returns `true` if that writes
+    /// records.
     fn move_into_trash(
         &mut self,
         image: &MetadataImage,

@@ -39,6 +39,7 @@ impl BrokerConfig {
             topic_config: TopicConfig::defaults(layers),
             monitor: MonitorConfig::read(&static_layers)?,
             audit: AuditConfig::read(layers)?,
+            trash: TrashConfig::read(layers)?,
             network: NetworkConfig::read(layers)?,
             quotas: QuotaConfig::read(layers)?,
             inter_node: InterNodeConfig::read(layers)?,
@@ -75,7 +76,7 @@ impl AuditConfig {
 }
 
 impl TrashConfig {
-    /// Resolves these keys, which are no part of a [`BrokerConfig`].
+    /// Resolves this part of a [`BrokerConfig`] alone.
     #[must_use]
     pub fn resolve(layers: &ConfigLayers) -> Self {
         Self::read(layers).expect("no key of this section can be rejected")

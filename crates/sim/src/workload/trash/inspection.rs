@@ -188,7 +188,8 @@ impl Inspection<'_> {
         Ok(None)
     }
 
-    /// Returns the lowest offset above `offset` of a DeleteRecords request that may have reached the partition.
+    /// Returns the lowest offset above `offset` of a DeleteRecords request that may have reached the
+    /// partition.
     fn next_deletion_after(&self, offset: i64) -> Option<i64> {
         let mut history = self.client.context.history();
         let acknowledged = history.trash.partition(self.id).deleted_end;
@@ -278,7 +279,8 @@ impl Inspection<'_> {
         if is_live && moves == self.moves { Ok(()) } else { Err(Interruption::Moved) }
     }
 
-    /// Checks a partition that has not become readable without faults. A missing leader is a report of a loss.
+    /// Checks a partition that has not become readable without faults. A missing leader is a report of a
+    /// loss.
     fn on_unreadable(&self, awaited: &str) {
         let is_beyond_budget = self.client.context.history().trash.is_beyond_budget(self.id.topic_id);
         let has_leader = leader(&self.client.sim, self.id).is_some();

@@ -1,7 +1,7 @@
 //! The clients that write to a topic while the operator may delete it.
 //!
-//! Each one runs in short bursts. It keeps sending to the leaders from the start of its burst, as a client with
-//! cached metadata does.
+//! Each one runs in short bursts. It keeps sending to the leaders from the start of its burst, as a client
+//! with cached metadata does.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -67,7 +67,8 @@ impl Writers {
         }
 
         if let Some(mut writer) = self.idempotent.take() {
-            let (slot, targets) = (Rc::clone(&self.idempotent), targets.clone());
+            let slot = Rc::clone(&self.idempotent);
+            let targets = targets.clone();
             sim.spawn("draft writer", async move {
                 writer.run_burst(&targets).await;
                 slot.replace(Some(writer));
@@ -225,7 +226,8 @@ impl IdempotentWriter {
         false
     }
 
-    /// Deletes some records. The node must just have acknowledged a write, which shows that it knows the topic.
+    /// Deletes some records. The node must just have acknowledged a write, which shows that it knows the
+    /// topic.
     async fn delete_records(&mut self, (id, node): Target) {
         let client = &mut self.writer.client;
         let context = client.context.clone();

@@ -75,7 +75,8 @@ impl Partition {
 
         self.decision.recovery_point_at_stop = recovery_point;
 
-        // A restore puts a replica in the ISR of a partition with a leader, although the partition is not new.
+        // A restore puts a replica in the ISR of a partition with a leader, although the partition is not
+        // new.
         let role = self.decision.role;
         self.decision.standing = if self.is_restored() && role.is_trusted() {
             Standing::Unchecked
