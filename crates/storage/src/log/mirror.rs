@@ -49,12 +49,24 @@ impl Log {
 
     /// Builds the markers that abort the open transactions, at the offsets from the log end offset up to at
     /// most `end`.
-    #[must_use]
-    pub fn abort_markers(&self, end: Offset, leader_epoch: LeaderEpoch, now: Timestamp) -> Vec<u8> {
+    fn abort_markers(&self, end: Offset, leader_epoch: LeaderEpoch, now: Timestamp) -> Vec<u8> {
         let marker = EndTransactionMarker { result: TransactionResult::Abort, coordinator_epoch: 0 };
         let open = self.producers.open_transactions().zip(self.log_end_offset.0..end.0);
         let batches = open.map(|((id, epoch), offset)| {
             placed(marker.batch(id, epoch.max(ProducerEpoch(0)), now), Offset(offset), leader_epoch)
+        });
+        batches.collect::<Vec<_>>().concat()
+    }
+
+    /// Builds the markers that abort all open transactions, and bump the epochs of their producers. None of
+    /// these can then append the rest of its transaction, which it could commit without the first part.
+    #[must_use]
+    pub fn fencing_abort_markers(&self, leader_epoch: LeaderEpoch, now: Timestamp) -> Vec<u8> {
+        let marker = EndTransactionMarker { result: TransactionResult::Abort, coordinator_epoch: 0 };
+        let open = self.producers.open_transactions().zip(self.log_end_offset.0..);
+        let batches = open.map(|((id, epoch), offset)| {
+            let bumped = ProducerEpoch(epoch.0.saturating_add(1));
+            placed(marker.batch(id, bumped, now), Offset(offset), leader_epoch)
         });
         batches.collect::<Vec<_>>().concat()
     }

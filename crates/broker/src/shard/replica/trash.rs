@@ -22,7 +22,7 @@ use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::TopicImage;
 use ottla_metadata::trash::TrashEntry;
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{Offset, PartitionId, TopicId, TopicPartition};
+use ottla_protocol::types::{PartitionId, TopicId, TopicPartition};
 use ottla_replication::standing::Standing;
 use ottla_storage::StorageError;
 use ottla_storage::append::FollowerContext;
@@ -340,7 +340,7 @@ impl ReplicaManager {
         let first_offset =
             log.oldest_open_transaction().and_then(|producer| producer.transaction_first_offset);
         let count = log.open_transaction_count();
-        let markers = log.abort_markers(Offset(i64::MAX), leader_epoch, now.wall);
+        let markers = log.fencing_abort_markers(leader_epoch, now.wall);
         let appended = log.append_as_follower(&markers, &FollowerContext { leader_epoch, now });
         let end = log.log_end_offset();
         partition.advance_high_watermark(now.mono);
@@ -351,7 +351,8 @@ impl ReplicaManager {
             self.retry_later(id, now);
             return;
         }
-        let cause = format!("the restore from the trash has aborted {count} transactions that were open");
+        let noun = if count == 1 { "transaction" } else { "transactions" };
+        let cause = format!("the restore from the trash has aborted {count} open {noun}");
         tracing::warn!(
             event = LogEvent::LostRecords(partition.failed_read(first_offset, &cause)).as_field(),
             partition = partition.name(),

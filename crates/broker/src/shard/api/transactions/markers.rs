@@ -169,7 +169,10 @@ fn append_for_coordinator(apis: &mut Apis<'_>, id: PartitionId, marker: TxnMarke
     // then ended in this partition, and the error would keep the coordinator from ever completing it.
     let state = append(apis, id, marker, now);
     let is_outdated = marker.producer_id < outdated_producer_ids_end(&apis.cx.image);
-    if is_outdated && state == State::Done(ErrorCode::INVALID_PRODUCER_EPOCH) {
+
+    // The same holds after a restore from the trash, whose abort markers have bumped the epoch.
+    let is_restored = apis.replicas.partition(id).is_some_and(|partition| partition.is_restored());
+    if (is_outdated || is_restored) && state == State::Done(ErrorCode::INVALID_PRODUCER_EPOCH) {
         return State::Done(ErrorCode::NONE);
     }
     state
