@@ -41,11 +41,20 @@ pub fn room_for_moves(total: u64, usable: u64) -> u64 {
     usable.saturating_sub(2 * reserve_max(total))
 }
 
-/// Returns the free space below which the trash gives way: 15 % of the file system, but at most 50 GiB, since
-/// a large disk that is 85 % full is far from its end.
+/// Returns `true` if a disk is so full that the trash may have to give way: less than 15 % and less than 50
+/// GiB are free, or less than twice the reserve.
 #[must_use]
-pub fn kept_free_of_trash(reserve: u64, total: u64) -> u64 {
-    (total / 100 * 15).min(50 << 30).max(reserve.saturating_mul(2))
+pub fn is_short_for_trash(reserve: u64, total: u64, usable: u64) -> bool {
+    usable < (total / 100 * 15).min(50 << 30).max(reserve.saturating_mul(2))
+}
+
+/// Returns the bytes that a trash of `trash_size` must free on such a disk. It may take no more than stays
+/// free, so a small one survives on a disk that is nearly full for other reasons. It must also leave twice
+/// the reserve free.
+#[must_use]
+pub fn excess_of_trash(reserve: u64, usable: u64, trash_size: u64) -> u64 {
+    let above_free_space = trash_size.saturating_sub(usable).div_ceil(2);
+    above_free_space.max(reserve.saturating_mul(2).saturating_sub(usable))
 }
 
 /// Returns the space that one stray copy may take. Several partitions may make theirs at once, and their
@@ -53,4 +62,16 @@ pub fn kept_free_of_trash(reserve: u64, total: u64) -> u64 {
 #[must_use]
 pub const fn room_for_stray(reserve: u64, usable: u64) -> u64 {
     usable.saturating_sub(reserve.saturating_mul(2)) / 4
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trash_gives_way_only_if_that_helps_or_the_disk_is_full() {
+        assert_eq!([140, 150].map(|usable| is_short_for_trash(10, 1000, usable)), [true, false]);
+        assert_eq!([3, 140, 200].map(|size| excess_of_trash(10, 140, size)), [0, 0, 30]);
+        assert_eq!(excess_of_trash(10, 15, 3), 5);
+    }
 }

@@ -11,6 +11,7 @@ use ottla_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTo
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::TopicId;
 use ottla_storage::StorageError;
+use ottla_storage::io::DiskSpace;
 
 use crate::request::ShardId;
 use crate::shard::context::ShardContext;
@@ -52,7 +53,7 @@ impl ReplicaManager {
         self.trash.space_check.next_check = now.mono + CHECK_INTERVAL;
 
         for (dir_index, dir) in self.logs.dirs().iter().enumerate() {
-            if self.missing_space(cx, dir_index) > 0 {
+            if self.short_space(cx, dir_index).is_some() {
                 self.trash.space_check.jobs_in_flight += 1;
                 let disk = Arc::clone(&cx.disk);
                 cx.rpc.push(ShardEffect::Run(Job::MeasureTrash { disk, dir_index, path: dir.path.clone() }));
@@ -82,7 +83,12 @@ impl ReplicaManager {
         let image = Arc::clone(&cx.image);
         let occupants =
             sizes.into_iter().filter_map(|(id, size)| Some(Occupant { entry: image.trash.get(id)?, size }));
-        let mut evicted = select_evictions(occupants.collect(), self.missing_space(cx, dir_index));
+        let occupants: Vec<_> = occupants.collect();
+        let trash_size = occupants.iter().map(|occupant| occupant.size).sum();
+
+        let Some(space) = self.short_space(cx, dir_index) else { return };
+        let excess = disk_space::excess_of_trash(reserve(cx, space), space.usable, trash_size);
+        let mut evicted = select_evictions(occupants, excess);
         evicted.truncate(PURGES_MAX);
         if evicted.is_empty() || cx.is_stopping {
             return;
@@ -104,16 +110,19 @@ impl ReplicaManager {
         cx.rpc.send_to_controller(&request, OutboundRequestKind::PurgeTrash);
     }
 
-    /// Returns the bytes that the trash must free in a log directory.
-    fn missing_space(&self, cx: &ShardContext, dir_index: usize) -> u64 {
+    /// Returns the space of a log directory if that is short, and otherwise `None`.
+    fn short_space(&self, cx: &ShardContext, dir_index: usize) -> Option<DiskSpace> {
         // Even `statvfs` could hang on such a disk.
         let dir = self.logs.dirs().get(dir_index);
         if dir.is_offline || dir.is_stalled {
-            return 0;
+            return None;
         }
 
-        let Ok(space) = self.logs.dirs().space(&cx.disk, dir_index) else { return 0 };
-        let reserve = disk_space::reserve(cx.config.log_manager.disk_reserve_bytes, space.total);
-        disk_space::kept_free_of_trash(reserve, space.total).saturating_sub(space.usable)
+        let space = self.logs.dirs().space(&cx.disk, dir_index).ok()?;
+        disk_space::is_short_for_trash(reserve(cx, space), space.total, space.usable).then_some(space)
     }
+}
+
+fn reserve(cx: &ShardContext, space: DiskSpace) -> u64 {
+    disk_space::reserve(cx.config.log_manager.disk_reserve_bytes, space.total)
 }
