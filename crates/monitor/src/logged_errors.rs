@@ -165,10 +165,8 @@ fn lost_records(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opt
             && viewer.sees_topic(topic)
         {
             let offset = offset.unwrap_or_default();
-            partitions.insert(
-                (topic, partition),
-                format!("{topic}-{partition} continues at offset {offset}: {cause}."),
-            );
+            partitions
+                .insert((topic, partition), format!("{topic}-{partition}, at offset {offset}: {cause}."));
         }
     }
     (!partitions.is_empty()).then(|| Finding {
@@ -176,7 +174,7 @@ fn lost_records(node: BrokerId, viewer: &Viewer<'_>, lines: &[Arc<Line>]) -> Opt
         severity: Severity::Warning,
         subject: Subject::Broker(node.0),
         summary: format!(
-            "Broker {node} has started without the records of {} that had no other replica.",
+            "Broker {node} lacks records of {}, which no other replica has.",
             plural(partitions.len(), "partition")
         ),
         evidence: partitions.into_values().take(EVIDENCE_MAX).collect(),

@@ -3,7 +3,8 @@
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use ottla_client::RecordReader;
+use ottla_client::{Client, ConfigResource, RecordReader};
+use ottla_metadata::audit::ENABLE;
 use ottla_reports::audit::{AuditLog, BATCH_SIZE_MAX, Entry, Filter, Search, summary};
 use ottla_reports::format;
 
@@ -28,6 +29,9 @@ pub async fn run(options: AuditOptions) -> anyhow::Result<ExitCode> {
 
     let client = super::connect(&cluster, super::BRIEF_WAIT).await?;
     let log = AuditLog::open(&client, RecordReader::standalone(BATCH_SIZE_MAX)).await?;
+    if is_turned_off(&client).await {
+        eprintln!("note: the audit log is off ({ENABLE}=false), so it lacks the latest changes");
+    }
     let mut printer = Printer { output, widths: None };
 
     if limit > 0 {
@@ -53,6 +57,13 @@ pub async fn run(options: AuditOptions) -> anyhow::Result<ExitCode> {
         entries.retain(|entry| filter.matches(&entry.event));
         printer.print(&entries)?;
     }
+}
+
+/// Returns `true` if the cluster's dynamic config has turned auditing off, as far as the user may see that.
+async fn is_turned_off(client: &Client) -> bool {
+    let configs = client.admin().describe_configs(&ConfigResource::BrokerDefault).await.unwrap_or_default();
+    let is_false = |value: &str| value.trim().eq_ignore_ascii_case("false");
+    configs.iter().any(|entry| entry.name == ENABLE && entry.value.as_deref().is_some_and(is_false))
 }
 
 /// A writer of events: JSON lines, or a table to which later rows can be added.

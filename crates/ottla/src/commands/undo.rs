@@ -78,7 +78,9 @@ fn write_plan(out: &mut dyn Write, verb: &str, Entry { id, event }: &Entry, plan
 
 fn explain(Entry { id, event }: &Entry, error: &UndoError) -> anyhow::Error {
     let remedy = match error {
-        UndoError::Refused(Refusal::Changed(_)) => "\n  Undo the later events first, or add --force.",
+        UndoError::Refused(Refusal::Changed(_)) => {
+            "\n  Undo the later events first, or add --force. A consumer's own commits are no events."
+        }
         UndoError::Incomplete { .. } => "\n  Run the command again to restore the others.",
         _ => "",
     };

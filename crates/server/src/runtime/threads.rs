@@ -141,6 +141,18 @@ fn identity_of(booted: &Booted, config: &BrokerConfig) -> Identity {
     }
 }
 
+fn services_context(
+    monitor: &Arc<Monitor>,
+    registry: &Arc<SharedRegistry>,
+    connection_count_max: usize,
+) -> ottla_services::Context {
+    ottla_services::Context {
+        monitor: Arc::clone(monitor),
+        registry: Arc::clone(registry),
+        connection_count_max,
+    }
+}
+
 impl Threads {
     /// Starts the control plane and the shards. In cluster mode only the controller shard starts now, and the
     /// data shards start in [`Self::start_shards`].
@@ -200,11 +212,7 @@ impl Threads {
         admission.set_audit_queue(budgets.audit.clone(), clock);
         ottla_services::audit_writer::on_node_start(&monitor.sources);
 
-        let services = ottla_services::Context {
-            monitor: Arc::clone(&monitor),
-            registry: Arc::clone(&registry),
-            connection_count_max: descriptors.api_connections,
-        };
+        let services = services_context(&monitor, &registry, descriptors.api_connections);
         let connection_count_max = descriptors.http_connections;
         let setup =
             MonitorSetup { services, queries, connection_count_max, events: to_supervisor.clone(), stop };

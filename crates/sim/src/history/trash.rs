@@ -95,12 +95,12 @@ impl History {
 
         let known = self.trash.partition(id).acknowledged.insert(offset, (value, sent_at));
         if let Some((known, known_at)) = known.filter(|(known, _)| *known != value) {
-            self.lose_draft(id, known_at, format!("offset {offset} was {known}, and is {value}"));
+            self.lose_draft(id, known_at, &format!("offset {offset} was {known}, and is {value}"));
         }
     }
 
     /// Checks that the loss of a record that was sent at `sent_at` is justified by the faults, and reported.
-    pub fn lose_draft(&mut self, id: PartitionId, sent_at: u64, detail: String) {
+    pub fn lose_draft(&mut self, id: PartitionId, sent_at: u64, detail: &str) {
         if !self.trash.is_beyond_budget(id.topic_id) {
             self.fail("a restored topic has every acknowledged record", format!("{id}: {detail}"));
         } else if !self.trash.has_reported_loss(id, sent_at) {
@@ -128,7 +128,7 @@ impl History {
     pub fn skip_draft(&mut self, id: PartitionId, offset: i64, value: Value, sent_at: u64) {
         let detail = format!("{value} at {offset} of {id} is hidden");
         let Some(number) = self.trash.partition(id).sent.get(&value).copied().flatten() else {
-            return self.lose_draft(id, sent_at, detail);
+            return self.lose_draft(id, sent_at, &detail);
         };
         if self.transactions[number] != TransactionOutcome::Committed {
             return;

@@ -241,7 +241,7 @@ impl Inspection<'_> {
                 (Some(found), _) if found == value => {}
                 (None, Isolation::Committed) => history.skip_draft(id, *offset, *value, *sent_at),
                 (found, _) => {
-                    history.lose_draft(id, *sent_at, format!("{value} at {offset}, found {found:?}"))
+                    history.lose_draft(id, *sent_at, &format!("{value} at {offset}, found {found:?}"))
                 }
             }
         }
@@ -298,6 +298,6 @@ impl Inspection<'_> {
     /// Records the loss of the last acknowledged record.
     fn lose_last(&self, detail: &str) {
         let sent_at = self.expected.acknowledged.last_key_value().map_or(0, |(_, (_, sent_at))| *sent_at);
-        self.client.context.history().lose_draft(self.id, sent_at, detail.to_owned());
+        self.client.context.history().lose_draft(self.id, sent_at, detail);
     }
 }
