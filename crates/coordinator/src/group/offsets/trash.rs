@@ -123,15 +123,15 @@ impl GroupCoordinator {
 
         for (group, name) in moved {
             let is_restored = |topic: &Arc<TopicImage>| image.trash.restored_epoch(topic.id).is_some();
-            if names.contains(&*name) && image.topics.by_name(&name).is_some_and(is_restored) {
+            if image.topics.by_name(&name).is_some_and(is_restored) {
                 self.fence_consumers(&group, &name);
             }
         }
     }
 
-    /// Removes all members of a group that consumes `topic`, after a restore has replaced another topic of
-    /// that name. They would keep their positions in the other topic, and commit them. A removed member
-    /// commits nothing, joins again, and continues at the restored offsets.
+    /// Removes all members of a group that consumes the restored `topic`. Another topic may have had its name
+    /// meanwhile, and they would keep their positions in that one, and commit them. A removed member commits
+    /// nothing, joins again, and continues at the restored offsets.
     fn fence_consumers(&mut self, group_id: &Arc<str>, topic: &str) {
         let cause = RebalanceCause::TopicsChanged;
         let group = self.groups.get_any_mut(group_id);
