@@ -60,13 +60,13 @@ impl Controller {
             offset: self.next_offset(),
         };
         let weight_max = config.partitions_max.min(ENTRY_WEIGHT_MAX);
-        if entry.weight() > weight_max {
+        if entry.weight() > weight_max || self.would_be_evicted(&entry, &config) {
             let name = &topic.name;
             return Err(ApiError::new(
                 ErrorCode::POLICY_VIOLATION,
                 format!(
-                    "Topic '{name}' is too large for the trash, which takes topics of up to {weight_max} \
-                     partitions. To delete it for good, run: ottla topic delete --purge {name}"
+                    "The trash has no room for topic '{name}'. It takes topics of up to {weight_max} partitions, \
+                     and fewer while it is full. To delete it for good, run: ottla topic delete --purge {name}"
                 ),
             ));
         }
@@ -171,7 +171,7 @@ impl Controller {
         let expired = trash.entries().filter(|entry| is_expired(entry));
         let mut erased: Vec<TopicId> = expired.map(|entry| entry.topic.id).collect();
         if erased.is_empty() {
-            erased = self.entries_without_room();
+            erased = self.entries_without_room(None, &TrashConfig::resolve(&self.layers()));
         }
 
         // A controller of Apache Kafka deletes a restored topic without removing the epoch of its restore.
@@ -207,13 +207,20 @@ impl Controller {
         self.next_trash_sweep
     }
 
-    fn entries_without_room(&self) -> Vec<TopicId> {
-        let entries = self.latest.trash.entries();
+    /// Returns `true` if the next sweep would erase a new `entry`, so that its deletion would be final.
+    fn would_be_evicted(&self, entry: &TrashEntry, config: &TrashConfig) -> bool {
+        // The check visits all entries, so it is left out for small topics, of which one request can delete
+        // thousands. Those are evicted at once only if more than a hundred principals share a full trash.
+        entry.weight() * 100 >= config.partitions_max
+            && self.entries_without_room(Some(entry), config).contains(&entry.topic.id)
+    }
+
+    fn entries_without_room(&self, new: Option<&TrashEntry>, config: &TrashConfig) -> Vec<TopicId> {
+        let entries = self.latest.trash.entries().map(|entry| &**entry).chain(new);
         let occupants: Vec<_> =
             entries.map(|entry| Occupant { entry, size: entry.weight() as u64 }).collect();
         let used: u64 = occupants.iter().map(|occupant| occupant.size).sum();
-        let capacity = TrashConfig::resolve(&self.layers()).partitions_max as u64;
-        select_evictions(occupants, used.saturating_sub(capacity))
+        select_evictions(occupants, used.saturating_sub(config.partitions_max as u64))
     }
 
     fn goes_to_trash(&self, name: &str, config: &TrashConfig) -> bool {

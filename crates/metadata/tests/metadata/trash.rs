@@ -239,8 +239,11 @@ fn tenant_that_fills_the_trash_loses_its_own_oldest_entries() {
     }
     assert_eq!(names_in_trash(&scenario), ["flood6", "flood7", "flood8", "victim"]);
 
-    scenario.create_ok(topic("large", 11, 1));
-    assert_eq!(delete_as(&mut scenario, &Tenant("mallory"), "large"), ErrorCode::POLICY_VIOLATION);
+    // The first exceeds the capacity, and the second would be erased at once.
+    for (name, partitions) in [("huge", 11), ("large", 8)] {
+        scenario.create_ok(topic(name, partitions, 1));
+        assert_eq!(delete_as(&mut scenario, &Tenant("mallory"), name), ErrorCode::POLICY_VIOLATION);
+    }
 }
 
 #[test]
