@@ -82,6 +82,8 @@ struct State {
     /// The dropped events that no gap event counts yet.
     losses: Option<Losses>,
     next_gap_at: Monotonic,
+    /// The Unix time in milliseconds of the first change since the topic was turned off.
+    first_unaudited_ms: Option<i64>,
     counters: AuditCounters,
 }
 
@@ -133,6 +135,14 @@ impl AuditQueue {
             state.release(Monotonic::NEVER);
         }
         state.settings = Some((config.node.id, config.audit.clone()));
+
+        if config.audit.is_enabled
+            && let Some(time_ms) = state.first_unaudited_ms.take()
+        {
+            let cause = format!("node {} has made changes while auditing was off", config.node.id);
+            let event = Event::gap(time_ms, 0, cause);
+            state.ready.push_back(Queued { event, memory: self.change_bytes.reserve(0) });
+        }
     }
 
     /// Returns the configured `ottla.audit.enable`, or `false` before the first [`Self::configure`].
@@ -152,6 +162,10 @@ impl AuditQueue {
         let mut state = self.state();
         if !is_change && !state.includes(event.action, event.outcome) {
             return;
+        }
+
+        if !state.is_enabled() {
+            state.first_unaudited_ms.get_or_insert(event.time_ms);
         }
 
         state.release(now);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ottla_metadata::config::QuotaWindows;
 use ottla_metadata::image::{ClientQuota, ClientQuotaType, ClientQuotasImage, EntityMatch};
+use ottla_metadata::node_topics::NODE_TOPICS;
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::time::Monotonic;
 
@@ -35,8 +36,11 @@ impl QuotaAccount {
         let user_name = context.principal.name();
         let client_name = context.client_id.as_deref().unwrap_or("");
         let ClientQuota { limit, user, client_id } = quotas.find(quota_type, user_name, client_name)?;
+
+        // Any tenant can claim the client id of a node's service, and must not use up that service's quota.
+        let is_service = NODE_TOPICS.iter().any(|topic| topic.client_id == client_name);
         let key = BucketKey::new(
-            (user != EntityMatch::Absent).then_some(user_name),
+            (user != EntityMatch::Absent || is_service).then_some(user_name),
             (client_id != EntityMatch::Absent).then_some(client_name),
             user != EntityMatch::Default && client_id != EntityMatch::Default,
         );

@@ -8,6 +8,8 @@ pub const EVENT_SIZE_MAX: usize = 64 * 1024;
 pub const NAME_SIZE_MAX: usize = 1024;
 /// Maximum size in bytes of a value in a bounded event.
 pub const VALUE_SIZE_MAX: usize = 16 * 1024;
+/// Maximum size in bytes of a value in an event whose changes do not all fit.
+const CROWDED_VALUE_SIZE_MAX: usize = 256;
 
 /// Upper bound for the encoded size of an event without its strings and changes.
 const EVENT_OVERHEAD: usize = 192;
@@ -46,10 +48,15 @@ impl Event {
 
         let changes = std::mem::take(&mut self.changes);
         let mut size = self.size();
+
+        // Otherwise a client could conceal one change behind the large values of others.
+        let is_crowded = size + changes.iter().map(Change::size).sum::<usize>() > size_max;
+        let value_size_max = if is_crowded { CROWDED_VALUE_SIZE_MAX } else { VALUE_SIZE_MAX };
+
         for mut change in changes {
             self.is_truncated |= shorten(&mut change.key);
-            self.is_truncated |= hide_if_large(&mut change.before);
-            self.is_truncated |= hide_if_large(&mut change.after);
+            self.is_truncated |= hide_if_large(&mut change.before, value_size_max);
+            self.is_truncated |= hide_if_large(&mut change.after, value_size_max);
 
             size += change.size();
             if size > size_max {
@@ -97,9 +104,9 @@ fn shorten(text: &mut String) -> bool {
     true
 }
 
-/// Hides a value above [`VALUE_SIZE_MAX`], since a part of it would look exact. Returns `true` if it did.
-fn hide_if_large(value: &mut Value) -> bool {
-    let is_large = value.text().is_some_and(|text| text.len() > VALUE_SIZE_MAX);
+/// Hides a value above `size_max` bytes, since a part of it would look exact. Returns `true` if it did.
+fn hide_if_large(value: &mut Value, size_max: usize) -> bool {
+    let is_large = value.text().is_some_and(|text| text.len() > size_max);
     if is_large {
         *value = Value::Hidden;
     }
@@ -141,7 +148,17 @@ mod tests {
 
     #[test]
     fn changes_beyond_the_size_limit_are_dropped() {
-        let expected = Event { is_truncated: true, ..event("g", vec![change(VALUE_SIZE_MAX); 3]) };
-        assert_eq!(event("g", vec![change(VALUE_SIZE_MAX); 9]).bounded(), expected);
+        let bounded = event("g", vec![change(100); 1_000]).bounded();
+        assert!(bounded.is_truncated && bounded.size() <= EVENT_SIZE_MAX);
+        assert_eq!(bounded.changes, vec![change(100); 483]);
+    }
+
+    #[test]
+    fn large_values_do_not_conceal_a_later_change() {
+        let hidden = Change::new("key", Value::Absent, Value::Hidden);
+        let changes = [vec![change(VALUE_SIZE_MAX); 9], vec![change(1)]].concat();
+        let expected =
+            Event { is_truncated: true, ..event("g", [vec![hidden; 9], vec![change(1)]].concat()) };
+        assert_eq!(event("g", changes).bounded(), expected);
     }
 }

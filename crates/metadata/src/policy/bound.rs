@@ -100,6 +100,14 @@ impl fmt::Display for Value {
 }
 
 fn effective_value(def: &ConfigDef, overrides: &ConfigMap, layers: &ConfigLayers) -> Option<Value> {
+    // With an empty cleanup policy, no retention applies.
+    if RETENTION_KEYS.contains(&def.name) {
+        let policy = layers.topic_value(topic_def("cleanup.policy")?, overrides).value;
+        if policy.is_some_and(|policy| policy.trim().is_empty()) {
+            return Some(Value::Unlimited);
+        }
+    }
+
     let number: i64 = layers.topic_value(def, overrides).value?.trim().parse().ok()?;
     if number >= 0 || !RETENTION_KEYS.contains(&def.name) {
         return Some(Value::Number(number));
