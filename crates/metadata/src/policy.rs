@@ -182,6 +182,20 @@ impl Checker<'_> {
             .try_for_each(|bound| bound.check(name, proposed, layers))
     }
 
+    /// Checks the defaults of the topic configs that differ in the `proposed` configs of the cluster, against
+    /// the bounds that the cluster then has. Every topic that does not set such a config would violate them.
+    pub fn check_default_change(&self, proposed: ConfigMap) -> Result<(), String> {
+        let before = &self.policies.layers;
+        let after = Policies::of(&before.with_dynamic(proposed, false));
+
+        let no_overrides = ConfigMap::new();
+        after
+            .bounds
+            .iter()
+            .filter(|bound| bound.value(&no_overrides, before) != bound.value(&no_overrides, &after.layers))
+            .try_for_each(|bound| bound.check("topics", &no_overrides, &after.layers))
+    }
+
     /// Checks that the topic `name` may have `count` partitions.
     pub fn check_partition_count(&mut self, name: &str, count: usize) -> Result<(), String> {
         let max = self.policies.partition_count_max;

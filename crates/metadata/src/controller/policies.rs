@@ -12,8 +12,8 @@ use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, PartitionRegis
 use crate::policy::{Checker, KEY_PREFIX, Topic};
 
 impl Controller {
-    /// Checks the changed `values` of an existing topic against the policies, and those of a broker for a
-    /// policy of its own. [`check_creation`] checks a new topic.
+    /// Checks the changed `values` of an existing topic or of the cluster against the policies, and those of
+    /// a broker for a policy of its own. [`check_creation`] checks a new topic.
     pub(super) fn check_config_policies(
         &self,
         resource: &ConfigResource,
@@ -28,6 +28,10 @@ impl Controller {
                 checker.check_config_change(&resource.name, &existing, &proposed).map_err(violation)
             }
             ConfigResourceType::Broker if !resource.name.is_empty() => check_no_policy(values),
+            ConfigResourceType::Broker => {
+                let proposed = applied(&self.latest.configs.get_or_empty(resource), values);
+                checker.check_default_change(proposed).map_err(violation)
+            }
             _ => Ok(()),
         }
     }

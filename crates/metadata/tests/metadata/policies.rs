@@ -153,3 +153,23 @@ fn stored_invalid_policy_rejects_creations_until_it_is_removed() {
     assert_eq!(set_policies(&mut scenario, "ottla.policy.topic.name.pattern"), ErrorCode::NONE);
     assert_eq!(create(&mut scenario, topic("a", 1, 1)), "");
 }
+
+#[test]
+fn default_of_the_cluster_cannot_be_changed_to_violate_a_bound() {
+    let mut scenario = Scenario::new(&[1]);
+    let bound = "ottla.policy.config.bounds=retention.ms=3600000..";
+    assert_eq!(set_policies(&mut scenario, bound), ErrorCode::NONE);
+
+    assert_eq!(set_policies(&mut scenario, "log.retention.ms=1000"), VIOLATION);
+    assert_eq!(set_policies(&mut scenario, "log.retention.ms=7200000"), ErrorCode::NONE);
+}
+
+#[test]
+fn empty_cleanup_policy_is_an_unlimited_retention() {
+    let mut scenario = Scenario::new(&[1]);
+    let bound = "ottla.policy.config.bounds=retention.ms=..604800000";
+    assert_eq!(set_policies(&mut scenario, bound), ErrorCode::NONE);
+
+    scenario.create_ok(topic("orders", 1, 1));
+    assert_eq!(alter(&mut scenario, "orders", "cleanup.policy="), VIOLATION);
+}
