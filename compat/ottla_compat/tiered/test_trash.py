@@ -162,5 +162,5 @@ def test_groups_continue_in_a_restored_tiered_topic(node, bucket, tools, checks)
     topic.check(checks, "after the restore")
 
     delete(tools, node)
-    ottla(node, "trash", "empty", "--yes")
+    ottla(node, "trash", "empty", "--all", "--yes")
     wait("the objects are gone", lambda: not bucket.objects("orders"))

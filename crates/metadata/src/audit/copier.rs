@@ -63,7 +63,7 @@ impl GapCause {
         match self {
             Self::Trimmed => "the metadata log was deleted before its events were copied",
             Self::Diverged => "the metadata log was restored from a backup, or its quorum was recovered",
-            Self::Unaudited => "auditing was off on the active controller, or that ran Apache Kafka",
+            Self::Unaudited => "auditing was off, or the active controller ran Apache Kafka",
             Self::PositionLost => "the last record of this partition was deleted or is unreadable",
         }
     }

@@ -135,7 +135,8 @@ impl Controller {
             |configs: &ConfigMap| configs.get("remote.storage.enable").is_some_and(|it| is_true(it));
         if name == topic_name::REMOTE_LOG_METADATA
             && (RemoteStorageConfig::is_enabled_in(&self.layers())
-                || self.latest.configs.iter().any(|(_, configs)| is_tiered(configs)))
+                || self.latest.configs.iter().any(|(_, configs)| is_tiered(configs))
+                || self.latest.trash.entries().any(|entry| is_tiered(&entry.configs)))
         {
             return Err(ApiError::invalid_request(format!(
                 "{name} cannot be deleted: without it no remote record can be read. First delete the tiered \

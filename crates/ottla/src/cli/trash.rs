@@ -44,11 +44,15 @@ Examples:
     #[command(after_help = "\
 Examples:
   ottla trash empty orders
-  ottla trash empty --dry-run")]
+  ottla trash empty --all --dry-run")]
+    #[command(alias = "purge")]
     Empty {
-        /// Only the deleted topics with this name [default: all]
-        #[arg(value_name = "TOPIC")]
+        /// The name of the deleted topics
+        #[arg(value_name = "TOPIC", required_unless_present = "all")]
         topic: Option<String>,
+        /// Erase every topic in the trash
+        #[arg(long, conflicts_with = "topic")]
+        all: bool,
         /// Only the one with this id, as shown by `list`
         #[arg(long, value_name = "ID", requires = "topic", allow_hyphen_values = true)]
         id: Option<String>,

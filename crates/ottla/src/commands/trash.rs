@@ -25,7 +25,7 @@ pub async fn run(args: TrashArgs) -> anyhow::Result<ExitCode> {
     let result = match args.command {
         TrashCommand::List => trash.list().await,
         TrashCommand::Restore(options) => trash.restore(&options).await,
-        TrashCommand::Empty { topic, id, confirmation } => {
+        TrashCommand::Empty { topic, all: _, id, confirmation } => {
             trash.empty(topic.as_deref(), id.as_deref(), confirmation).await
         }
     };
@@ -134,6 +134,13 @@ impl Trash {
         }
         if restored.is_complete() {
             writeln!(out, "no record is missing")?;
+        }
+        if replaced.is_some() {
+            writeln!(
+                terminal::stderr(),
+                "note: the records of the replaced topic are not in this one. Restart the consumers that assign their \
+                 own partitions, and the idempotent producers of librdkafka."
+            )?;
         }
         Ok(())
     }

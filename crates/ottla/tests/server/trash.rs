@@ -71,10 +71,10 @@ async fn purge_and_empty_erase_the_directories() {
 
     cluster.shell.fails("topic delete returns --purge", "is protected");
     cluster.run("topic alter returns --set ottla.delete.protection=false");
-    cluster.prints("topic delete returns --purge", "deleted topic returns\n");
+    cluster.prints("topic delete returns --purge", "deleted topic returns, without the trash\n");
     cluster.shell.fails("trash restore returns", "the trash has no topic `returns`");
 
-    cluster.prints("trash empty --dry-run", "would erase topic orders");
+    cluster.prints("trash empty --all --dry-run", "would erase topic orders");
     cluster.prints("trash empty orders", "erased topic orders");
     cluster.shell.prints("trash list", "", "the trash is empty").await;
     wait_for_dirs_in_trash(&cluster.nodes[0], 0).await;

@@ -153,6 +153,8 @@ impl Plan<'_> {
             let expiry = utc_time(entry.expires_at / 1000);
             text += &format!("; `ottla trash restore {name}` brings it back until {expiry}");
             json["restorable_until"] = entry.expires_at.into();
+        } else if self.options.purge {
+            text += ", without the trash";
         } else if self.found().any(|topic| *topic.name == *name && self.is_kept(topic)) {
             text += mode.select(
                 "; `ottla trash list` shows whether it can be restored",
