@@ -36,6 +36,7 @@ use boot::{
 };
 use checkpoints::CheckpointWriter;
 use clock::NodeClock;
+use controller::audit_rate::AuditRate;
 use controller::duplicate_nodes::DuplicateNodes;
 use controller::failure_detector::{FailureDetector, ReachableBrokers};
 use controller::silence_detector::SilenceDetector;
@@ -185,6 +186,7 @@ pub struct Node {
     snapshots: SnapshotSchedule,
     budgets: BrokerBudgets,
     size_limit: MetadataSizeLimit,
+    audit_rate: AuditRate,
     /// The windows of `request_percentage`.
     quota_windows: QuotaWindows,
     /// The request quota of the client whose request is the current input.
@@ -264,6 +266,7 @@ impl Node {
                 clean_at: Monotonic::NEVER,
             },
             size_limit: MetadataSizeLimit::new(&budgets),
+            audit_rate: AuditRate::default(),
             budgets,
             quota_windows: config.quotas.client_windows,
             time_account: None,

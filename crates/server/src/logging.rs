@@ -18,6 +18,7 @@ use std::time::Instant;
 use anyhow::{Context as _, anyhow};
 use ottla_broker::config::log_levels::AUDIT_TARGET;
 use ottla_broker::node::CLUSTER_EVENT_TARGET;
+use ottla_metadata::audit::LOG_TARGET as CHANGE_TARGET;
 use ottla_monitor::log_line::Line;
 use ottla_monitor::recent_lines;
 use tracing::level_filters::LevelFilter;
@@ -149,9 +150,10 @@ impl Log {
         metadata.is_event() && *level <= Level::INFO || self.levels().would_enable(metadata.target(), level)
     }
 
-    /// Returns `false` for targets that limit their own rate, and for those that are being debugged.
+    /// Returns `false` for targets that limit their own rate or must be complete, and for those that are
+    /// being debugged.
     fn is_rate_limited(&self, target: &str) -> bool {
-        ![AUDIT_TARGET, CLUSTER_EVENT_TARGET, module_path!()].contains(&target)
+        ![AUDIT_TARGET, CHANGE_TARGET, CLUSTER_EVENT_TARGET, module_path!()].contains(&target)
             && !self.levels().would_enable(target, &Level::DEBUG)
     }
 }
@@ -184,7 +186,9 @@ impl<S: Subscriber> Layer<S> for &'static Log {
                 LogFormat::Json => line.to_json(),
             });
         }
-        if line.level <= Level::INFO {
+
+        // A tenant's changes must not push the warnings out of the recent lines.
+        if line.level <= Level::INFO && line.target != CHANGE_TARGET {
             recent_lines::push(line);
         }
     }

@@ -534,7 +534,17 @@ impl Node {
         let throttle = self.time_account.map(|it| self.meter().record_request_time(it, Duration::ZERO));
         let throttle_ms = i32::try_from(throttle.unwrap_or_default().as_millis()).unwrap_or(i32::MAX);
         outcome.response.set_throttle_time_ms(quota.throttle_time_ms().max(throttle_ms));
-        let latest = self.control.as_ref().expect("the metadata log is open").controller.image();
+        let control = self.control.as_ref().expect("the metadata log is open");
+        let latest = control.controller.image();
+        if let Some(tenant) = restricted
+            && control.is_auditing(latest)
+            && !self.audit_rate.admit(tenant, &outcome.records, now.mono)
+        {
+            let frame = error_frame(&request, ErrorCode::THROTTLING_QUOTA_EXCEEDED);
+            self.effects.push_back(respond(&request, frame));
+            return Ok(());
+        }
+
         let is_allowed = self.size_limit.allows(&outcome.records, &sender, latest, now.mono);
         let origin = Origin { author: author_of(&request.context), operation };
         let Some((response, end_offset)) =

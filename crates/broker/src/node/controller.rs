@@ -9,6 +9,7 @@
 //! log.
 
 mod audit;
+pub(super) mod audit_rate;
 pub(super) mod brokers;
 pub(super) mod duplicate_nodes;
 pub(super) mod failure_detector;

@@ -1,6 +1,6 @@
 //! The audit events of the controller's decisions (docs/decisions/0085).
 
-use ottla_metadata::audit::{Difference, Event, Origin, Receipt};
+use ottla_metadata::audit::{Difference, Event, LOG_TARGET, Origin, Receipt};
 use ottla_metadata::config::AuditConfig;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::record::MetadataRecord;
@@ -8,6 +8,9 @@ use ottla_protocol::time::Timestamp;
 
 use super::QuorumController;
 use crate::node::metadata_log::MetadataLog;
+
+/// Maximum number of lines in the node's log for the events of one batch.
+const LOGGED_EVENTS_MAX: usize = 100;
 
 impl QuorumController {
     /// Returns the events of `records`, which will be one batch. If auditing is on, adds their receipt.
@@ -33,12 +36,22 @@ impl QuorumController {
         receipt.events
     }
 
-    fn is_auditing(&self, image: &MetadataImage) -> bool {
+    pub(in crate::node) fn is_auditing(&self, image: &MetadataImage) -> bool {
         AuditConfig::resolve(&self.layers(image)).is_enabled
     }
 }
 
 /// Logs the committed events of clients. The event log has the controller's own changes.
 pub(super) fn log(events: &[Event]) {
-    events.iter().filter(|event| event.author.address.is_some()).for_each(Event::log);
+    let mut of_clients = events.iter().filter(|event| event.author.address.is_some());
+    of_clients.by_ref().take(LOGGED_EVENTS_MAX).for_each(Event::log);
+
+    if let Some(next) = of_clients.next() {
+        tracing::info!(
+            target: LOG_TARGET,
+            principal = next.author.principal.as_str(),
+            count = 1 + of_clients.count(),
+            "further audit events of the same request are not logged"
+        );
+    }
 }
