@@ -155,7 +155,12 @@ impl AuditQueue {
     /// also written to the node's log, even if the topic is off. The callers log denials and logins
     /// themselves.
     pub fn record(&self, event: Event, tenant: &Tenant, now: Monotonic) {
-        let event = event.bounded();
+        for part in event.split() {
+            self.record_part(part.bounded(), tenant, now);
+        }
+    }
+
+    fn record_part(&self, event: Event, tenant: &Tenant, now: Monotonic) {
         let is_change = event.action.is_change();
         let logged = is_change.then(|| event.clone());
 

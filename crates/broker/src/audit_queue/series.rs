@@ -227,6 +227,9 @@ fn merge(mut merged: Event, later: Event) -> Event {
         // successor.
         let earlier = &mut merged.changes[index];
         merged.is_truncated |= earlier.topic_id != change.topic_id;
+
+        // A consumer has committed in between, so the first value is not the one to restore.
+        merged.is_truncated |= earlier.after != change.before;
         earlier.after = change.after;
         is_repetition = true;
     }

@@ -8,6 +8,8 @@ pub const EVENT_SIZE_MAX: usize = 64 * 1024;
 pub const NAME_SIZE_MAX: usize = 1024;
 /// Maximum size in bytes of a value in a bounded event.
 pub const VALUE_SIZE_MAX: usize = 16 * 1024;
+/// Maximum size in bytes of a client id, which each event of a request repeats.
+const CLIENT_ID_SIZE_MAX: usize = 128;
 /// Maximum size in bytes of a value in an event whose changes do not all fit.
 const CROWDED_VALUE_SIZE_MAX: usize = 256;
 
@@ -33,13 +35,40 @@ impl Event {
         self.bounded_to(EVENT_SIZE_MAX)
     }
 
+    /// Splits the changes into events that each fit, so that each part can be undone. Their details number
+    /// them. An event that fits is returned as it is.
+    #[must_use]
+    pub fn split(mut self) -> Vec<Self> {
+        if self.size() <= EVENT_SIZE_MAX || self.changes.len() < 2 {
+            return vec![self];
+        }
+
+        let changes = std::mem::take(&mut self.changes);
+        let mut parts: Vec<Self> = Vec::new();
+        let mut size = usize::MAX;
+        for change in changes {
+            if size.saturating_add(change.size()) > EVENT_SIZE_MAX {
+                let prefix = self.detail.as_ref().map_or(String::new(), |detail| format!("{detail}; "));
+                let part = Self { detail: Some(format!("{prefix}part {}", parts.len() + 1)), ..self.clone() };
+                size = part.size();
+                parts.push(part);
+            }
+            size += change.size();
+            parts.last_mut().expect("the first change begins a part").changes.push(change);
+        }
+        parts
+    }
+
     /// Like [`Self::bounded`], but keeps only the changes with which the size is at most `size_max` bytes.
     #[must_use]
     pub fn bounded_to(mut self, size_max: usize) -> Self {
         // An undo needs neither the author nor the detail, so they do not mark the event as truncated.
         shorten(&mut self.author.principal);
-        for text in self.author.client_id.iter_mut().chain(&mut self.detail) {
-            shorten(text);
+        if let Some(detail) = &mut self.detail {
+            shorten(detail);
+        }
+        if let Some(client_id) = &mut self.author.client_id {
+            shorten_to(client_id, CLIENT_ID_SIZE_MAX);
         }
 
         for name in names_of(&mut self.resource) {
@@ -94,11 +123,15 @@ fn names_of(resource: &mut Resource) -> Vec<&mut String> {
 
 /// Truncates `text` to [`NAME_SIZE_MAX`]. Returns `true` if it was longer.
 fn shorten(text: &mut String) -> bool {
-    if text.len() <= NAME_SIZE_MAX {
+    shorten_to(text, NAME_SIZE_MAX)
+}
+
+fn shorten_to(text: &mut String, size_max: usize) -> bool {
+    if text.len() <= size_max {
         return false;
     }
 
-    let end = (0..=NAME_SIZE_MAX).rfind(|index| text.is_char_boundary(*index)).unwrap_or(0);
+    let end = (0..=size_max).rfind(|index| text.is_char_boundary(*index)).unwrap_or(0);
     text.truncate(end);
     text.shrink_to_fit();
     true
@@ -151,6 +184,13 @@ mod tests {
         let bounded = event("g", vec![change(100); 1_000]).bounded();
         assert!(bounded.is_truncated && bounded.size() <= EVENT_SIZE_MAX);
         assert_eq!(bounded.changes, vec![change(100); 483]);
+    }
+
+    #[test]
+    fn parts_of_a_large_event_are_complete() {
+        let parts = event("g", vec![change(100); 1_000]).split();
+        assert_eq!(parts.iter().map(|part| part.changes.len()).sum::<usize>(), 1_000);
+        assert!(parts.into_iter().all(|part| !part.bounded().is_truncated));
     }
 
     #[test]

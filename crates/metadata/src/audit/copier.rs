@@ -224,6 +224,10 @@ impl Progress {
             Some(position) => position,
             None => self.skip_to(read.end_offset, GapCause::PositionLost),
         };
+        if position.offset > read.end_offset {
+            self.pause = Some(Step::Lagging);
+            return;
+        }
         if position.offset < read.start_offset {
             position = self.skip_to(read.start_offset, GapCause::Trimmed);
         }

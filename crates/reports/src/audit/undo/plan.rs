@@ -75,7 +75,7 @@ pub enum Refusal {
     #[error("{0}")]
     NoInverse(&'static str),
     /// The event is incomplete.
-    #[error("the event was too large to be recorded completely")]
+    #[error("the event is incomplete, because it was too large or stands for several changes")]
     Truncated,
     /// A value is not in the event.
     #[error("the value of {0} is a secret or was not recorded; set it again instead")]
