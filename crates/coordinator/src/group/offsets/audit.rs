@@ -132,7 +132,7 @@ impl GroupCoordinator {
         self.with_changes(event, offsets.map(|(topic, index, offset)| (&**topic, index, offset, None)))
     }
 
-    /// Returns `event` with the offsets that differ, bounded.
+    /// Returns `event` with the offsets that differ. The audit queue splits a large event.
     fn with_changes<'a>(&self, mut event: Event, offsets: impl Iterator<Item = OffsetChange<'a>>) -> Event {
         let mut changed = offsets.filter(|(_, _, before, after)| before != after);
         for (topic, index, before, after) in changed.by_ref().take(AUDITED_PARTITIONS_MAX) {
@@ -144,7 +144,7 @@ impl GroupCoordinator {
         }
 
         event.is_truncated = changed.next().is_some();
-        event.bounded()
+        event.bounded_to(usize::MAX)
     }
 
     fn committed_offset(&self, group_id: &str, topic: &str, index: i32) -> Option<Offset> {

@@ -102,8 +102,9 @@ fn expected_event(
         event.changes.push(change);
     }
 
+    // The audit queue splits a large event.
     event.is_truncated = offsets.len() > AUDITED_PARTITIONS_MAX;
-    event.bounded()
+    event.bounded_to(usize::MAX)
 }
 
 fn begin(apis: &mut Apis<'_>, mut change: DelayedShareChange, now: Now) {
