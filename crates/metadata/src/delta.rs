@@ -82,6 +82,14 @@ impl MetadataChanges {
         self.deleted_topics.values().chain(left_trash).filter(|topic| !image.keeps_topic(topic.id))
     }
 
+    /// Returns the topics of the newer `image` that have come back from the trash.
+    pub fn restored_topics<'a>(
+        &'a self,
+        image: &'a MetadataImage,
+    ) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        self.left_trash.keys().filter_map(|id| image.topics.by_id(*id))
+    }
+
     /// Returns `true` if a topic has gone to the trash of the newer `image`, or has left the trash.
     #[must_use]
     pub fn has_trash_changed(&self, image: &MetadataImage) -> bool {

@@ -467,6 +467,9 @@ impl CoordinatorRuntime {
             }
             self.share_states.topic_deleted(&topic.name, topic.id);
         }
+        for topic in changes.restored_topics(&image) {
+            self.on_topic_restored(&topic.name, now);
+        }
         if !changes.configs.is_empty() {
             self.update_limits(cx, replicas);
         }

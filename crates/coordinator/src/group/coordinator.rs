@@ -348,7 +348,7 @@ impl GroupCoordinator {
                     changes.as_ref().is_none_or(|changes| changes.has_trash_changed(&image));
                 self.metadata_changed(image, changes.as_deref());
                 if has_trash_changed && self.phase == Phase::Active {
-                    self.schedule_trash_moves();
+                    self.on_trash_changed(changes.as_deref());
                 }
             }
             Input::ConsumerGroupConfig(config) => {

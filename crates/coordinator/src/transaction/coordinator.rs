@@ -105,6 +105,8 @@ pub(super) struct Transaction {
     /// The timeout of the open transaction, on the monotonic clock. The log stores the start in wall-clock
     /// time, which may jump.
     pub(super) times_out_at: Monotonic,
+    /// `true` if one of the topics of the latest transaction was restored while it was open.
+    pub(super) spans_restore: bool,
     pub(super) memory: Reservation,
 }
 
@@ -124,6 +126,7 @@ impl Transaction {
             queued: Vec::new(),
             queue_timer: Timer::default(),
             times_out_at: Monotonic::NEVER,
+            spans_restore: false,
         }
     }
 
@@ -306,6 +309,7 @@ impl TransactionCoordinator {
                 }
             }
             Input::MarkersWritten { markers, outcomes } => self.markers_written(markers, outcomes),
+            Input::TopicRestored(topic) => self.abort_transactions_of(&topic, producer_ids),
             Input::Timer => self.timer(producer_ids),
         }
     }
@@ -423,6 +427,7 @@ impl TransactionCoordinator {
                 transaction.metadata = metadata;
                 transaction.pending = None;
                 if !is_same {
+                    transaction.spans_restore &= transaction.metadata.state == TransactionState::PrepareAbort;
                     transaction.update_timeout(self.now);
                 }
             }

@@ -80,9 +80,9 @@ impl TransactionCoordinator {
     }
 
     /// Reports a committed prepare record to the host if it aborts a transaction that has partitions. Only
-    /// the timeout scan aborts without a `reply`.
+    /// a timeout and a restore abort without a `reply`.
     pub(super) fn maybe_log_abort(&mut self, id: &Arc<str>, reply: Option<EndReply>) {
-        let Some(Transaction { metadata, .. }) = self.transactions.get(id) else { return };
+        let Some(Transaction { metadata, spans_restore, .. }) = self.transactions.get(id) else { return };
         let (TransactionState::PrepareAbort, Some(first)) = (metadata.state, metadata.partitions.first())
         else {
             return;
@@ -93,6 +93,7 @@ impl TransactionCoordinator {
             cause: match reply {
                 Some(EndReply::EndTxn { .. }) => AbortCause::Requested,
                 Some(EndReply::Fenced { .. }) => AbortCause::Fenced,
+                None if *spans_restore => AbortCause::TopicRestored,
                 None => AbortCause::TimedOut,
             },
             duration_ms: self.now.wall.0.saturating_sub(metadata.start_timestamp.0),

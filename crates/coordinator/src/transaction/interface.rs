@@ -161,6 +161,8 @@ pub enum Input {
     },
     /// A new level of the feature `transaction.version`.
     TransactionVersion(i16),
+    /// The topic with this name has come back from the trash (docs/decisions/0088).
+    TopicRestored(Arc<str>),
     /// A timer tick. Required when the deadline is reached, and harmless at any other time.
     Timer,
 }
@@ -205,6 +207,8 @@ pub enum AbortCause {
     TimedOut,
     /// Another producer sent InitProducerId with the same transactional id.
     Fenced,
+    /// One of its topics was restored from the trash, which has aborted its records there.
+    TopicRestored,
 }
 
 /// The description of an aborted transaction.

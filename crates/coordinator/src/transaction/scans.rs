@@ -55,13 +55,32 @@ impl TransactionCoordinator {
             return;
         }
         let after = self.scans.timed_out.last.take();
-        let (found, last) = self.scan_slice(after, Self::is_timed_out);
+        let (found, last) = self.scan_slice(after, Self::must_abort);
         for id in found.into_iter().filter(|_| !has_bug(Bug::KeepAbandoned)) {
             self.fence_and_abort(&id, None, producer_ids);
         }
         let next_ms = if last.is_some() { 1 } else { self.config.abort_timed_out_interval_ms };
         self.scans.timed_out.last = last;
         self.arm_timed_out(next_ms);
+    }
+
+    /// Aborts the open transactions that include a partition of the restored `topic`. Its leaders have
+    /// aborted their records, so a commit would be acknowledged for only a part of such a transaction.
+    pub(super) fn abort_transactions_of(&mut self, topic: &str, producer_ids: &mut dyn ProducerIds) {
+        for transaction in self.transactions.values_mut() {
+            let metadata = &transaction.metadata;
+            if metadata.state == TransactionState::Ongoing
+                && metadata.partitions.iter().any(|partition| *partition.topic == *topic)
+            {
+                transaction.spans_restore = true;
+            }
+        }
+
+        // One with a pending transition is left to the next scan.
+        let due = self.transactions.iter().filter(|(_, t)| t.spans_restore && self.must_abort(t));
+        for id in Vec::from_iter(due.map(|(id, _)| Arc::clone(id))) {
+            self.fence_and_abort(&id, None, producer_ids);
+        }
     }
 
     /// Handles a popped entry of the expiry scan's timer, and scans the next slice if it is due.
@@ -103,12 +122,13 @@ impl TransactionCoordinator {
         (found, None)
     }
 
-    fn is_timed_out(&self, transaction: &Transaction) -> bool {
+    /// Returns `true` if an open transaction has timed out or spans a restore, and can be aborted now.
+    fn must_abort(&self, transaction: &Transaction) -> bool {
         let metadata = &transaction.metadata;
         transaction.pending.is_none()
             && metadata.state == TransactionState::Ongoing
             && !metadata.is_two_phase_commit()
-            && transaction.times_out_at < self.now.mono
+            && (transaction.times_out_at < self.now.mono || transaction.spans_restore)
     }
 
     fn is_expired(&self, transaction: &Transaction) -> bool {

@@ -1,6 +1,7 @@
 //! Transaction coordinators on the partitions of `__transaction_state`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ottla_coordinator::transaction::{
     AbortCause, AbortedTransaction, AppendToken, Effect, Input, MarkerOutcome, MarkerToken, Markers,
@@ -179,6 +180,9 @@ impl CoordinatorRuntime {
             AbortCause::Fenced => {
                 log!(warn, "transaction aborted: a new producer has fenced the previous one")
             }
+            AbortCause::TopicRestored => {
+                log!(warn, "transaction aborted: one of its topics was restored from the trash")
+            }
             // An application may abort as often as it commits.
             AbortCause::Requested => {
                 if let Some(suppressed) = self.abort_log.allow(now.mono) {
@@ -193,6 +197,13 @@ impl CoordinatorRuntime {
         let level = cx.image.features.level(TRANSACTION_VERSION);
         for coordinator in self.transactions.coordinators() {
             coordinator.handle(Input::TransactionVersion(level), now, &mut self.producer_ids);
+        }
+    }
+
+    /// Tells the transaction coordinators that `topic` has come back from the trash.
+    pub(super) fn on_topic_restored(&mut self, topic: &Arc<str>, now: Now) {
+        for coordinator in self.transactions.coordinators() {
+            coordinator.handle(Input::TopicRestored(Arc::clone(topic)), now, &mut self.producer_ids);
         }
     }
 

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_metadata::trash;
 use ottla_protocol::collect::CollectTree;
@@ -40,6 +41,8 @@ pub(in super::super) struct TrashMoves {
     rounds_in_flight: usize,
     /// `true` if an open transaction may yet commit an offset of a topic in the trash.
     awaits_marker: bool,
+    /// The names of the topics that were restored since the last round of moves.
+    restored: BTreeSet<Arc<str>>,
 }
 
 impl TrashMoves {
@@ -50,7 +53,16 @@ impl TrashMoves {
 }
 
 impl GroupCoordinator {
-    /// Schedules the moves, after the loading or a change of the trash.
+    /// Schedules the moves after a change of the trash. `changes` is `None` if they are unknown.
+    pub(in super::super) fn on_trash_changed(&mut self, changes: Option<&MetadataChanges>) {
+        if let Some(changes) = changes {
+            let restored = changes.restored_topics(self.topics.image());
+            self.trash_moves.restored.extend(restored.map(|topic| Arc::clone(&topic.name)));
+        }
+        self.schedule_trash_moves();
+    }
+
+    /// Schedules the moves, as after the loading.
     pub(in super::super) fn schedule_trash_moves(&mut self) {
         self.arm_trash_moves(0);
     }
@@ -113,19 +125,25 @@ impl GroupCoordinator {
                 moved.insert((key.group, Arc::clone(&topic.name)));
             }
         }
-        if moved.is_empty() {
-            return;
+        if !moved.is_empty() {
+            self.trash_moves.rounds_in_flight += 1;
+            let waits = self.shared.journal.push_after_all(Done::TrashMoves, self.shared.now);
+            debug_assert!(waits.is_ok(), "the moves are not committed yet");
         }
 
-        self.trash_moves.rounds_in_flight += 1;
-        let waits = self.shared.journal.push_after_all(Done::TrashMoves, self.shared.now);
-        debug_assert!(waits.is_ok(), "the moves are not committed yet");
+        // A coordinator that has missed the restore knows the affected groups only by their offsets.
+        let is_restored = |topic: &Arc<TopicImage>| image.trash.restored_epoch(topic.id).is_some();
+        let mut affected = moved;
+        affected.retain(|(_, name)| image.topics.by_name(name).is_some_and(is_restored));
 
-        for (group, name) in moved {
-            let is_restored = |topic: &Arc<TopicImage>| image.trash.restored_epoch(topic.id).is_some();
-            if image.topics.by_name(&name).is_some_and(is_restored) {
-                self.fence_consumers(&group, &name);
-            }
+        // A group without offsets may have positions too, which it has yet to commit.
+        for name in std::mem::take(&mut self.trash_moves.restored) {
+            let subscribed = self.groups.iter().filter(|group| group.is_subscribed_to(&name));
+            affected.extend(subscribed.map(|group| (Arc::clone(group.id()), Arc::clone(&name))));
+        }
+
+        for (group, name) in affected {
+            self.fence_consumers(&group, &name);
         }
     }
 

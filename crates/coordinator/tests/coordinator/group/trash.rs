@@ -75,6 +75,21 @@ fn purge_deletes_only_the_offsets_in_the_trash() {
 }
 
 #[test]
+fn member_of_a_group_without_offsets_cannot_commit_its_position_in_a_replaced_topic() {
+    let mut world = World::new();
+    let mut run = |command: &str| world.run(command).join("; ");
+    for command in ["config delay=0s", "topics t=1", "trash t", "recreate t id=7", "join a v3", "after 1s"] {
+        run(command);
+    }
+    run("sync a1 gen=1 a1=x");
+
+    run("trash t");
+    run("restore id=116");
+    let rejected = run("commit t-0=2 id=116 gen=1 member=a1");
+    assert!(rejected.contains("commit t-0=2: UNKNOWN_MEMBER_ID"), "{rejected}");
+}
+
+#[test]
 fn member_cannot_commit_its_position_in_a_replaced_topic() {
     for (join, generation) in [("join a v3", "gen=1 member=a1"), ("beat a epoch=0", "gen=2 member=a")] {
         let mut world = World::new();

@@ -109,6 +109,7 @@ impl World {
             }
             "markers" => self.holds_markers = words.has("hold"),
             "marked" => self.marked(&words),
+            "restore" => self.handle(Input::TopicRestored(words.plain[0].into())),
             "tv" => self.handle(Input::TransactionVersion(words.plain[0].parse().unwrap())),
             // Seeds the log with producer 1000 at the given epoch.
             "epoch" => {

@@ -22,6 +22,23 @@ fn timed_out_transaction_is_aborted() {
     );
 }
 
+#[test]
+fn restore_of_a_topic_aborts_only_the_transactions_that_are_open_in_it() {
+    check(
+        r"
+        init                    => writes x Empty 1000/0; ok 1000/0
+        add 1000/0 t-0 tv=2     => writes x Ongoing 1000/0 t-0; ok
+        restore u               =>
+        restore t               => writes x PrepareAbort 1000/1 t-0; marks abort 1000/1 t-0
+                                => writes x CompleteAbort 1000/1
+        commit 1000/0           => INVALID_TXN_STATE
+        abort 1000/0            => ok 1000/1
+        add 1000/1 t-0 tv=2     => writes x Ongoing 1000/1 t-0; ok
+        after 20s               =>
+    ",
+    );
+}
+
 /// Reliability.md, fault 18: timeouts use the monotonic clock.
 #[test]
 fn wall_clock_jump_does_not_affect_timeout() {
