@@ -20,7 +20,7 @@ const RESET_SIZE_MAX: usize = 256;
 
 impl Log {
     /// Returns the header of the last batch, and `true` if that batch resets the producers. Returns `None` if
-    /// no local segment has it.
+    /// no local segment has it, or if it is in a corrupt range.
     pub fn last_batch(&mut self) -> Result<Option<(BatchHeader, bool)>, StorageError> {
         let offset = self.log_end_offset.plus(-1);
         if offset < self.local_log_start_offset() {
@@ -29,6 +29,12 @@ impl Log {
         let index = self.segment_of(offset);
         let found = self.find_batch(index, offset, Access::Wait).map_err(ReadFault::into_storage)?;
         let Some(location) = found else { return Ok(None) };
+
+        // A flipped bit in the header would look like a difference between the copy and its source.
+        if self.check_readable(offset).is_err() {
+            return Ok(None);
+        }
+
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let file = self.segments[index].file(&*disk, &dir)?;
