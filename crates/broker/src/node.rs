@@ -510,6 +510,13 @@ impl Node {
         &self.published
     }
 
+    /// Returns the image with all decisions so far, committed or not, if this node is the active controller.
+    #[must_use]
+    pub fn decided_image(&self) -> Option<&MetadataImage> {
+        let control = self.control.as_ref().filter(|control| control.is_active())?;
+        Some(control.controller.image())
+    }
+
     /// Returns the quorum epoch if this node is the quorum leader.
     #[must_use]
     pub fn quorum_leader_epoch(&self) -> Option<LeaderEpoch> {

@@ -170,6 +170,12 @@ impl Process {
         self.node.image()
     }
 
+    /// Returns the image with all decisions so far, if this node is the active controller.
+    #[must_use]
+    pub fn decided_image(&self) -> Option<&MetadataImage> {
+        self.node.decided_image()
+    }
+
     /// Returns the epoch in which this node leads the metadata quorum, if it does.
     #[must_use]
     pub fn quorum_leader_epoch(&self) -> Option<LeaderEpoch> {

@@ -75,8 +75,11 @@ pub(crate) struct TrashChecker {
     trashed: BTreeSet<TopicId>,
     /// The directories that were reported as stray, each with its node.
     strays: BTreeSet<(usize, PathBuf)>,
-    /// A time before the deletion of each topic in the trash.
+    /// A time before the deletion of each topic in the trash. The retention counts from the controller's
+    /// decision, which may precede the commits of earlier records.
     deleted_after: BTreeMap<TopicId, u64>,
+    /// The time at which a controller has decided each deletion, by the topic and the deletion's timestamp.
+    decided_at: BTreeMap<(TopicId, i64), u64>,
     /// The number of partitions and the configs of each topic with the name [`DRAFTS`].
     definitions: BTreeMap<TopicId, (usize, ConfigMap)>,
     /// The last time at which a disk was short of space.
@@ -90,6 +93,12 @@ impl TrashChecker {
     fn observe(&mut self, machine: &Machine, now: u64) {
         if machine.has_disk_fault || machine.volumes.is_filled() {
             self.short_of_space_at = Some(now);
+        }
+
+        if let Some(image) = machine.process.as_ref().and_then(Process::decided_image) {
+            for entry in image.trash.entries() {
+                self.decided_at.entry((entry.topic.id, entry.deleted_at.0)).or_insert(now);
+            }
         }
 
         // A larger error is that of one node only, and excuses no deletion.
@@ -124,7 +133,10 @@ impl TrashChecker {
         let deleted = before.topics.iter().filter(is_deleted).filter(|topic| !topic.name.starts_with("__"));
         let mut candidates: Vec<_> = deleted.collect();
         for topic in &candidates {
-            self.deleted_after.insert(topic.id, self.checked_at);
+            let entry = image.trash.get(topic.id);
+            let decided_at = entry.and_then(|entry| self.decided_at.get(&(topic.id, entry.deleted_at.0)));
+            let time = decided_at.map_or(self.checked_at, |at| self.checked_at.min(*at));
+            self.deleted_after.insert(topic.id, time);
         }
         candidates.extend(before.trash.entries().map(|entry| &entry.topic));
 
