@@ -8,6 +8,7 @@
 //!
 //! At all times, each acknowledged record must have a copy, unless the operator has removed all of them.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use copies::Copies;
@@ -51,6 +52,8 @@ pub struct Operator {
     pub twin: Option<Twin>,
     /// Whether a clone has run, and may have stopped the cluster's writes to the store.
     has_cloned: bool,
+    /// The nodes whose second disk has come back after they ran without it.
+    remounted: BTreeSet<usize>,
     /// The id of the last claim, and `true` until the cluster has written under it.
     claim: (u32, bool),
     disaster: Option<Disaster>,

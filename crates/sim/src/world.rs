@@ -733,6 +733,7 @@ impl World {
                 if !is_disk
                     && !reason.starts_with("broker registration timed out")
                     && !self.operator.has_forked_cluster()
+                    && !self.remove_outdated_replica(index, &reason)
                 {
                     self.context.history().fail("no fatal error without a disk fault", reason);
                 }

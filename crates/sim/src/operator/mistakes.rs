@@ -270,6 +270,7 @@ impl World {
                     .remove_dir_all(mount_point)
                     .and_then(|_| disk.rename(Path::new(HIDDEN_DIR), mount_point));
                 mounted.and_then(|()| disk.sync_all(Path::new("/"))).expect("the disk has no faults");
+                self.operator.remounted.insert(node);
             }
             (Kind::EditVoters, _) => machine.edited_voters = None,
             // The guide's way out for a node that does not start.
@@ -369,6 +370,28 @@ impl World {
         let Some(mistake) = mistake.filter(|it| is_explained(it.kind)) else { return is_forked };
         mistake.is_rejected = true;
         self.context.history().count("starts rejected", 1);
+        true
+    }
+
+    /// Follows the advice of a node that has exited because a disk has come back with a replica that the node
+    /// has created again meanwhile. Returns `false` if `reason` is another one, or no disk has come back.
+    ///
+    /// The node decides by itself, unless it was stopped before the metadata named the new directory.
+    pub(crate) fn remove_outdated_replica(&mut self, index: usize, reason: &str) -> bool {
+        let Some((name, _)) =
+            reason.strip_prefix("duplicate replica: ").and_then(|rest| rest.split_once(' '))
+        else {
+            return false;
+        };
+        if !self.operator.remounted.contains(&index) {
+            return false;
+        }
+
+        self.end_disk_faults(index);
+        let disk = &self.machines[index].disk;
+        let removed = disk.remove_dir_all(&Path::new(LOG_DIRS[1]).join(name));
+        removed.and_then(|_| disk.sync_all(Path::new("/"))).expect("the disk has no faults");
+        self.context.history().count("outdated replicas removed", 1);
         true
     }
 
