@@ -9,7 +9,7 @@ pub const NAME_SIZE_MAX: usize = 1024;
 /// Maximum size in bytes of a value in a bounded event.
 pub const VALUE_SIZE_MAX: usize = 16 * 1024;
 /// Maximum size in bytes of a client id, which each event of a request repeats.
-const CLIENT_ID_SIZE_MAX: usize = 128;
+pub(super) const CLIENT_ID_SIZE_MAX: usize = 128;
 /// Maximum size in bytes of a value in an event whose changes do not all fit.
 const CROWDED_VALUE_SIZE_MAX: usize = 256;
 

@@ -248,6 +248,7 @@ mod tests {
 
     use super::*;
     use crate::audit::NAME_SIZE_MAX;
+    use crate::audit::bounds::CLIENT_ID_SIZE_MAX;
 
     fn receipt() -> Receipt {
         let acl = StandardAcl {
@@ -272,7 +273,7 @@ mod tests {
         let author = Author {
             principal: "p".repeat(NAME_SIZE_MAX),
             address: "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff".parse().ok(),
-            client_id: Some("c".repeat(NAME_SIZE_MAX)),
+            client_id: Some("c".repeat(CLIENT_ID_SIZE_MAX)),
         };
         let changes = vec![
             Change::new("a", Value::Absent, Value::of("v".repeat(1000))),

@@ -229,7 +229,8 @@ fn events_of_a_large_decision_lose_their_changes_and_keep_their_resources() {
     let events = Cluster::default().events(Operation::Other, &records);
 
     assert_eq!(events.len(), 1000);
-    assert!(events.iter().all(|event| event.changes.is_empty() == event.is_truncated));
+    let has_value = |event: &Event| event.changes.iter().any(|change| change.after.text() == Some(&value));
+    assert!(events.iter().all(|event| has_value(event) != event.is_truncated));
     assert!(events.iter().map(Event::size).sum::<usize>() < EVENTS_SIZE_MAX + 1000 * 256);
 }
 
