@@ -15,6 +15,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, Pro
 use ottla_replication::standing::{Evidence, Reason, Standing};
 use ottla_storage::conditions::KeyWrites;
 use ottla_storage::io::{Disk, StorageError};
+use ottla_storage::journal::JournaledBatches;
 use ottla_storage::log::{FlushTicket, Flushed, JournalTicket, Log, LogFence, OpenContext};
 use ottla_storage::proof::DeletedPrefix;
 use ottla_storage::recovery::unsynced_size;
@@ -77,6 +78,10 @@ pub(crate) enum LogState {
 pub(crate) struct KeptCheckpoints {
     pub recovery_point: Offset,
     pub log_start_offset: Offset,
+    /// The batches that the failed recovery had to replay. The trash needs them, if the topic is deleted.
+    pub journaled: Option<Arc<JournaledBatches>>,
+    /// `true` if a power loss may have torn the log.
+    pub may_be_torn: bool,
 }
 
 /// A partition of which this broker holds a replica.

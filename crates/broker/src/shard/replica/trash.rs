@@ -550,6 +550,8 @@ fn take_directory(
             let kept = kept?;
             checkpoints.recovery_point = kept.recovery_point;
             checkpoints.log_start_offset = kept.log_start_offset;
+            unmarked.journaled = kept.journaled;
+            unmarked.may_be_torn = kept.may_be_torn;
             own_dir
         }
     };

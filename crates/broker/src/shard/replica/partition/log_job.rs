@@ -185,10 +185,14 @@ impl Partition {
         {
             self.disk_failure = Some(error);
         }
-        let OpenContext { recovery_point, log_start_offset, .. } = *open;
+        let kept = KeptCheckpoints {
+            recovery_point: open.recovery_point,
+            log_start_offset: open.log_start_offset,
+            journaled: open.journaled.clone(),
+            may_be_torn: open.may_have_lost_writes,
+        };
         let reason = if *is_new { Reason::CreationFailed } else { Reason::Unreadable };
-        self.log =
-            LogState::Offline((!is_new).then_some(KeptCheckpoints { recovery_point, log_start_offset }));
+        self.log = LogState::Offline((!is_new).then_some(kept));
         self.set_evidence(Evidence::Inaccessible(reason));
     }
 
