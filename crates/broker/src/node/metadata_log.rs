@@ -187,6 +187,8 @@ pub(crate) struct MetadataLog {
     previous_voters: Vec<BrokerId>,
     /// See [`Self::take_bootstrap_records`].
     bootstrap_records: Vec<MetadataRecord>,
+    /// The deleted topics that [`Self::record_deleted_topics`] has failed to record so far.
+    unrecorded_deletions: Vec<TopicId>,
     config: MetadataLogConfig,
     /// Records that wait to be written.
     pending: VecDeque<Pending>,
@@ -608,18 +610,26 @@ impl MetadataLog {
     }
 
     /// Records that committed records have deleted these topics, if `image` is that of a cluster with tiered
-    /// storage. Blocks on two syncs, so that no snapshot replaces those records first.
-    pub(crate) fn record_deleted_topics(&self, image: &MetadataImage, ids: &[TopicId]) {
+    /// storage. Blocks on two syncs. After a failure, each later call tries again, and no snapshot replaces
+    /// those records meanwhile.
+    pub(crate) fn record_deleted_topics(&mut self, image: &MetadataImage, ids: &[TopicId]) {
         // The list allows the deletion of remote segments, so a topic that can be restored must not be in it.
-        let mut ids: Vec<TopicId> = ids.iter().copied().filter(|id| !image.keeps_topic(*id)).collect();
-        ids.dedup();
+        let is_retry = !self.unrecorded_deletions.is_empty();
+        if image.topics.by_name(REMOTE_LOG_METADATA).is_some() {
+            self.unrecorded_deletions.extend(ids.iter().filter(|id| !image.keeps_topic(**id)));
+            self.unrecorded_deletions.dedup();
+        }
+        if self.unrecorded_deletions.is_empty() {
+            return;
+        }
 
-        if !ids.is_empty()
-            && image.topics.by_name(REMOTE_LOG_METADATA).is_some()
-            && let Some(log_dir) = self.dir.parent()
-            && let Err(error) = deleted_topics::add(&*self.disk, log_dir, &ids)
-        {
-            tracing::warn!(%error, "failed to record deleted topics; a restart may leave their remote segments");
+        let Some(log_dir) = self.dir.parent() else { return };
+        match deleted_topics::add(&*self.disk, log_dir, &self.unrecorded_deletions) {
+            Ok(()) => self.unrecorded_deletions.clear(),
+            Err(_) if is_retry => {}
+            Err(error) => {
+                tracing::warn!(%error, "failed to record deleted topics; retrying at the next commit")
+            }
         }
     }
 

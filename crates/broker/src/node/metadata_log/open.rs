@@ -211,6 +211,7 @@ impl MetadataLog {
             recorded_voters: recorded_voters.map(|(_, voters)| voters).unwrap_or_default(),
             previous_voters: current_voters,
             bootstrap_records,
+            unrecorded_deletions: Vec::new(),
             config: options.config,
             pending: VecDeque::new(),
             next_offset,

@@ -23,6 +23,13 @@ impl MetadataLog {
         if self.is_snapshotting || is_covered {
             return false;
         }
+
+        // A snapshot only lacks a deleted topic, which is no evidence for deleting its remote segments.
+        self.record_deleted_topics(image, &[]);
+        if !self.unrecorded_deletions.is_empty() {
+            return false;
+        }
+
         assert!(end <= self.high_watermark(), "a snapshot holds committed records only");
         self.begin_snapshot(image.clone(), now);
         true
