@@ -300,7 +300,7 @@ fn sole_replica_keeps_the_offsets_of_a_corrupt_last_batch() {
         log.open.had_clean_shutdown = !is_crash;
         log.reopen().unwrap();
         assert_eq!(unreadable(&mut log), [14, 15], "byte {byte}, after a crash: {is_crash}");
-        assert_eq!(log.last_batch().unwrap(), None, "a mirror must not compare a corrupt header");
+        assert_eq!(log.log().last_batch().unwrap(), None, "a mirror must not compare a corrupt header");
         assert_eq!(log.append(&batch(9, &["later"])), 16, "byte {byte}");
         patch(&mut log, None);
         assert!(unreadable(&mut log).is_empty(), "byte {byte}");
