@@ -8,7 +8,7 @@ use std::thread;
 use clap::Parser;
 use ottla_sim::faults::ClusterFault;
 use ottla_sim::kernel::SECOND;
-use ottla_sim::parts::Parts;
+use ottla_sim::parts::{Clients, Parts};
 use ottla_sim::{Outcome, RunOptions, minimize, run};
 
 #[global_allocator]
@@ -236,8 +236,8 @@ impl Totals {
 }
 
 /// Returns the seeds that once failed, each with its think time factor, its percentages of the authorizer
-/// and of tiered storage, and 1 for an operator, 2 for a mirror or 3 for a drawn combination. They are the
-/// first word of each line of a file in `seeds/`.
+/// and of tiered storage, and 1 for an operator, 2 for a mirror, 3 for a drawn combination or 4 for only the
+/// clients of the trash and the audit log. They are the first word of each line of a file in `seeds/`.
 fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
     let file = match options.nodes {
         1 => include_str!("../seeds/regressions.txt"),
@@ -251,7 +251,12 @@ fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
         let authorizer_percent = numbers.next().unwrap_or(0);
         let tiering_percent = numbers.next().unwrap_or(0);
         let extra = numbers.next();
+        let only = match extra {
+            Some(4) => options.only.with_clients(&[Clients::Trash, Clients::AuditLog]),
+            _ => options.only,
+        };
         let options = RunOptions {
+            only,
             has_operator: extra == Some(1),
             has_mirror: extra == Some(2),
             draws_combination: extra == Some(3),
