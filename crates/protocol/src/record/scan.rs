@@ -185,7 +185,19 @@ impl<'a> RecordStream<'a> {
         Self { decoder, buffer: Vec::new(), position: 0 }
     }
 
+    #[inline]
     fn next_shape(&mut self) -> Result<RecordShape, StreamFault> {
+        match simple_shape(self.buffered()) {
+            Some(shape) => {
+                self.position += shape.size_bytes;
+                Ok(shape)
+            }
+            None => self.next_general_shape(),
+        }
+    }
+
+    /// Reads a record that is not simple, or not yet decompressed to its end.
+    fn next_general_shape(&mut self) -> Result<RecordShape, StreamFault> {
         self.buffer_ahead(VARINT_SIZE_MAX)?;
         let start = self.position;
         let body_size = read_varint(&self.buffer, &mut self.position)?;

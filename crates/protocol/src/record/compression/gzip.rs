@@ -1,6 +1,8 @@
 //! Gzip, compatible with Java's `GZIPOutputStream` and `GZIPInputStream`.
 
-use super::{CHUNK_SIZE, Compression, CompressionError, StepError};
+use std::cell::Cell;
+
+use super::{CHUNK_SIZE, Compression, CompressionError, StepError, cache};
 use flate2::{Compress, Crc, Decompress, FlushCompress, FlushDecompress, Status};
 
 /// The header that Java 16 and later write: no flags, no modification time, unknown operating system.
@@ -14,6 +16,10 @@ const FLAG_HEADER_CRC: u8 = 0x02;
 const FLAG_EXTRA: u8 = 0x04;
 const FLAG_NAME: u8 = 0x08;
 const FLAG_COMMENT: u8 = 0x10;
+
+thread_local! {
+    static INFLATE: Cell<Option<Decompress>> = const { Cell::new(None) };
+}
 
 pub(super) fn compress(level: i32, bytes: &[u8], out: &mut Vec<u8>) {
     let level = match level {
@@ -43,28 +49,30 @@ pub(super) fn compress(level: i32, bytes: &[u8], out: &mut Vec<u8>) {
 #[derive(Debug)]
 pub(super) struct GzipReader<'a> {
     input: &'a [u8],
-    inflate: Decompress,
+    /// `None` once the last member has ended. The decoder is then back in the thread's cache.
+    inflate: Option<Decompress>,
     crc: Crc,
-    ended: bool,
 }
 
 impl<'a> GzipReader<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Result<Self, CompressionError> {
         let input = skip_header(bytes)?;
-        Ok(Self { input, inflate: Decompress::new(false), crc: Crc::new(), ended: false })
+        let inflate = cache::take(&INFLATE).unwrap_or_else(|| Decompress::new(false));
+        Ok(Self { input, inflate: Some(inflate), crc: Crc::new() })
     }
 
     pub(super) fn read_onto(&mut self, out: &mut Vec<u8>, remaining: usize) -> Result<(), StepError> {
         let start = out.len();
-        while !self.ended && out.len() == start {
+        while out.len() == start
+            && let Some(inflate) = &mut self.inflate
+        {
             out.reserve(remaining.min(CHUNK_SIZE));
-            let consumed_before = self.inflate.total_in();
-            let status = self
-                .inflate
+            let consumed_before = inflate.total_in();
+            let status = inflate
                 .decompress_vec(self.input, out, FlushDecompress::None)
                 .map_err(|_| corrupt("invalid deflate stream"))?;
-            let consumed = usize::try_from(self.inflate.total_in() - consumed_before)
-                .expect("consumed bytes fit the input");
+            let consumed =
+                usize::try_from(inflate.total_in() - consumed_before).expect("consumed bytes fit the input");
             self.input = &self.input[consumed..];
             self.crc.update(&out[start..]);
             match status {
@@ -85,14 +93,18 @@ impl<'a> GzipReader<'a> {
         if trailer[..] != expected {
             return Err(corrupt("checksum mismatch"));
         }
+
+        let Some(mut inflate) = self.inflate.take() else { return Ok(()) };
+        inflate.reset(false);
+
         // After a member Java looks for another one, and ignores anything else as trailing garbage.
         match skip_header(rest) {
             Ok(input) if rest.len() > MEMBER_SIZE_MIN => {
                 self.input = input;
-                self.inflate.reset(false);
+                self.inflate = Some(inflate);
                 self.crc.reset();
             }
-            _ => self.ended = true,
+            _ => cache::keep(&INFLATE, inflate),
         }
         Ok(())
     }
@@ -177,6 +189,28 @@ mod tests {
             read(&[&joined, &HEADER[..], &[0xff; 9]].concat()),
             Err(corrupt("invalid deflate stream"))
         );
+    }
+
+    /// Builds a member from raw deflate data, with the trailer of `content`.
+    fn raw_member(deflate: &[u8], content: &[u8]) -> Vec<u8> {
+        let valid = member(content);
+        [&HEADER, deflate, &valid[valid.len() - TRAILER_SIZE..]].concat()
+    }
+
+    /// libdeflate reads the reserved symbol 286 as a match of 258 bytes. Java's consumers cannot read it.
+    #[test]
+    fn stream_that_zlib_rejects_is_rejected() {
+        let with_reserved_symbol = raw_member(&[0x4b, 0x1c, 0x03, 0x00], &[b'a'; 259]);
+        assert_eq!(read(&with_reserved_symbol), Err(corrupt("invalid deflate stream")));
+    }
+
+    #[test]
+    fn cached_decoder_has_no_output_of_earlier_stream() {
+        assert_eq!(read(&member(&[b'a'; 200_000])).map(|content| content.len()), Ok(200_000));
+
+        // The stream begins with a match of three bytes at a distance of one.
+        let with_early_match = raw_member(&[0x03, 0x02, 0x00], b"aaa");
+        assert_eq!(read(&with_early_match), Err(corrupt("invalid deflate stream")));
     }
 
     #[test]

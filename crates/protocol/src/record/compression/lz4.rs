@@ -32,6 +32,12 @@ const STORED: u32 = 1 << 31;
 const WINDOW_SIZE: usize = 64 << 10;
 /// Maximum compression ratio of LZ4.
 const RATIO_MAX: usize = 255;
+/// Compression ratio for which the first attempt to decompress a block has room. Text has 3 to 6.
+const FIRST_RATIO: usize = 8;
+/// Maximum room of the first attempt, in bytes. Producers limit a batch to about this size by default.
+const FIRST_ROOM_MAX: usize = 1 << 20;
+/// Factor by which the room grows with each further attempt.
+const ROOM_GROWTH: usize = 4;
 
 const fn block_size(code: u8) -> usize {
     1 << (2 * code + 8)
@@ -143,19 +149,32 @@ impl<'a> Lz4Reader<'a> {
         Ok(())
     }
 
+    /// Appends the content of a compressed block to `out`.
+    ///
+    /// A block does not declare the size of its content, and the decoder needs zeroed room for all of it. The
+    /// frame's maximum is no estimate: Go's library declares 4 MiB for every batch. So the room starts at a
+    /// multiple of the compressed size, and grows until the content fits.
     fn decompress_block(&self, block: &[u8], out: &mut Vec<u8>, remaining: usize) -> Result<(), StepError> {
         let start = out.len();
-        let size_max = self.block_size_max.min(block.len().saturating_mul(RATIO_MAX));
-        out.resize(start + size_max.min(remaining), 0);
-        match decompress_into_with_dict(block, &mut out[start..], &self.window) {
-            Ok(size) => {
-                out.truncate(start + size);
-                Ok(())
+        let size_max = self.block_size_max.min(block.len() * RATIO_MAX);
+        let room_max = size_max.min(remaining);
+        let mut room = (block.len() * FIRST_RATIO).min(FIRST_ROOM_MAX).min(room_max);
+
+        loop {
+            out.resize(start + room, 0);
+            match decompress_into_with_dict(block, &mut out[start..], &self.window) {
+                Ok(size) => {
+                    out.truncate(start + size);
+                    return Ok(());
+                }
+                Err(DecompressError::OutputTooSmall { .. }) if room < room_max => {
+                    room = (room * ROOM_GROWTH).min(room_max);
+                }
+                Err(DecompressError::OutputTooSmall { .. }) if remaining < size_max => {
+                    return Err(StepError::LimitExceeded);
+                }
+                Err(_) => return Err(corrupt("invalid block").into()),
             }
-            Err(DecompressError::OutputTooSmall { .. }) if remaining < size_max => {
-                Err(StepError::LimitExceeded)
-            }
-            Err(_) => Err(corrupt("invalid block").into()),
         }
     }
 
@@ -264,15 +283,47 @@ mod tests {
         assert_eq!(read(&frame(INDEPENDENT, 4, &STORED_ABC)), Err(corrupt("truncated frame")));
     }
 
+    /// Builds a frame as Go's library does: it declares blocks of 4 MiB, and has `content` in one of them.
+    fn frame_with_large_blocks(content: &[u8]) -> Vec<u8> {
+        let mut block = vec![0; get_maximum_output_size(content.len())];
+        let size = lz4_flex::block::compress_into(content, &mut block).unwrap();
+        frame(INDEPENDENT, 7, &[&(size as u32).to_le_bytes(), &block[..size], &END].concat())
+    }
+
     #[test]
-    fn block_allocation_is_bounded_by_compression_ratio() {
-        let literal_a = [2, 0, 0, 0, 0x10, b'a'];
-        let bytes = frame(INDEPENDENT, 7, &[&literal_a[..], &END].concat());
-        let mut reader = Lz4Reader::new(&bytes, HeaderChecksum::Checked).unwrap();
-        let mut out = Vec::new();
-        reader.read_onto(&mut out, 8 << 20).unwrap();
-        assert_eq!(out, b"a");
-        assert!(out.capacity() <= 2 * RATIO_MAX, "{} for blocks of up to 4 MiB", out.capacity());
+    fn room_for_block_depends_on_its_content() {
+        // A number is repeated to give ratios from 1 to almost 255.
+        for repeat_count in [1, 4, 16, 64, 256, 100_000] {
+            for size in [1, 600, 16_000, 300_000] {
+                let number = |index: usize| (index / repeat_count).wrapping_mul(2_654_435_761) as u32;
+                let content: Vec<u8> =
+                    (0..).flat_map(|index| number(index).to_le_bytes()).take(size).collect();
+
+                let bytes = frame_with_large_blocks(&content);
+                let mut reader = Lz4Reader::new(&bytes, HeaderChecksum::Checked).unwrap();
+                let mut out = Vec::new();
+                reader.read_onto(&mut out, 8 << 20).unwrap();
+
+                assert_eq!(out, content);
+                assert!(out.capacity() <= 10 * size + 16, "{} for {size} bytes", out.capacity());
+            }
+        }
+    }
+
+    #[test]
+    fn content_is_limited_by_frame_and_by_caller() {
+        let largest = vec![7; block_size(7)];
+        let bytes = frame_with_large_blocks(&largest);
+        assert_eq!(decompress(Compression::Lz4, &bytes, largest.len()).as_ref(), Ok(&largest));
+
+        let limit = largest.len() - 1;
+        assert_eq!(
+            decompress(Compression::Lz4, &bytes, limit),
+            Err(CompressionError::LimitExceeded { limit })
+        );
+
+        let too_large = frame_with_large_blocks(&vec![7; block_size(7) + 1]);
+        assert_eq!(read(&too_large), Err(corrupt("invalid block")));
     }
 
     #[test]

@@ -2,8 +2,8 @@
 //!
 //! A decoder allocates the window size that the frame header declares, up to 128 MiB. The Java producer
 //! declares that much at its highest levels, however small the input. A match cannot reach before the start
-//! of the output, so a window larger than the output limit is useless. The header is therefore passed to the
-//! decoder with the window reduced to the limit.
+//! of the output, so a window is useless beyond the output limit, and beyond what the frame's blocks can
+//! hold. The header is therefore passed to the decoder with the window reduced to the smaller of these.
 
 mod context;
 
@@ -18,6 +18,10 @@ const FLAG_SINGLE_SEGMENT: u8 = 0x20;
 /// Maximum window size in bytes that a decoder accepts by default, including Java's.
 const WINDOW_SIZE_MAX: u64 = (1 << 27) + 1;
 const WINDOW_LOG_MIN: u32 = 10;
+/// Maximum content of one block, in bytes. Source: RFC 8878, 3.1.1.2.4.
+const BLOCK_SIZE_MAX: usize = 128 << 10;
+/// The type of a block that holds one byte, and the number of its repetitions instead of a size.
+const BLOCK_TYPE_RUN: u32 = 1;
 /// Window size of level 3, the default of Kafka's producers. A decoder that used a larger window is not
 /// cached.
 const CACHED_WINDOW_SIZE_MAX: u64 = 2 << 20;
@@ -90,7 +94,7 @@ impl<'a> ZstdReader<'a> {
         if self.input.is_empty() { Ok(false) } else { Err(corrupt("truncated frame").into()) }
     }
 
-    /// Validates the window size, and reduces it to what the output limit can use.
+    /// Validates the window size, and reduces it to what the output limit and the frame's blocks can use.
     fn prepare_head(&mut self) -> Result<(), StepError> {
         let (head, rest) = self.input.split_first_chunk::<HEAD_SIZE>().ok_or(corrupt("truncated frame"))?;
         let [.., descriptor, window] = *head;
@@ -105,7 +109,11 @@ impl<'a> ZstdReader<'a> {
         if base + base / 8 * u64::from(window & 7) > WINDOW_SIZE_MAX {
             return Err(unsupported("a window of more than 128 MiB").into());
         }
-        let useful_log = (self.limit.max(1) as u64).next_power_of_two().ilog2().clamp(WINDOW_LOG_MIN, 27);
+
+        // A frame whose blocks cannot be counted is corrupt, which the decoder reports.
+        let content_size_max = count_blocks(descriptor, rest).unwrap_or(1).saturating_mul(BLOCK_SIZE_MAX);
+        let useful_size = self.limit.min(content_size_max).max(1) as u64;
+        let useful_log = useful_size.next_power_of_two().ilog2().clamp(WINDOW_LOG_MIN, 27);
         self.is_decoder_small &= base.min(1 << useful_log) <= CACHED_WINDOW_SIZE_MAX;
         if base > 1 << useful_log {
             let mut head = *head;
@@ -153,6 +161,29 @@ impl Drop for ZstdReader<'_> {
             && self.is_decoder_small
         {
             context::keep_decoder(decoder);
+        }
+    }
+}
+
+/// Returns the number of blocks of a frame that has a window descriptor, or `None` if it is truncated. `rest`
+/// holds the bytes after the window descriptor. Source: RFC 8878, 3.1.1.
+fn count_blocks(descriptor: u8, rest: &[u8]) -> Option<usize> {
+    let dictionary_id_size = [0, 1, 2, 4][usize::from(descriptor & 3)];
+    let content_size_size = [0, 2, 4, 8][usize::from(descriptor >> 6)];
+    let mut blocks = rest.get(dictionary_id_size + content_size_size..)?;
+
+    let mut count = 0;
+    loop {
+        let (&[low, middle, high], after_header) = blocks.split_first_chunk::<3>()?;
+        let header = u32::from_le_bytes([low, middle, high, 0]);
+        let is_last = header & 1 != 0;
+        let block_type = header >> 1 & 3;
+        let stored_size = if block_type == BLOCK_TYPE_RUN { 1 } else { header as usize >> 3 };
+
+        blocks = after_header.get(stored_size..)?;
+        count += 1;
+        if is_last {
+            return Some(count);
         }
     }
 }
@@ -205,6 +236,39 @@ mod tests {
                 reason: "a window of more than 128 MiB",
             };
             assert_eq!(read(&window(log), 1 << 20), Err(error), "{log}");
+        }
+    }
+
+    #[test]
+    fn small_frame_uses_cached_decoder_whatever_window_it_declares() {
+        let largest_window = frame(0, &[(27 - 10) << 3]);
+        let mut reader = ZstdReader::new(&largest_window, 1 << 30);
+        let mut out = Vec::new();
+        reader.read_onto(&mut out, 1 << 30).unwrap();
+
+        assert_eq!(out, [1, 2, 3]);
+        assert!(reader.is_decoder_small);
+    }
+
+    #[test]
+    fn reduced_window_reaches_start_of_frame() {
+        use std::io::Write;
+
+        // The noise at the end is a match whose distance is almost the whole content. The run between them
+        // gives blocks of the type that has no size.
+        let noise: Vec<u8> =
+            (0..20_000_u32).flat_map(|i| i.wrapping_mul(2_654_435_761).to_be_bytes()).collect();
+        for run_size in [0, 40_000, 51_072, 300_000, 3_000_000] {
+            let content = [&noise[..], &vec![7; run_size], &noise].concat();
+
+            // Like Java's producer, a streaming encoder does not know the size of its input.
+            let mut encoder = zstd::stream::Encoder::new(Vec::new(), 3).unwrap();
+            encoder.window_log(27).unwrap();
+            encoder.write_all(&content).unwrap();
+            let bytes = encoder.finish().unwrap();
+
+            assert!(bytes.len() < noise.len() * 3 / 2, "the noise is stored twice in {} bytes", bytes.len());
+            assert_eq!(read(&bytes, 1 << 30), Ok(content), "{run_size}");
         }
     }
 

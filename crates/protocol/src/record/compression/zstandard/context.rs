@@ -3,9 +3,10 @@
 //! Each thread caches one decoder and one compressor. Earlier use of a context does not affect its output.
 
 use std::cell::Cell;
-use std::thread::LocalKey;
 use zstd::bulk::Compressor;
 use zstd::stream::raw::{Decoder, Operation};
+
+use crate::record::compression::cache::{keep, take};
 
 thread_local! {
     static DECODER: Cell<Option<Decoder<'static>>> = const { Cell::new(None) };
@@ -38,13 +39,4 @@ pub(super) fn compress(level: i32, bytes: &[u8]) -> Vec<u8> {
         keep(&COMPRESSOR, compressor);
     }
     frame
-}
-
-/// Takes the cached context. While a thread is exiting, its cache is empty and stores nothing.
-fn take<T>(slot: &'static LocalKey<Cell<Option<T>>>) -> Option<T> {
-    slot.try_with(Cell::take).ok().flatten()
-}
-
-fn keep<T>(slot: &'static LocalKey<Cell<Option<T>>>, context: T) {
-    let _ = slot.try_with(|cached| cached.set(Some(context)));
 }
