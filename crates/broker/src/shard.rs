@@ -696,6 +696,9 @@ impl Shard {
             InterShardMessage::ShareRecordsAvailable { waiter } => {
                 api::share::fetch::on_records_available(apis, waiter, now)
             }
+            InterShardMessage::ShareAcknowledgementsAwaited { waiter, deadline } => {
+                api::share::fetch::limit_wait(apis, waiter, deadline);
+            }
             InterShardMessage::ShareSessionOpened(member) => apis.state.forget_share_session(&member),
             InterShardMessage::ShareSessionClosed(member) => apis.share.release_member(apis.cx, &member),
             InterShardMessage::DirectoryFailed { dir_index } => {

@@ -116,6 +116,9 @@ pub(crate) enum InterShardMessage {
     Changed { waiter: DelayedOperationId },
     /// A share partition may now have records for a ShareFetch that acquired none.
     ShareRecordsAvailable { waiter: DelayedOperationId },
+    /// A share partition has no records for a ShareFetch until some are acknowledged, and the member of that
+    /// fetch holds some. The fetch should end at `deadline`, so that the member can send its next request.
+    ShareAcknowledgementsAwaited { waiter: DelayedOperationId, deadline: Monotonic },
     /// A member has opened a share session on the sender, which replaces its earlier session.
     ShareSessionOpened(Member),
     /// A member's share session has ended: release its acquired records.

@@ -1,8 +1,11 @@
 //! The start offset and next fetch offset of a share partition, and handling of the log start offset.
 
+use std::time::Duration;
+
+use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
 
-use super::batch::RecordState;
+use super::batch::{InFlightBatch, RecordState};
 use super::{Gap, SharePartition, count};
 
 impl SharePartition {
@@ -48,6 +51,17 @@ impl SharePartition {
     /// Returns `true` if an in-flight record is available or the in-flight limit is not reached.
     pub fn can_acquire(&mut self) -> bool {
         self.next_fetch_offset() != self.end_offset.next() || self.in_flight() < self.limits.in_flight_max
+    }
+
+    /// Returns the time since `member` acquired or renewed its oldest lock, or `None` if it holds none.
+    #[must_use]
+    pub fn oldest_lock_age(&self, member: &str, now: Monotonic) -> Option<Duration> {
+        let runs = self.batches.values().flat_map(InFlightBatch::runs);
+        let held =
+            runs.filter(|run| run.state == RecordState::Acquired && run.holder.as_deref() == Some(member));
+        let first_expiry = held.map(|run| run.locked_until).min()?;
+
+        Some(self.limits.lock_duration.saturating_sub(first_expiry.since(now)))
     }
 
     /// Returns the number of records from the start offset to the end offset, including completed ones.

@@ -27,11 +27,11 @@ use crate::shard::job::remote::RemoteReader;
 use crate::shard::job::summaries::is_aborted;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::remote::RemoteAccess;
-use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::fan_out::SubResponse;
 use crate::shard::rpc::share::{
     AcquiredPartition, ShareError, SharePartitionId, ShareReadRequest, share_error,
 };
+use crate::shard::rpc::{InterShardMessage, ShardEffect};
 
 /// Maximum number of bytes read from one partition at once, unless a single batch is larger. Every batch
 /// header in them is parsed.
@@ -42,6 +42,8 @@ const CHUNK_BYTES: usize = 64 << 10;
 const READS_MAX: usize = 8;
 /// Timeout of a read from the disk.
 const DISK_TIMEOUT: Duration = Duration::from_secs(30);
+/// Minimum wait of a fetch that ends early, so that its member can acknowledge records.
+const SHORTENED_WAIT_MIN: Duration = Duration::from_millis(1);
 
 enum Read {
     /// No records are available now.
@@ -83,7 +85,10 @@ fn read_targets(
             break;
         }
         match read_one(share, cx, replicas, &request, id, now) {
-            Ok(Read::Nothing) => watch(share, replicas, &request, id),
+            Ok(Read::Nothing) => {
+                watch(share, replicas, &request, id);
+                maybe_shorten_wait(share, cx, &request, id, now);
+            }
             Ok(Read::Acquired(result)) => {
                 if request.is_probe {
                     // The available bytes may be fewer than `min_bytes`.
@@ -203,6 +208,33 @@ fn watch(
     if let Some(entry) = share.share_partitions.entries.get_mut(&(id, Arc::clone(&request.member.group))) {
         entry.watch(&request.member.id, (request.from, request.waiter), high_watermark);
     }
+}
+
+/// Ends a fetch early if it may be waiting for the acknowledgments of its own member.
+///
+/// A client such as franz-go fetches ahead while the application processes records. A session has one request
+/// at a time, so the acknowledgments of those records wait until that fetch ends. If the share partition is
+/// at its limit of records in flight, the fetch in turn waits for them, for all of `max_wait_ms`.
+///
+/// The wait is half of the time for which the member has held its records. For example, a member that needs
+/// 100 ms for them sends about a dozen fetches meanwhile, and acknowledges them at most 50 ms late.
+fn maybe_shorten_wait(
+    share: &mut SharePartitionManager,
+    cx: &mut ShardContext,
+    request: &ShareReadRequest,
+    id: PartitionId,
+    now: Now,
+) {
+    let entry = share.share_partitions.entries.get_mut(&(id, Arc::clone(&request.member.group)));
+    let Some(EntryState::Active(active)) = entry.map(|entry| &mut entry.state) else { return };
+    if active.can_acquire() {
+        return;
+    }
+    let Some(lock_age) = active.oldest_lock_age(&request.member.id, now.mono) else { return };
+
+    let deadline = now.mono + (lock_age / 2).max(SHORTENED_WAIT_MIN);
+    let message = InterShardMessage::ShareAcknowledgementsAwaited { waiter: request.waiter, deadline };
+    cx.rpc.send_to_shard(request.from, message);
 }
 
 fn read_one(

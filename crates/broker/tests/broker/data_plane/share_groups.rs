@@ -192,6 +192,48 @@ fn empty_share_fetch_completes_after_max_wait() {
 }
 
 #[test]
+fn fetch_ends_early_if_it_waits_for_acknowledgements_of_its_own_member() {
+    let mut host = start();
+    let version = newest(ottla_protocol::api::ApiKey::ShareFetch);
+    (0..2).for_each(|_| write(&mut host, 2000));
+    assert_eq!(acquired(&host.call_deferred(&share_fetch("a", 0, &[]))), [(0, 1999, 1)]);
+
+    // The share partition is at its limit, and only the member `a` can change that.
+    host.advance(Duration::from_millis(100));
+    let of_holder = host.send(version, &share_fetch("a", 1, &[])).pending();
+    host.connect();
+    let of_other = host.send(version, &share_fetch("b", 0, &[])).pending();
+    host.run_until_idle();
+
+    host.advance(Duration::from_millis(45));
+    host.run_until_idle();
+    assert!(host.take_frame(of_holder).is_none(), "the wait is half of the age of the locks");
+
+    host.advance(Duration::from_millis(10));
+    host.run_until_idle();
+    let response = host.take_response::<ShareFetchRequest>(of_holder, version).expect("the wait is over");
+    assert_eq!((response.error_code, acquired(&response)), (0, Vec::new()));
+
+    host.advance(Duration::from_millis(400));
+    host.run_until_idle();
+    assert!(host.take_frame(of_other).is_none(), "a member without locks waits for `max_wait_ms`");
+}
+
+#[test]
+fn member_with_locks_waits_for_new_records_while_below_limit() {
+    let mut host = start();
+    let version = newest(ottla_protocol::api::ApiKey::ShareFetch);
+    write(&mut host, 10);
+    assert_eq!(acquired(&host.call_deferred(&share_fetch("a", 0, &[]))), [(0, 9, 1)]);
+
+    let pending = host.send(version, &share_fetch("a", 1, &[])).pending();
+    host.run_until_idle();
+    host.advance(Duration::from_millis(490));
+    host.run_until_idle();
+    assert!(host.take_frame(pending).is_none());
+}
+
+#[test]
 fn share_acknowledge_works_without_fetch() {
     let mut host = start();
     write(&mut host, 4);
