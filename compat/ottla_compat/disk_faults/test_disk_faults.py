@@ -161,7 +161,7 @@ def assert_rejects_writes_while_full(env, leave):
         assert error in (0, STORAGE_ERROR), f"unexpected error on a full disk: {error}"
         return error == STORAGE_ERROR
 
-    # The broker caches the free space for a second, and a log can still fill its preallocated space.
+    # The broker caches the free space for a second, and a log can still fill its last block.
     eventually("writes are rejected", is_rejected, 5)
     for _ in range(3):
         assert is_rejected(), "a full disk accepted a write"

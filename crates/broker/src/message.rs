@@ -214,6 +214,8 @@ pub enum JobQueue<'a> {
     Read(&'a Path),
     /// Work that can take arbitrarily long on a healthy disk.
     Bulk(&'a Path),
+    /// Deletions of files. Nothing waits for them, and many at once would fill the disk's queue.
+    Deletion(&'a Path),
     /// Flushes of the metadata log.
     Metadata,
     /// Reads of the object store that clients or followers wait for, and reads ahead of them.

@@ -128,6 +128,10 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn remove_file(&self, path: &Path) -> Result<bool, StorageError>;
     /// Removes a directory recursively. Returns `false` if it does not exist.
     fn remove_dir_all(&self, path: &Path) -> Result<bool, StorageError>;
+    /// Removes the file at `path` if it is large, or the large files directly in the directory at `path`, and
+    /// frees their blocks a few at a time. It ignores errors, so the caller must remove `path` afterwards.
+    /// Only a real file system does anything. Blocks on disk I/O, for up to twice as long as a plain removal.
+    fn remove_large_files(&self, _path: &Path) {}
     /// Lists the entries of a directory, sorted by name.
     fn list(&self, dir: &Path) -> Result<Vec<Entry>, StorageError>;
     /// Returns the size and modification time of a file, or `None` if it does not exist.
@@ -191,8 +195,6 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn set_len(&self, size: u64) -> Result<(), StorageError>;
     /// Returns the length in bytes.
     fn len(&self) -> Result<u64, StorageError>;
-    /// Reserves space for bytes `position..position + size` without changing the length.
-    fn allocate(&self, position: u64, size: u64) -> Result<(), StorageError>;
     /// Returns the file descriptor for `sendfile`, or `None` if this is not a real file.
     fn as_fd(&self) -> Option<BorrowedFd<'_>>;
 

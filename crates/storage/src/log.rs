@@ -15,6 +15,7 @@
 
 mod absent_prefix;
 mod append;
+mod background_flush;
 mod clean;
 mod close;
 mod copy;
@@ -37,7 +38,6 @@ mod mirror;
 mod nonblocking;
 mod open;
 mod patch;
-mod preallocate;
 mod producer_batches;
 mod read;
 mod rebuild;
@@ -78,6 +78,7 @@ use crate::io::Disk;
 use crate::leader_epochs::{EpochEnd, EpochEntry, LeaderEpochs};
 use crate::producer_state::{ProducerStates, ProducerSummary, TransactionChange};
 use crate::segment::Segment;
+use background_flush::BackgroundFlush;
 pub(crate) use close::suffixed;
 pub use close::{delete_replica, mark_stray};
 pub use corruption::KeptRange;
@@ -166,6 +167,7 @@ pub struct Log {
     /// beyond the bound.
     bound: Option<(Offset, Offset, u32)>,
     sync: SyncState,
+    background_flush: BackgroundFlush,
     /// The log end offset at opening, if the log had been closed cleanly.
     opened_clean_at: Option<Offset>,
     /// First dirty offset, or `None` if the log was never compacted. Truncation lowers it.

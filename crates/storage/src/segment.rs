@@ -64,8 +64,6 @@ pub(crate) struct Segment {
     pub verified: Option<Arc<VerifiedRanges>>,
     /// The batches, the indexes and the next segment's snapshot are synced and will not change.
     pub is_synced: bool,
-    /// End position of the preallocated blocks, or 0 if there are none.
-    pub allocated_to: u64,
 }
 
 impl Segment {
@@ -86,7 +84,6 @@ impl Segment {
             written_from: 0,
             verified: None,
             is_synced: false,
-            allocated_to: 0,
         }
     }
 

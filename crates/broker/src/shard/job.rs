@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_coordinator::group::ResolvedRegexes;
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::types::{PartitionId, TopicId};
 use ottla_storage::compaction::{CleanError, Cleaning, CleaningStep};
 use ottla_storage::io::{Disk, StorageError};
@@ -53,6 +54,8 @@ pub enum Job {
         partition: PartitionId,
         /// The files to sync.
         ticket: FlushTicket,
+        /// For a background flush, its place in the node's limit on those.
+        permit: Option<Reservation>,
     },
     /// Flush logs of one log directory together, through its journal.
     Commit {
@@ -408,7 +411,7 @@ impl Job {
             Self::Search { lookup, .. } | Self::ReadTimestamps(lookup) => JobQueue::Bulk(lookup.dir()),
             Self::Close { path, .. } => JobQueue::Bulk(path),
             Self::MeasureTrash { path, .. } => JobQueue::Bulk(path),
-            Self::Remove { unlink, .. } => unlink.path().map_or(JobQueue::General, JobQueue::Bulk),
+            Self::Remove { unlink, .. } => unlink.path().map_or(JobQueue::General, JobQueue::Deletion),
             Self::ResolveRegexes { .. }
             | Self::VerifyLogin { .. }
             | Self::DescribeConfigs(_)
@@ -420,7 +423,11 @@ impl Job {
     #[must_use]
     pub fn run(self) -> JobDone {
         match self {
-            Self::Flush { partition, ticket } => JobDone::Flushed { partition, result: ticket.run() },
+            Self::Flush { partition, ticket, permit } => {
+                let result = ticket.run();
+                drop(permit);
+                JobDone::Flushed { partition, result }
+            }
             Self::Commit { dir_index, journal, salt, partitions, tickets } => {
                 JobDone::Committed { dir_index, partitions, result: journal.commit(tickets, salt) }
             }
@@ -486,7 +493,7 @@ impl Job {
                 JobDone::TrashMeasured { dir_index, result: ottla_storage::trash::measure(&*disk, &path) }
             }
             Self::Remove { disk, unlink } => {
-                if let Err(error) = unlink.run(&*disk) {
+                if let Err(error) = unlink.run_gradually(&*disk) {
                     tracing::warn!(%error, "failed to delete files; will retry at the next start");
                 }
                 JobDone::Unawaited

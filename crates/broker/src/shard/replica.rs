@@ -263,6 +263,11 @@ impl ReplicaManager {
         if partition.replicas().is_some_and(|replicas| replicas.wants_change()) {
             self.isr_changes.want(id);
         }
+
+        // This comes last, because a move and deferred work wait until no flush is in flight.
+        if partition.wants_background_flush() {
+            self.logs.maybe_flush_in_background(cx, partition, id);
+        }
     }
 
     /// Starts the work that the changes of a round share: AlterPartition, fetches and journal commits.

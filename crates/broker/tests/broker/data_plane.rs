@@ -1,5 +1,6 @@
 //! Tests of the data plane as a client sees it: frames in, frames out, on a simulated disk.
 
+mod background_flushes;
 mod clocks;
 mod compaction;
 mod configs;

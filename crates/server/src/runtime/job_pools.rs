@@ -19,8 +19,10 @@ use ottla_storage::io::posix::DiskProgress;
 const SYNC_THREADS: usize = 16;
 /// Threads per log directory for cold reads, compaction, replica moves, and opening or truncating logs.
 const READ_THREADS: usize = 8;
-/// Threads per log directory for deletions, searches by timestamp and closing logs.
+/// Threads per log directory for searches by timestamp, trims of the journal and closing logs.
 const BULK_THREADS: usize = 8;
+/// Threads per log directory for deletions. Each pauses half of the time while it frees a large file.
+const DELETION_THREADS: usize = 2;
 /// Threads for the syncs of the metadata log and of `quorum-state`.
 const METADATA_THREADS: usize = 2;
 /// Maximum number of threads for work that belongs to no log directory.
@@ -60,6 +62,7 @@ struct DirPools {
     sync: Arc<Pool>,
     read: Arc<Pool>,
     bulk: Arc<Pool>,
+    deletion: Arc<Pool>,
 }
 
 /// The longest times for which a running job has completed no call to the file system, in calls of
@@ -83,6 +86,7 @@ impl JobPools {
                     sync: Pool::new("sync", SYNC_THREADS),
                     read: Pool::new("disk-read", READ_THREADS),
                     bulk: Pool::new("disk-bulk", BULK_THREADS),
+                    deletion: Pool::new("disk-delete", DELETION_THREADS),
                 });
             }
         }
@@ -107,6 +111,7 @@ impl JobPools {
             JobQueue::Sync(path) => self.dir_of(path).map(|dir| &dir.sync),
             JobQueue::Read(path) => self.dir_of(path).map(|dir| &dir.read),
             JobQueue::Bulk(path) => self.dir_of(path).map(|dir| &dir.bulk),
+            JobQueue::Deletion(path) => self.dir_of(path).map(|dir| &dir.deletion),
             JobQueue::Metadata => Some(&self.metadata),
             JobQueue::RemoteRead => Some(&self.remote.read),
             JobQueue::RemoteCopy => Some(&self.remote.copy),
@@ -127,7 +132,7 @@ impl JobPools {
     pub(crate) fn close(&self) {
         let RemotePools { read, copy, expiration } = &self.remote;
         [read, copy, expiration].into_iter().for_each(|pool| pool.abandon());
-        let of_dirs = self.dirs.iter().flat_map(|dir| [&dir.sync, &dir.read, &dir.bulk]);
+        let of_dirs = self.dirs.iter().flat_map(|dir| [&dir.sync, &dir.read, &dir.bulk, &dir.deletion]);
         of_dirs.chain([&self.metadata, &self.general, &self.schemas]).for_each(|pool| pool.close());
     }
 

@@ -75,6 +75,10 @@ impl Disk for TimedDisk {
         self.disk.remove_dir_all(path)
     }
 
+    fn remove_large_files(&self, path: &Path) {
+        self.disk.remove_large_files(path);
+    }
+
     fn list(&self, dir: &Path) -> Result<Vec<Entry>, StorageError> {
         self.disk.list(dir)
     }
@@ -166,10 +170,6 @@ impl DiskFile for TimedFile {
 
     fn len(&self) -> Result<u64, StorageError> {
         self.file.len()
-    }
-
-    fn allocate(&self, position: u64, size: u64) -> Result<(), StorageError> {
-        self.file.allocate(position, size)
     }
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {

@@ -110,10 +110,6 @@ impl DiskFile for UnsyncedFile {
         self.0.len()
     }
 
-    fn allocate(&self, position: u64, size: u64) -> Result<(), StorageError> {
-        self.0.allocate(position, size)
-    }
-
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {
         self.0.as_fd()
     }

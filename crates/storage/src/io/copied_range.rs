@@ -69,10 +69,6 @@ impl DiskFile for CopiedRange {
         Ok(self.start + self.bytes.len() as u64)
     }
 
-    fn allocate(&self, _: u64, _: u64) -> Result<(), StorageError> {
-        Err(self.unsupported(Operation::SetLen))
-    }
-
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {
         None
     }

@@ -8,8 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 use ottla_protocol::time::Timestamp;
 use rustix::fs::{
-    self, Advice, AtFlags, Dir, FallocateFlags, FileType, FlockOperation, Mode, OFlags, StatxFlags, Timespec,
-    Timestamps,
+    self, Advice, AtFlags, Dir, FileType, FlockOperation, Mode, OFlags, StatxFlags, Timespec, Timestamps,
 };
 use rustix::io::{Errno, ReadWriteFlags};
 
@@ -19,6 +18,7 @@ use super::{
 };
 pub use progress::DiskProgress;
 
+mod gradual_removal;
 mod progress;
 mod uncached;
 
@@ -55,7 +55,10 @@ impl Disk for PosixDisk {
             OpenMode::Create => OFlags::RDWR | OFlags::CREATE,
             OpenMode::Truncate => OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC,
         };
-        let fd = open(path, flags).map_err(|errno| StorageError::new(Operation::Open, path, errno))?;
+        let failed = |errno| StorageError::new(Operation::Open, path, errno);
+        let fd = open(path, flags).map_err(failed)?;
+        gradual_removal::protect(&fd).map_err(failed)?;
+
         let path = path.into();
         let _open = OPEN_FILES.register();
         Ok(Arc::new(PosixFile { fd, _open, path, mode, is_readahead_disabled: AtomicBool::new(false) }))
@@ -99,6 +102,10 @@ impl Disk for PosixDisk {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
             Err(error) => Err(StorageError::new(Operation::Remove, path, error)),
         }
+    }
+
+    fn remove_large_files(&self, path: &Path) {
+        gradual_removal::remove_large_files(path);
     }
 
     fn list(&self, dir: &Path) -> Result<Vec<Entry>, StorageError> {
@@ -370,14 +377,6 @@ impl DiskFile for PosixFile {
         Ok(u64::try_from(stat.st_size).unwrap_or(0))
     }
 
-    fn allocate(&self, position: u64, size: u64) -> Result<(), StorageError> {
-        match retry(|| fs::fallocate(&self.fd, FallocateFlags::KEEP_SIZE, position, size)) {
-            // Preallocation is only an optimization, so missing support is not an error.
-            Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
-            Err(errno) => Err(self.failed(Operation::SetLen, errno)),
-        }
-    }
-
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {
         Some(self.fd.as_fd())
     }
@@ -460,7 +459,6 @@ mod tests {
         assert_eq!(file.read_cached_at(&mut buffer, 8).unwrap(), Some(5));
         file.set_len(4).unwrap();
         assert_eq!((file.len().unwrap(), file.read_at(&mut buffer, 4).unwrap()), (4, 0));
-        file.allocate(0, 1 << 16).unwrap();
         assert_eq!(PosixDisk.stat(&path).unwrap().map(|stat| stat.size), Some(4));
         assert!(file.as_fd().is_some());
     }

@@ -473,10 +473,6 @@ impl DiskFile for SimulatedFile {
         self.run(Operation::Stat, |state| Ok(state.len(self.inode)))
     }
 
-    fn allocate(&self, _position: u64, _size: u64) -> Result<(), StorageError> {
-        self.run(Operation::SetLen, |_| Ok(()))
-    }
-
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {
         None
     }

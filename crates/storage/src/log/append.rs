@@ -368,10 +368,9 @@ impl Log {
             file.write_at(slices, position).inspect_err(|_| {
                 // Remove the partial write before the next append.
                 self.has_failed = file.set_len(position).is_err();
-                self.active_mut().allocated_to = 0;
             })?;
             let size: usize = slices.iter().map(|slice| slice.len()).sum();
-            self.preallocate_after(&*file, position + size as u64);
+            self.background_flush.on_write(size);
             Ok(())
         });
         if result.is_err() {

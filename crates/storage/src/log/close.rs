@@ -25,7 +25,6 @@ impl Log {
         if self.is_untouched() {
             return Ok(self.idle_ticket());
         }
-        self.trim_preallocation()?;
         let last = self.segments.len() - 1;
         self.ensure_indexes(last)?;
         self.active_mut().index_max_timestamp();

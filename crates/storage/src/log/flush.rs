@@ -55,8 +55,6 @@ pub(super) struct SyncState {
     epochs_written: u64,
     /// The entries of the current version, or `None` if the checkpoint's content is unknown.
     epochs: Option<Vec<EpochEntry>>,
-    /// Base offset and size of the active segment when the last [`FlushTicket`] was created.
-    ticket_at: (Offset, u32),
     /// The version that a ticket wrote last. The lock is held during the write, so that there is only one
     /// writer.
     epochs_writer: Arc<Mutex<u64>>,
@@ -81,16 +79,8 @@ impl SyncState {
             epochs_version: 0,
             epochs_written: 0,
             epochs: None,
-            ticket_at: (recovery_point, 0),
             epochs_writer: Arc::default(),
         }
-    }
-
-    /// Returns the number of bytes written to the active segment, which ends at `end`, since the last ticket
-    /// was created.
-    pub(super) fn grown_to(&self, active_base: Offset, end: u64) -> u64 {
-        let (base, size) = self.ticket_at;
-        end.saturating_sub(if base == active_base { u64::from(size) } else { 0 })
     }
 
     pub(super) const fn recovery_point(&self) -> Offset {
@@ -420,10 +410,10 @@ impl Log {
     /// Returns the job that advances the recovery point to the log end offset, or `None` if the log is
     /// already durable. A failed or dropped ticket leaves the recovery point unchanged.
     pub fn flush_ticket(&mut self) -> Result<Option<FlushTicket>, StorageError> {
+        self.background_flush.on_flush();
         if self.is_synced() {
             return Ok(None);
         }
-        self.sync.ticket_at = (self.active().base_offset, self.active().size);
         self.ticket(false).map(Some)
     }
 

@@ -257,9 +257,8 @@ impl Log {
             return self.find_corrupt_ranges(base_offset);
         }
 
-        // A hole is the end of a closed segment. The release of preallocated blocks would extend the file.
+        // A hole is the end of a closed segment.
         if index + 1 == self.segments.len() {
-            self.active_mut().allocated_to = 0;
             self.roll(now)?;
         }
 

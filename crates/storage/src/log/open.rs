@@ -10,6 +10,7 @@ use ottla_protocol::random::Random;
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
+use super::background_flush::BackgroundFlush;
 use super::corruption::KeptRanges;
 use super::fence::FencedDisk;
 use super::flush::SyncState;
@@ -353,6 +354,7 @@ impl Log {
             index_block: None,
             bound: None,
             sync,
+            background_flush: BackgroundFlush::new(seed),
             cleaned_up_to: None,
             opened_clean_at: None,
             transaction_check_from: Offset::ZERO,

@@ -47,6 +47,15 @@ impl Unlink {
         self.dir.as_ref().or(self.files.first()).map(PathBuf::as_path)
     }
 
+    /// Like [`Self::run`], but frees large files a piece at a time, so that the disk stays available to
+    /// appends. This takes up to twice as long.
+    pub fn run_gradually(self, disk: &dyn Disk) -> Result<(), StorageError> {
+        for path in self.files.iter().chain(&self.dir) {
+            disk.remove_large_files(path);
+        }
+        self.run(disk)
+    }
+
     /// Removes the paths. May block on disk I/O.
     pub fn run(self, disk: &dyn Disk) -> Result<(), StorageError> {
         for file in &self.files {

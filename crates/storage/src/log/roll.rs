@@ -37,7 +37,6 @@ impl Log {
     /// Blocks on disk I/O if the active segment has an unsynced truncation. Errors: that sync fails, which
     /// is fatal for the log; or the new file cannot be created, which changes nothing.
     pub(super) fn roll_at(&mut self, base_offset: Offset, now: Timestamp) -> Result<(), StorageError> {
-        self.trim_preallocation()?;
         // A crash must not restore the truncated tail in front of the new segment.
         self.sync_truncation()?;
         self.mark_roll(base_offset)?;

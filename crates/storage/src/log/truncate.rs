@@ -149,7 +149,6 @@ impl Log {
         segment.size = position;
         segment.written_from = segment.written_from.min(position);
         segment.verified = None;
-        segment.allocated_to = 0;
         segment.cached_max_timestamp = None;
         segment.is_synced = false;
         if position == 0 {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::types::PartitionId;
 use ottla_storage::journal::{Journal, JournaledBatches};
 use rustc_hash::FxHashSet;
@@ -17,6 +18,10 @@ use crate::shard::rpc::ShardEffect;
 
 /// Size in bytes from which a commit takes no further log. It bounds the commit's memory and duration.
 const COMMIT_SIZE_MAX: usize = 4 << 20;
+
+/// Maximum number of background flushes of a node at a time. A log directory has twice as many threads for
+/// flushes, so one that an acknowledgment waits for does not queue behind them.
+const BACKGROUND_FLUSHES_MAX: usize = 8;
 
 /// The flushes of a shard's logs.
 #[derive(Default)]
@@ -74,8 +79,34 @@ impl LogManager {
             }
             return;
         }
+        self.start_flush(cx, partition, id, None);
+    }
+
+    /// Starts a flush that only steadies the latency, unless the node has enough of them running. In that
+    /// case the partition's next append tries again. The partition must have no flush in flight.
+    pub(crate) fn maybe_flush_in_background(
+        &mut self,
+        cx: &mut ShardContext,
+        partition: &mut impl ManagedLog,
+        id: PartitionId,
+    ) {
+        if cx.is_stopping || self.flushes.orphaned.contains(&id) {
+            return;
+        }
+        if let Some(permit) = cx.budgets.background_flushes.try_reserve(1, BACKGROUND_FLUSHES_MAX) {
+            self.start_flush(cx, partition, id, Some(permit));
+        }
+    }
+
+    fn start_flush(
+        &mut self,
+        cx: &mut ShardContext,
+        partition: &mut impl ManagedLog,
+        id: PartitionId,
+        permit: Option<Reservation>,
+    ) {
         match partition.start_flush() {
-            Ok(Some(ticket)) => cx.rpc.push(ShardEffect::Run(Job::Flush { partition: id, ticket })),
+            Ok(Some(ticket)) => cx.rpc.push(ShardEffect::Run(Job::Flush { partition: id, ticket, permit })),
             Ok(None) => {}
             Err(error) => self.events.push_back(LogEvent::Failed { id, error }),
         }

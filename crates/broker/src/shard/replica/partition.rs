@@ -727,6 +727,12 @@ impl Partition {
         !self.is_flush_in_flight && (is_due || log.has_unsynced_segment())
     }
 
+    /// Returns `true` if a background flush is due, and no other flush is required or in flight.
+    pub fn wants_background_flush(&self) -> bool {
+        let LogState::Open(log) = &self.log else { return false };
+        log.is_background_flush_due() && !self.is_flush_in_flight && !self.needs_flush()
+    }
+
     /// Requests a flush up to `end`, whatever the topic's durability.
     pub fn request_flush(&mut self, end: Offset) {
         self.flush_target = self.flush_target.max(end);

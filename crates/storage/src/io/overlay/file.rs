@@ -147,10 +147,6 @@ impl DiskFile for OverlayFile {
         Ok(self.content.stat().size)
     }
 
-    fn allocate(&self, _position: u64, _size: u64) -> Result<(), StorageError> {
-        Ok(())
-    }
-
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {
         None
     }
