@@ -17,7 +17,7 @@ use crate::proof::CommittedDeletion;
 
 /// The topic name under which an erased directory waits for its removal. With its own name it would make a
 /// start after a crash discard the checkpoints of a live topic of that name.
-const ERASED_TOPIC: &str = "__ottla.trash";
+pub(crate) const ERASED_TOPIC: &str = "__ottla.trash";
 
 /// The entries that a log had in the checkpoint files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -146,32 +146,71 @@ pub fn erase(
     Ok(Unlink::dir(erased))
 }
 
-/// Returns the topic id and the size in bytes of each `-stray` directory in `log_dir`. Blocks on disk I/O.
+/// The space that the trash takes in one log directory.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct TrashSizes {
+    /// The topic id and the size in bytes of each replica.
+    pub replicas: Vec<(TopicId, u64)>,
+    /// Number of bytes in the directories that are erased, but still wait for their removal.
+    pub erased_size: u64,
+}
+
+/// Measures the `-stray` and the erased directories in `log_dir`. Blocks on disk I/O.
 ///
 /// Errors: the disk fails.
-pub fn measure(disk: &dyn Disk, log_dir: &Path) -> Result<Vec<(TopicId, u64)>, StorageError> {
-    let mut sizes = Vec::new();
+pub fn measure(disk: &dyn Disk, log_dir: &Path) -> Result<TrashSizes, StorageError> {
+    let mut sizes = TrashSizes::default();
     for entry in disk.list(log_dir)? {
-        let Some(id) = ReplicaDirName::parse(&entry.name).as_ref().and_then(topic_id_of) else { continue };
+        let Some(name) = ReplicaDirName::parse(&entry.name) else { continue };
         let dir = log_dir.join(&entry.name);
 
-        // A restore or a purge may rename the directory at any time.
-        let files = match disk.list(&dir) {
-            Err(error) if error.is_not_found() => continue,
-            files => files?,
-        };
-        let mut size = 0;
-        for file in files {
-            size += disk.stat(&dir.join(&file.name))?.map_or(0, |stat| stat.size);
+        if name.kind == ReplicaDirKind::Delete && *name.topic_partition.topic == *ERASED_TOPIC {
+            sizes.erased_size += size_of_dir(disk, &dir)?.unwrap_or(0);
+        } else if let Some(id) = topic_id_of(&name)
+            && let Some(size) = size_of_dir(disk, &dir)?
+        {
+            sizes.replicas.push((id, size));
         }
-        sizes.push((id, size));
     }
     Ok(sizes)
+}
+
+/// Returns the bytes of a directory's files, or `None` if a restore, a purge or its removal has just taken
+/// the directory away.
+fn size_of_dir(disk: &dyn Disk, dir: &Path) -> Result<Option<u64>, StorageError> {
+    let files = match disk.list(dir) {
+        Err(error) if error.is_not_found() => return Ok(None),
+        files => files?,
+    };
+
+    let mut size = 0;
+    for file in files {
+        size += disk.stat(&dir.join(&file.name))?.map_or(0, |stat| stat.size);
+    }
+    Ok(Some(size))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn erased_directory_counts_until_it_is_removed() {
+        let disk = crate::io::posix::PosixDisk;
+        let scratch = tempfile::tempdir().unwrap();
+        let id = TopicId(Uuid::from_u128(7));
+        let kept = path_of(scratch.path(), TopicPartition::new("a", 0), id);
+        let erased = scratch.path().join(format!("{ERASED_TOPIC}-0.1-delete"));
+        // A directory that is deleted in the usual way stays for `file.delete.delay.ms`.
+        let deleted = scratch.path().join("b-0.1-delete");
+        for (dir, size) in [(&kept, 1), (&erased, 20), (&deleted, 300)] {
+            disk.create_dir_all(dir).unwrap();
+            disk.open(&dir.join("file"), OpenMode::Create).unwrap().set_len(size).unwrap();
+        }
+
+        let expected = TrashSizes { replicas: vec![(id, 1)], erased_size: 20 };
+        assert_eq!(measure(&disk, scratch.path()).unwrap(), expected);
+    }
 
     #[test]
     fn marker_has_the_checkpoints() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_coordinator::group::ResolvedRegexes;
 use ottla_protocol::budget::Reservation;
-use ottla_protocol::types::{PartitionId, TopicId};
+use ottla_protocol::types::PartitionId;
 use ottla_storage::compaction::{CleanError, Cleaning, CleaningStep};
 use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::journal::Journal;
@@ -54,7 +54,7 @@ pub enum Job {
         partition: PartitionId,
         /// The files to sync.
         ticket: FlushTicket,
-        /// For a background flush, its place in the node's limit on those.
+        /// For a background flush, its place in the directory's limit on those.
         permit: Option<Reservation>,
     },
     /// Flush logs of one log directory together, through its journal.
@@ -270,8 +270,8 @@ pub enum JobDone {
     TrashMeasured {
         /// Index of the directory in the shard's list.
         dir_index: usize,
-        /// The topic id and the size in bytes of each replica.
-        result: Result<Vec<(TopicId, u64)>, StorageError>,
+        /// The sizes of its directories.
+        result: Result<ottla_storage::trash::TrashSizes, StorageError>,
     },
     /// The logs of a directory are closed.
     Closed(Result<(), StorageError>),

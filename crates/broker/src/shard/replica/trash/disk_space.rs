@@ -12,6 +12,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::TopicId;
 use ottla_storage::StorageError;
 use ottla_storage::io::DiskSpace;
+use ottla_storage::trash::TrashSizes;
 
 use crate::request::ShardId;
 use crate::shard::context::ShardContext;
@@ -22,7 +23,7 @@ use crate::shard::rpc::outbound::OutboundRequestKind;
 
 /// Time between two looks at the free space, while the trash is not empty.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time after a measurement in which the erased directories are removed. An earlier check would erase more.
+/// Time after a measurement in which the controller erases the entries. An earlier check would erase more.
 const REMOVAL_TIME: Duration = Duration::from_secs(5);
 /// Maximum number of entries that one request erases.
 const PURGES_MAX: usize = 1_000;
@@ -66,18 +67,18 @@ impl ReplicaManager {
         &mut self,
         cx: &mut ShardContext,
         dir_index: usize,
-        result: Result<Vec<(TopicId, u64)>, StorageError>,
+        result: Result<TrashSizes, StorageError>,
         now: Now,
     ) {
         self.trash.space_check.jobs_in_flight -= 1;
         self.trash.space_check.next_check = now.mono + REMOVAL_TIME;
-        let dirs = match result {
-            Ok(dirs) => dirs,
+        let measured = match result {
+            Ok(measured) => measured,
             Err(error) => return tracing::warn!(%error, "failed to measure the trash; will retry"),
         };
 
         let mut sizes: BTreeMap<TopicId, u64> = BTreeMap::new();
-        for (id, size) in dirs {
+        for (id, size) in measured.replicas {
             *sizes.entry(id).or_default() += size;
         }
         let image = Arc::clone(&cx.image);
@@ -87,7 +88,14 @@ impl ReplicaManager {
         let trash_size = occupants.iter().map(|occupant| occupant.size).sum();
 
         let Some(space) = self.short_space(cx, dir_index) else { return };
-        let excess = disk_space::excess_of_trash(reserve(cx, space), space.usable, trash_size);
+
+        // Removing what an earlier check has erased can take minutes. Its space must not be demanded again.
+        let usable = space.usable + measured.erased_size;
+        if !disk_space::is_short_for_trash(reserve(cx, space), space.total, usable) {
+            return;
+        }
+
+        let excess = disk_space::excess_of_trash(reserve(cx, space), usable, trash_size);
         let mut evicted = select_evictions(occupants, excess);
         evicted.truncate(PURGES_MAX);
         if evicted.is_empty() || cx.is_stopping {
