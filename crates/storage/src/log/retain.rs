@@ -13,6 +13,7 @@ use crate::io::Disk;
 use crate::layout::{FileKind, FileName, FileState, ReplicaDirKind};
 pub use crate::retention::RetentionReason;
 use crate::retention::{Candidate, Rules};
+use crate::trash::ERASED_TOPIC;
 
 /// A job that unlinks `.deleted` files or a `-delete` directory. Run it after `file.delete.delay.ms`.
 #[derive(Debug, Default)]
@@ -49,7 +50,8 @@ impl Unlink {
 
     /// Like [`Self::run`], but frees large files a piece at a time, so that the disk stays available to
     /// appends. This takes up to twice as long.
-    pub fn run_gradually(self, disk: &dyn Disk) -> Result<(), StorageError> {
+    pub fn run_gradually(mut self, disk: &dyn Disk) -> Result<(), StorageError> {
+        self.rename_future_dir(disk)?;
         for path in self.files.iter().chain(&self.dir) {
             disk.remove_large_files(path);
         }
@@ -57,13 +59,39 @@ impl Unlink {
     }
 
     /// Removes the paths. May block on disk I/O.
-    pub fn run(self, disk: &dyn Disk) -> Result<(), StorageError> {
+    pub fn run(mut self, disk: &dyn Disk) -> Result<(), StorageError> {
+        self.rename_future_dir(disk)?;
         for file in &self.files {
             disk.remove_file(file)?;
         }
         if let Some(dir) = &self.dir {
             disk.remove_dir_all(dir)?;
         }
+        Ok(())
+    }
+
+    /// Gives the copy of a move a `-delete` name, before any of its files is removed.
+    ///
+    /// A start after a crash resumes every move that has a `-future` directory, and applies the copy's log
+    /// start offset to the original. A copy that had lost its first segments would thus delete their records.
+    fn rename_future_dir(&mut self, disk: &dyn Disk) -> Result<(), StorageError> {
+        let Some(dir) = &self.dir else { return Ok(()) };
+        let name = dir.file_name().unwrap_or_default().to_string_lossy();
+        let Some(stem) = name.strip_suffix(ReplicaDirKind::Future.suffix()) else { return Ok(()) };
+        let unique_id = stem.rsplit('.').next().unwrap_or(stem);
+        let erased =
+            dir.with_file_name(format!("{ERASED_TOPIC}-0.{unique_id}{}", ReplicaDirKind::Delete.suffix()));
+
+        // A copy that is recreated keeps its name, so an interrupted removal may have left this directory.
+        disk.remove_dir_all(&erased)?;
+        match disk.rename(dir, &erased) {
+            Ok(()) => disk.sync_dir(dir.parent().unwrap_or(dir))?,
+            // The move has ended before its first job created the copy.
+            Err(error) if error.is_not_found() => {}
+            Err(error) => return Err(error),
+        }
+
+        self.dir = Some(erased);
         Ok(())
     }
 }

@@ -142,7 +142,7 @@ pub(crate) fn open(
         Err(OpenError::Storage(error)) if !error.is_corruption() => Err(error),
         Err(error) => {
             tracing::warn!(partition_dir = %partition_dir.display(), %error, "failed to open future replica; recreating it");
-            disk.remove_dir_all(partition_dir)?;
+            ottla_storage::log::Unlink::future_dir(partition_dir.to_path_buf()).run(&**disk)?;
             let OpenContext { topic_id, log_start_offset, now, seed, .. } = *context;
             Log::create(Arc::clone(disk), partition_dir, config, topic_id, log_start_offset, now, seed)
         }

@@ -24,6 +24,7 @@ use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 use ottla_storage::io::{Disk, Operation};
+use ottla_storage::log::Unlink;
 
 use crate::data_plane::setup;
 
@@ -373,6 +374,31 @@ fn power_loss_at_any_step_of_move_loses_no_acknowledged_record() {
         fail_at += 1;
         assert!(fail_at < 2000, "the move does not end");
     }
+}
+
+/// A copy that has lost its first segments must not pass for one that has served a DeleteRecords.
+#[test]
+fn interrupted_removal_of_canceled_copy_deletes_no_record() {
+    let mut host = setup::start(Options {
+        log_dirs: 2,
+        topic_configs: vec![("segment.bytes", "1048576"), ("max.message.bytes", "1048576")],
+        ..Options::default()
+    });
+    for at in 0..6 {
+        assert_eq!(produced(&host.call(&produce(1, batch(host.now, &[&"a".repeat(700_000)])))), (0, at));
+    }
+    assert_eq!(alter(&mut host, "orders", "/more"), ErrorCode::NONE);
+    host.run_jobs();
+    assert_eq!(copies(&host), 1);
+
+    // The first removal is that of a leftover, and the second that of the copy's files.
+    let unlink = Unlink::future_dir(Path::new("/more").join(&partition_dirs(&host)[1][0]));
+    let kind = FaultKind::Io { torn: 0 };
+    host.disk.inject(Fault { operation: Some(Operation::Remove), after: 1, count: 1, kind });
+    assert!(unlink.run_gradually(&host.disk).is_err());
+
+    host.crash(CrashMode::LoseUnsynced);
+    assert_eq!(copies(&host), 0, "the copy has durably lost its name before any of its files");
 }
 
 #[test]
