@@ -154,6 +154,23 @@ impl fmt::Display for JournalFileName {
     }
 }
 
+/// Returns the name of a deleted segment whose usual `.deleted` name is taken, such as
+/// `00000000000000000000.log.2.deleted`. Apache Kafka removes such a file at startup too.
+pub(crate) fn numbered_deleted_name(offset: Offset, number: u32) -> String {
+    format!("{}.{number}{DELETED_SUFFIX}", FileName::live(offset, FileKind::Log))
+}
+
+/// Returns `true` for a name from [`numbered_deleted_name`].
+pub(crate) fn is_numbered_deleted_name(name: &str) -> bool {
+    let Some((segment, number)) = name.strip_suffix(DELETED_SUFFIX).and_then(|rest| rest.rsplit_once('.'))
+    else {
+        return false;
+    };
+    let is_segment =
+        FileName::parse(segment).is_some_and(|file| file == FileName::live(file.offset, FileKind::Log));
+    is_segment && number.parse::<u32>().is_ok()
+}
+
 /// Returns the file name of the truncation marker for `offset`.
 #[must_use]
 pub fn truncation_marker_name(offset: Offset) -> String {

@@ -10,7 +10,7 @@ use ottla_protocol::types::Offset;
 use super::{KeptRange, Log};
 use crate::error::StorageError;
 use crate::io::Disk;
-use crate::layout::{FileKind, FileName, FileState, ReplicaDirKind};
+use crate::layout::{FileKind, FileName, FileState, ReplicaDirKind, numbered_deleted_name};
 pub use crate::retention::RetentionReason;
 use crate::retention::{Candidate, Rules};
 use crate::trash::ERASED_TOPIC;
@@ -335,8 +335,17 @@ impl Log {
         unlink: &mut Unlink,
     ) -> Result<(), StorageError> {
         let live = FileName::live(offset, kind);
-        let deleted = FileName { state: FileState::Deleted, ..live }.in_dir(&self.dir);
+        let mut deleted = FileName { state: FileState::Deleted, ..live }.in_dir(&self.dir);
         let disk = Arc::clone(&self.disk);
+
+        // Each round of compaction replaces a segment of the same name. A rename onto the file of the last
+        // round would free all of its blocks on this thread.
+        let mut number = 1;
+        while kind == FileKind::Log && disk.exists(&deleted)? {
+            number += 1;
+            deleted = self.dir.join(numbered_deleted_name(offset, number));
+        }
+
         match disk.rename(&live.in_dir(&self.dir), &deleted) {
             Ok(()) => {
                 unlink.files.push(deleted);

@@ -11,7 +11,7 @@ use ottla_protocol::types::Offset;
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault};
 use crate::error::StorageError;
 use crate::io::{Disk, Entry, EntryKind, OpenMode};
-use crate::layout::{CorruptionMarker, FileKind, FileName, FileState};
+use crate::layout::{CorruptionMarker, FileKind, FileName, FileState, is_numbered_deleted_name};
 
 /// The live files of a replica's directory, by kind.
 #[derive(Debug, Default)]
@@ -31,6 +31,10 @@ pub(crate) fn clean_up_dir(
     entries: &[Entry],
 ) -> Result<SegmentFiles, StorageError> {
     let files = entries.iter().filter(|entry| entry.kind == EntryKind::File);
+    for entry in files.clone().filter(|entry| is_numbered_deleted_name(&entry.name)) {
+        disk.remove_file(&dir.join(&entry.name))?;
+    }
+
     let mut names: BTreeSet<FileName> = files.filter_map(|entry| FileName::parse(&entry.name)).collect_set();
     let before = names.len();
     // Unfinished compaction has changed nothing yet. A split writes all its parts as `.cleaned` and then

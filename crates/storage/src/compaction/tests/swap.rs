@@ -18,6 +18,32 @@ fn two_segments() -> Fixture {
 }
 
 #[test]
+fn second_round_does_not_rename_onto_deleted_segment_of_first() {
+    let mut log = two_segments();
+    let disk = log.disk.shared();
+    let dir = log.log().dir().to_path_buf();
+    let deleted_segments = || {
+        let names = disk.list(&dir).unwrap().into_iter().map(|entry| entry.name);
+        Vec::from_iter(names.filter(|name| name.starts_with("00000000000000000000.log.")))
+    };
+
+    // The rounds are not marked as finished, so each finds the same dirty section.
+    let mut unlinks = Vec::new();
+    for _ in 0..3 {
+        let mut cleaning = ready(&mut log);
+        unlinks.push(log.log().swap_in(&mut cleaning).unwrap());
+    }
+    let name = |suffix| format!("00000000000000000000.log.{suffix}");
+    assert_eq!(deleted_segments(), ["2.deleted", "3.deleted", "deleted"].map(name));
+
+    unlinks.remove(1).run(&*disk).unwrap();
+    assert_eq!(deleted_segments(), ["3.deleted", "deleted"].map(name));
+
+    crate::recovery::clean_up_dir(&*disk, &dir, &disk.list(&dir).unwrap()).unwrap();
+    assert_eq!(deleted_segments(), Vec::<String>::new());
+}
+
+#[test]
 fn each_slice_resumes_after_previous_slice() {
     let mut log = two_segments();
     let mut cleaning = {
