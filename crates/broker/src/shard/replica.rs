@@ -264,8 +264,9 @@ impl ReplicaManager {
             self.isr_changes.want(id);
         }
 
-        // This comes last, because a move and deferred work wait until no flush is in flight.
-        if partition.wants_background_flush() {
+        // Deferred work and the end of a move wait until no flush is in flight. On a slow disk, one
+        // background flush would follow the other, so they come last, and pause while a move ends.
+        if partition.wants_background_flush() && !self.moves.is_assigned(id) {
             self.logs.maybe_flush_in_background(cx, partition, id);
         }
     }

@@ -81,6 +81,7 @@ impl ReplicaManager {
                         self.next_checkpoint = self.next_checkpoint.min(now.mono + CHECKPOINT_AFTER_RECOVERY);
                     }
                     self.mark_changed(id);
+                    self.continue_repair_after_flush(cx, id, now);
                 }
             }
             Err(error) => {

@@ -73,6 +73,8 @@ pub(super) struct Repair {
     patches: Vec<Patch>,
     /// `true` if this round has rejected a patch or a gap that may undo a deletion.
     needs_recopy: bool,
+    /// `true` if the last step had patches or a recopy to apply, but the log was not free for that.
+    awaits_log: bool,
     /// The recopy in progress. No round runs meanwhile.
     recopying: Option<Recopying>,
     /// Number of recopies that have ended.
@@ -210,7 +212,16 @@ impl ReplicaManager {
                 // The copy in the other directory would mix the old segments with the new ones.
                 self.cancel_move(cx, id, None, now);
             }
-            Step::Complete | Step::Waiting => {}
+            Step::Complete => repair.awaits_log = true,
+            Step::Waiting => {}
+        }
+    }
+
+    /// Lets a repair take the log at the end of a flush. Under load the next flush starts in the same round,
+    /// so a repair that only retried by its timer would never find the log free.
+    pub(super) fn continue_repair_after_flush(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
+        if !cx.is_stopping && self.repairs.get(&id).is_some_and(|repair| repair.awaits_log) {
+            self.continue_repair(cx, id, now);
         }
     }
 
@@ -218,6 +229,7 @@ impl ReplicaManager {
         let Some(mut repair) = self.repairs.remove(&id) else { return };
         let Some(partition) = self.partitions.get_mut(&id).filter(|it| it.is_online()) else { return };
         repair.next_step = now.mono + BUSY_BACKOFF;
+        repair.awaits_log = false;
         let is_stalled = self.logs.dirs().get(partition.log_dir()).is_stalled;
         if is_stalled || partition.get_or_open_log(cx, now).is_err() {
             self.repairs.insert(id, repair);
@@ -259,6 +271,8 @@ impl ReplicaManager {
             repair.apply_patches(cx, partition, now);
             repair.next_step = next_round;
             self.events.push_back(ReplicaEvent::LogPatching(id));
+        } else {
+            repair.awaits_log = true;
         }
         self.repairs.insert(id, repair);
         // The next leader may discard records that are not committed, and has an irreparable range intact.
