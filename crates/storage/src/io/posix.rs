@@ -55,10 +55,8 @@ impl Disk for PosixDisk {
             OpenMode::Create => OFlags::RDWR | OFlags::CREATE,
             OpenMode::Truncate => OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC,
         };
-        let failed = |errno| StorageError::new(Operation::Open, path, errno);
-        let fd = open(path, flags).map_err(failed)?;
-        gradual_removal::protect(&fd).map_err(failed)?;
-
+        let fd = gradual_removal::open_protected(|| open(path, flags))
+            .map_err(|errno| StorageError::new(Operation::Open, path, errno))?;
         let path = path.into();
         let _open = OPEN_FILES.register();
         Ok(Arc::new(PosixFile { fd, _open, path, mode, is_readahead_disabled: AtomicBool::new(false) }))

@@ -29,18 +29,30 @@ use crate::io::Disk;
 /// at multiples of this size, which is a multiple of the size of any folio that a write or a read creates.
 const PIECE_SIZE: u64 = 8 << 20;
 
-/// If less than this part of a file system is free, a tenth, then freeing space is more urgent than latency.
-const FREE_SPACE_DIVISOR: u64 = 10;
+/// Files are freed at once if less than a fifth of the file system is free, and less than this number of
+/// bytes. Space is then more urgent than latency. The trash gives way only below both.
+const AMPLE_SPACE: u64 = 64 << 30;
 
-/// Protects a file that was just opened from being shortened, until `fd` is closed.
-///
-/// Errors: `NOENT` if the file was removed after its name was looked up. It may be shortened already.
-pub(super) fn protect(fd: &OwnedFd) -> Result<(), Errno> {
-    // This fails if a removal has the exclusive lock, which the next check detects. It also fails on a file
-    // system without locks, where no removal can get the exclusive lock either.
-    let _ = fs::flock(fd, FlockOperation::NonBlockingLockShared);
+/// Maximum number of times that a file is opened because it had no name afterwards.
+const OPEN_ATTEMPTS_MAX: u32 = 4;
 
-    if fs::fstat(fd)?.st_nlink == 0 { Err(Errno::NOENT) } else { Ok(()) }
+/// Calls `open`, and protects the file from being shortened until it is closed. Errors: those of `open`.
+pub(super) fn open_protected(mut open: impl FnMut() -> Result<OwnedFd, Errno>) -> Result<OwnedFd, Errno> {
+    let mut attempt = 1;
+    loop {
+        let fd = open()?;
+
+        // This fails if a removal has the exclusive lock, which the next check detects. It also fails on a
+        // file system without locks, where no removal can get the exclusive lock either.
+        let _ = fs::flock(&fd, FlockOperation::NonBlockingLockShared);
+
+        // A file that was removed since its name was looked up may be shortened already. The next attempt
+        // finds no file, or the one that has replaced it. Some file systems never report a link.
+        if fs::fstat(&fd)?.st_nlink > 0 || attempt == OPEN_ATTEMPTS_MAX {
+            return Ok(fd);
+        }
+        attempt += 1;
+    }
 }
 
 /// Implements [`Disk::remove_large_files`].
@@ -57,11 +69,12 @@ pub(super) fn remove_large_files(path: &Path) {
     }
 }
 
-/// Removes a regular file of more than one piece. Does nothing else.
+/// Removes a regular file that has one name and more than one piece. Does nothing else.
 fn maybe_remove_in_pieces(path: &Path) -> Result<(), Errno> {
     let stat = fs::lstat(path)?;
     let is_file = FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile;
-    if !is_file || stat.st_size.unsigned_abs() <= PIECE_SIZE || is_short_of_space(path) {
+    let is_large = stat.st_size.unsigned_abs() > PIECE_SIZE;
+    if !is_file || !is_large || stat.st_nlink != 1 || is_short_of_space(path) {
         return Ok(());
     }
 
@@ -92,7 +105,7 @@ fn shorten_if_unused(fd: &OwnedFd) -> Result<(), Errno> {
 }
 
 fn is_short_of_space(path: &Path) -> bool {
-    PosixDisk.space(path).is_ok_and(|space| space.usable < space.total / FREE_SPACE_DIVISOR)
+    PosixDisk.space(path).is_ok_and(|space| space.usable < (space.total / 5).min(AMPLE_SPACE))
 }
 
 #[cfg(test)]
@@ -163,13 +176,19 @@ mod tests {
     }
 
     #[test]
-    fn open_that_loses_race_with_removal_fails() {
+    fn open_that_loses_race_with_removal_finds_what_has_the_name_now() {
         let scratch = tempfile::tempdir().unwrap();
-        let (path, _observer) = large_file(scratch.path(), "a");
-        let late = open(&path, OFlags::RDONLY).unwrap();
+        for (is_replaced, expected) in [(false, Err(Errno::NOENT)), (true, Ok(SIZE))] {
+            let (path, _observer) = large_file(scratch.path(), "a");
+            let mut late = Some(open(&path, OFlags::RDONLY).unwrap());
+            remove(&path);
+            if is_replaced {
+                large_file(scratch.path(), "a");
+            }
 
-        remove(&path);
-        assert_eq!(protect(&late), Err(Errno::NOENT));
+            let opened = open_protected(|| late.take().map_or_else(|| open(&path, OFlags::RDONLY), Ok));
+            assert_eq!(opened.map(|fd| size_of(&fd.into())), expected);
+        }
     }
 
     #[test]
