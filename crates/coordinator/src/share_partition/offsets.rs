@@ -53,7 +53,8 @@ impl SharePartition {
         self.next_fetch_offset() != self.end_offset.next() || self.in_flight() < self.limits.in_flight_max
     }
 
-    /// Returns the time since `member` acquired or renewed its oldest lock, or `None` if it holds none.
+    /// Returns the time since `member` acquired or renewed its oldest lock, or `None` if it holds none. Also
+    /// `None` if the age is unknown, because the duration of locks was lowered since.
     #[must_use]
     pub fn oldest_lock_age(&self, member: &str, now: Monotonic) -> Option<Duration> {
         let runs = self.batches.values().flat_map(InFlightBatch::runs);
@@ -61,7 +62,7 @@ impl SharePartition {
             runs.filter(|run| run.state == RecordState::Acquired && run.holder.as_deref() == Some(member));
         let first_expiry = held.map(|run| run.locked_until).min()?;
 
-        Some(self.limits.lock_duration.saturating_sub(first_expiry.since(now)))
+        self.limits.lock_duration.checked_sub(first_expiry.since(now))
     }
 
     /// Returns the number of records from the start offset to the end offset, including completed ones.
