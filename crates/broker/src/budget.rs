@@ -57,8 +57,6 @@ pub struct BrokerBudgets {
     /// Number of reads from remote storage that are queued or running
     /// (`remote.log.reader.max.pending.tasks`).
     pub remote_reads: Budget,
-    /// Number of background flushes that are queued or running (docs/decisions/0089).
-    pub(crate) background_flushes: Budget,
     /// Number of share sessions (`group.share.max.share.sessions`).
     pub share_sessions: Budget,
     /// Memory available to the process. The default limits of the memory budgets derive from it.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::budget::Budget;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{DirectoryId, Offset, PartitionId, ProducerId, TopicPartition};
 use ottla_storage::journal::Journal;
@@ -134,6 +135,8 @@ pub struct BootedLogDir {
     pub trashed: Vec<TrashedDir>,
     /// The directory's journal, with the batches to replay; `None` if the directory is unusable.
     pub journal: Option<Arc<Journal>>,
+    /// Number of the directory's background flushes that are queued or running, on all shards.
+    pub background_flushes: Budget,
 }
 
 impl BootedLogDir {
@@ -152,6 +155,7 @@ impl BootedLogDir {
             missing: Vec::new(),
             trashed: Vec::new(),
             journal: None,
+            background_flushes: Budget::default(),
         }
     }
 }

@@ -395,6 +395,7 @@ impl BrokerHost {
             missing,
             trashed,
             journal,
+            background_flushes: ottla_protocol::budget::Budget::default(),
         }
     }
 

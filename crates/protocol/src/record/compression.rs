@@ -7,9 +7,9 @@
 //! | lz4 | frame of independent 64 KiB blocks, no checksums | blocks up to 4 MiB, linked blocks, checksums |
 //! | zstd | one frame | several frames, skippable frames, windows up to 128 MiB |
 //!
-//! Compressed input is untrusted. Decompression is streamed and has a size limit. Its time and its memory
-//! depend on what the input contains, and not on the block size or the window that it declares
-//! (docs/decisions/0090).
+//! Compressed input is untrusted. Decompression is streamed and has a size limit. Its time and the memory
+//! that it touches depend on what the input contains, and not on the block size or the window that it
+//! declares (docs/decisions/0090).
 
 mod cache;
 mod gzip;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ottla_metadata::config::{BrokerConfig, ConfigLayers};
 use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::budget::Budget;
 use ottla_protocol::collect::CollectTree;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::{Now, Timestamp};
@@ -460,6 +461,7 @@ pub(in crate::node) fn take_inventory(
         missing,
         trashed,
         journal: Some(Arc::new(journal)),
+        background_flushes: Budget::default(),
     };
     Ok(Inventory { booted, checkpoints, to_remove })
 }

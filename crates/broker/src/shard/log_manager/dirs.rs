@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_metadata::disk_space;
+use ottla_protocol::budget::Budget;
 use ottla_protocol::types::{DirectoryId, Offset, TopicId};
 use ottla_storage::io::{Disk, DiskSpace, StorageError};
 use ottla_storage::journal::Journal;
@@ -40,6 +41,8 @@ pub struct LogDirState {
     pub is_copy: bool,
     /// The journal that all shards share; `None` if the directory was offline at startup.
     pub journal: Option<Arc<Journal>>,
+    /// See [`BootedLogDir::background_flushes`].
+    pub background_flushes: Budget,
     /// Number of replicas in the directory.
     pub replica_count: usize,
 }
@@ -111,6 +114,7 @@ impl LogDirs {
                 may_have_lost_writes: dir.may_have_lost_writes,
                 is_copy: dir.is_copy,
                 journal: dir.journal.clone(),
+                background_flushes: dir.background_flushes.clone(),
                 replica_count: 0,
             });
             let found = |replica: &ReplicaDir| FoundReplica {
@@ -347,6 +351,7 @@ mod tests {
             missing: Vec::new(),
             trashed: Vec::new(),
             journal: None,
+            background_flushes: Budget::default(),
         };
         let mut dirs = LogDirs::new(&(0..replicas.len()).map(dir).collect::<Vec<_>>());
         for (dir_index, count) in replicas.iter().enumerate() {

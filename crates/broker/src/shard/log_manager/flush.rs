@@ -19,8 +19,8 @@ use crate::shard::rpc::ShardEffect;
 /// Size in bytes from which a commit takes no further log. It bounds the commit's memory and duration.
 const COMMIT_SIZE_MAX: usize = 4 << 20;
 
-/// Maximum number of background flushes of a node at a time. A log directory has twice as many threads for
-/// flushes, so one that an acknowledgment waits for does not queue behind them.
+/// Maximum number of background flushes of a log directory at a time. It has twice as many threads for
+/// flushes, so a required flush of another log does not queue behind them.
 const BACKGROUND_FLUSHES_MAX: usize = 8;
 
 /// The flushes of a shard's logs.
@@ -82,8 +82,8 @@ impl LogManager {
         self.start_flush(cx, partition, id, None);
     }
 
-    /// Starts a flush that only steadies the latency, unless the node has enough of them running. In that
-    /// case the partition's next append tries again. The partition must have no flush in flight.
+    /// Starts a flush that only steadies the latency, unless the directory has enough of them running. In
+    /// that case the partition's next append tries again. The partition must have no flush in flight.
     pub(crate) fn maybe_flush_in_background(
         &mut self,
         cx: &mut ShardContext,
@@ -93,7 +93,9 @@ impl LogManager {
         if cx.is_stopping || self.flushes.orphaned.contains(&id) {
             return;
         }
-        if let Some(permit) = cx.budgets.background_flushes.try_reserve(1, BACKGROUND_FLUSHES_MAX) {
+
+        let budget = &self.log_dirs.get(partition.log_dir()).background_flushes;
+        if let Some(permit) = budget.try_reserve(1, BACKGROUND_FLUSHES_MAX) {
             self.start_flush(cx, partition, id, Some(permit));
         }
     }

@@ -1,4 +1,4 @@
-//! The flushes of busy logs that no acknowledgment waits for (docs/decisions/0089).
+//! The flushes of busy logs that no request requires (docs/decisions/0089).
 
 use ottla_broker::shard::job::Job;
 use ottla_broker::testkit::metadata::{ORDERS, Topic};
@@ -57,7 +57,7 @@ fn busy_log_is_flushed_every_few_megabytes() {
 }
 
 #[test]
-fn node_has_at_most_eight_background_flushes() {
+fn directory_has_at_most_eight_background_flushes() {
     let topic = Topic { partitions: 10, ..ORDERS };
     let mut host = start(topic);
     for partition in 0..topic.partitions {

@@ -58,6 +58,7 @@ fn start_shard(id: ShardId, authorizer: Option<&str>) -> Shard {
         missing: Vec::new(),
         trashed: Vec::new(),
         journal: None,
+        background_flushes: ottla_protocol::budget::Budget::default(),
     };
     let configs = [
         ("node.id", "1"),
