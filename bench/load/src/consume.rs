@@ -60,6 +60,25 @@ pub fn run(arguments: &Arguments) -> Outcome {
     Ok(report.finish())
 }
 
+/// Runs `capture`, and reports the number of records and of bytes in the batch.
+pub fn capture(arguments: &Arguments) -> Outcome {
+    let stream = TcpStream::connect(arguments.text("broker")?)?;
+    let mut consumer = Consumer { stream, topic: arguments.text("topic")?, response: Vec::new() };
+
+    // A limit of one byte returns exactly one batch.
+    let Fetched { error, records, batches_size, .. } = consumer.fetch(arguments.number("offset")?, 1)?;
+    if records == 0 {
+        return Err(format!("no batch has the offset: error {error}").into());
+    }
+
+    // A producer sends the base offset 0. The CRC does not cover it.
+    let start = consumer.response.len() - batches_size;
+    let batch = &mut consumer.response[start..];
+    batch[..8].fill(0);
+    std::fs::write(arguments.text("file")?, batch)?;
+    Ok(format!("{{\"records\":{records},\"bytes\":{batches_size}}}"))
+}
+
 struct Consumer<'a> {
     stream: TcpStream,
     topic: &'a str,

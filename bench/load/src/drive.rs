@@ -84,8 +84,11 @@ pub fn run(command: &str, arguments: &Arguments) -> Outcome {
         started: Instant::now(),
         idle: VecDeque::new(),
     };
-    let batch =
-        if mode == Mode::Produce { wire::batch(records, arguments.number("size")?) } else { Vec::new() };
+    let batch = match (mode, arguments.text("batch")) {
+        (Mode::Produce, Ok(path)) => std::fs::read(path)?,
+        (Mode::Produce, Err(_)) => wire::batch(records, arguments.number("size")?),
+        _ => Vec::new(),
+    };
     let acks: i16 = if mode == Mode::Produce { arguments.number("acks")? } else { 1 };
     if acks == 0 {
         return Err("acks=0 has no responses to measure".into());
@@ -110,6 +113,7 @@ pub fn run(command: &str, arguments: &Arguments) -> Outcome {
     let mut report = Report::start(&arguments.list("pid")?);
     run.started = Instant::now();
     run.run_to_completion(&mut open, &mut report)?;
+    report.maybe_save_latencies(arguments)?;
     if report.errors > 0 { Err(report.finish().into()) } else { Ok(report.finish()) }
 }
 
@@ -247,7 +251,7 @@ impl Run {
         let mut at_end = false;
         let bytes = connection.read(|next_offset, response, due| {
             responses += 1;
-            report.record_latency(due.elapsed());
+            report.record_timed_latency(due, due.elapsed());
             let error = match mode {
                 Mode::Api => response.first_chunk::<2>().map(|code| i16::from_be_bytes(*code)),
                 Mode::Produce => wire::produce_error(response),

@@ -3,6 +3,7 @@
 //! and checks responses only for errors. It also measures the machine's own limits for comparison. Every run
 //! prints one line of JSON.
 
+mod appends;
 mod arguments;
 mod clients;
 mod connection;
@@ -30,16 +31,20 @@ type Outcome = Result<String, Box<dyn std::error::Error>>;
 const USAGE: &str = "\
 ottla-load produce  --broker HOST:PORT --topic T --partitions P --connections C --depth D --requests N --records R
                     --size BYTES --acks A [--each K partitions per request] [--rate REQUESTS/S] [--pid BROKER]
+                    [--batch FILE] sends the batch that `capture` has saved, in place of one of --size bytes
+                    [--latencies FILE] saves the due time and the latency of each request
 ottla-load fetch    --broker HOST:PORT --topic T --partitions P --connections C --max-bytes B [--rate FETCHES/S] [--pid BROKER]
 ottla-load api      --broker HOST:PORT --connections C --depth D --requests N [--rate REQUESTS/S] [--pid BROKER]
                     these three also take [--tls-ca PEM_FILE], to connect with TLS, and [--seconds S], to end
                     after that time at the latest, not counting an unmeasured [--lead-in SECONDS]
 ottla-load probe    --broker HOST:PORT --topic T --operation produce|tail|offset|time --requests N --pid BROKER
                     [--connections C] [--partitions P] [--each K] [--records R] [--first-timestamp MS]
-                    [--timestamp-step MS] [--segments S] [--distance SEGMENTS]
+                    [--timestamp-step MS] [--segments S] [--distance SEGMENTS] [--batch FILE]
                     measure one request at a time; `offset` and `time` seek in a log that `fill` has written
 ottla-load consume  --broker HOST:PORT --topic T --end OFFSET [--seconds S] [--pid BROKER]
                     read and count every offset of partition 0 below the end, once or repeatedly for that time
+ottla-load capture  --broker HOST:PORT --topic T --offset O --file F
+                    save the batch of partition 0 that has the offset, as its producer has sent it
 ottla-load cpu      --pid BROKER --seconds S
                     measure the broker's CPU time without sending requests
 ottla-load clients  --broker HOST:PORT --topic T --partitions P --each K --seconds S --pid BROKER [--parked C]
@@ -64,6 +69,8 @@ ottla-load failover --broker HOST:PORT --pid BROKER --topic T --partitions P
                     kill the active controller's node, and measure the longest time without an acknowledgment
 ottla-load syncs    --file F --in-flight N --size B --seconds S
                     measure how many requests of B bytes the disk can sync per second, with N in flight
+ottla-load appends  --file F --writers N --rate WRITES/S --size B --seconds S [--latencies FILE]
+                    measure the latency of N threads that each append to files of 1 GiB, and never sync
 ottla-load exchange --file F --connections C --depth D --requests N --request-bytes B [--written 1]
                     [--response-bytes B]
                     measure a minimal server that optionally checksums requests and writes them to the file,
@@ -92,6 +99,8 @@ fn run(command: &str, arguments: &Arguments) -> Outcome {
         "produce" | "fetch" | "api" => drive::run(command, arguments),
         "probe" => probe::run(arguments),
         "consume" => consume::run(arguments),
+        "capture" => consume::capture(arguments),
+        "appends" => appends::run(arguments),
         "cpu" => probe::cpu(arguments),
         "clients" => clients::run(arguments),
         "idle" => clients::idle(arguments),

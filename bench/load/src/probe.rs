@@ -81,7 +81,10 @@ impl<'a> Operation<'a> {
         let topic = arguments.text("topic")?;
         let kind = match arguments.text("operation")? {
             "produce" => Kind::Produce {
-                batch: wire::batch(arguments.number_or("records", 1)?, 100),
+                batch: match arguments.text("batch") {
+                    Ok(path) => std::fs::read(path)?,
+                    Err(_) => wire::batch(arguments.number_or("records", 1)?, 100),
+                },
                 step: arguments.number_or("timestamp-step", 0)?,
             },
             "tail" => {

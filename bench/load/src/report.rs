@@ -3,6 +3,8 @@
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
+use crate::arguments::Arguments;
+
 /// Returns the user and system CPU time of a process in seconds, or 0 for pid 0.
 pub fn cpu_seconds(pid: u32) -> f64 {
     let Ok(text) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else { return 0.0 };
@@ -19,7 +21,10 @@ pub struct Report {
     pids: Vec<u32>,
     broker_cpu_before: f64,
     own_cpu_before: f64,
+    /// In microseconds.
     latencies: Vec<u32>,
+    /// For each of `latencies`, the milliseconds from `started` to its due time. Empty if those are unknown.
+    due_times: Vec<u32>,
     /// Bytes on the wire: sent for produce, received for fetch.
     pub bytes: u64,
     /// Records sent or read.
@@ -37,6 +42,7 @@ impl Report {
             broker_cpu_before: pids.iter().copied().map(cpu_seconds).sum(),
             own_cpu_before: cpu_seconds(std::process::id()),
             latencies: Vec::with_capacity(1 << 20),
+            due_times: Vec::with_capacity(1 << 20),
             bytes: 0,
             records: 0,
             errors: 0,
@@ -51,6 +57,25 @@ impl Report {
     /// Records the time from a request's send time, or due time, to its response.
     pub fn record_latency(&mut self, latency: Duration) {
         self.latencies.push(u32::try_from(latency.as_micros()).unwrap_or(u32::MAX));
+    }
+
+    /// Like [`Self::record_latency`], for a run that saves its latencies. A request that was due before the
+    /// start counts as due at the start.
+    pub fn record_timed_latency(&mut self, due: Instant, latency: Duration) {
+        self.due_times.push(due.saturating_duration_since(self.started).as_millis() as u32);
+        self.record_latency(latency);
+    }
+
+    /// Writes the file `--latencies`, if there is that option. Each line has the due time of a request in
+    /// milliseconds, and its latency in microseconds. Call it before any percentile, which sorts them.
+    pub fn maybe_save_latencies(&self, arguments: &Arguments) -> std::io::Result<()> {
+        let Ok(path) = arguments.text("latencies") else { return Ok(()) };
+
+        let mut text = String::new();
+        for (due_ms, latency_us) in self.due_times.iter().zip(&self.latencies) {
+            let _ = writeln!(text, "{due_ms} {latency_us}");
+        }
+        std::fs::write(path, text)
     }
 
     /// Returns the latency in milliseconds that `share` of the requests do not exceed, or 0 without requests.

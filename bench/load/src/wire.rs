@@ -173,6 +173,8 @@ pub struct Fetched {
     pub next_offset: Option<i64>,
     /// Number of records in the complete batches.
     pub records: u64,
+    /// Number of bytes of all batches. They end the response.
+    pub batches_size: usize,
 }
 
 /// Decodes a Fetch response for one partition. It reads only the batch headers.
@@ -214,7 +216,7 @@ fn decode_fetched(response: &[u8], added: [usize; 3]) -> Option<Fetched> {
         records += header.i32()? as u64;
         rest = &rest[length..];
     }
-    Some(Fetched { error, high_watermark, next_offset, records })
+    Some(Fetched { error, high_watermark, next_offset, records, batches_size: size })
 }
 
 /// Builds a ListOffsets request for one partition.
