@@ -6,6 +6,7 @@
 
 mod artemis;
 mod broker;
+mod clients;
 mod compare;
 mod connections;
 mod failover;
@@ -16,6 +17,7 @@ mod machine;
 mod mirror;
 mod network;
 mod partitions;
+mod production;
 mod queues;
 mod report;
 mod run;
@@ -23,6 +25,7 @@ mod schemas;
 mod segments;
 mod shards;
 mod start;
+mod sustained;
 mod throughput;
 mod tiered;
 mod trash;
@@ -57,6 +60,12 @@ const SUITES: &[Suite] = &[
     Suite { name: "plaintext", title: "One node, other loads", run: throughput::plaintext },
     Suite { name: "tls", title: "One node with TLS", run: throughput::tls },
     Suite { name: "cluster", title: "Three nodes", run: throughput::cluster },
+    Suite { name: "sustained", title: "Ten minutes of load on three nodes", run: sustained::run },
+    Suite {
+        name: "production",
+        title: "Compression, compaction, commits and share groups",
+        run: production::run,
+    },
     Suite { name: "failover", title: "Failover", run: failover::run },
     Suite { name: "start", title: "Start-up and idle memory", run: start::run },
     Suite { name: "artemis", title: "Comparison with ActiveMQ Artemis", run: artemis::run },
@@ -83,7 +92,7 @@ pub struct Options {
     /// Brokers to compare, comma-separated.
     #[arg(long, value_delimiter = ',', default_value = "ottla,kafka")]
     kinds: Vec<Kind>,
-    /// Number of measured rounds of each case.
+    /// Number of measured rounds of each case. The suite `sustained` always has one.
     #[arg(long, default_value_t = REPETITIONS, value_parser = clap::value_parser!(u32).range(1..))]
     repetitions: u32,
     /// Factor for each case's size or duration: 0.05 gives a quick check.
@@ -102,6 +111,13 @@ pub struct Options {
     /// Put the sections of the completed suites into bench/RESULTS.md, and keep its other sections.
     #[arg(long)]
     publish: bool,
+    /// Measure the build of `cargo run --release`. It compiles faster than that of the archives and images,
+    /// because it has no link-time optimization.
+    #[arg(long)]
+    release: bool,
+    /// An earlier Ottla binary, which the suites `sustained` and `production` measure too.
+    #[arg(long, value_name = "BINARY")]
+    baseline: Option<PathBuf>,
     /// First of the 200 ports that the brokers may use.
     #[arg(long, default_value_t = 24_000)]
     port: u16,
@@ -176,7 +192,7 @@ impl<'a> Bench<'a> {
     fn new(options: &'a Options) -> anyhow::Result<Self> {
         let ottla = match env::var_os("OTTLA_BIN") {
             Some(path) => fs::canonicalize(path).context("cannot find $OTTLA_BIN")?,
-            None => crate::optimized::build_broker("dist")?,
+            None => crate::optimized::build_broker(if options.release { "release" } else { "dist" })?,
         };
         let dir = crate::root().join(format!("bench/.cache/data-{}", options.port));
         if dir.exists() {

@@ -19,13 +19,14 @@ struct Row {
     source: [&'static str; 3],
 }
 
-/// The rows do not depend on the results. The third is the load of one node on which Ottla loses the most.
+/// The rows do not depend on the results. The third is the load of one node on which Ottla loses the most. No
+/// row has the throughput of three nodes, because on a small machine three JVMs starve each other.
 const ROWS: [Row; 6] = [
     Row {
-        title: "Produce to three nodes",
-        detail: "Kafka's Java producer, acks=all",
+        title: "Produce to one node",
+        detail: "Kafka's Java producer, acks=1",
         unit: "MB/s",
-        source: ["Three nodes", "Java producer, acks=all", "MB/s"],
+        source: ["One node, other loads", "Java producer, acks=1", "MB/s"],
     },
     Row {
         title: "Fetch from one node",
@@ -34,16 +35,16 @@ const ROWS: [Row; 6] = [
         source: ["One node, other loads", "fetch of 64 KB batches", "MB/s"],
     },
     Row {
-        title: "Produce to one node",
-        detail: "64 KB batches, acks=all; only Ottla syncs",
+        title: "Produce with acks=all",
+        detail: "one node, 64 KB batches; only Ottla syncs",
         unit: "MB/s",
         source: ["One node, acks=all", "64 KB batches", "MB/s"],
     },
     Row {
         title: "CPU time per GB",
-        detail: "three nodes, Kafka's Java producer",
+        detail: "one node, Kafka's Java producer, acks=1",
         unit: "s",
-        source: ["Three nodes", "Java producer, acks=all", "CPU s/GB"],
+        source: ["One node, other loads", "Java producer, acks=1", "CPU s/GB"],
     },
     Row {
         title: "Memory",

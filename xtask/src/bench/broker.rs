@@ -27,6 +27,17 @@ const PORT_RANGE_COUNT: u16 = 50;
 /// The name of the gauge with the longest recent step of each shard.
 pub const LONGEST_STEP_METRIC: &str = "ottla_shard_longest_step_seconds";
 
+/// The configs with which a single node can have coordinators. Kafka's defaults need three brokers.
+pub const ONE_REPLICA: [&str; 5] = [
+    "offsets.topic.replication.factor=1",
+    "transaction.state.log.replication.factor=1",
+    "transaction.state.log.min.isr=1",
+    "share.coordinator.state.topic.replication.factor=1",
+    "share.coordinator.state.topic.min.isr=1",
+];
+/// The name of the program that `--baseline` adds.
+pub const BASELINE: &str = "Ottla before";
+
 /// The JVM options of Kafka's `kafka-server-start.sh` and `kafka-run-class.sh`, without JMX and the GC log.
 const KAFKA_JVM_OPTIONS: &str = "-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
     -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent -XX:MaxInlineLevel=15 \
@@ -47,7 +58,44 @@ impl fmt::Display for Kind {
     }
 }
 
+/// A program that a suite measures.
+pub struct Program {
+    /// The name in the results.
+    pub name: String,
+    /// The implementation.
+    pub kind: Kind,
+    /// The binary, if it is Ottla.
+    ottla: PathBuf,
+}
+
 impl Bench<'_> {
+    /// Returns the brokers of `--kinds`, and the binary of `--baseline`. Errors: that binary does not exist.
+    pub fn programs(&self) -> anyhow::Result<Vec<Program>> {
+        let of_kind = |&kind: &Kind| Program { name: kind.to_string(), kind, ottla: self.ottla.clone() };
+        let mut programs: Vec<_> = self.options.kinds.iter().map(of_kind).collect();
+
+        if let Some(path) = &self.options.baseline {
+            let ottla = fs::canonicalize(path).context("cannot find the binary of --baseline")?;
+            programs.push(Program { name: BASELINE.to_owned(), kind: Kind::Ottla, ottla });
+        }
+        Ok(programs)
+    }
+
+    /// Starts `count` nodes of a program on empty directories, with additional `key=value` configs.
+    pub fn start(&self, program: &Program, count: usize, configs: &[&str]) -> anyhow::Result<Vec<Broker>> {
+        let mut nodes = self.nodes(program.kind, count, configs)?;
+        for node in &mut nodes {
+            node.ottla.clone_from(&program.ottla);
+            // The steps of the baseline must not count as this checkout's.
+            if program.name == BASELINE {
+                node.longest_step = Arc::default();
+            }
+        }
+
+        start_all(&mut nodes)?;
+        Ok(nodes)
+    }
+
     /// Starts a single node on an empty directory, with additional `key=value` configs.
     pub fn broker(&self, kind: Kind, configs: &[&str]) -> anyhow::Result<Broker> {
         let mut broker = self.nodes(kind, 1, configs)?.remove(0);
@@ -190,6 +238,18 @@ impl Broker {
     /// Sends a signal to the process.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         Ok(kill_process(Pid::from_child(self.process.as_ref().context("the node is not running")?), signal)?)
+    }
+
+    /// Returns the paths of the segments of a topic's partition 0, oldest first.
+    pub fn segments(&self, topic: &str) -> anyhow::Result<Vec<PathBuf>> {
+        let mut paths = Vec::new();
+        for entry in fs::read_dir(self.dir.join(format!("data/{topic}-0")))? {
+            paths.push(entry?.path());
+        }
+
+        paths.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+        paths.sort();
+        Ok(paths)
     }
 
     /// Returns the process ID, or 0 if the node is not running.

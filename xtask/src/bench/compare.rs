@@ -8,7 +8,7 @@ use std::time::Instant;
 use super::Bench;
 use super::broker::{self, Kind};
 use super::figures::{Figures, Median};
-use super::report::Report;
+use super::report::{Report, short};
 
 /// A JVM counts as warm once its rate has stopped rising, and its compiler threads are busy for less than
 /// this share of a round.
@@ -126,6 +126,19 @@ pub fn measure<T>(
         }
     }
     Ok(Medians { rounds: rounds.into_iter().map(|(one, all)| (one.name.clone(), all)).collect(), is_steady })
+}
+
+/// Returns the paragraph on Kafka's warm-up in a suite. `rising` has the quoted names of the cases that were
+/// not steady, and `jit_share_max` is the highest `jit_share` of any case.
+pub fn describe_warm_up(rising: &[String], jit_share_max: f64) -> String {
+    let steady = match rising.is_empty() {
+        true => "was steady after every warm-up".to_owned(),
+        false => format!("was still rising after the warm-up of {}", rising.join(" and ")),
+    };
+    let percent = short(jit_share_max * 100.0);
+    format!(
+        "Kafka's rate {steady}.\nIn its least warm case, its JIT compiler used {percent} % of a core per node."
+    )
 }
 
 /// Returns the CPU time of a HotSpot JVM's compiler threads, in seconds.

@@ -1,17 +1,16 @@
-//! `cargo xtask instructions`: fails if a request of the suite `shards` needs more instructions than
-//! recorded.
+//! `cargo xtask instructions`: fails if a request of the suite `shards`, a compressed batch or compaction
+//! needs more instructions than recorded.
 //!
 //! The counts depend on the compiler, the C library and the architecture. Record them again after a change of
 //! those, or of the code if the cost is worth it.
 
-use std::fmt::Write as _;
 use std::fs;
 
 use anyhow::{Context, ensure};
 
 use super::broker::Kind;
 use super::shards::{Node, SHARD_COUNTS};
-use super::{Bench, REPETITIONS};
+use super::{Bench, REPETITIONS, production};
 
 const RECORDED: &str = "bench/instructions.tsv";
 /// The rise over a recorded count that fails the check, in percent.
@@ -34,25 +33,45 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     let repetitions = REPETITIONS;
     let scale = 1.0;
     let port = 24_200;
-    let bench_options =
-        super::Options { suites, kinds, repetitions, scale, only, name, resume, publish, port };
+    let bench_options = super::Options {
+        suites,
+        kinds,
+        repetitions,
+        scale,
+        only,
+        name,
+        resume,
+        publish,
+        release: false,
+        baseline: None,
+        port,
+    };
     let bench = Bench::new(&bench_options)?;
     let mut measured = "request\tshards\tinstructions\n".to_owned();
     for shard_count in SHARD_COUNTS {
         let rounds = (0..repetitions).map(|_| Node::start(&bench, shard_count)?.count_instructions());
-        let rounds = rounds.collect::<anyhow::Result<Vec<_>>>()?;
-        for (index, (name, _)) in rounds[0].iter().enumerate() {
-            // Timers only add to a count, and more so on a slow machine.
-            let lowest = rounds.iter().map(|round| round[index].1).fold(f64::NAN, f64::min);
-            writeln!(measured, "{name}\t{shard_count}\t{lowest:.0}")?;
-        }
+        measured += &lowest_counts(shard_count, &rounds.collect::<anyhow::Result<Vec<_>>>()?);
     }
+
+    let rounds = (0..repetitions).map(|_| production::count_instructions(&bench));
+    measured += &lowest_counts(1, &rounds.collect::<anyhow::Result<Vec<_>>>()?);
+
     let path = crate::root().join(RECORDED);
     if options.record {
         print!("{measured}");
         return Ok(fs::write(path, measured)?);
     }
     check(&measured, &fs::read_to_string(path)?)
+}
+
+/// Returns a line for each case with its lowest count, because timers only add to a count, and more so on a
+/// slow machine. Every round has the same cases in the same order.
+fn lowest_counts(shard_count: u32, rounds: &[Vec<(&'static str, f64)>]) -> String {
+    let line = |(index, (name, _)): (usize, &(&str, f64))| {
+        let lowest = rounds.iter().map(|round| round[index].1).fold(f64::NAN, f64::min);
+        format!("{name}\t{shard_count}\t{lowest:.0}\n")
+    };
+    rounds[0].iter().enumerate().map(line).collect()
 }
 
 /// Prints each count beside the recorded one. Errors: one has risen too much, or is not recorded.

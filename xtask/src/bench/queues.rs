@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 
 use super::artemis::Java;
-use super::broker::Kind;
+use super::broker::{Kind, ONE_REPLICA};
 use super::compare::{self, Contestant};
 use super::figures::{Figures, Median};
 use super::report::{Cell, Report};
@@ -16,14 +16,6 @@ use super::{Bench, machine};
 
 const OTTLA: &str = "Ottla";
 const ARTEMIS: &str = "ActiveMQ Artemis";
-/// Kafka's defaults for the internal topics need three brokers.
-const ONE_REPLICA: [&str; 5] = [
-    "offsets.topic.replication.factor=1",
-    "transaction.state.log.replication.factor=1",
-    "transaction.state.log.min.isr=1",
-    "share.coordinator.state.topic.replication.factor=1",
-    "share.coordinator.state.topic.min.isr=1",
-];
 const RELEASE_RATE: u64 = 10_000;
 const PENDING_COUNT: u64 = 10_000_000;
 const ROUND_SECONDS: f64 = 4.0;

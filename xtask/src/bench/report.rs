@@ -109,6 +109,14 @@ impl Report {
         self.save();
     }
 
+    /// Adds a picture, which is saved beside the section. A suite has at most one.
+    pub fn picture(&mut self, description: &str, svg: &str) -> anyhow::Result<()> {
+        let path = self.path.with_extension("svg");
+        fs::write(&path, svg)?;
+        self.text(&format!("![{description}]({})", path.file_name().unwrap_or_default().display()));
+        Ok(())
+    }
+
     /// Starts a table. The first column holds the labels of the rows.
     pub fn table(&mut self, columns: &[&str]) {
         self.pending_header = format!("\n| {} |\n|{}\n", columns.join(" | "), "---|".repeat(columns.len()));

@@ -5,6 +5,7 @@
 //!     crates                  the Git tree ID of the measured code
 //!     machine.md              the machine and the programs
 //!     SUITE.md, SUITE.log     a suite's section, and the figures of each round
+//!     SUITE.svg               a suite's picture, if it has one; published with its section
 //!     SUITE.complete          exists if all standard cases of the suite succeeded
 //!     RESULTS.md, chart.svg   copied to bench/ once all suites are complete; see `Publish`
 //! ```
@@ -110,7 +111,7 @@ impl Run {
 
     /// Discards the run's results of a suite, and returns a new report for it.
     pub fn begin(&self, suite: &Suite) -> anyhow::Result<Report> {
-        for path in ["complete", "md", "log"].map(|extension| self.path(suite.name, extension)) {
+        for path in ["complete", "md", "log", "svg"].map(|extension| self.path(suite.name, extension)) {
             if path.exists() {
                 fs::remove_file(path)?;
             }
@@ -137,14 +138,27 @@ impl Run {
         write_page_and_chart(&self.dir, &page)?;
         let missing: Vec<_> = SUITES.iter().filter(|s| !self.has_completed(s)).map(|s| s.name).collect();
         if missing.is_empty() {
+            self.publish_pictures(published)?;
             write_page_and_chart(published, &page)
         } else if publish == Publish::Sections {
+            self.publish_pictures(published)?;
             let old = fs::read_to_string(published.join("RESULTS.md"))?;
             write_page_and_chart(published, &self.updated_page(&old, &machine)?)
         } else {
             println!("bench/RESULTS.md is unchanged: no complete standard run of {}", missing.join(", "));
             Ok(())
         }
+    }
+
+    /// Copies the pictures of the completed suites to `published`.
+    fn publish_pictures(&self, published: &Path) -> anyhow::Result<()> {
+        for suite in SUITES.iter().filter(|suite| self.has_completed(suite)) {
+            let picture = self.path(suite.name, "svg");
+            if picture.exists() {
+                fs::copy(picture, published.join(suite.name).with_extension("svg"))?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the page `old` with the sections of the completed suites. Such a section ends with `machine`
@@ -232,7 +246,13 @@ fn origin(options: &Options) -> String {
     let changes = if is_clean { "" } else { " with uncommitted changes" };
     let experiment =
         if options.is_experiment() { " **It is an experiment, not the standard run.**" } else { "" };
-    format!("Measured on {date}, at commit `{commit}`{changes}.{experiment}")
+    let scale = if options.scale == 1.0 {
+        String::new()
+    } else {
+        format!(" All sizes and durations below are scaled by {}.", options.scale)
+    };
+    let build = if options.release { ", without link-time optimization" } else { "" };
+    format!("Measured on {date}, at commit `{commit}`{changes}{build}.{experiment}{scale}")
 }
 
 /// Returns the figures of Ottla and Kafka in a page, or `None` if it lacks one of them.

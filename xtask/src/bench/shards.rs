@@ -148,10 +148,7 @@ impl<'a> Node<'a> {
 
     /// Restarts the node under Callgrind, and returns the name and the instructions of each case.
     pub fn count_instructions(&mut self) -> anyhow::Result<Vec<(&'static str, f64)>> {
-        self.broker.stop()?;
-        let output = format!("--callgrind-out-file={}", self.broker.dir.join("callgrind").display());
-        self.broker.wrapper = vec!["valgrind".to_owned(), "--tool=callgrind".to_owned(), output];
-        self.broker.start()?;
+        restart_under_callgrind(&mut self.broker)?;
         // Open the logs, and let the allocator's caches fill.
         self.probe(&CASES[0], WIDTH * WIDTH)?;
         let count = |case: &Case| {
@@ -188,8 +185,16 @@ fn counters(broker: &Broker) -> anyhow::Result<[f64; 2]> {
     Ok([sum("ottla_shard_messages_total")?, sum("ottla_shard_copied_bytes_total")?])
 }
 
+/// Stops a node, and starts it under Callgrind.
+pub(super) fn restart_under_callgrind(broker: &mut Broker) -> anyhow::Result<()> {
+    broker.stop()?;
+    let output = format!("--callgrind-out-file={}", broker.dir.join("callgrind").display());
+    broker.wrapper = vec!["valgrind".to_owned(), "--tool=callgrind".to_owned(), output];
+    broker.start()
+}
+
 /// Returns the instructions that a node under Callgrind has executed since the last call.
-fn take_instructions(broker: &Broker) -> anyhow::Result<f64> {
+pub(super) fn take_instructions(broker: &Broker) -> anyhow::Result<f64> {
     let mut vgdb = Command::new("vgdb");
     let output =
         vgdb.args([&format!("--pid={}", broker.pid()), "dump"]).output().context("cannot run vgdb")?;

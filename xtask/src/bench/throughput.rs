@@ -3,9 +3,9 @@
 
 use super::Bench;
 use super::broker::{self, Kind};
-use super::compare::Medians;
+use super::compare::{self, Medians};
 use super::figures::Median;
-use super::report::{Cell, Goal, Report, short};
+use super::report::{Cell, Goal, Report};
 use super::workload::{Acks, Case, Load, Setup, Shape, Testbed};
 
 const BATCHES_16_KB: Shape =
@@ -160,14 +160,7 @@ fn run(bench: &Bench<'_>, report: &mut Report, setup: Setup, cases: &[Case]) -> 
     report.table(&["after all loads", "MB"]);
     report.row("resident memory of a node", &[Cell::costs(rss_mb(Kind::Ottla)?, rss_mb(Kind::Kafka)?)]);
     if testbed.nodes(Kind::Kafka).is_some() {
-        let steady = match rising.is_empty() {
-            true => "was steady after every warm-up".to_owned(),
-            false => format!("was still rising after the warm-up of {}", rising.join(" and ")),
-        };
-        let percent = short(jit_share * 100.0);
-        report.text(&format!(
-            "Kafka's rate {steady}.\nIn its least warm case, its JIT compiler used {percent} % of a core per node."
-        ));
+        report.text(&compare::describe_warm_up(&rising, jit_share));
     }
     Ok(())
 }

@@ -315,7 +315,7 @@ fn producer_summary(printed: &str, count: u64) -> Option<Figures> {
 }
 
 /// Waits until no node has a directory of the topic, under its own name or renamed for deletion.
-fn wait_for_deletion(nodes: &[Broker], topic: &str) -> anyhow::Result<()> {
+pub fn wait_for_deletion(nodes: &[Broker], topic: &str) -> anyhow::Result<()> {
     let prefix = format!("{topic}-");
     let started = Instant::now();
     for node in nodes {
