@@ -44,6 +44,8 @@ pub(super) struct ZstdReader<'a> {
     decoder: Option<Decoder<'static>>,
     /// Whether the decoder's window is at most [`CACHED_WINDOW_SIZE_MAX`], so that it can be cached.
     is_decoder_small: bool,
+    /// Whether the decoder from the cache has been replaced with a new one.
+    is_decoder_new: bool,
     in_frame: bool,
     limit: usize,
 }
@@ -60,7 +62,15 @@ impl std::fmt::Debug for ZstdReader<'_> {
 impl<'a> ZstdReader<'a> {
     pub(super) fn new(bytes: &'a [u8], limit: usize) -> Self {
         let decoder = context::take_decoder();
-        Self { input: bytes, head: Vec::new(), decoder, is_decoder_small: true, in_frame: false, limit }
+        Self {
+            input: bytes,
+            head: Vec::new(),
+            decoder,
+            is_decoder_small: true,
+            is_decoder_new: false,
+            in_frame: false,
+            limit,
+        }
     }
 
     pub(super) fn read_onto(&mut self, out: &mut Vec<u8>, remaining: usize) -> Result<(), StepError> {
@@ -111,10 +121,20 @@ impl<'a> ZstdReader<'a> {
         }
 
         // A frame whose blocks cannot be counted is corrupt, which the decoder reports.
-        let content_size_max = count_blocks(descriptor, rest).unwrap_or(1).saturating_mul(BLOCK_SIZE_MAX);
+        let block_count = count_blocks(descriptor, rest).unwrap_or(1);
+        let content_size_max = block_count.saturating_mul(BLOCK_SIZE_MAX);
         let useful_size = self.limit.min(content_size_max).max(1) as u64;
         let useful_log = useful_size.next_power_of_two().ilog2().clamp(WINDOW_LOG_MIN, 27);
         self.is_decoder_small &= base.min(1 << useful_log) <= CACHED_WINDOW_SIZE_MAX;
+
+        // A decoder accepts any match that its buffer still holds, even beyond the declared window. With the
+        // larger buffer of an earlier batch, it would accept a frame that no consumer can read.
+        let may_exceed_window = block_count > 1 && base < useful_size;
+        if may_exceed_window && !self.is_decoder_new {
+            self.decoder = Decoder::new().ok();
+            self.is_decoder_new = true;
+        }
+
         if base > 1 << useful_log {
             let mut head = *head;
             head[HEAD_SIZE - 1] =
@@ -270,6 +290,25 @@ mod tests {
             assert!(bytes.len() < noise.len() * 3 / 2, "the noise is stored twice in {} bytes", bytes.len());
             assert_eq!(read(&bytes, 1 << 30), Ok(content), "{run_size}");
         }
+    }
+
+    #[test]
+    fn match_beyond_window_is_rejected_whatever_was_decoded_before() {
+        use std::io::Write;
+
+        let noise: Vec<u8> =
+            (0..5_000_u32).flat_map(|i| i.wrapping_mul(2_654_435_761).to_be_bytes()).collect();
+        let content = [&noise[..], &vec![7; 600_000], &noise].concat();
+        let mut encoder = zstd::stream::Encoder::new(Vec::new(), 3).unwrap();
+        encoder.window_log(20).unwrap();
+        encoder.write_all(&content).unwrap();
+        let valid = encoder.finish().unwrap();
+
+        let mut invalid = valid.clone();
+        invalid[HEAD_SIZE - 1] = (17 - 10) << 3;
+
+        assert_eq!(read(&valid, 1 << 30), Ok(content));
+        assert_eq!(read(&invalid, 1 << 30).map(drop), Err(corrupt("invalid frame")));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Thread-local cache of zstd contexts. Creating one costs 8 µs, more than decompressing a 10 KB batch.
 //!
-//! Each thread caches one decoder and one compressor. Earlier use of a context does not affect its output.
+//! Each thread caches one decoder and one compressor. Earlier use of a context does not affect its output
+//! for valid input.
 
 use std::cell::Cell;
 use zstd::bulk::Compressor;
