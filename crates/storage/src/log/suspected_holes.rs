@@ -20,7 +20,9 @@ use super::{KeptRange, Log, OpenContext, Unlink, log_start};
 use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault};
 use crate::error::StorageError;
 use crate::io::{Entry, OpenMode};
-use crate::layout::{CLUSTER_METADATA_DIR, FileKind, FileName, FileState, Seal, SealState, Suspicion};
+use crate::layout::{
+    CLUSTER_METADATA_DIR, FileKind, FileName, FileState, Seal, SealState, Suspicion, is_numbered_deleted_name,
+};
 use crate::recovery::OnCorruption;
 use crate::segment::{Segment, is_in_range};
 
@@ -124,7 +126,9 @@ impl Log {
         };
 
         // Retention renames a segment long before it unlinks it, and stores the new offset in between.
-        if first_file(FileKind::Log, FileState::Deleted).is_some() {
+        let has_deleted_segment = first_file(FileKind::Log, FileState::Deleted).is_some()
+            || entries.iter().any(|entry| is_numbered_deleted_name(&entry.name));
+        if has_deleted_segment {
             // This open has removed that file. Without the marker, a second crash costs a needless request.
             if !self.is_tiered() {
                 let _ = log_start::create_marker(&*self.disk, &self.dir, end);
