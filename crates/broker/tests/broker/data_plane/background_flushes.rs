@@ -1,9 +1,13 @@
 //! The flushes of busy logs that no request requires (docs/decisions/0089).
 
+use std::path::Path;
+use std::time::Duration;
+
 use ottla_broker::shard::job::Job;
-use ottla_broker::testkit::metadata::{ORDERS, Topic};
-use ottla_broker::testkit::requests::{batch, list_offsets, produce_to, produced};
+use ottla_broker::testkit::metadata::{ORDERS, Topic, broker_config};
+use ottla_broker::testkit::requests::{batch, fetch, fetched, list_offsets, produce_to, produced};
 use ottla_broker::testkit::{BrokerHost, Options, Outcome};
+use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_storage::io::Operation;
 use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
@@ -80,4 +84,41 @@ fn failed_background_flush_is_not_followed_by_acknowledgment() {
 
     let response = host.call_deferred(&produce_to(ORDERS, 0, -1, batch(host.now, &["a"])));
     assert_ne!(produced(&response).0, 0);
+}
+
+/// Returns the error code of a Fetch from offset 1. At most one round of jobs runs meanwhile.
+fn fetch_error(host: &mut BrokerHost) -> i16 {
+    let response = match host.send(12, &fetch(1, 0, 1)) {
+        Outcome::Pending(id) => {
+            host.run_jobs_once();
+            host.take_response::<FetchRequest>(id, 12).expect("a response after the read")
+        }
+        outcome => outcome.response(),
+    };
+    fetched(&response).error_code
+}
+
+#[test]
+fn repair_takes_log_between_two_background_flushes() {
+    let mut host = start(ORDERS);
+    write(&mut host, ORDERS, 0, 3);
+    host.restart();
+    let segment = Path::new("/data/orders-0/00000000000000000000.log");
+    host.disk.corrupt(segment, |bytes| bytes[RECORD_SIZE * 3 / 2] ^= 1);
+    host.disk.evict();
+    assert_ne!(fetch_error(&mut host), 0);
+    host.advance(Duration::from_secs(61));
+    host.run_until_idle();
+
+    write(&mut host, ORDERS, 0, MANY);
+    host.publish(&[broker_config("ottla.skip.corrupt.ranges", Some("orders-0@1"))]);
+
+    // The repair's timer always finds a flush in flight, and the next flush is due when that one ends.
+    for _ in 0..2 {
+        write(&mut host, ORDERS, 0, MANY);
+        assert_eq!(flush_count(&host), 1);
+        host.advance(Duration::from_secs(10));
+        host.run_jobs_once();
+    }
+    assert_eq!(fetch_error(&mut host), 0);
 }
