@@ -6,7 +6,8 @@ use std::sync::Arc;
 use ottla_protocol::clock::Suspension;
 use ottla_protocol::types::{Offset, TopicPartition};
 use ottla_storage::io::Disk;
-use ottla_storage::log::FlushTicket;
+use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
+use ottla_storage::log::{FlushTicket, Unlink};
 use ottla_storage::log_dir::{CheckpointKind, LogDir};
 use ottla_storage::{StorageError, incarnation};
 
@@ -99,10 +100,21 @@ impl NodeJob {
                 WorkDone::SuspensionStored(clock::store(&*disk, &dir, suspension).map(|()| suspension))
             }
             Work::RemoveDirs { disk, dirs } => {
-                let result = dirs.iter().try_for_each(|path| disk.remove_dir_all(path).map(drop));
+                let result = dirs.into_iter().try_for_each(|dir| remove_dir(&*disk, dir));
                 WorkDone::DirsRemoved(result)
             }
         })
+    }
+}
+
+/// Removes the directory of a deleted replica, or of a copy that no move needs.
+fn remove_dir(disk: &dyn Disk, dir: PathBuf) -> Result<(), StorageError> {
+    let name = ReplicaDirName::parse(&dir.file_name().unwrap_or_default().to_string_lossy());
+    if name.is_some_and(|name| name.kind == ReplicaDirKind::Future) {
+        // A partly removed copy must not keep its name.
+        Unlink::future_dir(dir).run(disk)
+    } else {
+        disk.remove_dir_all(&dir).map(drop)
     }
 }
 

@@ -74,7 +74,9 @@ impl Unlink {
     ///
     /// A start after a crash resumes every move that has a `-future` directory, and applies the copy's log
     /// start offset to the original. A copy that had lost its first segments would thus delete their records.
-    fn rename_future_dir(&mut self, disk: &dyn Disk) -> Result<(), StorageError> {
+    ///
+    /// Several jobs may do this for one copy at the same time. Blocks on disk I/O. Errors: the disk fails.
+    pub fn rename_future_dir(&mut self, disk: &dyn Disk) -> Result<(), StorageError> {
         let Some(dir) = &self.dir else { return Ok(()) };
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
         let Some(stem) = name.strip_suffix(ReplicaDirKind::Future.suffix()) else { return Ok(()) };
@@ -83,13 +85,16 @@ impl Unlink {
             dir.with_file_name(format!("{ERASED_TOPIC}-0.{unique_id}{}", ReplicaDirKind::Delete.suffix()));
 
         // A copy that is recreated keeps its name, so an interrupted removal may have left this directory.
-        disk.remove_dir_all(&erased)?;
-        match disk.rename(dir, &erased) {
-            Ok(()) => disk.sync_dir(dir.parent().unwrap_or(dir))?,
-            // The move has ended before its first job created the copy.
-            Err(error) if error.is_not_found() => {}
-            Err(error) => return Err(error),
+        if disk.exists(&erased)? && disk.exists(dir)? {
+            disk.remove_dir_all(&erased)?;
         }
+
+        match disk.rename(dir, &erased) {
+            // Another job has renamed the copy, or the move has ended before its first job created one.
+            Err(error) if error.is_not_found() => {}
+            result => result?,
+        }
+        disk.sync_dir(dir.parent().unwrap_or(dir))?;
 
         self.dir = Some(erased);
         Ok(())

@@ -3,22 +3,35 @@
 //! | found | meaning | action |
 //! |---|---|---|
 //! | replica and copy | the move was in progress | the shards resume it, whichever log is newer |
+//! | replica and several copies | a move was canceled before | the shards keep the newest copy |
 //! | only the copy | the copy had replaced the replica | rename the copy |
 //! | only the copy; source not in `log.dirs` | it may be incomplete | delete it if there are other replicas |
 //! | only the copy; a directory is offline | the replica may be there | wait, unless it is assigned here |
 //!
 //! Source: Kafka `LogManager.recoverAbandonedFutureLogs`.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::cmp::Reverse;
+use std::path::{Path, PathBuf};
 
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::collect::CollectTree;
-use ottla_protocol::types::{BrokerId, DirectoryId};
+use ottla_protocol::types::{BrokerId, DirectoryId, Offset};
 use ottla_storage::StorageError;
 use ottla_storage::io::Disk;
+use ottla_storage::layout::{FileKind, FileName, FileState};
 
 use crate::message::{BootedLogDir, ReplicaDir};
+
+/// A copy, and the facts that decide what becomes of it.
+struct FoundCopy {
+    /// Index of its log directory in the node's list.
+    dir_index: usize,
+    copy: ReplicaDir,
+    /// The log directory that the metadata names for the replica, if it has directory ids.
+    assigned: Option<DirectoryId>,
+    has_other_replicas: bool,
+    last_segment: Option<Offset>,
+}
 
 /// Promotes copies that have no original, and leaves the others to the shards. Returns the replica
 /// directories to delete.
@@ -33,55 +46,73 @@ pub fn recover_interrupted_moves(
     let has_offline = dirs.iter().any(|dir| dir.is_offline);
     let key = |replica: &ReplicaDir| (replica.topic.clone(), replica.partition);
     let mut present = dirs.iter().flat_map(|dir| dir.replicas.iter().map(key)).collect_set();
-    let mut copied = BTreeSet::new();
     let mut to_remove = Vec::new();
     let known: Vec<_> = dirs.iter().map(|dir| dir.directory_id).collect();
     let is_gone = |id| {
         ![DirectoryId::MIGRATING, DirectoryId::UNASSIGNED, DirectoryId::LOST].contains(&id)
             && !known.contains(&id)
     };
-    for dir in dirs {
-        for mut copy in std::mem::take(&mut dir.copies) {
+
+    let mut found = Vec::new();
+    for (dir_index, dir) in dirs.iter_mut().enumerate() {
+        for copy in std::mem::take(&mut dir.copies) {
             let topic = image.topics.by_name(&copy.topic);
             let registration = topic.and_then(|topic| topic.partition(copy.partition));
-            let assigned = registration.and_then(|registration| registration.directory(node_id));
-            let has_others = registration.is_some_and(|registration| registration.replicas.len() > 1);
-            let is_here = assigned == Some(dir.directory_id);
-            let path = dir.path.join(&copy.name);
-            if present.contains(&key(&copy)) {
-                if copied.insert(key(&copy)) {
-                    dir.copies.push(copy);
-                } else {
-                    // A move that was canceled in favor of another.
-                    to_remove.push(path);
-                }
-            } else if !has_offline && has_others && assigned.is_some_and(is_gone) {
-                // If promoted, the copy might become leader with only part of the acknowledged records.
-                tracing::warn!(path = %path.display(), "source directory of an interrupted replica move is gone; deleting the future replica");
-                to_remove.push(path);
-            } else if is_here || !has_offline {
-                copy.name = format!("{}-{}", copy.topic, copy.partition);
-                let named = dir.path.join(&copy.name);
-                disk.rename(&path, &named)?;
-                disk.sync_dir(&dir.path)?;
-                tracing::info!(from = %path.display(), to = %named.display(), "completed an interrupted replica move");
-                present.insert(key(&copy));
-                dir.replicas.push(copy);
-            }
+            found.push(FoundCopy {
+                dir_index,
+                assigned: registration.and_then(|registration| registration.directory(node_id)),
+                has_other_replicas: registration.is_some_and(|registration| registration.replicas.len() > 1),
+                last_segment: last_segment(disk, &dir.path.join(&copy.name)),
+                copy,
+            });
+        }
+    }
+
+    // A canceled move may have left a second copy. The one that has replaced the replica must come first. It
+    // is in the assigned directory, and it began a new segment when it took over.
+    let is_assigned = |found: &FoundCopy| found.assigned == Some(known[found.dir_index]);
+    found.sort_by_key(|found| Reverse((is_assigned(found), found.last_segment)));
+
+    for found in found {
+        let is_here = is_assigned(&found);
+        let FoundCopy { dir_index, mut copy, assigned, has_other_replicas, .. } = found;
+        let dir = &mut dirs[dir_index];
+        let path = dir.path.join(&copy.name);
+
+        if present.contains(&key(&copy)) {
+            dir.copies.push(copy);
+        } else if !has_offline && has_other_replicas && assigned.is_some_and(is_gone) {
+            // If promoted, the copy might become leader with only part of the acknowledged records.
+            tracing::warn!(path = %path.display(), "source directory of an interrupted replica move is gone; deleting the future replica");
+            to_remove.push(path);
+        } else if is_here || !has_offline {
+            copy.name = format!("{}-{}", copy.topic, copy.partition);
+            let named = dir.path.join(&copy.name);
+            disk.rename(&path, &named)?;
+            disk.sync_dir(&dir.path)?;
+            tracing::info!(from = %path.display(), to = %named.display(), "completed an interrupted replica move");
+            present.insert(key(&copy));
+            dir.replicas.push(copy);
         }
     }
     Ok(to_remove)
 }
 
+/// Returns the base offset of the last segment in `dir`, or `None` if it has none or cannot be listed. The
+/// shard that opens the copy reports that error, so that it does not stop the whole node.
+fn last_segment(disk: &dyn Disk, dir: &Path) -> Option<Offset> {
+    let names = disk.list(dir).ok()?.into_iter().filter_map(|entry| FileName::parse(&entry.name));
+    let segments = names.filter(|name| name.kind == FileKind::Log && name.state == FileState::Live);
+    segments.map(|name| name.offset).max()
+}
+
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use ottla_metadata::delta::MetadataDelta;
     use ottla_metadata::image::Provenance;
     use ottla_protocol::messages::partition_record::PartitionRecord;
     use ottla_protocol::messages::topic_record::TopicRecord;
-    use ottla_protocol::types::{Offset, Uuid};
+    use ottla_protocol::types::Uuid;
     use ottla_storage::io::simulated::SimulatedDisk;
 
     use super::*;

@@ -10,7 +10,8 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use ottla_storage::append::{AppendError, FollowerContext};
 use ottla_storage::config::LogConfig;
 use ottla_storage::io::{Disk, StorageError, read_exact_at};
-use ottla_storage::log::{ColdRead, Log, OpenContext, ReadError, ReadRequest, Region};
+use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
+use ottla_storage::log::{ColdRead, Log, OpenContext, ReadError, ReadRequest, Region, Unlink};
 use ottla_storage::proof::{DeletedPrefix, Divergence, Superseded};
 use ottla_storage::recovery::OpenError;
 
@@ -94,6 +95,7 @@ impl CopyTask {
         let mut log = match log {
             CopyLog::Open(log) => log,
             CopyLog::Closed { partition_dir, open: context, config } => {
+                rename_canceled_copies(&*disk, &partition_dir)?;
                 Box::new(open(&disk, &partition_dir, config, &context)?)
             }
         };
@@ -129,6 +131,30 @@ impl CopyTask {
     }
 }
 
+/// Returns `true` if both paths are copies of one partition in one log directory. Their names then differ
+/// only after the last dot, as in `orders-0.<id>-future`.
+pub(crate) fn are_siblings(copy: &Path, other: &Path) -> bool {
+    copy != other && copy.with_extension("") == other.with_extension("")
+}
+
+/// Durably takes the `-future` name from the copies of canceled moves that are beside `partition_dir`.
+///
+/// Their removal may wait for minutes. Meanwhile a crash must not leave two copies in one log directory: the
+/// trash and Apache Kafka would take either of them for the replica.
+fn rename_canceled_copies(disk: &dyn Disk, partition_dir: &Path) -> Result<(), StorageError> {
+    let Some(log_dir) = partition_dir.parent() else { return Ok(()) };
+
+    for entry in disk.list(log_dir)? {
+        let path = log_dir.join(&entry.name);
+        let is_copy =
+            ReplicaDirName::parse(&entry.name).is_some_and(|name| name.kind == ReplicaDirKind::Future);
+        if is_copy && are_siblings(partition_dir, &path) {
+            Unlink::future_dir(path).rename_future_dir(disk)?;
+        }
+    }
+    Ok(())
+}
+
 /// Opens the existing copy. An unreadable one is deleted, and the copy restarts from an empty log.
 pub(crate) fn open(
     disk: &Arc<dyn Disk>,
@@ -142,7 +168,7 @@ pub(crate) fn open(
         Err(OpenError::Storage(error)) if !error.is_corruption() => Err(error),
         Err(error) => {
             tracing::warn!(partition_dir = %partition_dir.display(), %error, "failed to open future replica; recreating it");
-            ottla_storage::log::Unlink::future_dir(partition_dir.to_path_buf()).run(&**disk)?;
+            Unlink::future_dir(partition_dir.to_path_buf()).run(&**disk)?;
             let OpenContext { topic_id, log_start_offset, now, seed, .. } = *context;
             Log::create(Arc::clone(disk), partition_dir, config, topic_id, log_start_offset, now, seed)
         }

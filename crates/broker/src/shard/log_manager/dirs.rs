@@ -85,7 +85,7 @@ pub enum Placement {
 pub struct LogDirs {
     dirs: Vec<LogDirState>,
     found: BTreeMap<(String, i32), FoundReplica>,
-    copies: BTreeMap<(String, i32), FoundCopy>,
+    copies: BTreeMap<(String, i32), Vec<FoundCopy>>,
     /// Checkpointed recovery points that were discarded at startup.
     missing: BTreeMap<(String, i32), Offset>,
     /// The preferred log directories of replicas that do not exist yet.
@@ -133,7 +133,7 @@ impl LogDirs {
             dirs.trashed.extend(dir.trashed.iter().map(|trashed| (dir_index, trashed.clone())));
             for copy in &dir.copies {
                 let found = FoundCopy { partition_dir: dir.path.join(&copy.name), replica: found(copy) };
-                dirs.copies.insert((copy.topic.clone(), copy.partition), found);
+                dirs.copies.entry((copy.topic.clone(), copy.partition)).or_default().push(found);
             }
         }
         dirs
@@ -189,9 +189,9 @@ impl LogDirs {
         self.missing.get(&(topic.to_owned(), partition)).copied().unwrap_or(Offset::ZERO)
     }
 
-    /// Takes the future replica that was found for a partition at startup. Later calls return `None`.
-    pub fn take_copy(&mut self, topic: &str, partition: i32) -> Option<FoundCopy> {
-        self.copies.remove(&(topic.to_owned(), partition))
+    /// Takes the future replicas that were found for a partition at startup. Later calls return none.
+    pub fn take_copies(&mut self, topic: &str, partition: i32) -> Vec<FoundCopy> {
+        self.copies.remove(&(topic.to_owned(), partition)).unwrap_or_default()
     }
 
     /// Drops what was found of a deleted topic at startup: it does not apply to a new topic of the same name.

@@ -261,37 +261,55 @@ impl ReplicaManager {
     pub(super) fn resume_moves(&mut self, cx: &mut ShardContext, now: Now) {
         let ids: Vec<PartitionId> = self.partitions.values().map(|partition| partition.id()).collect();
         for id in ids {
-            let Some(partition) = self.partitions.get(&id) else { continue };
-            let Some(found) = self.logs.dirs_mut().take_copy(partition.topic(), id.partition) else {
-                continue;
-            };
-            let dir_index = found.replica.log_dir;
-            let partition_dir = found.partition_dir;
-            let config = Arc::clone(&partition.topic_config().log);
-            let open = Self::copy_context(cx, id, Some(&found.replica), now);
-            let mut copy = match replica_copy::open(&cx.disk, &partition_dir, config, &open) {
-                Ok(copy) => copy,
-                Err(error) => {
-                    self.fail_log_dir(cx, dir_index, &error);
-                    continue;
-                }
-            };
+            let mut copies = self.open_found_copies(cx, id, now);
+            let Some((dir_index, mut copy)) = copies.pop() else { continue };
+
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             // An offline replica may come back, so keep its copy.
             let Some(original) = partition.open_log_at_start(&cx.disk, now) else { continue };
             let is_newer = copy.is_newer_than(original);
+
             // Either log may have served the last DeleteRecords.
             if is_newer {
                 copy.delete_prefix(DeletedPrefix::applied_by(original));
             } else {
                 partition.restore_log_start(DeletedPrefix::applied_by(&copy), now.mono);
             }
-            self.begin_move(id, dir_index, partition_dir, CopyLog::Open(Box::new(copy)));
+
+            for (_, canceled) in copies {
+                self.logs.remove_later(Unlink::future_dir(canceled.dir().to_path_buf()), now.mono);
+            }
+
+            self.begin_move(id, dir_index, copy.dir().to_path_buf(), CopyLog::Open(Box::new(copy)));
             if is_newer {
                 self.serve_from_copy(cx, id, now);
             }
             self.continue_move(cx, id, now);
         }
+    }
+
+    /// Opens the copies of a partition that were found at startup, each with the index of its log directory.
+    /// The newest is the last.
+    ///
+    /// There are several if the copy of a canceled move still waited for its removal. Only their records tell
+    /// them apart, and the newest may be the only log that has some acknowledged ones.
+    fn open_found_copies(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) -> Vec<(usize, Log)> {
+        let Some(partition) = self.partitions.get(&id) else { return Vec::new() };
+        let config = Arc::clone(&partition.topic_config().log);
+
+        let mut copies: Vec<(usize, Log)> = Vec::new();
+        for found in self.logs.dirs_mut().take_copies(partition.topic(), id.partition) {
+            let dir_index = found.replica.log_dir;
+            let context = Self::copy_context(cx, id, Some(&found.replica), now);
+            match replica_copy::open(&cx.disk, &found.partition_dir, Arc::clone(&config), &context) {
+                Ok(copy) => {
+                    let position = copies.partition_point(|(_, other)| copy.is_newer_than(other));
+                    copies.insert(position, (dir_index, copy));
+                }
+                Err(error) => self.fail_log_dir(cx, dir_index, &error),
+            }
+        }
+        copies
     }
 
     /// Runs the next step of a partition's move, if there is one and it is due.
@@ -300,6 +318,12 @@ impl ReplicaManager {
         if dir_move.is_running || cx.is_stopping || (dir_move.is_paused && dir_move.wake_at > now.mono) {
             return;
         }
+
+        // The job of a canceled move could still create its copy beside this one.
+        if self.moves.abandoned.values().any(|dir| replica_copy::are_siblings(dir, &dir_move.partition_dir)) {
+            return self.pause_move(id, now.mono + PAUSE);
+        }
+
         dir_move.is_paused = false;
         dir_move.wake_at = Monotonic::NEVER;
         match &dir_move.phase {

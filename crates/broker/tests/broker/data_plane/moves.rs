@@ -376,6 +376,109 @@ fn power_loss_at_any_step_of_move_loses_no_acknowledged_record() {
     }
 }
 
+/// The end of a move waits until no flush is in flight, which on a slow disk might never be the case.
+#[test]
+fn background_flushes_pause_while_move_ends() {
+    let mut host = with_two_dirs();
+    assert_eq!(alter(&mut host, "orders", "/more"), ErrorCode::NONE);
+    host.run_jobs();
+    assert_eq!(copies(&host), 1, "the move waits for the controller");
+
+    let records = batch(host.now, &[&"a".repeat(512 << 10)]);
+    for _ in 0..20 {
+        host.send(9, &produce(1, records.clone()));
+        host.drain();
+    }
+    assert!(!host.jobs.iter().any(|(_, job)| matches!(job, Job::Flush { .. })));
+
+    finish(&mut host);
+    assert_eq!(current_dirs(&host), [false, true]);
+    assert_eq!(produced(&host.call_deferred(&produce(1, records))), (0, 20));
+}
+
+#[test]
+fn log_directory_never_has_two_copies_of_one_partition() {
+    for is_job_queued in [false, true] {
+        let mut host = with_two_dirs();
+        assert_eq!(alter(&mut host, "orders", "/more"), ErrorCode::NONE);
+        if !is_job_queued {
+            host.run_jobs();
+        }
+        assert_eq!(alter(&mut host, "orders", "/data"), ErrorCode::NONE);
+        assert_eq!(alter(&mut host, "orders", "/more"), ErrorCode::NONE);
+        host.to_node.clear();
+
+        // The jobs run in the reverse order, and no removal gets its turn.
+        for _ in 0..20 {
+            host.jobs.retain(|(_, job)| !matches!(job, Job::Remove { .. }));
+            host.jobs.reverse();
+            host.run_jobs_once();
+            assert!(copies(&host) <= 1, "{:?}", partition_dirs(&host));
+
+            assign(&mut host);
+            host.advance(Duration::from_millis(100));
+        }
+        assert_eq!(current_dirs(&host), [false, true]);
+    }
+}
+
+/// A canceled copy may be left in a third log directory, or by an earlier version.
+#[test]
+fn crash_with_canceled_copy_left_loses_no_acknowledged_record() {
+    let version = newest(ottla_protocol::api::ApiKey::Produce);
+    let mut crashes_with_two_copies = 0;
+
+    // The name of a copy is random, and decides which one a start finds first.
+    for canceled_id in [0, u128::MAX] {
+        for step_count in 0..16 {
+            let mut host = with_two_dirs();
+            assert_eq!(produced(&host.call_deferred(&produce(-1, batch(host.now, &["first"])))), (0, 0));
+            assert_eq!(alter(&mut host, "orders", "/more"), ErrorCode::NONE);
+            host.run_jobs();
+            assert_eq!(alter(&mut host, "orders", "/data"), ErrorCode::NONE);
+            host.to_node.clear();
+
+            // The copy escapes its removal, and comes back before the crash.
+            let hidden = Path::new("/more/hidden");
+            host.disk.rename(&Path::new("/more").join(&partition_dirs(&host)[1][0]), hidden).unwrap();
+
+            assert_eq!(alter(&mut host, "orders", "/more"), ErrorCode::NONE);
+            let mut waiting = Vec::new();
+            for step in 0..step_count {
+                let value = format!("during-{step}");
+                if step % 2 == 0
+                    && let Outcome::Pending(id) = write(&mut host, &value)
+                {
+                    waiting.push((id, value));
+                }
+                host.run_jobs_once();
+                assign(&mut host);
+                host.advance(Duration::from_millis(20));
+            }
+
+            let mut acknowledged = vec![(0, "first".to_owned())];
+            for (id, value) in waiting {
+                if let Some(response) = host.take_response::<ProduceRequest>(id, version) {
+                    assert_eq!(produced(&response).0, 0);
+                    acknowledged.push((produced(&response).1, value));
+                }
+            }
+
+            host.disk
+                .rename(hidden, Path::new(&format!("/more/orders-0.{canceled_id:032x}-future")))
+                .unwrap();
+            crashes_with_two_copies += usize::from(copies(&host) == 2);
+
+            host.crash(CrashMode::ProcessKill);
+            finish(&mut host);
+            for (offset, value) in acknowledged {
+                assert_has(&mut host, offset, &value, &format!("crash after {step_count} steps"));
+            }
+        }
+    }
+    assert!(crashes_with_two_copies > 0);
+}
+
 /// A copy that has lost its first segments must not pass for one that has served a DeleteRecords.
 #[test]
 fn interrupted_removal_of_canceled_copy_deletes_no_record() {
@@ -391,10 +494,9 @@ fn interrupted_removal_of_canceled_copy_deletes_no_record() {
     host.run_jobs();
     assert_eq!(copies(&host), 1);
 
-    // The first removal is that of a leftover, and the second that of the copy's files.
     let unlink = Unlink::future_dir(Path::new("/more").join(&partition_dirs(&host)[1][0]));
     let kind = FaultKind::Io { torn: 0 };
-    host.disk.inject(Fault { operation: Some(Operation::Remove), after: 1, count: 1, kind });
+    host.disk.inject(Fault { operation: Some(Operation::Remove), after: 0, count: 1, kind });
     assert!(unlink.run_gradually(&host.disk).is_err());
 
     host.crash(CrashMode::LoseUnsynced);
