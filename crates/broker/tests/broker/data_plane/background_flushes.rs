@@ -56,7 +56,7 @@ fn busy_log_is_flushed_every_few_megabytes() {
     // The end of that flush starts the one that has become due meanwhile.
     host.run_until_idle();
     host.crash(CrashMode::LoseUnsynced);
-    let response = host.call_deferred(&list_offsets(0, LATEST));
+    let response = host.call(&list_offsets(0, LATEST));
     assert_eq!(response.topics[0].partitions[0].offset, (FEW + 2 * MANY) as i64);
 }
 
@@ -82,7 +82,7 @@ fn failed_background_flush_is_not_followed_by_acknowledgment() {
     host.disk.inject(Fault { operation: Some(Operation::Sync), after: 0, count: 1, kind });
     host.run_until_idle();
 
-    let response = host.call_deferred(&produce_to(ORDERS, 0, -1, batch(host.now, &["a"])));
+    let response = host.call(&produce_to(ORDERS, 0, -1, batch(host.now, &["a"])));
     assert_ne!(produced(&response).0, 0);
 }
 

@@ -393,7 +393,7 @@ fn background_flushes_pause_while_move_ends() {
 
     finish(&mut host);
     assert_eq!(current_dirs(&host), [false, true]);
-    assert_eq!(produced(&host.call_deferred(&produce(1, records))), (0, 20));
+    assert_eq!(produced(&host.call(&produce(1, records))), (0, 20));
 }
 
 #[test]
