@@ -10,8 +10,7 @@
 
 use super::{Compression, CompressionError, StepError};
 use lz4_flex::block::{
-    CompressTable, DecompressError, compress_into_with_table, decompress_into_with_dict,
-    get_maximum_output_size,
+    CompressTable, compress_into_with_table, decompress_into_with_dict, get_maximum_output_size,
 };
 use twox_hash::XxHash32;
 
@@ -162,20 +161,33 @@ impl<'a> Lz4Reader<'a> {
 
         loop {
             out.resize(start + room, 0);
-            match decompress_into_with_dict(block, &mut out[start..], &self.window) {
-                Ok(size) => {
-                    out.truncate(start + size);
-                    return Ok(());
-                }
-                Err(DecompressError::OutputTooSmall { .. }) if room < room_max => {
-                    room = (room * ROOM_GROWTH).min(room_max);
-                }
-                Err(DecompressError::OutputTooSmall { .. }) if remaining < size_max => {
-                    return Err(StepError::LimitExceeded);
-                }
-                Err(_) => return Err(corrupt("invalid block").into()),
+            if let Some(size) = self.decode(block, &mut out[start..]) {
+                out.truncate(start + size);
+                return Ok(());
+            }
+
+            // The C library has one error for an invalid block and for too little room.
+            if room < room_max {
+                room = (room * ROOM_GROWTH).min(room_max);
+            } else if remaining < size_max {
+                return Err(StepError::LimitExceeded);
+            } else {
+                return Err(corrupt("invalid block").into());
             }
         }
+    }
+
+    /// Decodes a block into `room`, and returns the size of its content. Returns `None` if the block is
+    /// invalid, or its content does not fit.
+    fn decode(&self, block: &[u8], room: &mut [u8]) -> Option<usize> {
+        // The binding of the C library cannot continue a window. No producer may send linked blocks.
+        if !self.window.is_empty() {
+            return decompress_into_with_dict(block, room, &self.window).ok();
+        }
+
+        // Java's and librdkafka's consumers use this library. Other decoders accept blocks that it rejects.
+        let room_size = i32::try_from(room.len()).ok()?;
+        ::lz4::block::decompress_to_buffer(block, Some(room_size), room).ok()
     }
 
     fn keep_window(&mut self, start: usize, out: &[u8]) {
@@ -324,6 +336,18 @@ mod tests {
 
         let too_large = frame_with_large_blocks(&vec![7; block_size(7) + 1]);
         assert_eq!(read(&too_large), Err(corrupt("invalid block")));
+    }
+
+    #[test]
+    fn block_must_end_with_five_literals() {
+        // One literal, a match that repeats it 20 times, and the last literals.
+        let block_with = |last: &[u8]| [&[0x1f, b'a', 1, 0, 1, (last.len() as u8) << 4], last].concat();
+        let read_block = |block: Vec<u8>| {
+            read(&frame(INDEPENDENT, 4, &[&(block.len() as u32).to_le_bytes(), &block[..], &END].concat()))
+        };
+
+        assert_eq!(read_block(block_with(b"aaaaa")), Ok(vec![b'a'; 26]));
+        assert_eq!(read_block(block_with(b"")), Err(corrupt("invalid block")));
     }
 
     #[test]
