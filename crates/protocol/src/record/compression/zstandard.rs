@@ -298,9 +298,9 @@ mod tests {
 
         let noise: Vec<u8> =
             (0..5_000_u32).flat_map(|i| i.wrapping_mul(2_654_435_761).to_be_bytes()).collect();
-        let content = [&noise[..], &vec![7; 600_000], &noise].concat();
+        let content = [&noise[..], &vec![7; 1_500_000], &noise].concat();
         let mut encoder = zstd::stream::Encoder::new(Vec::new(), 3).unwrap();
-        encoder.window_log(20).unwrap();
+        encoder.window_log(21).unwrap();
         encoder.write_all(&content).unwrap();
         let valid = encoder.finish().unwrap();
 
