@@ -59,8 +59,8 @@ func fill(given options) {
 		log.Fatalf("unknown codec %q", given.codec)
 	}
 
-	// The batches have no producer id, so that the load generator can send one of them again and again. Only a
-	// flush sends them, so their boundaries do not depend on timing.
+	// The batches have no producer id, so that the load generator can send one of them again and again. They wait
+	// for a flush, so their boundaries rarely depend on timing.
 	client := connect(given,
 		kgo.ProducerBatchCompression(codec),
 		kgo.ProducerBatchMaxBytes(int32(given.batchBytes)),

@@ -61,15 +61,22 @@ impl<'a> Clients<'a> {
     /// Has franz-go compress `count` records into one batch, and saves it in a file of [`Bench::dir`].
     /// Returns the file's name.
     pub fn capture_batch(&self, node: &Broker, codec: &str, count: u64) -> anyhow::Result<String> {
-        let name = format!("batch-{codec}-{count}");
-        let target = format!("--broker {} --topic {name}", node.address);
-        self.bench.load(&format!("create {target} --partitions 1"))?;
-        self.go(node, &name, &format!("fill --records {count} --keys {count} --codec {codec}"))?;
+        const ATTEMPTS_MAX: u32 = 5;
 
-        // `create` has written the record at offset 0.
-        let captured = self.bench.load(&format!("capture {target} --offset 1 --file {name}"))?;
-        ensure!(captured.get("records") == count as f64, "the client has split the batch: {captured}");
-        Ok(name)
+        // The client sometimes sends a part of the records before the flush.
+        for attempt in 1..=ATTEMPTS_MAX {
+            let name = format!("batch-{codec}-{count}-{attempt}");
+            let target = format!("--broker {} --topic {name}", node.address);
+            self.bench.load(&format!("create {target} --partitions 1"))?;
+            self.go(node, &name, &format!("fill --records {count} --keys {count} --codec {codec}"))?;
+
+            // `create` has written the record at offset 0.
+            let captured = self.bench.load(&format!("capture {target} --offset 1 --file {name}"))?;
+            if captured.get("records") == count as f64 {
+                return Ok(name);
+            }
+        }
+        anyhow::bail!("the client has split the batch in each of {ATTEMPTS_MAX} attempts")
     }
 
     /// Creates a topic on all nodes, and fills it with lz4 batches of 64 KB, for [`Self::compact`].

@@ -123,7 +123,8 @@ pub fn run(bench: &Bench<'_>, report: &mut Report) -> anyhow::Result<()> {
          Retention deletes a segment of 1 GiB on each node every 21 seconds. Latency counts from the time at which a\n\
          request was due. The three nodes share one disk and the machine's cores, which hurts three JVMs most.\n\
          The *floor* is that of three threads that only append the same bytes for a minute, and never sync or delete.\n\
-         Its tail is no lower bound, because it meets the kernel's writeback. Each broker has one run, without a spread.",
+         Its tail is no lower bound, because it meets the kernel's writeback. Each broker has one run, without a spread.\n\
+         A broker that falls behind in the unmeasured warm-up begins with that backlog. The plot ends at 10 s.",
     );
     let clients = Clients::build(bench)?;
 
