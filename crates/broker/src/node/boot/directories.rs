@@ -377,6 +377,10 @@ pub(in crate::node) fn take_inventory(
     forget_absent(dir, &replica_dirs, &mut checkpoints)?;
     lower_recovery_points(dir, &mut checkpoints)?;
     missing.retain(|(partition, offset)| checkpoints.recovery_points.get(partition) != Some(offset));
+
+    // A checkpoint may be older than its topic's deletion. It must not apply to the next topic of that name.
+    missing.retain(|(partition, _)| image.topics.by_name(&partition.topic).is_some());
+
     for (path, reason) in &checkpoints.unreadable {
         tracing::warn!(path = %path.display(), reason, "checkpoint file is unreadable; recovering all segments");
     }
