@@ -18,6 +18,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("balancer", "protocol metadata"),
     ("broker", "CORE"),
     ("mirror", "protocol metadata coordinator"),
+    ("table", "protocol metadata"),
     ("security", ""),
     ("migration", "protocol storage replication metadata broker security config"),
     ("client", "protocol security"),
@@ -25,21 +26,21 @@ const ALLOWED: &[(&str, &str)] = &[
     ("config", "protocol storage replication metadata broker security client"),
     ("monitor", "protocol storage metadata coordinator broker client reports"),
     ("operations", "protocol storage metadata coordinator mirror client reports"),
-    ("registry", "protocol metadata security client reports"),
+    ("registry", "protocol metadata table security client reports"),
     ("console", "protocol client reports registry"),
     (
         "services",
-        "protocol metadata coordinator balancer broker mirror security client reports monitor registry",
+        "protocol metadata coordinator balancer broker mirror table security client reports monitor registry",
     ),
     (
         "server",
-        "protocol storage replication metadata broker security client reports config migration monitor registry console services",
+        "protocol storage replication metadata broker table security client reports config migration monitor registry console services",
     ),
     (
         "ottla",
         "protocol storage metadata balancer broker security client reports config migration registry operations server",
     ),
-    ("sim", "CORE balancer broker mirror"),
+    ("sim", "CORE balancer broker mirror table"),
     ("event-sourcing", "client"),
     ("testing-example", ""),
 ];
@@ -50,7 +51,7 @@ const CORE: &str = "protocol storage replication metadata coordinator";
 /// Crates, and the packages on which they must not depend, not even through another crate of the workspace.
 /// This keeps an addition to [`ALLOWED`] from joining the two trunks of the architecture by accident.
 const SEPARATE: &[(&str, &str)] = &[
-    ("client reports registry mirror balancer console operations", "broker"),
+    ("client reports registry mirror table balancer console operations", "broker"),
     ("broker sim", "client"),
     ("services", "console"),
     ("config", "migration object_store zookeeper-client"),

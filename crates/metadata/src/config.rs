@@ -26,6 +26,7 @@ mod section;
 mod static_config;
 pub mod support;
 mod table;
+pub mod tables;
 mod token_secret;
 mod topic;
 pub mod usage;
@@ -33,13 +34,13 @@ pub mod validate;
 mod value;
 
 pub use broker::{
-    AuditConfig, AuditedEvents, AuthorizerConfig, BalancerConfig, Bounded, BrokerConfig, ClockConfig,
-    ConsumerGroupConfig, DeadLetterConfig, DelayConfig, DelegationTokenConfig, GroupCoordinatorConfig,
-    InterNodeConfig, LogManagerConfig, MetadataLogConfig, MigrationPolicy, MirrorConfig, MonitorConfig,
-    NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig, QuotaWindows,
-    RegistryConfig, RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ScrubberConfig,
-    ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
-    TrashConfig,
+    AuditConfig, AuditedEvents, AuthorizerConfig, BalancerConfig, Bounded, BrokerConfig, CatalogConfig,
+    ClockConfig, ConsumerGroupConfig, DeadLetterConfig, DelayConfig, DelegationTokenConfig,
+    GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig, MetadataLogConfig, MigrationPolicy,
+    MirrorConfig, MonitorConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter,
+    QuotaConfig, QuotaWindows, RegistryConfig, RemoteMetadataTopicConfig, RemoteStorageConfig,
+    ReplicationConfig, ScrubberConfig, ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig,
+    TableConfig, TopicDefaults, TransactionConfig, TrashConfig,
 };
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};

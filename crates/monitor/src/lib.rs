@@ -46,6 +46,7 @@ pub mod safe_mode;
 mod service_requests;
 mod sources;
 mod stale_samples;
+pub mod tables;
 mod topic_history;
 mod topic_rules;
 mod traffic;

@@ -56,6 +56,8 @@ pub struct Monitor {
     failures: Failures,
     pub(crate) queues: queue_state::QueueState,
     pub(crate) mirrors: mirror_state::MirrorState,
+    /// The state of the Iceberg tables.
+    pub tables: crate::tables::TableState,
     /// The periods that the usage rows cover, and the state of their storage.
     pub usage_history: crate::usage_history::UsageHistory,
     /// The state of the audit log's copier.
@@ -82,6 +84,7 @@ impl Monitor {
             failures: Failures::default(),
             queues: Default::default(),
             mirrors: Default::default(),
+            tables: Default::default(),
             usage_history: Default::default(),
             audit_copier: Default::default(),
             audit_writer: Default::default(),
@@ -269,6 +272,7 @@ impl Monitor {
 
             AnyQuery::Usage(query) => json(query, &self.usage_history.report(self, viewer, query)?),
             AnyQuery::Mirrors(query) => json(query, &self.mirrors.reports(viewer)?),
+            AnyQuery::Tables(query) => json(query, &self.tables.report(viewer, query)),
             AnyQuery::Trash(query) => json(query, &crate::trash::report(&self.sources, viewer, query)),
             AnyQuery::RestoreLosses(query) => {
                 json(query, &crate::trash::restore_losses(self, viewer, query)?)

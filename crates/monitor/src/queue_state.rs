@@ -340,7 +340,7 @@ fn flows_without_user(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
 }
 
 fn flow_without_user(resource: &ConfigResource, configs: &ConfigMap, viewer: &Viewer<'_>) -> Option<Finding> {
-    let key = flows::key_with_user(resource.kind)?;
+    let key = flows::key_with_user(resource.kind, configs)?;
     let target = configs.get(key)?.trim();
     if target.is_empty() || FlowUser::in_configs(configs).is_some() || !viewer.sees_topic(target) {
         return None;

@@ -18,7 +18,7 @@ use super::{ConfigDef, Listener, TokenSecret, TopicConfig};
 use crate::topic_name::INTERNAL_TOPICS;
 
 /// The keys that the sections declare.
-pub(super) const SECTION_KEYS: [&[ConfigDef]; 28] = [
+pub(super) const SECTION_KEYS: [&[ConfigDef]; 30] = [
     TrashConfig::KEYS,
     AuditConfig::KEYS,
     BalancerConfig::KEYS,
@@ -45,6 +45,8 @@ pub(super) const SECTION_KEYS: [&[ConfigDef]; 28] = [
     DelayConfig::KEYS,
     MirrorConfig::KEYS,
     RegistryConfig::KEYS,
+    TableConfig::KEYS,
+    CatalogConfig::KEYS,
     ShareCoordinatorConfig::KEYS,
     TransactionConfig::KEYS,
 ];
@@ -106,6 +108,10 @@ pub struct BrokerConfig {
     pub mirrors: MirrorConfig,
     /// The schema registry and the HTTP producer.
     pub registry: RegistryConfig,
+    /// Iceberg tables.
+    pub tables: TableConfig,
+    /// Their REST catalog.
+    pub catalog: CatalogConfig,
     /// The share coordinator.
     pub share_coordinator: ShareCoordinatorConfig,
     /// Transactions and producer ids.
@@ -244,7 +250,7 @@ section! {
             => resolve::roles(names)?
         };
         rack: Option<String> = key("broker.rack", String, Null, Any, ReadOnly, "rack name", Implemented);
-        is_in_safe_mode: bool = key("ottla.safe.mode.enable", Boolean, Text("false"), Any, ReadOnly, "run no background service on this node: no balancer, release of delayed records, mirror, schema registry or HTTP producer; --safe-mode sets it", Implemented);
+        is_in_safe_mode: bool = key("ottla.safe.mode.enable", Boolean, Text("false"), Any, ReadOnly, "run no background service on this node: no balancer, release of delayed records, mirror, table, schema registry or HTTP producer; --safe-mode sets it", Implemented);
         /// `controller.listener.names`, in upper case.
         controller_listener_names: Vec<String> {
             let controller_names: Vec<String> = key("controller.listener.names", List, Required, ListOf(NotEmpty, &[]), ReadOnly, "names of the controller listeners; first is used by brokers", Implemented);
@@ -917,9 +923,9 @@ section! {
             => bytes.and_then(|bytes| usize::try_from(bytes).ok())
         };
         /// `ottla.registry.external.url`, or `None` if it is empty.
-        external_url: Option<super::schemas::SecretUrl> {
+        external_url: Option<super::schemas::Secret> {
             let url: Option<String> = key("ottla.registry.external.url", Password, Null, Any, ReadOnly, "URL of a registry elsewhere, such as https://USER:PASSWORD@HOST, from which the console, the command line and the HTTP producer read schemas", Implemented);
-            => url.filter(|url| !url.is_empty()).map(super::schemas::SecretUrl)
+            => url.filter(|url| !url.is_empty()).map(super::schemas::Secret)
         };
         external_ca_file: Option<String> = key("ottla.registry.external.ca.file", String, Null, Any, ReadOnly, "PEM file with the certificates to trust for that URL; by default those of the system", Implemented);
         /// `ottla.rest.listener`, or `None` if it is empty.
@@ -929,6 +935,44 @@ section! {
         };
         request_memory_max: usize = key("ottla.http.request.memory.max.bytes", Long, Text("134217728"), AtLeast(33554432.0), ReadOnly, "memory for the requests in progress, for the registry and again for the HTTP producer; beyond it, their largest user gets the status 429", Implemented);
         rest_body_size_max: usize = key("ottla.rest.request.max.bytes", Long, Text("4194304"), Between(1024.0, 104857600.0), ReadOnly, "maximum size of the body of a request to the HTTP producer", Implemented);
+    }
+}
+
+section! {
+    /// Iceberg tables (docs/decisions/0092).
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct TableConfig from keys {
+        /// `ottla.iceberg.warehouse.url`, or `None` if it is empty.
+        warehouse_url: Option<String> {
+            let url: String = key("ottla.iceberg.warehouse.url", String, Text(""), Any, ReadOnly, "location of all Iceberg tables, with the syntax of ottla.remote.storage.url; empty = on a single node the directory DATA-tables beside its first log directory DATA, and in a cluster no tables", Implemented);
+            => Some(url).filter(|url| !url.is_empty())
+        };
+        namespace: String = key("ottla.iceberg.namespace", String, Text("ottla"), NotEmptyText, ReadOnly, "namespace of all tables, in the catalog and as a directory of the warehouse; clusters that share either need different ones", Implemented);
+        memory_max: usize = key("ottla.iceberg.memory.max.bytes", Long, Text("268435456"), AtLeast(8388608.0), ClusterWide, "memory of the tables that a broker writes, which their users share equally; each table needs 4 MiB, and writes larger files with more", Implemented);
+    }
+}
+
+section! {
+    /// The REST catalog of the Iceberg tables, and the login to it (docs/decisions/0092).
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct CatalogConfig from keys {
+        url: Option<String> = key("ottla.iceberg.catalog.url", String, Null, Any, ReadOnly, "URL of an Iceberg REST catalog, without /v1; by default the tables have no catalog, and are read by their location", Implemented);
+        warehouse: Option<String> = key("ottla.iceberg.catalog.warehouse", String, Null, Any, ReadOnly, "name of the warehouse in that catalog, if it has several", Implemented);
+        ca_file: Option<String> = key("ottla.iceberg.catalog.ca.file", String, Null, Any, ReadOnly, "PEM file with the certificates to trust for the catalog and its token endpoint; by default those of the system", Implemented);
+        /// `ottla.iceberg.catalog.token`.
+        token: Option<super::schemas::Secret> {
+            let token: Option<String> = key("ottla.iceberg.catalog.token", Password, Null, Any, ReadOnly, "bearer token for the catalog", Implemented);
+            => token.map(super::schemas::Secret)
+        };
+        /// `ottla.iceberg.catalog.credential`.
+        credential: Option<super::schemas::Secret> {
+            let credential: Option<String> = key("ottla.iceberg.catalog.credential", Password, Null, Any, ReadOnly, "CLIENT_ID:CLIENT_SECRET, with which OAuth's client credentials flow gets tokens for the catalog", Implemented);
+            => credential.map(super::schemas::Secret)
+        };
+        oauth_url: Option<String> = key("ottla.iceberg.catalog.oauth.url", String, Null, Any, ReadOnly, "token endpoint for that credential; by default /v1/oauth/tokens of the catalog", Implemented);
+        oauth_scope: String = key("ottla.iceberg.catalog.oauth.scope", String, Text("catalog"), Any, ReadOnly, "scope of those tokens", Implemented);
+        sigv4_region: Option<String> = key("ottla.iceberg.catalog.sigv4.region", String, Null, Any, ReadOnly, "AWS region for which requests to the catalog are signed with SigV4, with the same credentials as for S3", Implemented);
+        sigv4_service: String = key("ottla.iceberg.catalog.sigv4.service", String, Text("glue"), NotEmptyText, ReadOnly, "name of the AWS service in that signature, such as glue or execute-api", Implemented);
     }
 }
 

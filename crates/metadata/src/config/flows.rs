@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::queues::{DELAY_RETENTION_MS, DELAY_SOURCE, DELAY_TARGET, SHARE_EXPIRED};
-use super::{AuthorizerConfig, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, mirrors, validate};
+use super::{AuthorizerConfig, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, describe, mirrors, tables, validate};
 use crate::authorizer::{self, AclOperation, CLUSTER_NAME, Requester, ResourceType};
 use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ConfigsImage, MetadataImage};
 
@@ -19,7 +19,7 @@ pub const FLOW_USER: &str = "ottla.flow.user";
 pub const NO_FLOW_USER: &str = "none";
 
 /// All configs that make records flow. None has a default among the broker configs.
-pub(crate) static FLOW_CONFIGS: [FlowConfig; 4] = [
+pub(crate) static FLOW_CONFIGS: [FlowConfig; 5] = [
     FlowConfig {
         kind: ConfigResourceType::Topic,
         key: DELAY_TARGET,
@@ -34,6 +34,15 @@ pub(crate) static FLOW_CONFIGS: [FlowConfig; 4] = [
         is_extended_by: |_, _| false,
         has_user: false,
         flow: |target, source| Flow::Topic { source, target },
+    },
+    FlowConfig {
+        kind: ConfigResourceType::Topic,
+        key: tables::MODE,
+        is_extended_by: |key, _| {
+            [tables::COMMIT_INTERVAL_MS, tables::RESUME, tables::SNAPSHOT_COUNT].contains(&key)
+        },
+        has_user: true,
+        flow: |source, _| Flow::Table { source },
     },
     FlowConfig {
         kind: ConfigResourceType::Group,
@@ -58,21 +67,37 @@ pub(crate) static FLOW_CONFIGS: [FlowConfig; 4] = [
 /// A config that makes records flow.
 pub(crate) struct FlowConfig {
     pub kind: ConfigResourceType,
-    /// The key that names the other end of the flow, or lists several.
+    /// The key that starts the flow. Its value names the other end, lists several, or is a table's mode.
     pub key: &'static str,
     /// Returns `true` for a key and a value that can make an existing flow copy or store more, and so need
     /// the same rights.
     pub is_extended_by: fn(&str, &str) -> bool,
-    /// `true` if the resource stores a [`FlowUser`]. Invariant: at most one row of each `kind` has one.
+    /// `true` if the resource stores a [`FlowUser`]. Invariant: a resource has at most one such flow.
     pub has_user: bool,
     /// Returns the flow for the name of the resource and one name in the value of `key`.
     pub flow: for<'a> fn(&'a str, &'a str) -> Flow<'a>,
 }
 
-/// Returns the key of the flow for which a resource of this kind stores a user.
+impl FlowConfig {
+    /// Returns `true` if this value of `key` makes records flow. The key's default does not.
+    pub fn is_on(&self, value: &str) -> bool {
+        let default = describe::def_of(self.kind, self.key).and_then(|def| def.default_text());
+        !value.trim().is_empty() && Some(value.trim()) != default
+    }
+}
+
+/// Returns `true` if `key` starts a flow for which a resource of this kind stores a user.
 #[must_use]
-pub fn key_with_user(kind: ConfigResourceType) -> Option<&'static str> {
-    FLOW_CONFIGS.iter().find(|config| config.kind == kind && config.has_user).map(|config| config.key)
+pub fn is_key_with_user(kind: ConfigResourceType, key: &str) -> bool {
+    FLOW_CONFIGS.iter().any(|config| config.kind == kind && config.has_user && config.key == key)
+}
+
+/// Returns the key of the flow in `configs` for which a user is stored, if they have such a flow.
+#[must_use]
+pub fn key_with_user(kind: ConfigResourceType, configs: &ConfigMap) -> Option<&'static str> {
+    let mut flows = FLOW_CONFIGS.iter().filter(|config| config.kind == kind && config.has_user);
+    let flow = flows.find(|config| configs.get(config.key).is_some_and(|value| config.is_on(value)))?;
+    Some(flow.key)
 }
 
 /// A transfer of records that the nodes perform because of a config.
@@ -89,6 +114,11 @@ pub enum Flow<'a> {
     Group {
         /// The topic that is written.
         target: &'a str,
+    },
+    /// From a topic to its table, whose location only the operator chooses.
+    Table {
+        /// The topic that is read.
+        source: &'a str,
     },
     /// From another cluster, with the nodes' credentials, to topics whose names that cluster chooses.
     Mirror,
@@ -122,6 +152,11 @@ impl<'a> Flow<'a> {
         configs: &ConfigsImage,
         is_allowed: &dyn Fn(AclOperation, ResourceType, &str) -> bool,
     ) -> Result<(), MissingRight<'a>> {
+        if let Self::Table { source } = self {
+            let may_read = is_allowed(AclOperation::Read, ResourceType::Topic, source);
+            return if may_read { Ok(()) } else { Err(MissingRight::Read(source)) };
+        }
+
         let (Self::Topic { target, .. } | Self::Group { target }) = self else {
             // No ACL covers the source of a mirror, and its targets are not known yet. So it needs the right
             // with which a user can grant itself all others.

@@ -255,8 +255,9 @@ pub(crate) fn check_group(id: &str, configs: &Configs) -> Result<(), String> {
     for pair in topic_configs(configs.get(TOPIC_CONFIGS).map_or("", String::as_str)) {
         let (key, value) =
             pair.ok_or_else(|| format!("{TOPIC_CONFIGS} must list KEY=VALUE, with `;` between."))?;
-        let def = topic_def(key)
-            .filter(|_| !TOPIC_KEYS.contains(&key) && ![DELAY_SOURCE, DELAY_TARGET].contains(&key));
+        let def = topic_def(key).filter(|_| {
+            !TOPIC_KEYS.contains(&key) && ![DELAY_SOURCE, DELAY_TARGET, super::tables::MODE].contains(&key)
+        });
         let def = def.ok_or_else(|| format!("{key} is no config that a mirror can set on its topics."))?;
         def.parse(value).map_err(|_| format!("`{value}` is no valid value of the topic config {key}."))?;
     }

@@ -1,6 +1,8 @@
 //! The configs of the queue features, which Apache Kafka would ignore (docs/decisions/0061 and 0062).
 
-use super::{ConfigLayers, ConfigValue, DEAD_LETTER_TOPIC, broker_def, group_def, mirrors, topic_def};
+use super::{
+    ConfigLayers, ConfigValue, DEAD_LETTER_TOPIC, broker_def, group_def, mirrors, tables, topic_def,
+};
 use crate::config::validate::{Configs, is_true};
 use crate::image::{ConfigMap, ConfigResourceType};
 use crate::topic_name;
@@ -39,7 +41,7 @@ pub const TOPIC_KEYS: [&str; 3] = [CONDITIONAL_APPEND, DELAY_SOURCE, DELAY_TARGE
 /// The group configs that turn a feature on.
 pub const GROUP_KEYS: [&str; 3] = [BACKOFF_MODE, SHARE_EXPIRED, SHARE_ORDERING];
 
-/// Returns `true` if this config turns a queue feature, validation or a mirror on, so that all brokers must
+/// Returns `true` if this config turns a queue feature, validation, a mirror or a table on, so that all brokers must
 /// run Ottla.
 #[must_use]
 pub fn needs_ottla(kind: ConfigResourceType, key: &str, value: &str) -> bool {
@@ -49,7 +51,7 @@ pub fn needs_ottla(kind: ConfigResourceType, key: &str, value: &str) -> bool {
         {
             topic_def(key)
         }
-        ConfigResourceType::Topic if key == mirrors::NAME => topic_def(key),
+        ConfigResourceType::Topic if key == mirrors::NAME || key == tables::MODE => topic_def(key),
         ConfigResourceType::Group if GROUP_KEYS.contains(&key) || key == mirrors::TOPICS => group_def(key),
         _ => None,
     };

@@ -121,11 +121,11 @@ impl SchemaRules {
     }
 }
 
-/// A URL that may contain a password.
+/// A config value that `Debug` does not show, such as a token or a URL with a password.
 #[derive(Clone, PartialEq, Eq)]
-pub struct SecretUrl(pub String);
+pub struct Secret(pub String);
 
-impl std::fmt::Debug for SecretUrl {
+impl std::fmt::Debug for Secret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("[hidden]")
     }

@@ -2,6 +2,7 @@
 
 use super::mirrors::MirrorState;
 use super::schemas::{STRATEGIES, SubjectStrategy, ValidationLevel};
+use super::tables::{Resume, TableMode};
 use ottla_protocol::mirror::CleanupRules;
 use ottla_protocol::record::{Compression, TimestampType};
 use ottla_protocol::types::{BrokerId, CleanupPolicy};
@@ -120,7 +121,11 @@ topic_config! {
     /// It is empty unless this is a delay topic.
     delay_target: String = key("ottla.delay.target", String, Text(""), Any, OnResource, "makes this a delay topic, whose records are moved to the named topic when they are due", Implemented);
     delete_protection: bool = key("ottla.delete.protection", Boolean, Text("false"), Any, OnResource, "reject the deletion of the topic or its records, a shorter retention and another cleanup.policy; only an explicit false lifts it, with ALTER on the cluster", Implemented);
-    flow_user: String = internal("ottla.flow.user", String, Text(""), Any, OnResource, "the user whose rights and quota the releases of a delay topic use; set by the controller", Implemented);
+    flow_user: String = internal("ottla.flow.user", String, Text(""), Any, OnResource, "the user whose rights and quota the releases of a delay topic or the writes of a table use; set by the controller", Implemented);
+    table_commit_interval_ms: i64 = key("ottla.iceberg.commit.interval.ms", Long, Text("300000"), Between(100.0, 86400000.0), OnResource, "time between two commits of the topic's table; a shorter one gives newer rows, in smaller files", Implemented);
+    table_mode: TableMode = key("ottla.iceberg.mode", String, Text("off"), OneOf(&TableMode::NAMES), OnResource, "copies the topic to an Iceberg table: schema = a value that names a registered schema becomes its columns, json = keys, values and headers become text, bytes = nothing is decoded", Implemented);
+    table_resume: Resume = key("ottla.iceberg.resume", String, Text(""), Any, OnResource, "set by `ottla table resume`, so that a stopped table continues once", Implemented);
+    table_snapshot_count: i32 = key("ottla.iceberg.snapshot.count", Int, Text("100"), Between(2.0, 2000.0), OnResource, "number of snapshots that the topic's table keeps; they must span the longest compaction by another engine", Implemented);
     key_schema_validation: ValidationLevel = key("ottla.key.schema.validation", String, Text("none"), OneOf(&["none", "id", "payload"]), OnResource, "id = reject keys that name no registered schema of their subject; payload = also those that do not match it", Implemented);
     mirror_attempt: i64 = key("ottla.mirror.attempt", Long, Text("0"), AtLeast(0.0), OnResource, "changed by `ottla mirror resume`, so that failed partitions try again", Implemented);
     mirror_exclusions: String = internal("ottla.mirror.exclusions", String, Text(""), Any, OnResource, "digest of the exclusions under which a mirror has created this copy; set by the nodes", Implemented);
@@ -310,6 +315,8 @@ mod tests {
             }
             ("ottla.key.schema.validation" | "ottla.value.schema.validation", _) => "id",
             ("ottla.mirror.state", _) => "paused",
+            ("ottla.iceberg.mode", _) => "json",
+            ("ottla.iceberg.snapshot.count", _) => "5",
             ("min.cleanable.dirty.ratio", _) => "0.25",
             ("compression.gzip.level" | "compression.lz4.level" | "compression.zstd.level", _) => "5",
             (_, ConfigType::Boolean) if def.default_text() == Some("true") => "false",

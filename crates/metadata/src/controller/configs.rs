@@ -341,6 +341,7 @@ impl Controller {
                 queues::check_topic(name, &all, existing).map_err(ApiError::invalid_config)?;
                 crate::config::schemas::check_topic(name, &all, existing)
                     .map_err(ApiError::invalid_config)?;
+                crate::config::tables::check_topic(name, &all).map_err(ApiError::invalid_config)?;
                 validate::topic_tiering(name, &all, existing)
             }
             ConfigResourceType::Broker => {
@@ -607,8 +608,7 @@ fn new_values(
             }
         };
         let key = change.name.as_str();
-        let decides_user =
-            new.is_some() && (key == FLOW_USER || flows::key_with_user(resource.kind) == Some(key));
+        let decides_user = new.is_some() && (key == FLOW_USER || flows::is_key_with_user(resource.kind, key));
         let marks_mirror_write = new.is_some() && [FOLLOWED, LINK_SCOPE, mirrors::EPOCH].contains(&key);
         if new != current || decides_user || marks_mirror_write || resource.kind == ConfigResourceType::Broker
         {

@@ -23,27 +23,33 @@ impl Controller {
         values: &mut NewValues,
         access: &dyn TopicAccess,
     ) -> Result<(), ApiError> {
-        for config in FLOW_CONFIGS.iter().filter(|config| config.kind == resource.kind) {
-            let change = FlowChange { config, existing, values };
+        let configs = FLOW_CONFIGS.iter().filter(|config| config.kind == resource.kind);
+        let changes: Vec<_> = configs.map(|config| FlowChange { config, existing, values }).collect();
 
+        for change in &changes {
             if let Some(key) = change.key_to_authorize() {
                 for name in change.names_to_authorize() {
-                    let flow = (config.flow)(&resource.name, name);
+                    let flow = (change.config.flow)(&resource.name, name);
                     let result = flow.authorize(&self.latest.configs, &|operation, resource_type, name| {
                         access.is_allowed(operation, resource_type, name)
                     });
                     result.map_err(|missing| denial(key, missing))?;
                 }
             }
+        }
 
-            if config.has_user {
-                let user = change.next_user(access)?;
-                if user.as_deref() == change.old_value(FLOW_USER) {
-                    values.remove(FLOW_USER);
-                } else {
-                    values.insert(FLOW_USER.to_owned(), user);
-                }
-            }
+        // The user belongs to the flow that the resource has after the change. Without one, any row removes it.
+        let with_user = || changes.iter().filter(|change| change.config.has_user);
+        let Some(change) = with_user().find(|change| change.other_end().is_some()).or(with_user().next())
+        else {
+            return Ok(());
+        };
+
+        let user = change.next_user(access)?;
+        if user.as_deref() == change.old_value(FLOW_USER) {
+            values.remove(FLOW_USER);
+        } else {
+            values.insert(FLOW_USER.to_owned(), user);
         }
         Ok(())
     }
@@ -67,7 +73,7 @@ impl FlowChange<'_> {
             Some(new) => new.as_deref(),
             None => self.old_value(self.config.key),
         };
-        value.map(str::trim).filter(|value| !value.is_empty())
+        value.map(str::trim).filter(|value| self.config.is_on(value))
     }
 
     /// Returns `true` if the change names another end, or the same one for a flow that has no user yet.

@@ -12,6 +12,7 @@ use crate::config::NumberSet;
 use crate::config::followed::{FOLLOWED, LINK_SCOPE, mirror_in};
 use crate::config::mirrors::{self, MIRROR_ID_PREFIX};
 use crate::config::queues::DELAY_TARGET;
+use crate::config::tables::{self, TableMode};
 
 /// The topic config that lists the partitions that the balancer leaves alone.
 pub const PINNED_PARTITIONS: &str = "ottla.balancer.pinned.partitions";
@@ -132,6 +133,8 @@ pub struct ConfigsImage {
     resources: OrdMap<ConfigResource, ConfigMap>,
     /// The target of each delay topic. It repeats `resources`, for the path of a Produce.
     delay_targets: OrdMap<Arc<str>, Arc<str>>,
+    /// The mode of each topic whose table is written. It repeats `resources`, for the role of the service.
+    tables: OrdMap<Arc<str>, TableMode>,
     /// The mirror of each mirror topic, for the same reason.
     mirror_topics: OrdMap<Arc<str>, Arc<str>>,
 }
@@ -174,6 +177,12 @@ impl ConfigsImage {
     #[must_use]
     pub const fn delay_targets(&self) -> &OrdMap<Arc<str>, Arc<str>> {
         &self.delay_targets
+    }
+
+    /// Returns the `ottla.iceberg.mode` of each topic for which that is not `off`.
+    #[must_use]
+    pub const fn tables(&self) -> &OrdMap<Arc<str>, TableMode> {
+        &self.tables
     }
 
     /// Like [`Self::delay_targets`], without the mirror topics, whose source releases their records.
@@ -254,6 +263,13 @@ impl ConfigsImage {
                 None => index.remove(&resource.name),
             };
         }
+        if resource.kind == ConfigResourceType::Topic && key == tables::MODE {
+            match value.map_or(TableMode::Off, TableMode::from_name) {
+                TableMode::Off => self.tables.remove(&resource.name),
+                mode => self.tables.insert(Arc::clone(&resource.name), mode),
+            };
+        }
+
         let mut configs = self.get_or_empty(&resource);
         match value {
             Some(value) => configs.insert(key.into(), value.into()),
@@ -270,6 +286,7 @@ impl ConfigsImage {
     pub(crate) fn remove_resource(&mut self, resource: &ConfigResource) -> bool {
         if resource.kind == ConfigResourceType::Topic {
             self.delay_targets.remove(&resource.name);
+            self.tables.remove(&resource.name);
             self.mirror_topics.remove(&resource.name);
         }
         self.resources.remove(resource).is_some()

@@ -137,6 +137,21 @@ inventory! {
         topic_deletion: Follows("With the dead-letter topic."),
     }
 
+    /// The Iceberg tables of topics, with the offsets up to which they have the records.
+    Tables {
+        name: "Iceberg tables",
+        mirror: StaysBehind("A copy has no table until `ottla table start`. Give its cluster another namespace \
+            while the source writes its own."),
+        promotion: StaysBehind("To continue the source's table, stop it there, start it here in the same \
+            warehouse and namespace, and run `ottla table resume --skip`."),
+        backup: StaysBehind("They are in the warehouse. A table that has newer records than the backup stops \
+            until `ottla table resume`."),
+        restore: StaysBehind("They are in the warehouse. With the same one, each table stops until `ottla table \
+            resume`."),
+        topic_deletion: StaysBehind("A table keeps its rows. It continues if its topic returns from the trash, and \
+            stops for a new topic of that name until `ottla table resume`."),
+    }
+
     /// The subjects, versions and ids of the schema registry.
     Schemas {
         name: "schemas",

@@ -86,8 +86,18 @@ async fn follow(round: &mut Round<'_>, name: String, mut wanted: Values) -> Opti
     let local = Followed { mirror: &options.name, kind: ConfigResourceType::Topic, configs: &configs };
     restrict_links(&image, local, &name, &mut wanted, &mut round.report.verdicts);
 
-    let keys: Vec<_> =
+    let mut keys: Vec<_> =
         KEYS.into_iter().filter(|key| !round.settings.topic_configs.contains_key(*key)).collect();
+
+    // A table stores its user under the same key as a delay topic. Each cluster has its own tables, so the
+    // user of the source's does not follow, and that of the copy's stays.
+    if !wanted.contains_key(DELAY_TARGET) {
+        wanted.remove(FLOW_USER);
+    }
+    if image.configs.tables().contains_key(&*name) {
+        keys.retain(|key| *key != FLOW_USER);
+    }
+
     let plan = local.plan(&keys, &wanted);
     if let Err(error) = round.local.alter_configs(ConfigResourceType::Topic, &name, plan.changes).await {
         let error = error.context(format!("cannot change the configs of {name}"));

@@ -3,6 +3,7 @@
 use ottla_metadata::config::flows::{FLOW_USER, NO_FLOW_USER};
 use ottla_metadata::config::followed::{FOLLOWED, LINK_SCOPE};
 use ottla_metadata::config::schemas;
+use ottla_metadata::config::tables;
 use ottla_reports::report::{AnyQuery, CorruptRangeReport, CorruptRangesQuery, MirrorReport, MirrorsQuery};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,7 +62,7 @@ impl WayBack {
             if index == 0 {
                 resources.push(resource(BROKER_RESOURCE, "", &[]));
                 let keys = [
-                    &[ACK_DURABILITY, SEGMENT_BYTES, PINNED_PARTITIONS, LINK_SCOPE][..],
+                    &[ACK_DURABILITY, SEGMENT_BYTES, PINNED_PARTITIONS, LINK_SCOPE, tables::MODE][..],
                     &queues::TOPIC_KEYS,
                     &schemas::TOPIC_KEYS,
                 ]

@@ -6,12 +6,13 @@ use std::time::Duration;
 use ottla_protocol::types::BrokerId;
 
 use super::{
-    AuditConfig, AuthorizerConfig, BalancerConfig, BrokerConfig, ClockConfig, ConsumerGroupConfig,
-    DeadLetterConfig, DelayConfig, DelegationTokenConfig, GroupCoordinatorConfig, InterNodeConfig,
-    LogManagerConfig, MetadataLogConfig, MirrorConfig, MonitorConfig, NetworkConfig, NodeConfig,
-    ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig, RegistryConfig, RemoteMetadataTopicConfig,
-    RemoteStorageConfig, ReplicationConfig, ScrubberConfig, ShareCoordinatorConfig, ShareGroupConfig,
-    StreamsGroupConfig, TopicDefaults, TransactionConfig, TrashConfig,
+    AuditConfig, AuthorizerConfig, BalancerConfig, BrokerConfig, CatalogConfig, ClockConfig,
+    ConsumerGroupConfig, DeadLetterConfig, DelayConfig, DelegationTokenConfig, GroupCoordinatorConfig,
+    InterNodeConfig, LogManagerConfig, MetadataLogConfig, MirrorConfig, MonitorConfig, NetworkConfig,
+    NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, QuotaConfig, RegistryConfig,
+    RemoteMetadataTopicConfig, RemoteStorageConfig, ReplicationConfig, ScrubberConfig,
+    ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TableConfig, TopicDefaults,
+    TransactionConfig, TrashConfig,
 };
 use crate::config::listeners::parse_protocol_map;
 use crate::config::section::Keys;
@@ -61,6 +62,8 @@ impl BrokerConfig {
             delays: DelayConfig::read(layers)?,
             mirrors: MirrorConfig::read(layers)?,
             registry: RegistryConfig::read(layers)?,
+            tables: TableConfig::read(layers)?,
+            catalog: CatalogConfig::read(layers)?,
             share_coordinator: ShareCoordinatorConfig::read(layers)?,
             transactions: TransactionConfig::read(layers)?,
         })
