@@ -1,6 +1,6 @@
 //! Typed rows: the form in which a decoder passes a record's value to a table.
 //!
-//! A row is the value of a struct. Every value starts with a byte, which is 0 for null and 1 otherwise. The
+//! A row has the value of each of its fields. Every value starts with a byte, which is 0 for null and 1 otherwise. The
 //! rest depends on its [`Type`], and is little-endian. Both ends run the same binary, and no row is stored,
 //! so the format has no versions.
 //!
@@ -100,6 +100,9 @@ pub struct RowWriter(Vec<u8>);
 pub struct CountPosition(usize);
 
 impl RowWriter {
+    /// A null of any type.
+    pub(crate) const NULL: &[u8] = &[0];
+
     /// Continues after `prefix`, and uses its capacity.
     #[must_use]
     pub const fn new(prefix: Vec<u8>) -> Self {
@@ -146,6 +149,11 @@ impl RowWriter {
             Some(bytes) => self.bytes(bytes),
             None => self.null(),
         }
+    }
+
+    /// Adds values that are in this format already.
+    pub(crate) fn encoded(&mut self, values: &[u8]) {
+        self.0.extend_from_slice(values);
     }
 
     /// Starts a struct. The values of its fields must follow.

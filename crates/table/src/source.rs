@@ -1,0 +1,228 @@
+//! The topic as a table reads it: its positions, their check against the log, and its committed batches.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, bail};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::record::BatchView;
+use ottla_protocol::record::legacy::AnyHeader;
+use ottla_protocol::record::reader::complete_batches;
+use ottla_protocol::types::{LeaderEpoch, Offset};
+
+use crate::checkpoint::Position;
+use crate::host::{Host, PartitionFetch};
+
+/// The progress in each partition.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Source {
+    cursors: Vec<Cursor>,
+    /// Number of fetches. It decides which partition is first, and so is served even if others fill the
+    /// response.
+    fetch_count: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Cursor {
+    position: Position,
+    /// `true` if the log has had the batch before the position since the last load or error.
+    is_verified: bool,
+}
+
+/// The reason why a partition's log does not continue at its position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Break {
+    /// The log starts at this later offset.
+    Gap(Offset),
+    /// The log has lost or replaced records below the position: those from this offset on, if that is known.
+    Truncated(Option<Offset>),
+}
+
+/// A batch that ends at or after a partition's position.
+pub(crate) struct Batch<'a> {
+    pub header: AnyHeader,
+    pub bytes: &'a [u8],
+    /// `false` for a marker, and for a batch of an aborted transaction.
+    pub has_rows: bool,
+}
+
+impl Source {
+    pub fn new(positions: &[Position]) -> Self {
+        let cursors = positions.iter().map(|&position| Cursor { position, is_verified: false });
+        Self { cursors: cursors.collect(), fetch_count: 0 }
+    }
+
+    pub fn positions(&self) -> impl Iterator<Item = Position> {
+        self.cursors.iter().map(|cursor| cursor.position)
+    }
+
+    pub fn position(&self, partition: usize) -> Position {
+        self.cursors[partition].position
+    }
+
+    /// Moves a partition past a record or a batch that was read.
+    pub fn advance(&mut self, partition: usize, next: Position) {
+        assert!(next.offset > self.position(partition).offset, "a record must become one row");
+        self.cursors[partition] = Cursor { position: next, is_verified: true };
+    }
+
+    /// Moves a partition to any offset, because the operator has decided so.
+    pub fn jump(&mut self, partition: usize, offset: Offset) {
+        self.cursors[partition] = Cursor { position: Position::at(offset), is_verified: true };
+    }
+
+    /// Returns the fetch of a topic that has `partition_count` partitions in this node's metadata.
+    pub fn next_fetch(&mut self, partition_count: usize) -> Vec<PartitionFetch> {
+        let added = Cursor { position: Position::START, is_verified: true };
+        self.cursors.resize(self.cursors.len().max(partition_count), added);
+
+        let mut fetches = Vec::new();
+        for (cursor, partition) in self.cursors.iter().zip(0..) {
+            let Position { offset, leader_epoch, .. } = cursor.position;
+            let offset = if cursor.needs_verification() { Offset(offset.0 - 1) } else { offset };
+            fetches.push(PartitionFetch { partition, offset, last_fetched_epoch: leader_epoch });
+        }
+
+        self.fetch_count += 1;
+        let first = self.fetch_count % fetches.len().max(1);
+        fetches.rotate_left(first);
+        fetches
+    }
+
+    /// Compares a partition's response with its position. If there is no break, its batches can be read.
+    ///
+    /// Errors: the partition is unavailable.
+    pub async fn check(&mut self, data: &PartitionData, host: &dyn Host) -> anyhow::Result<Option<Break>> {
+        let index = data.partition_index;
+        let cursor = usize::try_from(index).ok().and_then(|index| self.cursors.get_mut(index));
+        let cursor = cursor.context("a fetch has returned another partition")?;
+
+        let error = ErrorCode::from(data.error_code);
+        if error == ErrorCode::OFFSET_OUT_OF_RANGE {
+            let offsets = host.offsets(vec![index]).await?;
+            return cursor
+                .explain_out_of_range(offsets.first().context("the partition has no offsets")?.start);
+        }
+        if error.is_error() {
+            // The leader may come back from a backup.
+            cursor.is_verified = false;
+            bail!("cannot read partition {index}: {}", error.name());
+        }
+
+        // For an earlier epoch, the logs may differ even before its end. For example, the table has the
+        // offsets below 100 of epoch 3 and then epoch 4, but the new leader has epoch 3 up to 150.
+        let diverging = &data.diverging_epoch;
+        if diverging.end_offset >= 0 {
+            let is_exact = diverging.epoch == cursor.position.leader_epoch.0;
+            return Ok(Some(Break::Truncated(is_exact.then_some(Offset(diverging.end_offset)))));
+        }
+        Ok(cursor.verify(data))
+    }
+}
+
+impl Cursor {
+    fn needs_verification(self) -> bool {
+        !self.is_verified && self.position.has_evidence()
+    }
+
+    fn explain_out_of_range(&mut self, log_start: Offset) -> anyhow::Result<Option<Break>> {
+        let offset = self.position.offset;
+        if log_start > offset {
+            return Ok(Some(Break::Gap(log_start)));
+        }
+        if log_start < offset {
+            return Ok(Some(Break::Truncated(None)));
+        }
+
+        // Retention has deleted exactly the records that the table has, so nothing is left to compare.
+        if !self.position.has_evidence() {
+            bail!("the offset {offset} was out of range, although the log starts there");
+        }
+        self.position = Position::at(offset);
+        Ok(None)
+    }
+
+    /// Compares the batch before the position with the one that was read, if the response has it.
+    fn verify(&mut self, data: &PartitionData) -> Option<Break> {
+        if !self.needs_verification() {
+            return None;
+        }
+        let (header, _) = complete_batches(data.records.as_deref()?).next()?;
+
+        // Compaction may have removed the whole batch.
+        let last_read = Offset(self.position.offset.0 - 1);
+        if header.base_offset().is_some_and(|base| base <= last_read) && header.last_offset() >= last_read {
+            let known = self.position;
+            let found = position_within(&header, known.offset);
+
+            // The leader has confirmed the epoch up to the offset of the fetch.
+            if known.leader_epoch != LeaderEpoch::UNKNOWN && known.leader_epoch != found.leader_epoch {
+                return Some(Break::Truncated(Some(last_read)));
+            }
+            if known.max_timestamp.zip(found.max_timestamp).is_some_and(|(known, found)| known != found) {
+                return Some(Break::Truncated(None));
+            }
+        }
+
+        self.is_verified = true;
+        None
+    }
+}
+
+/// Returns the position at `offset`, whose preceding offset is in the batch of `header`.
+pub(crate) fn position_within(header: &AnyHeader, offset: Offset) -> Position {
+    let AnyHeader::Current(header) = header else { return Position::at(offset) };
+
+    // Compaction changes the maximum timestamp, and replicas compact at different times.
+    let is_complete = i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1;
+    Position {
+        offset,
+        leader_epoch: header.leader_epoch,
+        max_timestamp: is_complete.then_some(header.max_timestamp),
+    }
+}
+
+/// Returns the batches of a response that end at or after `from`. Source: Kafka `CompletedFetch`.
+///
+/// Errors: a checksum is wrong. The broker may repair the batch, so it must not be skipped.
+pub(crate) fn batches(data: &PartitionData, from: Offset) -> anyhow::Result<Vec<Batch<'_>>> {
+    let mut upcoming = BTreeSet::new();
+    upcoming.extend(
+        data.aborted_transactions.iter().flatten().map(|aborted| (aborted.first_offset, aborted.producer_id)),
+    );
+    let mut aborting = BTreeSet::new();
+
+    let mut batches = Vec::new();
+    for (header, bytes) in complete_batches(data.records.as_deref().unwrap_or_default()) {
+        let mut has_rows = true;
+        if let AnyHeader::Current(header) = &header {
+            if BatchView::first_of(bytes)?.verify_crc().is_err() {
+                bail!(
+                    "the batch at offset {} of partition {} is corrupt",
+                    header.base_offset,
+                    data.partition_index
+                );
+            }
+
+            while let Some(&(first_offset, producer_id)) = upcoming.first()
+                && first_offset <= header.last_offset().0
+            {
+                upcoming.pop_first();
+                aborting.insert(producer_id);
+            }
+
+            // A producer's next marker is the one that aborts its open transaction.
+            if header.attributes.is_control() {
+                aborting.remove(&header.producer_id.0);
+                has_rows = false;
+            } else if header.attributes.is_transactional() {
+                has_rows = !aborting.contains(&header.producer_id.0);
+            }
+        }
+
+        if header.last_offset() >= from {
+            batches.push(Batch { header, bytes, has_rows });
+        }
+    }
+    Ok(batches)
+}

@@ -1,0 +1,327 @@
+//! A run: the reading of records from one checkpoint, until they are committed or discarded.
+//!
+//! Invariant: the rows are exactly those of the committed records between the base's positions and the
+//! source's. A position moves only after its record's row was added.
+
+use anyhow::Context;
+use ottla_metadata::config::tables::{StopCause, TableMode};
+use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::record::reader::{ReadError, RecordReader, StoredRecord};
+use ottla_protocol::record::records::RecordHeaders;
+use ottla_protocol::time::Monotonic;
+use ottla_protocol::types::Offset;
+
+use super::decisions::BrokenLog;
+use super::status::{ErrorRow, Status};
+use super::{Interruption, Settings};
+use crate::checkpoint::Position;
+use crate::chunk::{Chunk, Record};
+use crate::commit::{Base, Commit};
+use crate::host::{EncodedValue, Host};
+use crate::rows::{Input, Rows};
+use crate::source::{self, Batch, Break, Source, position_within};
+
+/// The bounds of a fetch's size in bytes, which is a sixteenth of the table's memory.
+const FETCH_SIZE_MIN: usize = 256 << 10;
+const FETCH_SIZE_MAX: usize = 8 << 20;
+/// Number of decompressed bytes after which no further batch of a fetch is read, so that a step ends soon.
+const STEP_SIZE_MAX: u64 = 256 << 20;
+/// Number of data files at which a commit is due, which bounds the size of a manifest.
+const FILE_COUNT_MAX: usize = 500;
+
+pub(super) struct Run {
+    pub base: Base,
+    pub source: Source,
+    pub rows: Rows,
+    /// The commit of the rows, once it has begun. No row is added afterwards.
+    pub commit: Option<Commit>,
+    /// `true` if the run must be committed before anything else is read.
+    pub is_commit_due: bool,
+    /// `true` if the last fetch has reached the end of every partition.
+    pub is_caught_up: bool,
+    pub started_at: Monotonic,
+}
+
+/// The effects and the settings of a read.
+pub(super) struct Reading<'a> {
+    pub host: &'a dyn Host,
+    pub reader: &'a RecordReader,
+    pub settings: &'a Settings,
+    pub status: &'a mut Status,
+}
+
+impl Run {
+    /// Errors: no row can be written to the table.
+    pub fn new(base: Base, source: Source, host: &dyn Host) -> anyhow::Result<Self> {
+        let rows = Rows::new(&base.table.metadata, &base.key)?;
+        let started_at = host.now().mono;
+        Ok(Self { base, source, rows, commit: None, is_commit_due: false, is_caught_up: false, started_at })
+    }
+
+    /// Commits a decision of the operator at once, so that it applies to nothing that happens later.
+    pub fn resume(&mut self, cause: StopCause) {
+        tracing::info!(table = self.base.key, cause = cause.name(), "a stopped table resumes");
+        self.is_commit_due = true;
+    }
+
+    /// Returns `true` if a partition has moved, even if only past markers.
+    pub fn has_progress(&self) -> bool {
+        self.source
+            .positions()
+            .enumerate()
+            .any(|(partition, position)| position.offset != self.committed(partition))
+    }
+
+    fn committed(&self, partition: usize) -> Offset {
+        self.base.checkpoint.positions.get(partition).unwrap_or(&Position::START).offset
+    }
+
+    /// Fetches once, and adds the rows. Returns `true` if any partition has moved.
+    pub async fn read(&mut self, reading: &mut Reading<'_>) -> Result<bool, Interruption> {
+        let Reading { host, settings, .. } = *reading;
+        let size_max = (settings.memory / 16).clamp(FETCH_SIZE_MIN, FETCH_SIZE_MAX);
+        let fetches = self.source.next_fetch(settings.partition_count);
+        let fetch_count = fetches.len();
+        let responses = host.fetch(fetches, size_max).await?;
+
+        // A partition that is unavailable does not hold up the others.
+        let mut failure = None;
+        let mut breaks = Vec::new();
+        let mut readable = Vec::new();
+        for data in &responses {
+            match self.source.check(data, host).await {
+                Ok(None) => readable.push(data),
+                Ok(Some(kind)) => breaks.push((data.partition_index as usize, kind)),
+                Err(error) => failure = Some(error),
+            }
+        }
+        if !breaks.is_empty() {
+            self.handle_breaks(&breaks, settings, host).await?;
+            return Ok(true);
+        }
+        if readable.len() == fetch_count {
+            reading.status.stop = None;
+        }
+
+        let before: Vec<_> = self.source.positions().collect();
+        let size_end = reading.status.read_size + STEP_SIZE_MAX;
+        let mut chunk = Chunk::default();
+        for data in &readable {
+            match source::batches(data, before[data.partition_index as usize].offset) {
+                Ok(batches) => self.read_partition(data, &batches, size_end, &mut chunk, reading).await?,
+                Err(error) => failure = Some(error),
+            }
+        }
+        self.flush(&mut chunk, reading).await?;
+
+        // A response without an end, such as one that was out of range, must be repeated first.
+        let is_at_end = |data: &&PartitionData| {
+            (0..=self.source.position(data.partition_index as usize).offset.0)
+                .contains(&data.last_stable_offset)
+        };
+        self.is_caught_up = readable.iter().all(is_at_end);
+
+        let has_moved = !self.source.positions().eq(before);
+        match failure {
+            Some(error) => Err(Interruption::Degraded { error, has_moved }),
+            None => Ok(has_moved),
+        }
+    }
+
+    async fn handle_breaks(
+        &mut self,
+        breaks: &[(usize, Break)],
+        settings: &Settings,
+        host: &dyn Host,
+    ) -> Result<(), Interruption> {
+        // Perhaps only uncommitted rows are of lost records. A new run compares the table's own positions.
+        let has_lost_rows = |(partition, kind): &(usize, Break)| {
+            matches!(kind, Break::Truncated(_))
+                && self.source.position(*partition).offset != self.committed(*partition)
+        };
+        if breaks.iter().any(has_lost_rows) {
+            return Err(Interruption::Obsolete);
+        }
+
+        // The rows are committed first, because the log may no longer have their records.
+        if self.has_progress() {
+            self.is_commit_due = true;
+            return Ok(());
+        }
+
+        let logs = host.offsets(breaks.iter().map(|(partition, _)| *partition as i32).collect()).await?;
+        let mut jumps = Vec::new();
+        for (&(partition, kind), log) in breaks.iter().zip(logs) {
+            let broken = BrokenLog { partition, position: self.committed(partition), kind, log };
+            let decision = broken.decision();
+            let cause = decision.cause;
+            let choice = decision.choice(&self.base.checkpoint, settings)?;
+            jumps.push((partition, broken.next_offset(choice), cause));
+        }
+
+        for (partition, offset, cause) in jumps {
+            self.source.jump(partition, offset);
+            self.resume(cause);
+        }
+        Ok(())
+    }
+
+    /// Adds the batches of one partition to `chunk`, until the status has read `size_end` bytes.
+    async fn read_partition(
+        &mut self,
+        data: &PartitionData,
+        batches: &[Batch<'_>],
+        size_end: u64,
+        chunk: &mut Chunk,
+        reading: &mut Reading<'_>,
+    ) -> Result<(), Interruption> {
+        let partition = data.partition_index as usize;
+        let mut next_offset = self.source.position(partition).offset;
+
+        if let Some(first) = batches.first()
+            && next_offset == self.committed(partition)
+            && first.header.max_timestamp().0 >= 0
+        {
+            let timestamp = first.header.max_timestamp();
+            let oldest = reading.status.oldest_pending_at.get_or_insert(timestamp);
+            *oldest = timestamp.min(*oldest);
+        }
+
+        for batch in batches {
+            if reading.status.read_size >= size_end || self.is_commit_due {
+                break;
+            }
+            if batch.has_rows {
+                next_offset = self.read_batch(partition, batch, next_offset, chunk, reading).await?;
+            }
+
+            // Compaction may have removed the last records of the batch.
+            let end = batch.header.next_offset();
+            if next_offset < end {
+                chunk.skip_to(partition, position_within(&batch.header, end));
+                next_offset = end;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the records from `next_offset` on, and returns the offset after the last of them.
+    async fn read_batch(
+        &mut self,
+        partition: usize,
+        batch: &Batch<'_>,
+        mut next_offset: Offset,
+        chunk: &mut Chunk,
+        reading: &mut Reading<'_>,
+    ) -> Result<Offset, Interruption> {
+        let end = batch.header.next_offset();
+        let mut unreadable = None;
+
+        match reading.reader.open(batch.bytes) {
+            Err(ReadError::Busy) => {
+                self.flush(chunk, reading).await?;
+                return Err(anyhow::Error::from(ReadError::Busy).into());
+            }
+            Err(error) => unreadable = Some(error),
+            // The chunk is flushed while the batch is open, so that a large record keeps its memory reserved.
+            Ok(open) => {
+                for record in open.records() {
+                    match record {
+                        // As for a consumer, a record whose offset does not ascend is invisible.
+                        Ok(record) if !(next_offset..end).contains(&record.offset) => {}
+                        Ok(record) => {
+                            next_offset = record.offset.next();
+                            chunk.push(partition, position_within(&batch.header, next_offset), &record, None);
+                        }
+                        Err(error) => unreadable = Some(error),
+                    }
+                    if chunk.is_full() {
+                        self.flush(chunk, reading).await?;
+                    }
+                }
+            }
+        }
+
+        // One stored batch must not stop the table for good, and its bytes must not be lost.
+        let first_unread = batch.header.base_offset().map_or(next_offset, |base| base.max(next_offset));
+        if let Some(error) = unreadable
+            && first_unread < end
+        {
+            let record = StoredRecord {
+                offset: first_unread,
+                timestamp: batch.header.max_timestamp(),
+                key: None,
+                value: Some(batch.bytes),
+                headers: RecordHeaders::default(),
+            };
+            let reason = format!(
+                "kafka_value is the whole batch up to offset {}: {error}",
+                batch.header.last_offset()
+            );
+            chunk.push(partition, position_within(&batch.header, end), &record, Some(reason));
+            self.flush(chunk, reading).await?;
+            next_offset = end;
+        }
+        Ok(next_offset)
+    }
+
+    /// Turns the records of `chunk` into rows. After an error, those that are left are fetched again.
+    async fn flush(&mut self, chunk: &mut Chunk, reading: &mut Reading<'_>) -> Result<(), Interruption> {
+        let Reading { host, settings, .. } = *reading;
+        let needs_decoding = |record: &Record| {
+            settings.mode == TableMode::Schema && record.value.is_some() && record.error.is_none()
+        };
+
+        let records = chunk.entries().iter().filter_map(|entry| entry.record.as_ref());
+        let values = records.filter(|record| needs_decoding(record)).map(|record| EncodedValue {
+            bytes: chunk.nullable_bytes(record.value.as_ref()).unwrap_or_default(),
+            header: chunk.nullable_bytes(record.schema_header.as_ref()),
+        });
+        let values: Vec<_> = values.collect();
+
+        // The decoder may return only the first results, because rows can be far larger than their values.
+        let mut undecoded = &values[..];
+        let mut results = Vec::new().into_iter();
+        for entry in chunk.entries() {
+            if let Some(record) = &entry.record {
+                if needs_decoding(record) && results.len() == 0 {
+                    let decoded = host.decode(undecoded, settings.memory / 16).await?;
+                    assert!((1..=undecoded.len()).contains(&decoded.len()));
+                    self.rows.add_columns(&decoded, host).map_err(Interruption::Broken)?;
+
+                    undecoded = &undecoded[decoded.len()..];
+                    results = decoded.into_iter();
+                }
+
+                let decoded = if needs_decoding(record) { results.next() } else { None };
+                let input = Input { chunk, partition: entry.partition, record, decoded: decoded.as_ref() };
+                self.append(input, reading)?;
+            }
+            self.source.advance(entry.partition, entry.next);
+
+            if self.rows.files.has_unwritten() {
+                self.rows.files.upload(host).await?;
+                self.is_commit_due |= self.rows.files.written().len() >= FILE_COUNT_MAX;
+            }
+        }
+
+        chunk.clear();
+        Ok(())
+    }
+
+    fn append(&mut self, input: Input<'_>, reading: &mut Reading<'_>) -> Result<(), Interruption> {
+        let Reading { host, settings, .. } = *reading;
+        let Input { partition, record, .. } = input;
+        let appended = self.rows.append(input, settings.mode, settings.memory, host);
+        let error = appended.context("cannot encode a row").map_err(Interruption::Broken)?;
+
+        let parts = record.key.iter().chain(&record.value).chain([&record.headers]);
+        reading.status.read_size += parts.map(|range| range.len() as u64).sum::<u64>();
+        if let Some(reason) = error {
+            let read_at = host.now().wall;
+            reading.status.last_error_row =
+                Some(ErrorRow { partition: partition as i32, offset: record.offset, reason, read_at });
+        }
+        Ok(())
+    }
+}
