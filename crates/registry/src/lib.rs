@@ -5,6 +5,7 @@
 //!                         └─────► validation  ──► the broker's verdict on produced records
 //!
 //!  Registry (a client) ──► Decoder, Encoder ──► the console, the command line, the HTTP producer
+//!                      └─► RowDecoder ───────► tables
 //! ```
 //!
 //! [`state`], [`api`] and [`validation`] do no I/O of their own. The service in `ottla-services` connects
@@ -22,6 +23,7 @@ mod readable;
 pub mod record;
 mod response_body;
 pub mod review;
+mod row_decoder;
 pub mod schema;
 pub mod state;
 pub mod subject;
@@ -38,3 +40,4 @@ pub use ottla_security::http::RequestPath;
 pub use self::client::{Entry, Registry, RegistryError, config_path};
 pub use self::readable::{Decoded, Decoder, EncodedFields, Encoder, Guessing, RecordFields};
 pub use self::response_body::ResponseBody;
+pub use self::row_decoder::{Prepared, RowDecoder};

@@ -9,9 +9,11 @@ mod document;
 mod fault;
 mod json;
 mod protobuf;
+mod rows;
 
 use std::sync::Arc;
 
+use ottla_table::row::Field;
 use serde::{Deserialize, Serialize};
 
 use self::document::Document;
@@ -19,6 +21,7 @@ pub use self::fault::Fault;
 pub use self::json::compact_json;
 pub(crate) use self::json::indent_json;
 pub(crate) use self::protobuf::{is_descriptor, read_indexes, without_schema};
+use self::rows::Conversion;
 
 /// Maximum size in bytes of a schema's text.
 pub const TEXT_SIZE_MAX: usize = 1_000_000;
@@ -295,6 +298,23 @@ impl Parsed {
         }
     }
 
+    /// Returns the converter of payloads to the rows of a table. `indexes` select a Protobuf message.
+    #[must_use]
+    pub fn rows<'a>(&'a self, indexes: &'a [usize]) -> RowConverter<'a> {
+        fn boxed<'a>(conversion: impl Conversion + 'a) -> Box<dyn Conversion + 'a> {
+            Box::new(conversion)
+        }
+
+        let variants = match &self.0 {
+            Format::Avro(schema) => vec![schema.rows().map(boxed)],
+            Format::Protobuf(schema) => {
+                schema.rows(indexes).into_iter().map(|rows| rows.map(boxed)).collect()
+            }
+            Format::Json(schema) => vec![schema.rows().map(boxed)],
+        };
+        RowConverter { schema: self, indexes, variants }
+    }
+
     /// Appends the payload for a JSON text to `out`. For Protobuf it starts with the indexes of the message
     /// named `message`, or of the first one.
     ///
@@ -317,6 +337,40 @@ impl Parsed {
                 Ok(())
             }
         }
+    }
+}
+
+/// The converter of one schema's payloads to the rows of a table.
+pub struct RowConverter<'a> {
+    schema: &'a Parsed,
+    indexes: &'a [usize],
+    /// One, unless clients differ in the Protobuf message that they mean by `indexes`.
+    variants: Vec<Result<Box<dyn Conversion + 'a>, Fault>>,
+}
+
+impl RowConverter<'_> {
+    /// Returns a byte with the payload's variant, followed by its row.
+    ///
+    /// Errors: the payload does not fit the schema, or either exceeds a limit.
+    pub fn convert(&self, payload: &[u8]) -> Result<Vec<u8>, Fault> {
+        let variant = match &self.schema.0 {
+            Format::Protobuf(schema) if self.variants.len() != 1 => {
+                schema.variant_of(self.indexes, payload)? as u8
+            }
+            _ => 0,
+        };
+        rows::convert(self.conversion(variant)?, variant, payload)
+    }
+
+    /// Returns the fields of the rows of a variant. Errors: there is no such variant, or it exceeds a limit.
+    pub fn fields(&self, variant: u8) -> Result<Vec<Field>, Fault> {
+        self.conversion(variant).map(rows::fields)
+    }
+
+    fn conversion(&self, variant: u8) -> Result<&dyn Conversion, Fault> {
+        let conversion =
+            self.variants.get(usize::from(variant)).ok_or_else(|| Fault::new("no such message"))?;
+        conversion.as_deref().map_err(Fault::clone)
     }
 }
 

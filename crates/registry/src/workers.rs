@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_protocol::budget::Tenant;
+use ottla_table::row::Field;
 use serde::de::DeserializeOwned;
 use sha2::{Digest, Sha256};
 
@@ -208,6 +209,28 @@ impl Workers {
         Outputs::new(self, Operation::Encode { message, style }, &[schema], texts)
     }
 
+    /// Converts payloads to the rows of a table. Each output starts with a byte for [`Self::row_fields`].
+    pub(crate) fn rows<'a>(
+        &'a self,
+        schema: &'a HashedSource,
+        indexes: &[usize],
+        payloads: Vec<&'a [u8]>,
+    ) -> Outputs<'a> {
+        Outputs::new(self, Operation::Rows { indexes: indexes.to_vec() }, &[schema], payloads)
+    }
+
+    /// Returns the fields of the rows that start with the byte `variant`, and their approximate size in bytes.
+    pub(crate) fn row_fields(
+        &self,
+        schema: &HashedSource,
+        indexes: &[usize],
+        variant: u8,
+    ) -> Result<(Vec<Field>, usize), WorkError> {
+        let operation = Operation::RowFields { indexes: indexes.to_vec(), variant };
+        let output = Outputs::new(self, operation, &[schema], vec![&[]]).next_output()?;
+        Ok((parse_output(&output)?, output.len()))
+    }
+
     /// Runs an operation that takes no payload. It has one empty input, and its output is JSON.
     fn run_on_schemas<T: DeserializeOwned>(
         &self,
@@ -225,8 +248,11 @@ impl Workers {
         };
         lock_results().insert(key, output.clone());
 
-        serde_json::from_slice(&output).map_err(|error| {
-            WorkError::Unavailable(format!("a schema worker sent an invalid result: {error}"))
-        })
+        parse_output(&output)
     }
+}
+
+fn parse_output<T: DeserializeOwned>(output: &[u8]) -> Result<T, WorkError> {
+    serde_json::from_slice(output)
+        .map_err(|error| WorkError::Unavailable(format!("a schema worker sent an invalid result: {error}")))
 }

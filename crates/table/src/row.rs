@@ -101,7 +101,7 @@ pub struct CountPosition(usize);
 
 impl RowWriter {
     /// A null of any type.
-    pub(crate) const NULL: &[u8] = &[0];
+    pub const NULL: &[u8] = &[0];
 
     /// Continues after `prefix`, and uses its capacity.
     #[must_use]

@@ -9,11 +9,13 @@ mod encode;
 mod json;
 mod logical;
 mod parse;
+mod rows;
 mod text;
 
 use std::collections::BTreeMap;
 
 use self::logical::Logical;
+pub(super) use self::logical::format_decimal;
 use super::document::{Document, Member};
 use super::{DEPTH_MAX, Fault, Source};
 

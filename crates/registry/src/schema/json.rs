@@ -12,6 +12,7 @@ mod graph;
 mod pattern;
 mod payload;
 mod resources;
+mod rows;
 mod site;
 mod validators;
 mod value;

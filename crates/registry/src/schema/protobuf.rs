@@ -14,6 +14,7 @@ mod link;
 mod options;
 mod parse;
 mod print;
+mod rows;
 mod scanner;
 mod to_json;
 mod well_known;

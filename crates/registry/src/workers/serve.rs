@@ -174,8 +174,15 @@ pub(super) fn serve(
 fn run_slice(operation: &Operation, schemas: &[&Parsed], inputs: &[Bytes], response: &mut Message) {
     let slice_end = Instant::now() + TIME_SLICE;
 
+    // A converter is made once for all inputs.
+    let converter =
+        if let Operation::Rows { indexes } = operation { Some(schemas[0].rows(indexes)) } else { None };
+
     for (index, input) in inputs.iter().enumerate() {
-        let mut result = run(operation, schemas, input);
+        let mut result = match &converter {
+            Some(converter) => converter.convert(input),
+            None => run(operation, schemas, input),
+        };
         let size = result.as_ref().map_or(0, Vec::len);
         if index > 0 && response.size() + size > SLICE_SIZE_MAX {
             break;
@@ -218,6 +225,8 @@ fn run(operation: &Operation, schemas: &[&Parsed], input: &[u8]) -> Result<Vec<u
             schema.encode(input, message.as_deref(), *style, &mut payload)?;
             Ok(payload)
         }
+        Operation::Rows { indexes } => schema.rows(indexes).convert(input),
+        Operation::RowFields { indexes, variant } => Ok(to_json(&schema.rows(indexes).fields(*variant)?)),
     }
 }
 

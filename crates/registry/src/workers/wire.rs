@@ -52,6 +52,8 @@ pub(super) enum Operation {
     Validate { indexes: Vec<usize> },
     Decode { indexes: Vec<usize>, style: JsonStyle },
     Encode { message: Option<String>, style: JsonStyle },
+    Rows { indexes: Vec<usize> },
+    RowFields { indexes: Vec<usize>, variant: u8 },
 }
 
 /// A schema as Ottla prints it.

@@ -14,8 +14,7 @@ const EMPTY_ITEM_COUNT_MAX: usize = 100_000;
 impl Avro {
     /// Returns the payload as JSON. Without a style, it only checks the payload.
     pub fn decode(&self, payload: &[u8], style: Option<JsonStyle>) -> Result<String, Fault> {
-        let mut decoder =
-            Decoder { schema: self, bytes: payload, style, out: JsonText::default(), empty_item_count: 0 };
+        let mut decoder = Decoder::new(self, payload, style);
 
         // Confluent's serializers write no length if the whole schema is of the type bytes.
         if matches!(self.nodes[self.root], Node::Bytes) {
@@ -24,39 +23,51 @@ impl Avro {
         }
 
         decoder.value(self.root, 0)?;
-        if !decoder.bytes.is_empty() {
-            return Err(Fault::new(format!("{} bytes follow the end of the data", decoder.bytes.len())));
-        }
+        decoder.check_end()?;
         decoder.out.finish()
     }
 }
 
-struct Decoder<'a> {
-    schema: &'a Avro,
-    bytes: &'a [u8],
+/// A reader of one payload.
+pub(super) struct Decoder<'a> {
+    pub schema: &'a Avro,
+    /// The rest of the payload.
+    pub bytes: &'a [u8],
     style: Option<JsonStyle>,
     out: JsonText,
     empty_item_count: usize,
 }
 
 impl<'a> Decoder<'a> {
+    pub fn new(schema: &'a Avro, bytes: &'a [u8], style: Option<JsonStyle>) -> Self {
+        Self { schema, bytes, style, out: JsonText::default(), empty_item_count: 0 }
+    }
+
+    /// Errors: the payload has more bytes.
+    pub fn check_end(&self) -> Result<(), Fault> {
+        if !self.bytes.is_empty() {
+            return Err(Fault::new(format!("{} bytes follow the end of the data", self.bytes.len())));
+        }
+        Ok(())
+    }
+
+    /// Returns the next value as plain JSON. The decoder must have no style of its own.
+    pub fn text_of(&mut self, node: NodeId) -> Result<String, Fault> {
+        self.style = Some(JsonStyle::Plain);
+        self.value(node, 0)?;
+
+        self.style = None;
+        std::mem::take(&mut self.out).finish()
+    }
+
     fn value(&mut self, node: NodeId, depth: usize) -> Result<(), Fault> {
         check_depth(depth)?;
         self.out.check_size()?;
 
         match &self.schema.nodes[node] {
             Node::Null => self.push("null"),
-            Node::Boolean => match take(&mut self.bytes, 1)? {
-                [byte @ (0 | 1)] => self.print(*byte == 1),
-                _ => return Err(Fault::new("a boolean is neither 0 nor 1")),
-            },
-            Node::Int => {
-                let number = read_zigzag(&mut self.bytes)?;
-                if i32::try_from(number).is_err() {
-                    return Err(Fault::new("an int has more than 32 bits"));
-                }
-                self.print_integer(node, number);
-            }
+            Node::Boolean => self.boolean().map(|flag| self.print(flag))?,
+            Node::Int => self.int().map(|number| self.print_integer(node, number.into()))?,
             Node::Long => read_zigzag(&mut self.bytes).map(|number| self.print_integer(node, number))?,
             Node::Float => self.array().map(|bytes| self.print_float(f32::from_le_bytes(bytes)))?,
             Node::Double => self.array().map(|bytes| self.print_float(f64::from_le_bytes(bytes)))?,
@@ -102,25 +113,33 @@ impl<'a> Decoder<'a> {
         self.value(node, depth + 1).map_err(|fault| fault.within(name))
     }
 
-    /// Reads the items of an array or a map.
+    /// Reads the items of an array or a map, and prints the punctuation around them.
     fn blocks(
         &mut self,
         [open, close]: [&str; 2],
         mut item: impl FnMut(&mut Self, u64) -> Result<(), Fault>,
     ) -> Result<(), Fault> {
         self.push(open);
+        self.items(|this, index| {
+            this.push(if index == 0 { "" } else { "," });
+            item(this, index)
+        })?;
+        self.push(close);
+        Ok(())
+    }
+
+    /// Calls `item` with the index of each item of an array or a map, and returns their number.
+    pub fn items(&mut self, mut item: impl FnMut(&mut Self, u64) -> Result<(), Fault>) -> Result<u64, Fault> {
         let mut index = 0;
         loop {
             let count = read_zigzag(&mut self.bytes)?;
             if count == 0 {
-                self.push(close);
-                return Ok(());
+                return Ok(index);
             }
             if count < 0 {
                 let _block_size = read_zigzag(&mut self.bytes)?;
             }
             for _ in 0..count.unsigned_abs() {
-                self.push(if index == 0 { "" } else { "," });
                 let size_before = self.bytes.len();
                 item(self, index)?;
                 index += 1;
@@ -133,22 +152,33 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn select<T>(&mut self, items: &'a [T], what: &str) -> Result<&'a T, Fault> {
+    pub fn boolean(&mut self) -> Result<bool, Fault> {
+        match take(&mut self.bytes, 1)? {
+            [byte @ (0 | 1)] => Ok(*byte == 1),
+            _ => Err(Fault::new("a boolean is neither 0 nor 1")),
+        }
+    }
+
+    pub fn int(&mut self) -> Result<i32, Fault> {
+        read_zigzag(&mut self.bytes)?.try_into().map_err(|_| Fault::new("an int has more than 32 bits"))
+    }
+
+    pub fn select<'b, T>(&mut self, items: &'b [T], what: &str) -> Result<&'b T, Fault> {
         let index = read_zigzag(&mut self.bytes)?;
         let item = usize::try_from(index).ok().and_then(|index| items.get(index));
         item.ok_or_else(|| Fault::new(format!("there is no {what} with the index {index}")))
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Fault> {
+    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Fault> {
         take(&mut self.bytes, N)?.try_into().map_err(Fault::new)
     }
 
-    fn sized(&mut self) -> Result<&'a [u8], Fault> {
+    pub fn sized(&mut self) -> Result<&'a [u8], Fault> {
         let size = usize::try_from(read_zigzag(&mut self.bytes)?);
         take(&mut self.bytes, size.map_err(|_| Fault::new("a length is negative"))?)
     }
 
-    fn string(&mut self) -> Result<&'a str, Fault> {
+    pub fn string(&mut self) -> Result<&'a str, Fault> {
         str::from_utf8(self.sized()?).map_err(|_| Fault::new("a string is not UTF-8"))
     }
 

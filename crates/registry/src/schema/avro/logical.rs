@@ -112,7 +112,7 @@ impl TimeType {
     }
 
     /// Returns the nanoseconds that a stored 1 stands for.
-    const fn unit(self) -> i128 {
+    pub const fn unit(self) -> i128 {
         match self {
             Self::Date => DAY,
             Self::TimeOfDay(count) | Self::Timestamp(count) | Self::LocalTimestamp(count) => {
@@ -186,7 +186,8 @@ pub(super) fn integer<T: TryFrom<i128>>(value: &Document) -> Option<T> {
     Decimal::parse(text)?.to_integer(0)
 }
 
-fn format_decimal(bytes: &[u8], scale: i64) -> Option<String> {
+/// Returns the text of a big-endian number in two's complement × 10^-`scale`, unless it is too long.
+pub(in crate::schema) fn format_decimal(bytes: &[u8], scale: i64) -> Option<String> {
     if bytes.len() > DECIMAL_LENGTH_MAX {
         return None;
     }

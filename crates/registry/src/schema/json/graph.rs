@@ -172,6 +172,7 @@ impl Types {
     pub const STRING: Self = Self(1 << 6);
     pub const NUMBER: Self = Self::INTEGER.union(Self::FRACTION);
     pub const ALL: Self = Self((1 << 7) - 1);
+    pub const NOT_NULL: Self = Self(Self::ALL.0 & !Self::NULL.0);
 
     const NAMES: [(&str, Self); 7] = [
         ("array", Self::ARRAY),

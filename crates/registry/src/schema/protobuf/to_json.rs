@@ -24,6 +24,13 @@ pub(super) fn to_json(descriptor: &MessageDescriptor, payload: &[u8]) -> Result<
     printer.out.finish()
 }
 
+/// Returns the JSON of the value of a field that has this `kind`. Errors: it exceeds a limit.
+pub(super) fn value_to_json(value: &Value, kind: &Kind, pool: &DescriptorPool) -> Result<String, Fault> {
+    let mut printer = Printer { pool, out: JsonText::default() };
+    printer.value(value, kind, 0)?;
+    printer.out.finish()
+}
+
 struct Printer<'a> {
     pool: &'a DescriptorPool,
     out: JsonText,
@@ -177,7 +184,7 @@ fn key_text(key: &MapKey) -> String {
     }
 }
 
-fn time_fields(message: &DynamicMessage) -> Option<TimeFields> {
+pub(super) fn time_fields(message: &DynamicMessage) -> Option<TimeFields> {
     let seconds = message.get_field_by_number(1)?.as_i64()?;
     let nanos = message.get_field_by_number(2)?.as_i32()?;
     Some(TimeFields { seconds, nanos })

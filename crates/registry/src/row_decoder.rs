@@ -1,0 +1,328 @@
+//! The values of a topic as the rows of its table (docs/decisions/0092).
+//!
+//! A row is written once, so an outage must never be taken for a bad record. Every result here is final, and
+//! every error means that the caller must wait.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use ottla_table::{Decoded, EncodedValue, RowType};
+
+use crate::api::Code;
+use crate::client::{Registry, RegistryError};
+use crate::framing::{Framed, Part, SchemaId};
+use crate::schema::{Fault, SchemaType};
+use crate::workers::{HashedSource, WorkError, Workers};
+
+/// Size in bytes of the known schemas and their types, above which they are forgotten.
+const CACHE_SIZE_MAX: usize = 4 << 20;
+/// Estimated bytes of a schema or a type, beyond its texts.
+const ENTRY_SIZE: usize = 1 << 10;
+/// Time for which the absence of the topic's subject is remembered.
+const SUBJECT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which a mirror may take to import the schema of a record that it has copied.
+const IMPORT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time between two such waits that fail, so that records with unknown ids cannot stall the table.
+const IMPORT_WAIT_INTERVAL: Duration = Duration::from_secs(600);
+
+/// A schema, and the indexes of a Protobuf message.
+type MessageType = (SchemaId, Vec<usize>);
+
+/// The decoder of one topic's values.
+pub struct RowDecoder {
+    /// `TOPIC-value`.
+    subject: String,
+    schemas: BTreeMap<SchemaId, HashedSource>,
+    /// By the variant that a row names in its first byte.
+    row_types: BTreeMap<(MessageType, u8), Arc<RowType>>,
+    /// Estimated bytes of `schemas` and `row_types`.
+    cache_size: usize,
+    /// Number of row types that were ever created.
+    row_type_count: u64,
+    /// The time of the last check of `subject`, and its result.
+    subject_check: Option<(Instant, bool)>,
+    /// The start of the last wait for a mirror's schema.
+    import_awaited_at: Option<Instant>,
+}
+
+/// The first values of a call, whose schemas were looked up.
+pub struct Prepared<'a> {
+    /// The framing of each value, or the reason why it is not decoded.
+    values: Vec<Result<Framed<'a>, Rejection>>,
+}
+
+/// The reason why a value is not decoded.
+#[derive(Clone)]
+enum Rejection {
+    /// It may have no schema at all. Any bytes can start like a value with a schema id.
+    Mismatch(String),
+    /// It has a schema, which cannot be used.
+    Unusable(String),
+}
+
+impl RowDecoder {
+    /// Creates a decoder without schemas.
+    #[must_use]
+    pub fn new(topic: &str) -> Self {
+        Self {
+            subject: Part::Value.subject(topic),
+            schemas: BTreeMap::new(),
+            row_types: BTreeMap::new(),
+            cache_size: 0,
+            row_type_count: 0,
+            subject_check: None,
+            import_awaited_at: None,
+        }
+    }
+
+    /// Makes the next call look up its schemas again.
+    pub fn forget_schemas(&mut self) {
+        self.schemas.clear();
+        self.row_types.clear();
+        self.cache_size = 0;
+    }
+
+    /// Looks up the schemas of the first `values`, and at least one. `is_mirrored` is `true` if a mirror writes
+    /// the topic, so that a record can arrive before its schema.
+    ///
+    /// Errors: the registry is unavailable, or a mirror has yet to import a schema.
+    pub async fn prepare<'a>(
+        &mut self,
+        values: &[EncodedValue<'a>],
+        registry: &Registry,
+        is_mirrored: bool,
+    ) -> Result<Prepared<'a>, RegistryError> {
+        if self.cache_size > CACHE_SIZE_MAX {
+            self.forget_schemas();
+        }
+
+        // An id that is unknown now may be registered for a later record, so a miss counts only for this call.
+        let mut misses = BTreeMap::<SchemaId, Rejection>::new();
+        let mut prepared = Vec::new();
+        for value in values {
+            // No registry assigns an id below 1.
+            let framed = Framed::parse(value.bytes, value.header);
+            let Some(framed) = framed.filter(|framed| !matches!(framed.id, SchemaId::Number(..=0))) else {
+                prepared.push(Err(Rejection::Mismatch("it has no schema id".to_owned())));
+                continue;
+            };
+
+            if !self.schemas.contains_key(&framed.id) && !misses.contains_key(&framed.id) {
+                if self.cache_size > CACHE_SIZE_MAX {
+                    break;
+                }
+                if let Err(rejection) = self.load(framed.id, registry, is_mirrored).await? {
+                    misses.insert(framed.id, rejection);
+                }
+            }
+            prepared.push(misses.get(&framed.id).cloned().map_or(Ok(framed), Err));
+        }
+
+        let is_fresh =
+            |(checked_at, exists): (Instant, bool)| exists || checked_at.elapsed() < SUBJECT_CHECK_INTERVAL;
+        if !self.subject_check.is_some_and(is_fresh) {
+            self.subject_check = Some((Instant::now(), registry.has_subject(&self.subject).await?));
+        }
+        Ok(Prepared { values: prepared })
+    }
+
+    async fn load(
+        &mut self,
+        id: SchemaId,
+        registry: &Registry,
+        is_mirrored: bool,
+    ) -> Result<Result<(), Rejection>, RegistryError> {
+        let registry = registry.with_own_reservation();
+        let loading = async {
+            let entry = registry.schema(id, &self.subject).await?;
+            entry.check_readable()?;
+            Ok::<_, RegistryError>(HashedSource::new(registry.source(&entry).await?)?)
+        };
+
+        let error = match loading.await {
+            Ok(schema) => {
+                self.cache_size += ENTRY_SIZE + schema.size();
+                self.schemas.insert(id, schema);
+                self.import_awaited_at = None;
+                return Ok(Ok(()));
+            }
+            Err(error) => error,
+        };
+
+        // Any other 404 may come from a wrong URL.
+        let missing = [Code::SchemaNotFound, Code::SubjectNotFound, Code::VersionNotFound];
+        if missing.into_iter().any(|code| error.code == code as u32) {
+            if is_mirrored && self.awaits_import() {
+                return Err(
+                    Code::Unavailable.error(format!("the mirror has not imported the schema {id} yet"))
+                );
+            }
+            return Ok(Err(Rejection::Mismatch(format!("the schema {id} is unknown: {error}"))));
+        }
+
+        // The user may read the topic's own subject. If that is denied too, an external registry denies the
+        // node, and says nothing about this record.
+        if error.status() == 403 {
+            registry.has_subject(&self.subject).await?;
+        }
+        match error.status() {
+            403 | 422 => Ok(Err(Rejection::Unusable(format!("the schema {id} cannot be used: {error}")))),
+            _ => Err(error),
+        }
+    }
+
+    fn awaits_import(&mut self) -> bool {
+        self.import_awaited_at.take_if(|since| since.elapsed() > IMPORT_WAIT_INTERVAL);
+        self.import_awaited_at.get_or_insert_with(Instant::now).elapsed() < IMPORT_TIMEOUT
+    }
+
+    /// Decodes the first values of the last call of [`Self::prepare`]: at least one, and no more once their
+    /// rows have `size_max` bytes. It blocks.
+    ///
+    /// Errors: no worker is available.
+    pub fn decode(
+        &mut self,
+        prepared: &Prepared<'_>,
+        workers: &Workers,
+        size_max: usize,
+    ) -> Result<Vec<Decoded>, String> {
+        let mut results = vec![None; prepared.values.len()];
+        let mut groups = BTreeMap::<MessageType, Vec<(usize, &[u8])>>::new();
+        for (index, value) in prepared.values.iter().enumerate() {
+            match value.clone().and_then(|framed| self.payload_of(framed)) {
+                Ok((message_type, payload)) => groups.entry(message_type).or_default().push((index, payload)),
+                Err(rejection) => results[index] = Some(Err(rejection)),
+            }
+        }
+
+        // The group of the first value goes first, so that the result is never empty.
+        let mut groups = Vec::from_iter(groups);
+        groups.sort_unstable_by_key(|(_, members)| members[0].0);
+
+        let mut size = 0;
+        for (message_type, members) in groups {
+            let schema = self.schemas[&message_type.0].clone();
+            let mut outputs =
+                workers.rows(&schema, &message_type.1, members.iter().map(|(_, payload)| *payload).collect());
+
+            let mut schema_error = None;
+            for (index, _) in members {
+                if size > size_max {
+                    break;
+                }
+
+                // After an error of the schema, no further output may be taken.
+                let output = schema_error.clone().map_or_else(|| outputs.next_output(), Err);
+                if let Err(error @ WorkError::Schema(_)) = &output {
+                    schema_error = Some(error.clone());
+                }
+
+                let cache_size_before = self.cache_size;
+                let result = self.finish(&message_type, output, workers)?;
+                size +=
+                    result.as_ref().map_or(0, |(_, row)| row.len()) + (self.cache_size - cache_size_before);
+                results[index] = Some(result);
+            }
+        }
+
+        let mut decoded = Vec::new();
+        for (result, value) in results.into_iter().map_while(|result| result).zip(&prepared.values) {
+            let result = match (result, value) {
+                (Err(rejection @ Rejection::Mismatch(_)), Ok(framed)) => {
+                    self.decode_unindexed(*framed, workers)?.ok_or(rejection)
+                }
+                (result, _) => result,
+            };
+            let row_size = result.as_ref().map_or(0, |(_, row)| row.len());
+            decoded.push(self.classify(result));
+
+            size += row_size;
+            if size > 3 * size_max {
+                break;
+            }
+        }
+        Ok(decoded)
+    }
+
+    fn payload_of<'a>(&self, framed: Framed<'a>) -> Result<(MessageType, &'a [u8]), Rejection> {
+        let parts = framed.payload(self.schemas[&framed.id].schema_type());
+        let (indexes, payload) = parts.map_err(|fault| Rejection::of_input(framed.id, &fault))?;
+        Ok(((framed.id, indexes), payload))
+    }
+
+    /// The serializer of KafkaJS omits the indexes of a Protobuf message.
+    fn decode_unindexed(&mut self, framed: Framed<'_>, workers: &Workers) -> Result<Option<Row>, String> {
+        let schema = self.schemas[&framed.id].clone();
+        if schema.schema_type() != SchemaType::Protobuf {
+            return Ok(None);
+        }
+
+        let output = workers.rows(&schema, &[], vec![framed.unindexed_payload()]).next_output();
+        Ok(self.finish(&(framed.id, Vec::new()), output, workers)?.ok())
+    }
+
+    /// Returns the row of a worker's output, with its type. Errors: no worker is available.
+    fn finish(
+        &mut self,
+        message_type: &MessageType,
+        output: Result<Bytes, WorkError>,
+        workers: &Workers,
+    ) -> Result<Result<Row, Rejection>, String> {
+        let id = message_type.0;
+        let row = output
+            .and_then(|output| Ok((self.row_type(message_type, output[0], workers)?, output.slice(1..))));
+
+        match row {
+            Ok(row) => Ok(Ok(row)),
+            Err(WorkError::Input(fault)) => Ok(Err(Rejection::of_input(id, &fault))),
+            Err(WorkError::Schema(fault)) => {
+                Ok(Err(Rejection::Unusable(format!("the schema {id} cannot be used: {fault}"))))
+            }
+            Err(WorkError::Unavailable(reason)) => Err(reason),
+        }
+    }
+
+    fn row_type(
+        &mut self,
+        message_type: &MessageType,
+        variant: u8,
+        workers: &Workers,
+    ) -> Result<Arc<RowType>, WorkError> {
+        let key = (message_type.clone(), variant);
+        if let Some(known) = self.row_types.get(&key) {
+            return Ok(Arc::clone(known));
+        }
+
+        let (id, indexes) = message_type;
+        let (fields, size) = workers.row_fields(&self.schemas[id], indexes, variant)?;
+        self.row_type_count += 1;
+        self.cache_size += ENTRY_SIZE + size;
+
+        let row_type = Arc::new(RowType { number: self.row_type_count, schema_id: id.to_string(), fields });
+        self.row_types.insert(key, Arc::clone(&row_type));
+        Ok(row_type)
+    }
+
+    fn classify(&self, result: Result<Row, Rejection>) -> Decoded {
+        let has_subject = self.subject_check.is_some_and(|(_, exists)| exists);
+        match result {
+            Ok((row_type, row)) => Decoded::Row(row_type, row),
+            Err(Rejection::Mismatch(reason)) if !has_subject => Decoded::NoSchema(reason),
+            Err(Rejection::Mismatch(reason) | Rejection::Unusable(reason)) => Decoded::Failed(reason),
+        }
+    }
+}
+
+/// The values of a row, with their type.
+type Row = (Arc<RowType>, Bytes);
+
+impl Rejection {
+    fn of_input(id: SchemaId, fault: &Fault) -> Self {
+        if fault.is_limit {
+            return Self::Unusable(format!("it exceeds a limit with the schema {id}: {fault}"));
+        }
+        Self::Mismatch(format!("it does not match the schema {id}: {fault}"))
+    }
+}
