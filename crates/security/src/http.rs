@@ -133,9 +133,17 @@ impl Endpoint {
         Ok((response.status().as_u16(), body.map_err(|error| failed(&error))?))
     }
 
-    /// Posts a form with this `Authorization` header, and returns the response body. Errors: as for `get`.
-    pub fn post_form(&self, authorization: &str, form: &[(&str, &str)]) -> Result<Vec<u8>, HttpError> {
-        let request = self.agent.post(&self.url).header("authorization", authorization);
+    /// Posts a form, with an `Authorization` header if one is given, and returns the response body. Errors: as
+    /// for `get`.
+    pub fn post_form(
+        &self,
+        authorization: Option<&str>,
+        form: &[(&str, &str)],
+    ) -> Result<Vec<u8>, HttpError> {
+        let mut request = self.agent.post(&self.url);
+        if let Some(authorization) = authorization {
+            request = request.header("authorization", authorization);
+        }
         read_body(request.header("accept", "application/json").send_form(form.iter().copied()))
     }
 

@@ -1,6 +1,6 @@
 //! The object store of tiered storage: Amazon S3, Google Cloud Storage, Azure Blob Storage or a directory.
 //!
-//! It is reached through the crate `object_store`.
+//! It is reached through the crate `object_store`. So is the warehouse of the Iceberg tables, in `warehouse`.
 //!
 //! ```text
 //! ottla.remote.storage.url ── url ────┐
@@ -13,6 +13,7 @@
 mod backend;
 mod buffers;
 mod calls;
+mod catalog;
 mod config;
 mod credentials;
 mod errors;
@@ -22,6 +23,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod url;
+mod warehouse;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +39,7 @@ pub use self::start_check::{check_readable, check_url_readable};
 use self::store::Store;
 pub(crate) use self::url::check_url;
 use self::url::parse_url;
+pub(crate) use self::warehouse::{MaybeWarehouse, open_warehouse};
 use crate::limits::ProcessLimits;
 
 /// Maximum default size of the cache, in bytes.
@@ -68,8 +71,11 @@ pub fn open_url(
     open_store(&parse_url(url, call_timeout)?.with_environment(environment), None, None)
 }
 
-/// Checks a node's configuration of the store, and the files that it names, without a request.
+/// Checks a node's configuration of the store and the warehouse, and the files that it names, without a
+/// request.
 pub(crate) fn check_config(configuration: &Configuration) -> anyhow::Result<()> {
+    warehouse::check_warehouse(configuration)?;
+
     let Some(config) = StoreConfig::of_node(configuration)? else { return Ok(()) };
     backend::Backend::new(&config).map(drop)
 }

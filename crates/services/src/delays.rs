@@ -186,7 +186,7 @@ fn find_target(
 }
 
 /// Returns the instruction to give `user` a missing right.
-fn grant_remedy(user: &FlowUser, missing: MissingRight<'_>) -> String {
+pub(crate) fn grant_remedy(user: &FlowUser, missing: MissingRight<'_>) -> String {
     let (operation, topic) = match missing {
         MissingRight::Read(topic) => ("read", topic),
         MissingRight::Write(topic) => ("write", topic),

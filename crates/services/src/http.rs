@@ -23,7 +23,8 @@ pub struct Requester {
     pub user: Arc<str>,
     /// The client's address.
     pub address: IpAddr,
-    /// The tenant that is charged for its memory.
+    /// The tenant that is charged for its memory. Only the node itself is [`Tenant::Cluster`], and has all
+    /// rights.
     pub tenant: Tenant,
 }
 

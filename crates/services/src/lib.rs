@@ -14,6 +14,7 @@ mod quota;
 mod registry;
 mod rest;
 mod safe_mode;
+mod tables;
 mod usage;
 
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use ottla_monitor::{Monitor, Sources};
 use tokio::sync::oneshot;
 
 pub use self::registry::SharedRegistry;
+pub use self::tables::WarehouseAccess;
 
 /// Time between two checks of a role.
 const ROLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,8 +43,12 @@ pub struct Context {
     pub monitor: Arc<Monitor>,
     /// The node's schema registry.
     pub registry: Arc<SharedRegistry>,
+    /// The warehouse of the tables, or the reason why the node has none, with the remedy.
+    pub warehouse: Result<Arc<dyn WarehouseAccess>, String>,
     /// Maximum number of connections to one service.
     pub connection_count_max: usize,
+    /// Number of CPUs that the node may use.
+    pub cpu_count: usize,
 }
 
 /// The definition of a service.
@@ -57,7 +63,7 @@ struct Definition {
     run: fn(Context) -> LocalBoxFuture<'static, ()>,
 }
 
-const SERVICES: [Definition; 8] = [
+const SERVICES: [Definition; 9] = [
     audit_copier::SERVICE,
     audit_writer::SERVICE,
     balancer::SERVICE,
@@ -65,6 +71,7 @@ const SERVICES: [Definition; 8] = [
     mirrors::SERVICE,
     registry::SERVICE,
     rest::SERVICE,
+    tables::SERVICE,
     usage::SERVICE,
 ];
 
@@ -72,6 +79,8 @@ const SERVICES: [Definition; 8] = [
 /// In safe mode it starts none.
 pub fn run(context: &Context) -> LocalBoxFuture<'_, ()> {
     Box::pin(async move {
+        context.monitor.tables.set_warehouse(context.warehouse.clone().map(|access| access.report()));
+
         while !context.monitor.sources.has_started.load(Ordering::Relaxed) {
             tokio::time::sleep(START_INTERVAL).await;
         }

@@ -253,7 +253,7 @@ struct Service {
     memory_max: Mutex<(std::sync::Weak<ottla_metadata::image::MetadataImage>, usize)>,
 }
 
-async fn run(Context { monitor, registry, connection_count_max }: Context) {
+async fn run(Context { monitor, registry, connection_count_max, .. }: Context) {
     let service = Arc::new(Service {
         memory_max: Mutex::new((Default::default(), monitor.sources.config.registry.memory_max)),
         monitor: Arc::clone(&monitor),
@@ -446,9 +446,11 @@ impl Service {
         };
         let config = &sources.config.authorizer;
         let user = Arc::clone(&requester.user);
+        let is_node = requester.tenant == Tenant::Cluster;
         let requester = authorizer::Requester { user: &requester.user, address: requester.address };
         let is_allowed = |operation, resource_type, name: &str| {
             !config.is_enabled
+                || is_node
                 || authorizer::decide(config, &image.acls, requester, operation, resource_type, name)
                     .is_allowed()
         };

@@ -90,7 +90,7 @@ struct Call<'a> {
     client: Client,
 }
 
-async fn run(Context { monitor, registry, connection_count_max }: Context) {
+async fn run(Context { monitor, registry, connection_count_max, .. }: Context) {
     let Some(listener) = registry.rest_listener.clone() else { return };
     let service = Arc::new(Service {
         memory: RequestMemory::new(&monitor.sources.config),

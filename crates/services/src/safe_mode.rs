@@ -20,7 +20,7 @@ pub(crate) fn rejection(config: &BrokerConfig) -> ApiError {
 }
 
 /// Rejects the requests on the services' listeners, until the future is dropped.
-pub(crate) async fn run(Context { monitor, registry, connection_count_max }: &Context) {
+pub(crate) async fn run(Context { monitor, registry, connection_count_max, .. }: &Context) {
     tracing::warn!("running in safe mode; no background service is started");
 
     let config = &monitor.sources.config;

@@ -56,7 +56,7 @@ impl State {
         let mut form = vec![("grant_type", "client_credentials")];
         form.extend(self.scope.as_deref().map(|scope| ("scope", scope)));
         let sent_at = Instant::now();
-        let body = self.endpoint.post_form(&self.authorization, &form).map_err(|error| {
+        let body = self.endpoint.post_form(Some(&self.authorization), &form).map_err(|error| {
             let reason = format!("the request to the token endpoint failed: {error}");
             match error {
                 HttpError::Status(400..=407) => AuthenticationError::Credentials(reason),

@@ -29,7 +29,7 @@ use super::credentials::is_header_value;
 const RETRIES_MAX: usize = 100;
 const BACKOFF_MAX: Duration = Duration::from_secs(3);
 /// The options that name the store's server.
-const ENDPOINTS: [&str; 4] =
+pub(super) const ENDPOINTS: [&str; 4] =
     ["aws_endpoint", "aws_endpoint_url_s3", "google_base_url", "azure_storage_endpoint"];
 
 /// A client of a store.
@@ -52,21 +52,11 @@ impl Backend {
     }
 
     fn build(config: &StoreConfig) -> anyhow::Result<Self> {
-        let backoff = BackoffConfig { max_backoff: BACKOFF_MAX, ..BackoffConfig::default() };
-        let retry = RetryConfig { backoff, max_retries: RETRIES_MAX, retry_timeout: config.retry_timeout };
+        let retry = retry_config(config);
         let options = client_options(config)?;
         let mut options = options.iter();
         match config.provider {
-            Provider::S3 => {
-                let mut builder = options.try_fold(AmazonS3Builder::new(), |builder, (name, value)| {
-                    name.parse().map(|name| builder.with_config(name, value))
-                })?;
-                if let Some(file) = &config.credentials_file {
-                    file.read()?;
-                    builder = builder.with_credentials(Arc::new(file.clone()));
-                }
-                Self::of_bucket(builder.with_bucket_name(&config.bucket).with_retry(retry).build())
-            }
+            Provider::S3 => Self::of_bucket(s3_builder(config)?.build()),
             Provider::Gcs => {
                 let builder = options
                     .try_fold(GoogleCloudStorageBuilder::new(), |builder, (name, value)| {
@@ -232,6 +222,24 @@ impl Backend {
         })
         .await
     }
+}
+
+/// Errors: an option or the credentials file is invalid.
+pub(super) fn s3_builder(config: &StoreConfig) -> anyhow::Result<AmazonS3Builder> {
+    let mut builder =
+        client_options(config)?.iter().try_fold(AmazonS3Builder::new(), |builder, (name, value)| {
+            name.parse().map(|name| builder.with_config(name, value))
+        })?;
+    if let Some(file) = &config.credentials_file {
+        file.read()?;
+        builder = builder.with_credentials(Arc::new(file.clone()));
+    }
+    Ok(builder.with_bucket_name(&config.bucket).with_retry(retry_config(config)))
+}
+
+fn retry_config(config: &StoreConfig) -> RetryConfig {
+    let backoff = BackoffConfig { max_backoff: BACKOFF_MAX, ..BackoffConfig::default() };
+    RetryConfig { backoff, max_retries: RETRIES_MAX, retry_timeout: config.retry_timeout }
 }
 
 /// Returns the options of `config`, after the defaults that they override.

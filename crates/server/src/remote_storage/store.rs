@@ -65,6 +65,18 @@ impl Store {
         })
     }
 
+    /// Writes an object unless it exists, and returns `true` if it has. Returns `None` if the store rejects
+    /// conditional writes.
+    pub(super) fn create_atomically(&self, key: &str, bytes: Bytes) -> Result<Option<bool>, RemoteError> {
+        let objects = &self.backend.objects;
+        let create = async |path| match objects.put_opts(&path, bytes.into(), PutMode::Create.into()).await {
+            Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(Some(false)),
+            Err(error) if errors::is_not_implemented(&error) => Ok(None),
+            result => result.map(|_| Some(true)),
+        };
+        self.calls.run(key, self.call(key, create))
+    }
+
     /// Makes one call with the path of `key`.
     async fn call<T>(
         &self,
@@ -174,17 +186,16 @@ impl ObjectStore for Store {
     }
 
     fn create(&self, key: &str, bytes: Bytes) -> Result<bool, RemoteError> {
+        if let Some(is_created) = self.create_atomically(key, bytes.clone())? {
+            return Ok(is_created);
+        }
+
+        // Without conditional writes, two callers at the same moment can both succeed.
         let objects = &self.backend.objects;
-        let create =
-            async |path| match objects.put_opts(&path, bytes.clone().into(), PutMode::Create.into()).await {
-                Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(false),
-                // Without conditional writes, two callers at the same moment can both succeed.
-                Err(error) if errors::is_not_implemented(&error) => match objects.head(&path).await {
-                    Err(Error::NotFound { .. }) => objects.put(&path, bytes.into()).await.map(|_| true),
-                    result => result.map(|_| false),
-                },
-                result => result.map(|_| true),
-            };
+        let create = async |path| match objects.head(&path).await {
+            Err(Error::NotFound { .. }) => objects.put(&path, bytes.into()).await.map(|_| true),
+            result => result.map(|_| false),
+        };
         self.calls.run(key, self.call(key, create))
     }
 

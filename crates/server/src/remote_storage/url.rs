@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use ottla_config::Configuration;
 use ottla_config::remote_storage::{Provider, URL_KEY};
+use ottla_metadata::config::tables::WAREHOUSE_URL;
 use percent_encoding::percent_decode_str;
 
 use super::config::{StoreConfig, canonical_option, is_secret};
@@ -14,14 +15,23 @@ use super::config::{StoreConfig, canonical_option, is_secret};
 const NO_SECRETS: &str = "it must not contain credentials, because DescribeConfigs returns it; use the \
                           provider's environment variables, such as AWS_SECRET_ACCESS_KEY";
 
-/// Checks the URL of a configuration, if it has one. Call this before showing the URL.
+/// Checks the URLs of the remote storage, the warehouse and its catalog. Call this before showing them.
 ///
-/// Errors: the URL is malformed, or contains an unknown option or a secret. The error contains no secret.
+/// Errors: a URL is malformed, or contains an unknown option or a secret. The error contains no secret.
 pub fn check_url(configuration: &Configuration) -> anyhow::Result<()> {
-    let Some(source) = configuration.source(URL_KEY) else { return Ok(()) };
     let settings = configuration.static_config();
-    let url = settings.get(URL_KEY).unwrap_or_default();
-    parse_url(url, Duration::ZERO).map(drop).map_err(|error| anyhow!("{source}: {error:#}"))
+    for key in [URL_KEY, WAREHOUSE_URL, "ottla.iceberg.catalog.url", "ottla.iceberg.catalog.oauth.url"] {
+        let Some(source) = configuration.source(key) else { continue };
+        let url = settings.get(key).unwrap_or_default().trim();
+
+        let checked = match key {
+            WAREHOUSE_URL if url.is_empty() => Ok(()),
+            URL_KEY | WAREHOUSE_URL => parse_parts(url, Duration::ZERO).map(drop),
+            _ => super::catalog::check_no_credentials(url),
+        };
+        checked.map_err(|error| anyhow!("{source}: invalid {key}: {error:#}"))?;
+    }
+    Ok(())
 }
 
 /// Errors: the URL is malformed, or contains an unknown option or a secret.
@@ -30,7 +40,7 @@ pub fn parse_url(url: &str, call_timeout: Duration) -> anyhow::Result<StoreConfi
 }
 
 /// A general URL parser would remove `..` from the path, and so select another prefix.
-fn parse_parts(url: &str, call_timeout: Duration) -> anyhow::Result<StoreConfig> {
+pub(super) fn parse_parts(url: &str, call_timeout: Duration) -> anyhow::Result<StoreConfig> {
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
     let Some(provider) = Provider::ALL.into_iter().find(|it| it.scheme() == scheme) else {
         bail!("it must begin with s3://, gs://, az:// or file://");

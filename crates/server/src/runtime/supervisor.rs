@@ -171,6 +171,7 @@ impl Supervisor {
         let remote_calls = Cancellation::default();
         let resources = Resources {
             remote_storage: remote_storage::open(&configuration, &remote_calls)?,
+            warehouse: remote_storage::open_warehouse(&configuration, booted.is_cluster_mode)?,
             remote_calls,
             limits,
             descriptors,

@@ -41,7 +41,7 @@ use crate::network::admission::Admission;
 use crate::network::buffer_pool::BufferPool;
 use crate::network::connection::Limits;
 use crate::network::memory_budget::MemoryBudget;
-use crate::remote_storage::Cancellation;
+use crate::remote_storage::{Cancellation, MaybeWarehouse};
 use crate::security::{NodeSecurity, TlsReloader};
 use crate::seed::{random_seed, secret_seed};
 
@@ -104,6 +104,8 @@ pub(crate) struct Resources {
     /// The bound address of the inter-broker listener, if the node has one.
     pub(crate) inter_broker_address: Option<SocketAddr>,
     pub(crate) remote_storage: Option<Arc<RemoteStorage>>,
+    /// The warehouse of the Iceberg tables.
+    pub(crate) warehouse: MaybeWarehouse,
     /// The cancellation of the calls to `remote_storage`.
     pub(crate) remote_calls: Cancellation,
 }
@@ -138,18 +140,6 @@ fn identity_of(booted: &Booted, config: &BrokerConfig) -> Identity {
         kraft_version: booted.kraft_version.clone(),
         origin: booted.origin,
         clock: booted.node.shared_clock(),
-    }
-}
-
-fn services_context(
-    monitor: &Arc<Monitor>,
-    registry: &Arc<SharedRegistry>,
-    connection_count_max: usize,
-) -> ottla_services::Context {
-    ottla_services::Context {
-        monitor: Arc::clone(monitor),
-        registry: Arc::clone(registry),
-        connection_count_max,
     }
 }
 
@@ -212,7 +202,13 @@ impl Threads {
         admission.set_audit_queue(budgets.audit.clone(), clock);
         ottla_services::audit_writer::on_node_start(&monitor.sources);
 
-        let services = services_context(&monitor, &registry, descriptors.api_connections);
+        let services = ottla_services::Context {
+            monitor: Arc::clone(&monitor),
+            registry: Arc::clone(&registry),
+            warehouse: resources.warehouse,
+            connection_count_max: descriptors.api_connections,
+            cpu_count: limits.cpu_count,
+        };
         let connection_count_max = descriptors.http_connections;
         let setup =
             MonitorSetup { services, queries, connection_count_max, events: to_supervisor.clone(), stop };

@@ -1,0 +1,283 @@
+//! The effects of one table's writer. Each blocks the table's thread until it is complete.
+//!
+//! The thread holds a permit while it converts records, and none while it waits. So few tables use a CPU at
+//! once, however many are behind, and a store or a registry that hangs holds up no other table.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::net::Ipv4Addr;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use ottla_client::{Client, IsolationLevel, OffsetSpec, TopicFetch};
+use ottla_metadata::config::flows::FlowUser;
+use ottla_metadata::config::tables::TABLE_CLIENT_ID;
+use ottla_monitor::{Route, Sources};
+use ottla_protocol::budget::Tenant;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::fetch_response::PartitionData;
+use ottla_protocol::time::Now;
+use ottla_protocol::types::{BrokerId, Offset, TopicPartition};
+use ottla_registry::workers::Workers;
+use ottla_registry::{Registry, RowDecoder};
+use ottla_table::{CatalogRequest, CatalogResponse, Decoded, EncodedValue, Host, PartitionFetch, Reply};
+use tokio::runtime::Runtime;
+use tokio::sync::SemaphorePermit;
+
+use super::task::Setup;
+use crate::http::Requester;
+
+/// Timeout of each request to a broker, with its retries.
+const API_TIMEOUT: Duration = Duration::from_secs(10);
+/// The name of the one tenant as which all tables use the schema workers. No tenant gets the last worker, so
+/// the validation of produced records never waits for tables alone.
+const WORKERS_TENANT: &str = "all tables";
+
+pub(super) struct TableHost<'a> {
+    setup: &'a Setup,
+    /// The permit to use a CPU, while the thread has it.
+    permit: RefCell<Option<SemaphorePermit<'a>>>,
+    connection: RefCell<Connection>,
+    decoder: RefCell<RowDecoder>,
+    /// The user whose rights apply to schemas, or `None` for those of the node.
+    user: RefCell<Option<FlowUser>>,
+    /// It drives the connections only during an effect.
+    runtime: Runtime,
+}
+
+/// A client of the own cluster, with the route on which it was opened.
+#[derive(Default)]
+pub(super) struct Connection(Option<(Route, Client)>);
+
+impl Connection {
+    /// Errors: no broker is reachable.
+    pub async fn client(&mut self, sources: &Sources) -> anyhow::Result<Client> {
+        // The brokers' addresses or this node's credentials may have changed.
+        let route = sources.route();
+        if let Some((_, client)) = self.0.as_ref().filter(|(known, _)| *known == route) {
+            return Ok(client.clone());
+        }
+
+        let connecting = sources.connect(|options| {
+            TABLE_CLIENT_ID.clone_into(&mut options.connection.client_id);
+            options.connection.connect_timeout = API_TIMEOUT / 4;
+            options.api_timeout = API_TIMEOUT;
+        });
+        Ok(self.0.insert((route, connecting.await?)).1.clone())
+    }
+}
+
+impl<'a> TableHost<'a> {
+    /// Errors: the system has no resources for a runtime.
+    pub fn new(setup: &'a Setup) -> std::io::Result<Self> {
+        Ok(Self {
+            setup,
+            permit: RefCell::default(),
+            connection: RefCell::default(),
+            decoder: RefCell::new(RowDecoder::new(&setup.topic)),
+            user: RefCell::default(),
+            runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
+        })
+    }
+
+    pub fn set_user(&self, user: Option<FlowUser>) {
+        // The schemas that were read with one user's rights must not serve another.
+        if self.user.replace(user.clone()) != user {
+            self.decoder.borrow_mut().forget_schemas();
+        }
+    }
+
+    /// Runs `work` with a permit.
+    pub fn converting<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.acquire_permit();
+        let output = work();
+        self.permit.take();
+        output
+    }
+
+    /// Runs `effect` without the permit.
+    fn waiting<T>(&self, effect: impl FnOnce() -> T) -> T {
+        self.permit.take();
+        let output = effect();
+        self.acquire_permit();
+        output
+    }
+
+    fn acquire_permit(&self) {
+        let permit = self.runtime.block_on(self.setup.conversions.acquire());
+        self.permit.replace(Some(permit.expect("the semaphore is never closed")));
+    }
+
+    fn reply<'b, T: 'b>(&self, effect: impl FnOnce() -> anyhow::Result<T>) -> Reply<'b, T> {
+        Box::pin(ready(self.waiting(effect)))
+    }
+
+    fn client(&self) -> anyhow::Result<Client> {
+        self.runtime.block_on(self.connection.borrow_mut().client(&self.setup.monitor.sources))
+    }
+
+    async fn fetch_from_leaders(
+        &self,
+        client: &Client,
+        partitions: &[PartitionFetch],
+        size_max: usize,
+    ) -> Vec<PartitionData> {
+        let image = self.setup.monitor.sources.image();
+        let topic = image.topics.by_name(&self.setup.topic).filter(|topic| topic.id == self.setup.topic_id);
+
+        let mut by_leader = BTreeMap::<BrokerId, Vec<_>>::new();
+        for fetch in partitions {
+            let state = topic.and_then(|topic| topic.partitions.get(&fetch.partition));
+            if let Some(state) = state.filter(|state| state.has_leader()) {
+                by_leader.entry(state.leader).or_default().push((fetch, state.leader_epoch));
+            }
+        }
+
+        // The partitions take turns in being first, so each may fill the whole response of its leader.
+        let leader_size_max = i32::try_from(size_max / by_leader.len().max(1)).unwrap_or(i32::MAX);
+        let fetch_from = async |(leader, own): (BrokerId, Vec<(&PartitionFetch, _)>)| {
+            let mut request = TopicFetch::new(&self.setup.topic, self.setup.topic_id)
+                .isolation(IsolationLevel::ReadCommitted);
+            for (fetch, leader_epoch) in own {
+                request = request
+                    .partition(fetch.partition, fetch.offset, leader_size_max)
+                    .current_leader_epoch(leader_epoch)
+                    .last_fetched_epoch(fetch.last_fetched_epoch);
+            }
+            let mut request = request.into_request();
+            request.max_bytes = leader_size_max;
+
+            let response = tokio::time::timeout(API_TIMEOUT, client.send_to(leader, &request)).await;
+            response.ok()?.ok().map(|response| response.responses)
+        };
+
+        let mut results = BTreeMap::new();
+        let responses = join_all(by_leader.into_iter().map(fetch_from)).await;
+        for data in responses.into_iter().flatten().flatten().flat_map(|topic| topic.partitions) {
+            results.insert(data.partition_index, data);
+        }
+
+        let unavailable = |partition_index| PartitionData {
+            partition_index,
+            error_code: ErrorCode::LEADER_NOT_AVAILABLE.into(),
+            ..PartitionData::default()
+        };
+        partitions
+            .iter()
+            .map(|fetch| results.remove(&fetch.partition).unwrap_or_else(|| unavailable(fetch.partition)))
+            .collect()
+    }
+
+    /// Returns the node's registry, with the rights of the table's user.
+    fn registry(&self) -> Registry {
+        let config = &self.setup.monitor.sources.config.authorizer;
+        let requester = match &*self.user.borrow() {
+            Some(user) => Requester::new(&user.name, user.address, config),
+            None => Requester {
+                user: TABLE_CLIENT_ID.into(),
+                address: Ipv4Addr::LOCALHOST.into(),
+                tenant: Tenant::Cluster,
+            },
+        };
+
+        let registry = Arc::clone(&self.setup.registry);
+        Registry::new(move |request| registry.call(request, requester.clone()))
+    }
+
+    fn decode_values(&self, values: &[EncodedValue<'_>], size_max: usize) -> anyhow::Result<Vec<Decoded>> {
+        let is_mirrored =
+            self.setup.monitor.sources.image().configs.mirror_topics().contains_key(&self.setup.topic);
+        let mut decoder = self.decoder.borrow_mut();
+
+        let prepared =
+            self.waiting(|| self.runtime.block_on(decoder.prepare(values, &self.registry(), is_mirrored)));
+        let prepared = prepared.map_err(|error| anyhow!("waiting for the schema registry: {error}"))?;
+
+        // A worker uses a CPU for this table, so the permit stays.
+        let workers = Workers::new(&self.setup.registry.workers, Tenant::Topic(WORKERS_TENANT.into()));
+        decoder
+            .decode(&prepared, &workers, size_max)
+            .map_err(|reason| anyhow!("cannot decode records: {reason}"))
+    }
+}
+
+impl Host for TableHost<'_> {
+    fn now(&self) -> Now {
+        let sources = &self.setup.monitor.sources;
+        sources.clock.for_timestamps(sources.host.now())
+    }
+
+    fn random(&self) -> u128 {
+        let mut bytes = [0; size_of::<u128>()];
+        getrandom::fill(&mut bytes).expect("the system has random numbers");
+        u128::from_le_bytes(bytes)
+    }
+
+    fn fetch(&self, partitions: Vec<PartitionFetch>, size_max: usize) -> Reply<'_, Vec<PartitionData>> {
+        self.reply(|| {
+            Ok(self.runtime.block_on(self.fetch_from_leaders(&self.client()?, &partitions, size_max)))
+        })
+    }
+
+    fn offsets(&self, partitions: Vec<i32>) -> Reply<'_, Vec<Range<Offset>>> {
+        self.reply(|| self.runtime.block_on(offsets(&self.client()?, &self.setup.topic, &partitions)))
+    }
+
+    fn decode<'b>(&'b self, values: &'b [EncodedValue<'b>], size_max: usize) -> Reply<'b, Vec<Decoded>> {
+        Box::pin(ready(self.decode_values(values, size_max)))
+    }
+
+    fn get<'b>(&'b self, key: &'b str, size_max: usize) -> Reply<'b, Option<Bytes>> {
+        self.reply(|| self.setup.access.get(key, size_max))
+    }
+
+    fn put<'b>(&'b self, key: &'b str, bytes: Bytes) -> Reply<'b, ()> {
+        self.reply(|| self.setup.access.put(key, bytes))
+    }
+
+    fn create<'b>(&'b self, key: &'b str, bytes: Bytes) -> Reply<'b, bool> {
+        self.reply(|| self.setup.access.create(key, bytes))
+    }
+
+    fn list<'b>(&'b self, directory: &'b str) -> Reply<'b, Vec<String>> {
+        self.reply(|| self.setup.access.list(directory))
+    }
+
+    fn delete(&self, keys: Vec<String>) -> Reply<'_, ()> {
+        self.reply(|| self.setup.access.delete(&keys))
+    }
+
+    fn call_catalog(&self, request: CatalogRequest) -> Reply<'_, CatalogResponse> {
+        self.reply(|| self.setup.access.call_catalog(&request))
+    }
+}
+
+/// Returns the log start offset and the last stable offset of each partition. Errors: one is unavailable.
+pub(super) async fn offsets(
+    client: &Client,
+    topic: &Arc<str>,
+    partitions: &[i32],
+) -> anyhow::Result<Vec<Range<Offset>>> {
+    let admin = client.admin();
+    let list = async |spec: OffsetSpec| {
+        let requested: Vec<_> =
+            partitions.iter().map(|index| (TopicPartition::new(Arc::clone(topic), *index), spec)).collect();
+        let mut listed = BTreeMap::new();
+        listed.extend(admin.list_offsets(&requested, IsolationLevel::ReadCommitted).await);
+
+        let offset_of = |(partition, _): &(TopicPartition, _)| {
+            let result = listed.remove(partition).context("the response lacks a partition")?;
+            result?.offset.with_context(|| format!("{partition} has no offsets"))
+        };
+        requested.iter().map(offset_of).collect::<anyhow::Result<Vec<_>>>()
+    };
+
+    let starts = list(OffsetSpec::Earliest).await?;
+    let ends = list(OffsetSpec::Latest).await?;
+    Ok(starts.into_iter().zip(ends).map(|(start, end)| start..end).collect())
+}

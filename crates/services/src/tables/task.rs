@@ -1,0 +1,213 @@
+//! The thread of one table. It passes the topic's settings to the writer, and publishes the writer's status.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use ottla_broker::config::source::EffectiveTopicConfig;
+use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser};
+use ottla_metadata::config::tables::{TABLE_CLIENT_ID, TableMode};
+use ottla_metadata::image::MetadataImage;
+use ottla_monitor::Monitor;
+use ottla_protocol::budget::Tenant;
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::TopicId;
+use ottla_table::{BATCH_SIZE_MAX, Settings, Status, Topic, Writer};
+use tokio::sync::Semaphore;
+
+use super::WarehouseAccess;
+use super::host::TableHost;
+use crate::delays::grant_remedy;
+use crate::{SharedRegistry, quota};
+
+/// Time between two checks of an obstacle that is not in the metadata.
+const OBSTACLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The parts of the node that a table's thread uses.
+pub(super) struct Setup {
+    pub monitor: Arc<Monitor>,
+    pub registry: Arc<SharedRegistry>,
+    pub access: Arc<dyn WarehouseAccess>,
+    /// One permit for each table that may use a CPU.
+    pub conversions: Arc<Semaphore>,
+    pub topic: Arc<str>,
+    pub topic_id: TopicId,
+}
+
+/// The handle of a table's thread. Dropping it ends the thread, without waiting for its current step.
+pub(super) struct Task {
+    pub topic: Arc<str>,
+    shared: Arc<Shared>,
+    thread: JoinHandle<()>,
+}
+
+/// The state of a table after a step of its thread.
+#[derive(Clone, Default)]
+pub(super) struct State {
+    pub status: Status,
+    /// `true` if the table waits for its user's quota.
+    pub is_throttled: bool,
+    /// The time since which the writer may not run, and the reason.
+    pub obstacle: Option<(Timestamp, String)>,
+}
+
+struct Shared {
+    /// The table's memory in bytes.
+    memory: AtomicUsize,
+    must_end: AtomicBool,
+    state: Mutex<State>,
+}
+
+impl Task {
+    /// Errors: the system has no resources for a thread or its runtime.
+    pub fn start(setup: Setup, memory: usize) -> std::io::Result<Self> {
+        let shared =
+            Arc::new(Shared { memory: memory.into(), must_end: false.into(), state: Mutex::default() });
+        let topic = Arc::clone(&setup.topic);
+
+        let own = Arc::clone(&shared);
+        let thread =
+            thread::Builder::new().name("table".to_owned()).spawn(move || match TableHost::new(&setup) {
+                Ok(host) => run(&setup, &host, &own),
+                Err(error) => {
+                    tracing::warn!(topic = &*setup.topic, %error, "failed to start a table; retrying")
+                }
+            })?;
+        Ok(Self { topic, shared, thread })
+    }
+
+    /// Sets the table's memory, and makes the thread read the latest metadata.
+    pub fn notify(&self, memory: usize) {
+        self.shared.memory.store(memory, Ordering::Relaxed);
+        self.thread.thread().unpark();
+    }
+
+    pub fn end(&self) {
+        self.shared.must_end.store(true, Ordering::Relaxed);
+        self.thread.thread().unpark();
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.thread.is_finished()
+    }
+
+    pub fn state(&self) -> State {
+        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+/// The topic's configs in one image.
+struct Configs {
+    settings: Settings,
+    user: Option<FlowUser>,
+    /// The reason why the user may not have the table, with the remedy.
+    denial: Option<String>,
+}
+
+fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
+    let sources = &setup.monitor.sources;
+    let topic =
+        Topic { cluster_id: sources.cluster_id.clone(), name: setup.topic.to_string(), id: setup.topic_id };
+    let reader = sources.budgets.record_reader(&Tenant::Topic(Arc::clone(&setup.topic)), BATCH_SIZE_MAX);
+    let mut writer = Writer::new(topic, setup.access.warehouse().clone(), reader);
+
+    let mut image = sources.image();
+    let Some(mut configs) = read_configs(setup, &image) else { return };
+    let mut obstacle_since = None;
+    loop {
+        // The flag is read first, so that the image is at least as new as the one that has caused it.
+        let must_end = shared.must_end.load(Ordering::Relaxed);
+        let latest = sources.image();
+        if !Arc::ptr_eq(&latest, &image) {
+            image = latest;
+            match read_configs(setup, &image) {
+                Some(new) => configs = new,
+                // The table was stopped, or its topic deleted. No other broker will add the pending rows.
+                None => return host.perform(writer.finish(&configs.settings, host)),
+            }
+        }
+        if must_end {
+            return host.perform(writer.discard(host));
+        }
+
+        let now = sources.host.now();
+        let quota = configs.user.as_ref().and_then(|user| quota::find(sources, &user.name, TABLE_CLIENT_ID));
+        configs.settings.is_throttled = quota.as_ref().is_some_and(|quota| quota.is_exceeded(now.mono));
+        configs.settings.memory = shared.memory.load(Ordering::Relaxed);
+        host.set_user(configs.user.clone());
+
+        // During a restore, the topic may have yet to get records that its table has.
+        let obstacle = configs
+            .denial
+            .clone()
+            .or_else(|| sources.budgets.service_hold.reason().map(|hold| hold.to_string()));
+        let read_size_before = writer.status().read_size;
+        let wait = if obstacle.is_some() {
+            host.perform(writer.discard(host));
+            OBSTACLE_INTERVAL
+        } else {
+            obstacle_since = None;
+            host.perform(writer.step(&configs.settings, host))
+        };
+        if let Some(quota) = quota {
+            quota.record((writer.status().read_size - read_size_before) as usize, now.mono);
+        }
+
+        *shared.state.lock().unwrap_or_else(PoisonError::into_inner) = State {
+            status: writer.status().clone(),
+            is_throttled: configs.settings.is_throttled,
+            obstacle: obstacle.map(|reason| (*obstacle_since.get_or_insert(now.wall), reason)),
+        };
+        thread::park_timeout(wait);
+    }
+}
+
+impl TableHost<'_> {
+    /// Runs a method of the writer. Each effect of this host blocks, so the future never waits.
+    fn perform<T>(&self, future: impl Future<Output = T>) -> T {
+        self.converting(|| future.now_or_never().expect("the host's effects are complete when they return"))
+    }
+}
+
+/// Returns `None` if the topic has no table in `image`.
+fn read_configs(setup: &Setup, image: &MetadataImage) -> Option<Configs> {
+    let sources = &setup.monitor.sources;
+    let name = &*setup.topic;
+    let topic = image.topics.by_name(name).filter(|topic| topic.id == setup.topic_id)?;
+
+    // No config of a table has a default among the broker's dynamic configs.
+    let config = EffectiveTopicConfig::of_topic(name, image, &sources.config).topic;
+    if config.table_mode == TableMode::Off {
+        return None;
+    }
+
+    let user = FlowUser::parse(&config.flow_user);
+    let denial = user.as_ref().and_then(|user| {
+        let missing = user.authorize(Flow::Table { source: name }, &sources.config.authorizer, image).err()?;
+        Some(format!(
+            "User:{}, who has started the table, may not {missing}: {}, or run `ottla topic alter {name} --set \
+             '{FLOW_USER}=User:NAME from ADDRESS'` as that user or a super user",
+            user.name,
+            grant_remedy(user, missing)
+        ))
+    });
+
+    let settings = Settings {
+        mode: config.table_mode,
+        commit_interval: Duration::from_millis(config.table_commit_interval_ms.unsigned_abs()),
+        snapshot_count: config.table_snapshot_count.unsigned_abs() as usize,
+        resume: config.table_resume,
+        partition_count: topic.partitions.len(),
+        memory: 0,
+        is_throttled: false,
+    };
+    Some(Configs { settings, user, denial })
+}
