@@ -139,6 +139,7 @@ impl Monitor {
         expiry::write_metrics(self, out);
         self.queues.write_metrics(self, out);
         self.mirrors.write_metrics(self, out);
+        self.tables.write_metrics(&self.sources, out);
         self.usage_table.write_metrics(out);
         // Any client can add series of groups, so they are the first that a full scrape omits.
         self.groups.write_metrics(self, out);
@@ -272,7 +273,7 @@ impl Monitor {
 
             AnyQuery::Usage(query) => json(query, &self.usage_history.report(self, viewer, query)?),
             AnyQuery::Mirrors(query) => json(query, &self.mirrors.reports(viewer)?),
-            AnyQuery::Tables(query) => json(query, &self.tables.report(viewer, query)),
+            AnyQuery::Tables(query) => json(query, &self.tables.report(&self.sources, viewer, query)),
             AnyQuery::Trash(query) => json(query, &crate::trash::report(&self.sources, viewer, query)),
             AnyQuery::RestoreLosses(query) => {
                 json(query, &crate::trash::restore_losses(self, viewer, query)?)
@@ -287,6 +288,7 @@ impl Monitor {
                     self.latency.findings(self, viewer),
                     self.queues.findings(self, viewer),
                     self.mirrors.findings(self, viewer),
+                    self.tables.findings(&self.sources, viewer),
                     clients.findings(self, viewer),
                     self.failures.findings(&self.sources, viewer),
                     connections::findings(self, viewer),

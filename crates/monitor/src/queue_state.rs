@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_broker::shard::SharePartitionStatus;
 use ottla_metadata::config::flows::{self, FLOW_USER, Flow, FlowUser, MissingRight};
+use ottla_metadata::config::tables;
 use ottla_metadata::config::{AuthorizerConfig, DEAD_LETTER_COPY, queues};
 use ottla_metadata::image::{ConfigMap, ConfigResource, ConfigResourceType, MetadataImage};
 use ottla_protocol::collect::CollectTree;
@@ -328,8 +329,8 @@ fn delay_finding(partitions: &[DelayReport], image: &MetadataImage, now: i64) ->
     )
 }
 
-/// Finds the dead-letter topics and delay targets that are written with the rights of the nodes, although the
-/// cluster has an authorizer.
+/// Finds the dead-letter topics, delay targets and tables that are written with the rights of the nodes,
+/// although the cluster has an authorizer.
 fn flows_without_user(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
     if !monitor.sources.config.authorizer.is_enabled {
         return Vec::new();
@@ -341,8 +342,7 @@ fn flows_without_user(monitor: &Monitor, viewer: &Viewer<'_>) -> Vec<Finding> {
 
 fn flow_without_user(resource: &ConfigResource, configs: &ConfigMap, viewer: &Viewer<'_>) -> Option<Finding> {
     let key = flows::key_with_user(resource.kind, configs)?;
-    let target = configs.get(key)?.trim();
-    if target.is_empty() || FlowUser::in_configs(configs).is_some() || !viewer.sees_topic(target) {
+    if FlowUser::in_configs(configs).is_some() {
         return None;
     }
 
@@ -352,21 +352,37 @@ fn flow_without_user(resource: &ConfigResource, configs: &ConfigMap, viewer: &Vi
         ConfigResourceType::Group if viewer.sees_group(name) => ("group", Subject::Group(name.to_owned())),
         _ => return None,
     };
+
+    let word = crate::groups::group_word(name);
+    let destination;
+    let remedy;
+    if key == tables::MODE {
+        destination = "its table".to_owned();
+        remedy = format!(
+            "Start the table again as the user whose rights should apply: `ottla table start {word}`."
+        );
+    } else {
+        let target = configs.get(key)?.trim();
+        if !viewer.sees_topic(target) {
+            return None;
+        }
+        destination = crate::groups::quote(target);
+        remedy = format!(
+            "If that topic is the right one, name it again as the user whose rights should apply: `ottla {kind} \
+             alter {word} --set {key}=TOPIC`."
+        );
+    }
+
     Some(Finding::new(
         "flow_without_user",
         Severity::Warning,
         subject,
         format!(
-            "The records of {kind} {} are copied to {} without the ACLs and the quota of any user.",
-            crate::groups::quote(name),
-            crate::groups::quote(target)
+            "The records of {kind} {} are copied to {destination} without the ACLs and the quota of any user.",
+            crate::groups::quote(name)
         ),
         vec![format!("Its {key} was set without an authorizer, by Apache Kafka, or by an older version.")],
-        format!(
-            "If that topic is the right one, name it again as the user whose rights should apply: `ottla {kind} \
-             alter {} --set {key}=TOPIC`.",
-            crate::groups::group_word(name)
-        ),
+        remedy,
     ))
 }
 
@@ -396,7 +412,7 @@ fn ignored_by_kafka(viewer: &Viewer<'_>) -> Option<Finding> {
             "queue_configs_ignored",
             Severity::Critical,
             Subject::Broker(broker.0),
-            format!("Broker {broker} runs Apache Kafka, which ignores delays, conditions, order, expiry, backoff, schemas and mirrors."),
+            format!("Broker {broker} runs Apache Kafka, which ignores delays, conditions, order, expiry, backoff, schemas, mirrors and tables."),
             evidence,
             "Run Ottla on that broker, or remove these configs. `ottla migrate status` lists them all.",
         )

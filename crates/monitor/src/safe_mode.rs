@@ -26,6 +26,7 @@ pub(crate) fn findings(sources: &Sources, viewer: &Viewer<'_>) -> Vec<Finding> {
         "Its schema registry and its HTTP producer reject all requests.",
         "The partitions that it leads release no delayed records, copy nothing from a mirror's source, and \
          accept no records if they validate schemas.",
+        "It writes no table of a topic whose partition 0 it leads.",
         "The balancer does not run while this node is the active controller.",
     ];
     vec![Finding::new(

@@ -18,6 +18,7 @@ pub mod mirrors;
 pub mod protection;
 pub mod queues;
 pub mod report;
+pub mod tables;
 pub mod topic_users;
 pub mod trash;
 pub mod usage;

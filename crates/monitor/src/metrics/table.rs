@@ -462,6 +462,41 @@ metrics! {
             "1 while the services of this broker wait for the end of a restore, and otherwise 0.";
     }
 
+    Node "Iceberg tables" {
+        TableLagRecords: Gauge "ottla_table_lag_records" ["topic"]
+            ""
+            "Offsets of a topic that its table lacks, up to the last stable offsets. The leader of partition 0 reports all series of a table, and omits those that are unknown.";
+        TableRows: Gauge "ottla_table_rows" ["topic"]
+            ""
+            "Rows in the table's current snapshot.";
+        TableCommittedRows: Counter "ottla_table_committed_rows_total" ["topic"]
+            ""
+            "Rows that this broker has committed since it has become the table's writer.";
+        TableErrorRows: Counter "ottla_table_error_rows_total" ["topic"]
+            ""
+            "Rows with a `kafka_error` that any broker has committed to the table.";
+        TableFiles: Gauge "ottla_table_files" ["topic"]
+            ""
+            "Data files in the table's current snapshot.";
+        TableSize: Gauge "ottla_table_size_bytes" ["topic"]
+            ""
+            "Size of those files.";
+        TableLastCommitTime: Gauge "ottla_table_last_commit_timestamp_seconds" ["topic"]
+            ""
+            "Unix time of the table's last commit. A table without new records makes none.";
+        TableCommitDuration: Gauge "ottla_table_commit_duration_seconds" ["topic"]
+            ""
+            "Duration of this broker's last commit, without the writing of the data files.";
+        TableFailing: Gauge "ottla_table_failing" ["topic"]
+            ""
+            "1 if the table makes no progress because of an error, and otherwise 0. The broker keeps trying.";
+        TableStopped: Gauge "ottla_table_stopped" ["topic"]
+            ""
+            "1 if the table waits for `ottla table resume`, and otherwise 0.";
+        TableRetentionRisk: Gauge "ottla_table_retention_risk" ["topic"]
+            ""
+            "1 if retention may soon delete records that the table lacks, and otherwise 0.";
+    }
     Node "Controller" {
         ActiveControllerCount: Gauge "kafka_controller_kafkacontroller_activecontrollercount" []
             "kafka.controller:type=KafkaController,name=ActiveControllerCount"

@@ -44,7 +44,11 @@ const CAUSES: &[Cause] = &[
     Cause { kinds: &["under_replicated"], effects: &[&["under_min_isr"]] },
     Cause {
         kinds: OUTAGE,
-        effects: &[FAILURES, NO_PROGRESS, &["slow_requests", "delay_late", "mirror_lagging"]],
+        effects: &[
+            FAILURES,
+            NO_PROGRESS,
+            &["slow_requests", "delay_late", "mirror_lagging", "table_failing"],
+        ],
     },
     Cause {
         kinds: &["remote_reads_failing", "unreadable_record", "corrupt_log"],

@@ -14,8 +14,25 @@ pub struct TablesQuery {
 pub struct TablesReport {
     /// The broker's warehouse, or the reason why it can write no table, with the remedy.
     pub warehouse: Result<WarehouseReport, String>,
-    /// The tables, sorted by topic.
+    /// The tables of the whole cluster according to the broker's metadata, sorted by topic.
+    pub configured: Vec<ConfiguredTable>,
+    /// The tables that the broker writes, sorted by topic.
     pub tables: Vec<TableReport>,
+}
+
+/// A topic whose `ottla.iceberg.mode` is not `off`. With it, a table is listed even if its broker is down.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfiguredTable {
+    /// The topic.
+    pub topic: String,
+    /// The value of `ottla.iceberg.mode`.
+    pub mode: String,
+    /// The value of `ottla.iceberg.commit.interval.ms`.
+    pub commit_interval_ms: i64,
+    /// The leader of its partition 0, or `None` if that is offline.
+    pub leader: Option<i32>,
+    /// The leader epoch of that partition.
+    pub leader_epoch: i32,
 }
 
 /// The place of a broker's tables. It contains no secret.
