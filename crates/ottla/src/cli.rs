@@ -32,6 +32,7 @@ mod spellings;
 mod standard_form;
 mod storage;
 mod support_bundle;
+mod table;
 #[cfg(test)]
 mod tests;
 mod topic;
@@ -81,6 +82,7 @@ pub use self::storage::{
     FormatOptions, RecoverQuorumOptions, StorageArgs, StorageCommand, StorageInfoOptions,
 };
 pub use self::support_bundle::SupportBundleOptions;
+pub use self::table::{TableArgs, TableCommand, TableStartOptions};
 pub use self::topic::{
     DeleteRecordsOptions, PartitionFilter, RecordBound, TopicAlterOptions, TopicArgs, TopicCommand,
     TopicDeleteOptions, TopicOrder,
@@ -134,6 +136,8 @@ pub enum Command {
     Queue(QueueArgs),
     /// Copy the topics of another Kafka cluster with their offsets, and switch over to the copies.
     Mirror(MirrorArgs),
+    /// Copy topics to Iceberg tables, and show their lag and queries that read them.
+    Table(TableArgs),
     /// List, show, register, check and delete the schemas of the schema registry.
     Schema(SchemaArgs),
     /// List and describe transactions, end them, and find and abort hanging ones.

@@ -37,6 +37,7 @@ pub mod restore;
 pub mod schema;
 pub mod storage;
 pub mod support_bundle;
+pub mod table;
 pub mod terminal;
 mod tiering;
 pub mod time;
@@ -74,6 +75,7 @@ fn dispatch(command: Command) -> anyhow::Result<ExitCode> {
         Command::Group(args) => block_on(group::run(args)),
         Command::Queue(args) => block_on(queue::run(args)),
         Command::Mirror(args) => block_on(mirror::run(args)),
+        Command::Table(args) => block_on(table::run(args)),
         Command::Schema(args) => block_on(schema::run(args)),
         Command::Txn(args) => block_on(txn::run(args)),
         Command::Cluster(args) => block_on(cluster::run(args)),

@@ -9,6 +9,7 @@ mod filter;
 mod keys;
 mod list;
 mod skip_corrupt;
+mod table_reader;
 mod usage;
 
 use std::collections::BTreeSet;
@@ -26,6 +27,7 @@ use ottla_reports::format::counted;
 use ottla_reports::{Cluster, json};
 use serde_json::{Value, json};
 
+use self::table_reader::{TableOfTopic, TableReader};
 use super::explain::print_error;
 use super::lookup;
 use super::offsets::OffsetReader;
@@ -154,6 +156,7 @@ impl Topics {
         let mut exit = if is_stale && filter.is_active() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
         let mut offset_reader = OffsetReader::new(self.admin.client());
         let mut tiering_reader = TieringReader::new(self.admin.client());
+        let table_reader = TableReader::new(self.admin.client());
         let mut is_first = true;
         for (name, topic) in described {
             let topic = match topic {
@@ -171,18 +174,22 @@ impl Topics {
                 continue;
             }
             let tiers = tiering_reader.read(&topic, &configs).await;
+            let iceberg_table = table_reader.read(&topic, &configs).await;
             configs.retain(|config| all_configs || config.source == ConfigSource::Topic);
             configs.sort_by(|a, b| a.name.cmp(&b.name));
             let offsets = offsets(&mut offset_reader, &topic).await;
             if self.is_json {
                 let mut json = describe_json(&topic, &selected, &configs, &offsets, tiers.as_ref());
                 json["is_stale"] = is_stale.into();
+                if let Some(table) = &iceberg_table {
+                    json["table"] = table.to_json();
+                }
                 list.push(json);
             } else {
                 if !std::mem::take(&mut is_first) {
                     writeln!(terminal::stdout())?;
                 }
-                describe_text(&topic, &selected, &configs, &offsets, tiers.as_ref())?;
+                describe_text(&topic, &selected, &configs, &offsets, tiers.as_ref(), iceberg_table.as_ref())?;
             }
         }
         let exit = offset_reader.report(exit);
@@ -289,6 +296,7 @@ fn describe_text(
     configs: &[ConfigEntry],
     offsets: &[(Option<i64>, Option<i64>)],
     tiers: Option<&Tiers>,
+    iceberg_table: Option<&TableOfTopic>,
 ) -> std::io::Result<()> {
     let partitions = counted(topic.partition_count(), "partition");
     let replicas = counted(i32::try_from(replication_factor(topic)).unwrap_or(i32::MAX), "replica");
@@ -300,6 +308,9 @@ fn describe_text(
             config.name,
             config_value(&config.name, config.value.as_deref().unwrap_or("(not shown)"))
         )?;
+    }
+    if let Some(table) = iceberg_table {
+        writeln!(terminal::stdout(), "Iceberg table: {}", table.summary())?;
     }
     let mut header = vec!["PARTITION", "LEADER", "REPLICAS", "ISR", "OFFLINE", "EARLIEST", "LATEST"];
     if let Some(tiers) = tiers {

@@ -6,6 +6,7 @@ use ottla_client::{Admin, ConfigResource};
 use ottla_metadata::authorizer::AclOperation::{self, Create, Delete, Read, Write};
 use ottla_metadata::authorizer::ResourceType::{Group, Topic};
 use ottla_metadata::config::flows::{FLOW_USER, FlowUser};
+use ottla_metadata::config::tables::{self, TableMode};
 use ottla_reports::report::{NODE_PRINCIPAL, NeededRight, OTHER_USERS, UsageRow, UsageSubject};
 
 /// The suffixes of the internal topics of Kafka Streams, with the operations that an application needs sooner
@@ -14,6 +15,8 @@ const STREAMS_TOPICS: [(&str, &[AclOperation]); 2] =
     [("-changelog", &[Read, Write]), ("-repartition", &[Read, Write, Delete])];
 /// Maximum number of topics in one DescribeConfigs request.
 const DESCRIBED_TOPICS_MAX: usize = 1000;
+/// The rights of the user of a flow from one topic to another.
+const SOURCE_AND_TARGET: &str = "its READ on the source and its WRITE on the target";
 
 /// The rights of one principal.
 pub(super) type Rights<'a> = BTreeSet<NeededRight<'a>>;
@@ -58,8 +61,16 @@ impl<'a> Observed<'a> {
         let topics = admin.list_topics().await?;
         let names: Vec<&str> = topics.iter().map(|topic| &*topic.name).collect();
         for chunk in names.chunks(DESCRIBED_TOPICS_MAX) {
+            let modes = admin.describe_topic_config(chunk, tables::MODE).await?;
+
             for (topic, user) in admin.describe_topic_config(chunk, FLOW_USER).await? {
-                self.add_flow_user(&user, &format!("the releases of the delay topic {topic}"));
+                let mode = modes.get(&topic).map_or(TableMode::Off, |mode| TableMode::from_name(mode));
+                let reason = if mode == TableMode::Off {
+                    format!("the releases of the delay topic {topic} use {SOURCE_AND_TARGET}")
+                } else {
+                    format!("the table of the topic {topic} uses its READ on that topic and on its schemas")
+                };
+                self.add_flow_user(&user, reason);
             }
         }
 
@@ -69,15 +80,17 @@ impl<'a> Observed<'a> {
             let configs = admin.describe_configs(&ConfigResource::Group(group.id.clone())).await?;
             let config = configs.into_iter().find(|config| config.name == FLOW_USER);
             if let Some(user) = config.and_then(|config| config.value) {
-                self.add_flow_user(&user, &format!("the dead letters of the group {}", group.id));
+                self.add_flow_user(
+                    &user,
+                    format!("the dead letters of the group {} use {SOURCE_AND_TARGET}", group.id),
+                );
             }
         }
         Ok(())
     }
 
-    fn add_flow_user(&mut self, config_value: &str, flow: &str) {
+    fn add_flow_user(&mut self, config_value: &str, reason: String) {
         if let Some(user) = FlowUser::parse(config_value) {
-            let reason = format!("{flow} use its READ on the source and its WRITE on the target");
             self.incomplete.entry(format!("User:{}", user.name)).or_insert(reason);
         }
     }
