@@ -20,6 +20,7 @@ mod overview;
 mod queues;
 mod schemas;
 mod session;
+mod tables;
 mod topics;
 mod transactions;
 pub mod view;
@@ -43,6 +44,7 @@ pub fn routes() -> Router {
         .merge(groups::routes())
         .merge(queues::routes())
         .merge(mirrors::routes())
+        .merge(tables::routes())
         .merge(schemas::routes())
         .merge(transactions::routes())
         .merge(clients::routes())

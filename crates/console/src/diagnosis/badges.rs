@@ -31,8 +31,9 @@ const SHOWN_BY_ROWS: [&str; 4] =
 /// The kinds that are also shown on the topics and clients that they involve.
 const FAILED_REQUESTS: [&str; 3] = ["failing_requests", "rejected_requests", "denied_requests"];
 /// The prefixes of the kinds that also belong to another section than their subject's.
-const SECTIONS: [(&str, Section); 6] = [
+const SECTIONS: [(&str, Section); 7] = [
     ("mirror_", Section::Mirrors),
+    ("table_", Section::Tables),
     ("registry_", Section::Schemas),
     ("delay_", Section::Queues),
     ("dead_letters_", Section::Queues),

@@ -11,6 +11,7 @@ use ottla_protocol::types::BrokerId;
 use ottla_registry::{Registry, subject};
 use ottla_reports::health::Partition;
 use ottla_reports::report::{TieringReport, TopicSummary, TopicUsageQuery};
+use ottla_reports::tables::{self, State};
 use ottla_reports::{Cluster, Unavailable, protection, trash};
 use serde::Serialize;
 
@@ -75,6 +76,9 @@ pub(super) struct TopicDetail {
     /// The sentence that states whether a deletion can be undone.
     #[serde(skip)]
     pub deletion_consequence: String,
+    /// The state of its Iceberg table, if it is known to have one.
+    #[serde(skip)]
+    pub table_state: Option<State>,
     pub unavailable: Vec<Unavailable>,
     /// The reason why the leaders and ISRs may be out of date.
     pub staleness: Option<String>,
@@ -112,11 +116,12 @@ pub(super) async fn load(
         offline_count: count(|each| each.is_offline()),
         retention: None,
     };
-    let (usages, subjects, is_protected, deletion_consequence, staleness) = tokio::join!(
+    let (usages, subjects, is_protected, deletion_consequence, table_state, staleness) = tokio::join!(
         load_usage(cluster, vec![name.to_owned()]),
         subjects(cluster, name),
         is_protected(cluster, name),
         deletion_consequence(cluster, name),
+        table_state(cluster, name),
         cluster.staleness()
     );
     let (mut usages, unavailable) = usages?;
@@ -128,6 +133,7 @@ pub(super) async fn load(
         subjects,
         is_protected,
         deletion_consequence,
+        table_state,
         unavailable,
         staleness,
     })
@@ -145,6 +151,10 @@ async fn is_protected(cluster: &Cluster, topic: &str) -> bool {
 async fn deletion_consequence(cluster: &Cluster, topic: &str) -> String {
     let report = tokio::time::timeout(metadata::REQUEST_TIMEOUT, trash::load(cluster, &[topic])).await;
     trash::deletion_consequence(&report.ok().and_then(Result::ok).unwrap_or_default())
+}
+
+async fn table_state(cluster: &Cluster, topic: &str) -> Option<State> {
+    Some(tables::load(cluster, Some(topic)).await.ok()?.get(topic)?.state)
 }
 
 async fn subjects(cluster: &Cluster, topic: &str) -> Option<Vec<String>> {

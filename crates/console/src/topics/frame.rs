@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::detail::{TopicDetail, TopicRow, health};
 use super::{changes, produce};
 use crate::view::{self, Page, Section, Tone, format};
-use crate::{Session, schemas};
+use crate::{Session, schemas, tables};
 
 /// The label and the path suffix of each tab.
 const TABS: [(&str, &str); 6] = [
@@ -26,6 +26,9 @@ pub(super) fn render(session: &Session, topic: &TopicDetail, tab: &str, content:
         @if summary.is_internal { (view::badge(Tone::Neutral, "internal")) }
         @if topic.is_protected { (view::badge(Tone::Info, "Protected")) }
         span.small { "Topic id " span.mono { (topic.id) } }
+        @if let Some(state) = topic.table_state {
+            span.small { "· " a href=(tables::url_of(&summary.name)) { "Iceberg table" } ", " (state.name()) }
+        }
         @if topic.subjects.is_none() {
             span.small { "· " a href={ "/schemas?filter=" (view::encode(&summary.name)) } { "Find its schemas" } }
         }

@@ -12,6 +12,7 @@ pub enum Icon {
     People,
     Tray,
     Braces,
+    Table,
     Arrows,
     Plug,
     Person,
@@ -43,6 +44,7 @@ impl Icon {
             }
             Self::Tray => "M2 9.5 4 3h8l2 6.5V13H2zM2 9.5h3.5l1 1.5h3l1-1.5H14",
             Self::Braces => "M6 2.5H4.5v4L2.5 8l2 1.5v4H6M10 2.5h1.5v4l2 1.5-2 1.5v4H10",
+            Self::Table => "M2.5 3h11v10h-11zM2.5 6.3h11M2.5 9.7h11M6.5 6.3V13",
             Self::Arrows => "M2.5 5h11L11 2.5M13.5 11h-11L5 13.5",
             Self::Plug => "M6 2v3M10 2v3M4 5h8v2.5a4 4 0 0 1-8 0zM8 11.5V14",
             Self::Person => "M8 2.5a2.5 2.5 0 1 0 .01 0M3 13.5a5 3.8 0 0 1 10 0",

@@ -17,6 +17,7 @@ pub enum Section {
     Queues,
     Schemas,
     Mirrors,
+    Tables,
     Transactions,
     Clients,
     Diagnosis,
@@ -28,7 +29,7 @@ pub enum Section {
 }
 
 /// The section, label, path and icon of each entry, and the heading that precedes it.
-const NAVIGATION: [(Section, &str, &str, Icon, Option<&str>); 15] = [
+const NAVIGATION: [(Section, &str, &str, Icon, Option<&str>); 16] = [
     (Section::Overview, "Overview", "/", Icon::Grid, None),
     (Section::Brokers, "Brokers", "/brokers", Icon::Servers, None),
     (Section::Topics, "Topics", "/topics", Icon::Layers, None),
@@ -36,6 +37,7 @@ const NAVIGATION: [(Section, &str, &str, Icon, Option<&str>); 15] = [
     (Section::Queues, "Queues", "/queues", Icon::Tray, None),
     (Section::Schemas, "Schemas", "/schemas", Icon::Braces, None),
     (Section::Mirrors, "Mirrors", "/mirrors", Icon::Copy, None),
+    (Section::Tables, "Tables", "/tables", Icon::Table, None),
     (Section::Transactions, "Transactions", "/transactions", Icon::Arrows, None),
     (Section::Clients, "Clients", "/clients", Icon::Plug, None),
     (Section::Diagnosis, "Diagnosis", "/diagnosis", Icon::Pulse, Some("Health")),
