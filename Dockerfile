@@ -38,6 +38,8 @@ WORKDIR /home/ottla
 # The images of Apache and Confluent declare this volume. Compose passes an anonymous volume on to the new
 # container only if the new image declares it too.
 VOLUME /var/lib/kafka/data
+# The default warehouse of the Iceberg tables is beside the data.
+VOLUME /var/lib/kafka/data-tables
 EXPOSE 9092 9404
 HEALTHCHECK --interval=5s --timeout=6s --start-period=60s CMD ["ottla", "health"]
 # The kernel drops a signal to process 1 unless it has a handler. With tini, SIGTERM and Ctrl-C also end a

@@ -19,7 +19,8 @@ services:
       KAFKA_OTTLA_REGISTRY_LISTENER: 0.0.0.0:8081
     # The broker, the console and the registry require no login, so only this machine may connect.
     ports: ["127.0.0.1:9092:19092", "127.0.0.1:9404:9404", "127.0.0.1:8081:8081"]
-    volumes: ["data:/var/lib/kafka/data"]
+    volumes: ["data:/var/lib/kafka/data", "tables:/var/lib/kafka/data-tables"]
 
 volumes:
   data:
+  tables:

@@ -405,3 +405,32 @@ groups:
           summary: The mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source
           description: A lost source would lose that much. `ottla mirror status` shows the cause.
           runbook: docs/guide/monitoring/runbooks.md#ottlamirrorbehind
+
+  - name: ottla-tables
+    rules:
+      - alert: OttlaTableStopped
+        expr: max by (job, topic) (ottla_table_stopped) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The table of {{ $labels.topic }} has stopped, and waits for a decision
+          description: The table keeps its rows. `ottla table resume TOPIC` shows the cause and the choices.
+          runbook: docs/guide/monitoring/runbooks.md#ottlatablestopped
+
+      - alert: OttlaTableFailing
+        expr: max by (job, topic) (ottla_table_failing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The table of {{ $labels.topic }} makes no progress
+          description: Its broker keeps trying. `ottla table status` shows the error.
+          runbook: docs/guide/monitoring/runbooks.md#ottlatablefailing
+
+      - alert: OttlaTableNearRetention
+        expr: max by (job, topic) (ottla_table_retention_risk) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Retention may soon delete records of {{ $labels.topic }} that its table lacks
+          description: Raise the topic's retention. `ottla table status` shows why the table is behind.
+          runbook: docs/guide/monitoring/runbooks.md#ottlatablenearretention

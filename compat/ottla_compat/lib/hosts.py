@@ -18,7 +18,7 @@ _TIMEOUT_S = 60
 
 # Runs once for each host, in its new root. The machine's own services and mounts must not start there.
 _INSTALL = f"""
-rm -rf /etc/systemd/system/* /usr/local/bin/* /etc/ottla /var/lib/ottla /var/log/journal
+rm -rf /etc/systemd/system/* /usr/local/bin/* /etc/ottla /var/lib/ottla /var/lib/ottla-tables /var/log/journal
 rm -rf /lib/systemd/system/*.wants /lib/systemd/system-generators /etc/fstab /etc/hosts /etc/resolv.conf
 mkdir /etc/systemd/system/sysinit.target.wants
 ln -s /lib/systemd/system/systemd-journald.service /etc/systemd/system/sysinit.target.wants/

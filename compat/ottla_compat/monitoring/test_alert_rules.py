@@ -71,6 +71,10 @@ FAULTS = {
     "OttlaLateTransactions": {f"{REPLICAS}partitionswithlatetransactionscount": "0x60 1x60"},
     "OttlaMirrorFailed": {"ottla_mirror_failed_partitions": "0x60 1x60"},
     "OttlaMirrorBehind": {"ottla_mirror_lag_seconds": "1x60 1+60x60"},
+    "OttlaTableStopped": {"ottla_table_stopped": "0x60 1x60"},
+    # A change of leaders causes failures for a moment.
+    "OttlaTableFailing": {"ottla_table_failing": "0x58 1x61"},
+    "OttlaTableNearRetention": {"ottla_table_retention_risk": "0x60 1x60"},
     "OttlaBrokerWritesStopped": {
         f'{MESSAGES_IN}{{instance="a",topic="t"}}': "0+600x120",
         f'{MESSAGES_IN}{{instance="b",topic="t"}}': "0+600x100 60000x20",

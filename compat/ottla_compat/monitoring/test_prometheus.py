@@ -55,6 +55,7 @@ class Setup:
         for node in self.nodes.values():
             node.configs["ottla.http.listener"] = f"127.0.0.1:{broker.free_port()}"
             node.configs["ottla.mirror.config.dir"] = directory
+            node.configs["ottla.iceberg.warehouse.url"] = f"file://{directory}"
         self.second_dir = os.path.join(self.nodes[3].directory, "second")
         self.nodes[3].configs["log.dirs"] = f"{self.nodes[3].data},{self.second_dir}"
         targets = [node.configs["ottla.http.listener"] for node in self.nodes.values()]
@@ -197,6 +198,7 @@ def test_every_alert_rule_evaluates_and_reads_existing_metrics(setup, work_dir):
         for line in (
             f"topic create copied -b {source.address}",
             f"mirror start prod --topic copied -b {setup.cluster.addresses}",
+            f"table start orders --mode bytes -b {setup.cluster.addresses}",
         ):
             subprocess.run([paths.ottla_binary(), *line.split()], check=True, capture_output=True)
     names = set(re.findall(r"\b(?:kafka|ottla|process)_\w+", RULES.read_text()))
