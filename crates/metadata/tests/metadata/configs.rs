@@ -4,18 +4,23 @@ use ottla_metadata::authorizer::{AclOperation, ResourceType};
 use ottla_metadata::config::describe::{self, DescribeOptions};
 use ottla_metadata::config::flows::{FLOW_USER, FlowUser};
 use ottla_metadata::config::followed::LINK_SCOPE;
+use ottla_metadata::config::queues::DELAY_TARGET;
+use ottla_metadata::config::tables;
 use ottla_metadata::config::{ConfigLayers, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, StaticConfig, TopicConfig};
 use ottla_metadata::controller::{TopicAccess, Unlimited};
 use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::{ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
-use ottla_metadata::testkit::{Scenario, assigned, topic};
+use ottla_metadata::testkit::{Scenario, assigned, topic, with_configs};
 use ottla_protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use ottla_protocol::messages::create_topics_request::CreateTopicsRequest;
 use ottla_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use ottla_protocol::types::BrokerId;
+
+use crate::protection::ottla_cluster;
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -446,6 +451,81 @@ fn dead_letter_topic_needs_write_and_stores_a_user_that_cannot_be_forged() {
         assert_eq!(response.responses[0].error_code, code, "{sender}: {changes:?}");
         assert_eq!(stored_user(&scenario), user, "{sender}: {changes:?}");
     }
+}
+
+#[test]
+fn table_needs_read_and_shares_the_stored_user_with_a_delay_topic() {
+    const TOPIC_NAME: &str = "eve.bob";
+    let mut scenario = ottla_cluster(&[1], "");
+    scenario.create_ok(topic(TOPIC_NAME, 1, 1));
+    let mode = |value| (tables::MODE, SET, Some(value));
+    let interval = |value| (tables::COMMIT_INTERVAL_MS, SET, Some(value));
+    let delay = (DELAY_TARGET, SET, Some("bob.jobs"));
+    let no_delay = (DELAY_TARGET, DELETE, None);
+
+    // The sender, its changes, their error code, and the stored user afterwards.
+    let steps = [
+        ("joe", vec![mode("json")], 29, ""),
+        ("joe", vec![mode("off"), interval("1000")], 0, ""),
+        ("eve", vec![mode("json")], 0, "eve"),
+        ("joe", vec![interval("100")], 29, "eve"),
+        ("joe", vec![(tables::RESUME, SET, Some("7 gap=skip"))], 29, "eve"),
+        ("joe", vec![mode("bytes")], 29, "eve"),
+        ("bob", vec![mode("json")], 0, "eve"),
+        ("admin", vec![interval("200")], 0, "eve"),
+        ("bob", vec![interval("300")], 0, "bob"),
+        ("bob", vec![(tables::RESUME, SET, Some("gap"))], 40, "bob"),
+        ("joe", vec![mode("off")], 0, ""),
+        ("eve", vec![mode("schema")], 0, "eve"),
+        ("bob", vec![delay], 40, "eve"),
+        ("bob", vec![mode("off"), delay], 0, "bob"),
+        ("eve", vec![mode("json")], 40, "bob"),
+        ("eve", vec![mode("off")], 0, "bob"),
+        ("eve", vec![mode("json"), no_delay, ("retention.ms", SET, Some("-1"))], 0, "eve"),
+        ("eve", vec![(tables::MODE, DELETE, None)], 0, ""),
+    ];
+    for (sender, changes, code, user) in steps {
+        let resources = vec![resource(TOPIC, TOPIC_NAME, &changes)];
+        let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+        let response = scenario.run_as(&User(sender), &mut Unlimited, |controller, context| {
+            controller.incremental_alter_configs(&request, context)
+        });
+
+        let result = &response.responses[0];
+        assert_eq!(result.error_code, code, "{sender}: {changes:?}: {:?}", result.error_message);
+        assert_eq!(user_of_topic(&scenario, TOPIC_NAME), user, "{sender}: {changes:?}");
+    }
+}
+
+#[test]
+fn topic_that_a_restore_creates_with_a_table_keeps_its_stored_user() {
+    let mut scenario = ottla_cluster(&[1], "");
+    let configs = [(tables::MODE, Some("json")), (FLOW_USER, Some("User:eve from 10.0.0.1"))];
+    let restored = with_configs(topic("orders", 1, 1), &configs);
+
+    let request = CreateTopicsRequest { topics: vec![restored], ..Default::default() };
+    scenario.run_as(&User("admin"), &mut Unlimited, |controller, context| {
+        controller.create_topics(&request, context)
+    });
+
+    assert_eq!(user_of_topic(&scenario, "orders"), "eve");
+}
+
+#[test]
+fn internal_topic_cannot_have_a_table() {
+    let mut scenario = ottla_cluster(&[1], "");
+    for name in ["__consumer_offsets", "_schemas"] {
+        scenario.create_ok(topic(name, 1, 1));
+
+        let (code, message) = alter(&mut scenario, TOPIC, name, &[(tables::MODE, SET, Some("bytes"))]);
+        assert_eq!(code, 40, "{name}");
+        assert!(message.contains("cannot have a table"), "{message}");
+    }
+}
+
+fn user_of_topic(scenario: &Scenario, name: &str) -> String {
+    let user = FlowUser::of(&scenario.image().configs, &ConfigResource::topic(name));
+    user.map(|user| user.name.to_string()).unwrap_or_default()
 }
 
 #[test]
