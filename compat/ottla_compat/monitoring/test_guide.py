@@ -27,6 +27,8 @@ TESTED_IN_RUST = {
     "schema_input_refused": "schema_workers.rs",
     "scrub_overdue": "corruption.rs",
     "services_held": "tiered/backups.rs",
+    "table_retention": "tables.rs",
+    "table_stopped": "tables.rs",
     "unreadable_record": "isolation.rs",
 }
 # The findings whose remedy has no `ottla` command that changes something.
@@ -39,10 +41,10 @@ WITHOUT_COMMAND = """
     disk_stalled duplicate_node_id early_fence false_fence mirror_not_synchronized no_controller
     queue_configs_ignored quorum_unknown registry_lost_schemas registry_skipped_records registry_unavailable
     repaired_log schema_workers_unavailable skewed_partition slow_consumer under_min_isr undiagnosed_node
-    unreachable_node upload_failing upload_stuck wrong_clock scrub_failed
+    unreachable_node upload_failing upload_stuck wrong_clock scrub_failed table_failing
 """.split()
 # The findings that report a past event for a fixed time, so that no command ends them.
-PAST_EVENTS = ["lost_records"]
+PAST_EVENTS = ["lost_records", "table_errors"]
 
 
 def test_each_alert_links_to_its_runbook():

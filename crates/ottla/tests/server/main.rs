@@ -51,6 +51,7 @@ mod service_manager;
 mod shards;
 mod share_groups;
 mod support_bundle;
+mod tables;
 mod tiered;
 mod tls;
 mod trash;

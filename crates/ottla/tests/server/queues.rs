@@ -485,7 +485,7 @@ async fn delay_topic_gives_no_access_that_acls_deny() {
 }
 
 /// Starts a secure node. Returns it with the shells of a super user and of `eve`, who gets `rights`.
-async fn start_with_eve(rights: &[&str]) -> (Server, Shell, Shell) {
+pub async fn start_with_eve(rights: &[&str]) -> (Server, Shell, Shell) {
     let mut node = secure_node()
         .0
         .set("ottla.monitor.interval.ms", "200")

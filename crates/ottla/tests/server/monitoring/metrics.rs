@@ -72,8 +72,9 @@ async fn cluster() -> [Server; 3] {
     let mut nodes = [(); 3].map(|()| with_mirror(node(2).set("ottla.registry.listener", "127.0.0.1:0"), ""));
     nodes.sort_by_key(|node| node.port);
     let seeds = nodes.each_ref().map(Server::address).join(",");
+    let warehouse = format!("ottla.iceberg.warehouse.url=file://{}", nodes[0].path("").display());
     for node in &mut nodes {
-        node.arguments.extend(["--join".into(), seeds.clone()]);
+        node.arguments.extend(["--join".into(), seeds.clone(), "--set".into(), warehouse.clone()]);
         node.spawn();
     }
     for node in &mut nodes {
@@ -207,6 +208,13 @@ async fn busy_cluster_emits_exactly_the_documented_metrics_and_each_node_serves_
     let definition = format!("bootstrap.servers={}", source.nodes[0].address());
     nodes.iter().for_each(|node| std::fs::write(node.path("prod.properties"), &definition).unwrap());
     source.run(&format!("mirror start prod --topic copied -b {}", nodes[0].address()));
+
+    // The table has its own topic, because its reads would count as traffic.
+    let shell = Shell::default().with("OTTLA_BOOTSTRAP", nodes[0].address());
+    shell.run("topic create archived", "").unwrap();
+    shell.prints("produce archived", "1\n", "").await;
+    shell.prints("table start archived --mode json", "", "running").await;
+
     let scrape_all = async || {
         let mut scrapes = Vec::new();
         for node in &nodes {
