@@ -267,13 +267,19 @@ impl BrokerHost {
     /// Replaces the shards with new ones, built from the disk and `image`. `is_clean` is the clean shutdown
     /// flag.
     pub fn boot(&mut self, is_clean: bool) {
+        let dirs = self.scan_dirs(is_clean);
+        self.boot_with(&dirs);
+    }
+
+    /// Returns the log directories as a node's boot passes them to the shards.
+    pub fn scan_dirs(&self, is_clean: bool) -> Vec<BootedLogDir> {
         let options = &self.options;
         let node_id = BrokerId(self.options.node_id);
         let mut dirs: Vec<_> = (0..options.log_dirs).map(|index| self.scan_dir(index, is_clean)).collect();
         for unneeded in recover_interrupted_moves(&self.disk, &self.image, node_id, &mut dirs).unwrap() {
             assert!(self.disk.remove_dir_all(&unneeded).unwrap());
         }
-        self.boot_with(&dirs);
+        dirs
     }
 
     /// Like [`Self::boot`], with the log directories as a node's boot has found them.

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | replica and copy | the move was in progress | the shards resume it, whichever log is newer |
 //! | replica and several copies | a move was canceled before | the shards keep the newest copy |
+//! | only the replica; assigned to an offline directory | a newer copy may be there | the shards wait |
 //! | only the copy | the copy had replaced the replica | rename the copy |
 //! | only the copy; source not in `log.dirs` | it may be incomplete | delete it if there are other replicas |
 //! | only the copy; a directory is offline | the replica may be there | wait, unless it is assigned here |

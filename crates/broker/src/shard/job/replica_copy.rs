@@ -96,7 +96,7 @@ impl CopyTask {
             CopyLog::Open(log) => log,
             CopyLog::Closed { partition_dir, open: context, config } => {
                 rename_canceled_copies(&*disk, &partition_dir)?;
-                Box::new(open(&disk, &partition_dir, config, &context)?)
+                Box::new(open_or_recreate(&disk, &partition_dir, config, &context)?)
             }
         };
         if let Some(divergence) = step.divergence {
@@ -155,16 +155,28 @@ fn rename_canceled_copies(disk: &dyn Disk, partition_dir: &Path) -> Result<(), S
     Ok(())
 }
 
-/// Opens the existing copy. An unreadable one is deleted, and the copy restarts from an empty log.
+/// Opens the existing copy.
 pub(crate) fn open(
     disk: &Arc<dyn Disk>,
     partition_dir: &Path,
     config: Arc<LogConfig>,
     context: &OpenContext,
+) -> Result<Log, OpenError> {
+    let (mut log, _) = Log::open(Arc::clone(disk), partition_dir, config, context)?;
+    // `finish` rolls the copy on the shard.
+    log.sync_truncation()?;
+    Ok(log)
+}
+
+/// Opens a copy that has not taken over. A corrupt one is deleted, and the copy restarts from an empty log.
+pub(crate) fn open_or_recreate(
+    disk: &Arc<dyn Disk>,
+    partition_dir: &Path,
+    config: Arc<LogConfig>,
+    context: &OpenContext,
 ) -> Result<Log, StorageError> {
-    match Log::open(Arc::clone(disk), partition_dir, Arc::clone(&config), context) {
-        // `finish` rolls the copy on the shard.
-        Ok((mut log, _)) => log.sync_truncation().map(|()| log),
+    match open(disk, partition_dir, Arc::clone(&config), context) {
+        Ok(log) => Ok(log),
         Err(OpenError::Storage(error)) if !error.is_corruption() => Err(error),
         Err(error) => {
             tracing::warn!(partition_dir = %partition_dir.display(), %error, "failed to open future replica; recreating it");

@@ -272,6 +272,16 @@ impl LogDirs {
             .is_some_and(|id| !unnamed.contains(&id) && self.dirs.iter().all(|dir| dir.directory_id != id))
     }
 
+    /// Returns `true` if the metadata assigns a replica to a directory that is offline, or that may be one of
+    /// those whose ids the start could not read.
+    #[must_use]
+    pub fn may_be_offline(&self, assigned: Option<DirectoryId>) -> bool {
+        self.dirs.iter().filter(|dir| dir.is_offline).any(|dir| match dir.directory_id {
+            DirectoryId::LOST => self.has_lost(assigned),
+            id => assigned == Some(id),
+        })
+    }
+
     /// Returns `true` if the broker has run on one of the directories before this start.
     #[must_use]
     pub fn was_used(&self) -> bool {

@@ -9,12 +9,13 @@
 //! original counts until the controller has assigned the replica to the new directory, and the copy from then
 //! on; in between, the copy has everything that the original has acknowledged. The old directory is renamed
 //! (`-delete`) before the new one gets the replica's name, so that name never exists twice. After a restart
-//! the newer log wins: the one with the later epoch, or else the longer one.
+//! the newer log wins: the one with the later epoch, or else the longer one. If the logs cannot be
+//! compared, neither serves.
 //!
 //! Source: KIP-113, KIP-858; Kafka `ReplicaManager.alterReplicaLogDirs`, `ReplicaAlterLogDirsThread`,
 //! `LogManager.replaceCurrentWithFutureLog`, `LogManager.recoverAbandonedFutureLogs`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,7 @@ use ottla_storage::io::StorageError;
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName};
 use ottla_storage::log::{CachedRead, Log, OpenContext, ReadError, ReadRequest, Unlink};
 use ottla_storage::proof::{CommittedDeletion, DeletedPrefix, Divergence, Superseded};
-use ottla_storage::recovery::OnCorruption;
+use ottla_storage::recovery::{OnCorruption, OpenError};
 
 use super::ReplicaManager;
 use super::partition::Partition;
@@ -52,6 +53,8 @@ pub(super) struct ReplicaMoves {
     moves: BTreeMap<PartitionId, ReplicaMove>,
     /// The directories of copies that were cancelled while a job was running, by the number of their move.
     abandoned: BTreeMap<u64, PathBuf>,
+    /// The replicas that are offline because the start could not tell which of their logs is the newest.
+    undecided: BTreeSet<PartitionId>,
     /// Number of moves so far.
     count: u64,
 }
@@ -132,6 +135,17 @@ enum Next {
     Wait(Monotonic),
 }
 
+/// The reason why a start cannot tell which log of a replica is the newest.
+#[derive(Debug, thiserror::Error)]
+enum ResumeError {
+    #[error("the copy cannot be opened: {0}")]
+    Copy(OpenError),
+    #[error("the original cannot be opened")]
+    Original,
+    #[error("the target log directory is offline")]
+    TargetOffline,
+}
+
 impl ReplicaMoves {
     /// Makes a partition's move compare its copy with the original again. The generation of a reopened log
     /// starts over, and so does not reveal an earlier truncation.
@@ -157,10 +171,11 @@ impl ReplicaMoves {
         !self.abandoned.is_empty() || self.moves.values().any(|dir_move| dir_move.is_running)
     }
 
-    /// Returns `true` if the move is past copying, so that the metadata may already name the target
+    /// Returns `true` if the move is or may be past copying, so that the metadata may already name the target
     /// directory.
     pub(super) fn is_assigned(&self, id: PartitionId) -> bool {
-        self.moves.get(&id).is_some_and(|dir_move| !matches!(dir_move.phase, Phase::Copying))
+        self.undecided.contains(&id)
+            || self.moves.get(&id).is_some_and(|dir_move| !matches!(dir_move.phase, Phase::Copying))
     }
 }
 
@@ -256,36 +271,58 @@ impl ReplicaManager {
         self.moves.moves.insert(id, replica_move);
     }
 
-    /// Resumes the moves that a restart has interrupted. If both logs exist, the newer one is the replica: a
-    /// newer copy had begun to serve requests.
+    /// Resumes the moves that a restart has interrupted. A replica whose logs cannot be compared is offline
+    /// until the next start, and keeps all of them.
     pub(super) fn resume_moves(&mut self, cx: &mut ShardContext, now: Now) {
         let ids: Vec<PartitionId> = self.partitions.values().map(|partition| partition.id()).collect();
         for id in ids {
-            let mut copies = self.open_found_copies(cx, id, now);
-            let Some((dir_index, mut copy)) = copies.pop() else { continue };
-
+            let Err(error) = self.resume_move(cx, id, now) else { continue };
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
-            // An offline replica may come back, so keep its copy.
-            let Some(original) = partition.open_log_at_start(&cx.disk, now) else { continue };
-            let is_newer = copy.is_newer_than(original);
-
-            // Either log may have served the last DeleteRecords.
-            if is_newer {
-                copy.delete_prefix(DeletedPrefix::applied_by(original));
-            } else {
-                partition.restore_log_start(DeletedPrefix::applied_by(&copy), now.mono);
-            }
-
-            for (_, canceled) in copies {
-                self.logs.remove_later(Unlink::future_dir(canceled.dir().to_path_buf()), now.mono);
-            }
-
-            self.begin_move(id, dir_index, copy.dir().to_path_buf(), CopyLog::Open(Box::new(copy)));
-            if is_newer {
-                self.serve_from_copy(cx, id, now);
-            }
-            self.continue_move(cx, id, now);
+            tracing::error!(
+                partition = partition.name(),
+                %error,
+                "failed to compare the logs of an interrupted move; the partition is offline, because the \
+                 copy may have acknowledged records that the original lacks. Remove the cause and restart \
+                 the broker"
+            );
+            partition.mark_unreadable();
+            self.moves.undecided.insert(id);
         }
+    }
+
+    /// Resumes the move of one replica, if it had one. If both logs exist, the newer one is the replica: a
+    /// newer copy had begun to serve requests.
+    ///
+    /// Errors: one of the logs cannot be examined. The original is then not open.
+    fn resume_move(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) -> Result<(), ResumeError> {
+        let mut copies = self.open_found_copies(cx, id, now)?;
+        let Some((dir_index, mut copy)) = copies.pop() else { return Ok(()) };
+
+        let Some(partition) = self.partitions.get_mut(&id) else { return Ok(()) };
+        let Some(original) = partition.open_log_at_start(&cx.disk, now) else {
+            // The controller is told not to rely on a quarantined log. Any other might be opened later, and
+            // serve without a comparison.
+            return if partition.standing().is_quarantined() { Ok(()) } else { Err(ResumeError::Original) };
+        };
+        let is_newer = copy.is_newer_than(original);
+
+        // Either log may have served the last DeleteRecords.
+        if is_newer {
+            copy.delete_prefix(DeletedPrefix::applied_by(original));
+        } else {
+            partition.restore_log_start(DeletedPrefix::applied_by(&copy), now.mono);
+        }
+
+        for (_, canceled) in copies {
+            self.logs.remove_later(Unlink::future_dir(canceled.dir().to_path_buf()), now.mono);
+        }
+
+        self.begin_move(id, dir_index, copy.dir().to_path_buf(), CopyLog::Open(Box::new(copy)));
+        if is_newer {
+            self.serve_from_copy(cx, id, now);
+        }
+        self.continue_move(cx, id, now);
+        Ok(())
     }
 
     /// Opens the copies of a partition that were found at startup, each with the index of its log directory.
@@ -293,23 +330,61 @@ impl ReplicaManager {
     ///
     /// There are several if the copy of a canceled move still waited for its removal. Only their records tell
     /// them apart, and the newest may be the only log that has some acknowledged ones.
-    fn open_found_copies(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) -> Vec<(usize, Log)> {
-        let Some(partition) = self.partitions.get(&id) else { return Vec::new() };
+    ///
+    /// Errors: a copy fails to open, or may be in an offline log directory.
+    fn open_found_copies(
+        &mut self,
+        cx: &mut ShardContext,
+        id: PartitionId,
+        now: Now,
+    ) -> Result<Vec<(usize, Log)>, ResumeError> {
+        let Some(partition) = self.partitions.get(&id) else { return Ok(Vec::new()) };
         let config = Arc::clone(&partition.topic_config().log);
+        let registration = cx.image.topics.partition(id);
+        let assigned = registration.and_then(|registration| registration.directory(cx.identity.node_id));
+        let source = self.logs.dirs().get(partition.log_dir());
+        let is_assigned_to_source = assigned == Some(source.directory_id);
+
+        // The start has not listed an offline directory, so only the metadata shows that a move went there.
+        if !source.is_offline && self.logs.dirs().may_be_offline(assigned) {
+            return Err(ResumeError::TargetOffline);
+        }
 
         let mut copies: Vec<(usize, Log)> = Vec::new();
         for found in self.logs.dirs_mut().take_copies(partition.topic(), id.partition) {
             let dir_index = found.replica.log_dir;
+            // The directory may have failed for the copy of another partition.
+            if self.logs.dirs().get(dir_index).is_offline {
+                return Err(ResumeError::TargetOffline);
+            }
+
+            // A corrupt copy may be erased only if the metadata shows that it has not taken over.
             let context = Self::copy_context(cx, id, Some(&found.replica), now);
-            match replica_copy::open(&cx.disk, &found.partition_dir, Arc::clone(&config), &context) {
+            let config = Arc::clone(&config);
+            let opened = if is_assigned_to_source {
+                replica_copy::open_or_recreate(&cx.disk, &found.partition_dir, config, &context)
+                    .map_err(OpenError::Storage)
+            } else {
+                replica_copy::open(&cx.disk, &found.partition_dir, config, &context)
+            };
+
+            match opened {
                 Ok(copy) => {
                     let position = copies.partition_point(|(_, other)| copy.is_newer_than(other));
                     copies.insert(position, (dir_index, copy));
                 }
-                Err(error) => self.fail_log_dir(cx, dir_index, &error),
+                Err(error) => {
+                    if let OpenError::Storage(error) = &error
+                        && !error.is_corruption()
+                        && !error.is_transient()
+                    {
+                        self.fail_log_dir(cx, dir_index, error);
+                    }
+                    return Err(ResumeError::Copy(error));
+                }
             }
         }
-        copies
+        Ok(copies)
     }
 
     /// Runs the next step of a partition's move, if there is one and it is due.
@@ -743,6 +818,7 @@ impl ReplicaManager {
         deletion: Option<CommittedDeletion>,
         now: Now,
     ) {
+        self.moves.undecided.remove(&id);
         let Some(dir_move) = self.end_move(id) else { return };
         let partition_dir = match dir_move.phase {
             Phase::Retiring(original, _) => return self.remove_original(cx, &original, deletion, now),

@@ -22,6 +22,7 @@ use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::messages::produce_request::ProduceRequest;
+use ottla_protocol::types::DirectoryId;
 use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 use ottla_storage::io::{Disk, Operation};
 use ottla_storage::log::Unlink;
@@ -477,6 +478,138 @@ fn crash_with_canceled_copy_left_loses_no_acknowledged_record() {
         }
     }
     assert!(crashes_with_two_copies > 0);
+}
+
+/// Returns a broker that has lost power after the copy in `/more` took over. The original in `/data` has the
+/// records `a` and `b`. Only the copy has `c`, which was acknowledged too.
+fn crashed_after_takeover() -> BrokerHost {
+    let mut host = with_two_dirs();
+    assert_eq!(produced(&host.call_deferred(&produce(-1, batch(host.now, &["a"])))), (0, 0));
+    assert_eq!(produced(&host.call_deferred(&produce(-1, batch(host.now, &["b"])))), (0, 1));
+    assert_eq!(alter(&mut host, "orders", "/more"), ErrorCode::NONE);
+
+    // The deletion of the original is never synced, so the power loss brings it back.
+    for _ in 0..20 {
+        host.jobs.retain(|(_, job)| !matches!(job, Job::SyncDir { .. }));
+        host.run_jobs_once();
+        assign(&mut host);
+        host.advance(Duration::from_millis(20));
+    }
+    assert_eq!(current_dirs(&host), [false, false]);
+    assert_eq!(produced(&host.call_deferred(&produce(-1, batch(host.now, &["c"])))), (0, 2));
+
+    host.disk.crash(CrashMode::LoseUnsynced);
+    assert_eq!(current_dirs(&host), [true, false]);
+    assert_eq!(copies(&host), 1);
+    host
+}
+
+/// Uses the partition of [`crashed_after_takeover`] in the ways that would lose `c` if the original served.
+/// Returns `true` if the partition has accepted a record.
+fn write_and_move_again(host: &mut BrokerHost, what: &str) -> bool {
+    host.run_jobs();
+    host.advance(Duration::from_secs(1));
+    let (error, offset) = produced(&host.call(&produce(1, batch(host.now, &["d"]))));
+    assert!(error != 0 || offset == 3, "{what}: the offset {offset} was acknowledged twice");
+    assert_ne!(last_reported_directory(host), Some(1000), "{what}: the original is reported as the replica");
+
+    alter(host, "orders", "/more");
+    host.run_jobs();
+    error == 0
+}
+
+fn assert_next_start_has_all_records(host: &mut BrokerHost, what: &str) {
+    host.crash(CrashMode::ProcessKill);
+    finish(host);
+    assert_eq!(current_dirs(host), [false, true], "{what}");
+    for (offset, value) in [(0, "a"), (1, "b"), (2, "c")] {
+        assert_has(host, offset, value, what);
+    }
+}
+
+/// Fails each disk operation of a start in turn. Some open the copy, and others the original.
+fn check_start_after_takeover(kind: FaultKind) {
+    let mut offline_count = 0;
+    for after in 0.. {
+        let what = format!("{kind:?} at operation {after} of the start");
+        let mut host = crashed_after_takeover();
+        let dirs = host.scan_dirs(false);
+        host.disk.inject(Fault { operation: None, after, count: 1, kind });
+        host.boot_with(&dirs);
+        if host.disk.clear_faults() > 0 {
+            break;
+        }
+
+        offline_count += usize::from(!write_and_move_again(&mut host, &what));
+        assert_next_start_has_all_records(&mut host, &what);
+    }
+    assert!(offline_count > 0);
+}
+
+#[test]
+fn start_without_free_descriptors_loses_no_record_of_copy() {
+    check_start_after_takeover(FaultKind::TooManyFiles);
+}
+
+#[test]
+fn start_on_full_disk_loses_no_record_of_copy() {
+    check_start_after_takeover(FaultKind::Full { torn: 0 });
+}
+
+#[test]
+fn start_with_io_error_loses_no_record_of_copy() {
+    check_start_after_takeover(FaultKind::Io { torn: 0 });
+}
+
+#[test]
+fn original_does_not_serve_while_assigned_directory_is_offline() {
+    // The id is unknown if the directory's `meta.properties` could not be read.
+    for is_id_known in [true, false] {
+        let mut host = crashed_after_takeover();
+        let mut dirs = host.scan_dirs(false);
+        dirs[1].is_offline = true;
+        dirs[1].copies.clear();
+        if !is_id_known {
+            dirs[1].directory_id = DirectoryId::LOST;
+        }
+        host.boot_with(&dirs);
+
+        assert!(!write_and_move_again(&mut host, "offline"));
+        assert_next_start_has_all_records(&mut host, "online again");
+    }
+}
+
+/// Flips a bit in the first batch of the copy in `/more`. A second call repairs it.
+fn flip_bit_in_copy(host: &BrokerHost) {
+    let copy = Path::new("/more").join(&partition_dirs(host)[1][0]);
+    host.disk.flip_bit(&copy.join("00000000000000000000.log"), 30 * 8);
+}
+
+#[test]
+fn corrupt_copy_that_has_taken_over_is_kept() {
+    let mut host = crashed_after_takeover();
+    flip_bit_in_copy(&host);
+    host.boot(false);
+    assert!(!write_and_move_again(&mut host, "corrupt"));
+
+    flip_bit_in_copy(&host);
+    assert_next_start_has_all_records(&mut host, "repaired");
+}
+
+#[test]
+fn corrupt_copy_is_copied_again_if_metadata_names_the_source() {
+    let mut host = with_two_dirs();
+    assign(&mut host);
+    assert_eq!(produced(&host.call_deferred(&produce(-1, batch(host.now, &["a"])))), (0, 0));
+    assert_eq!(produced(&host.call_deferred(&produce(-1, batch(host.now, &["b"])))), (0, 1));
+    assert_eq!(alter(&mut host, "orders", "/more"), ErrorCode::NONE);
+    host.run_jobs();
+
+    flip_bit_in_copy(&host);
+    host.crash(CrashMode::ProcessKill);
+    finish(&mut host);
+    assert_eq!(current_dirs(&host), [false, true]);
+    assert_has(&mut host, 0, "a", "moved");
 }
 
 /// A copy that has lost its first segments must not pass for one that has served a DeleteRecords.

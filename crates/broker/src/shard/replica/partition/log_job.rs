@@ -185,6 +185,12 @@ impl Partition {
         {
             self.disk_failure = Some(error);
         }
+        self.mark_unreadable();
+    }
+
+    /// Takes a closed log offline until the broker restarts. Its files and its checkpoints stay.
+    pub fn mark_unreadable(&mut self) {
+        let LogState::Closed { open, is_new, .. } = &self.log else { return };
         let kept = KeptCheckpoints {
             recovery_point: open.recovery_point,
             log_start_offset: open.log_start_offset,
