@@ -7,10 +7,14 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use anyhow::ensure;
 use ottla_protocol::types::{TopicId, TopicPartition};
 use ottla_storage::StorageError;
 use ottla_storage::io::{Disk, Entry, EntryKind, read_file, replace_file};
-use ottla_storage::layout::{CLUSTER_METADATA_DIR, PARTITION_METADATA, ReplicaDirKind, ReplicaDirName};
+use ottla_storage::layout::{
+    CLUSTER_METADATA_DIR, META_PROPERTIES, PARTITION_METADATA, ReplicaDirKind, ReplicaDirName,
+};
+use ottla_storage::log_dir::MetaProperties;
 use ottla_storage::partition_metadata::{self, PartitionMetadata};
 
 use super::node::LocalNode;
@@ -55,7 +59,9 @@ impl Replica {
 
 impl Placement {
     /// Decides on the directories of `node`, and changes nothing.
-    pub(super) fn plan(node: &LocalNode, topics: &Topics) -> Result<Self, StorageError> {
+    ///
+    /// Errors: the disk fails, or an interrupted move has left two directories that may each be the replica.
+    pub(super) fn plan(node: &LocalNode, topics: &Topics) -> anyhow::Result<Self> {
         let mut replicas = Vec::new();
         for log_dir in &node.log_dirs {
             replicas.extend(list(node, log_dir, topics)?);
@@ -72,6 +78,22 @@ impl Placement {
                 ReplicaDirKind::Future => node.absent_dirs.is_empty(),
                 kind => kind == ReplicaDirKind::Current,
             };
+            if is_assigned
+                && replica.name.kind == ReplicaDirKind::Future
+                && let Some(kept) = placement.kept.get(partition)
+            {
+                ensure!(
+                    supersedes_copies(node, kept)?,
+                    "a move between log directories was interrupted, and either {} or {} may lack \
+                     acknowledged records\n  Start node {} and the other nodes, and stop them when the move \
+                     has ended. If that is impossible, move the directory with the older records out of its \
+                     log directory.",
+                    kept.path.display(),
+                    replica.path.display(),
+                    node.id
+                );
+            }
+
             if is_assigned && is_complete && !placement.kept.contains_key(partition) {
                 placement.kept.insert(partition.clone(), replica);
             } else if !replica.is_set_aside() {
@@ -149,6 +171,27 @@ impl Placement {
     pub(super) fn kept_in(&self, log_dir: &Path) -> impl Iterator<Item = &Replica> {
         self.kept.values().filter(move |replica| replica.log_dir == log_dir)
     }
+}
+
+/// Returns `true` if no future replica of the partition can have taken over from `kept`. Otherwise only the
+/// records tell which log is the newest, and a start of the broker compares them (docs/decisions/0015).
+fn supersedes_copies(node: &LocalNode, kept: &Replica) -> anyhow::Result<bool> {
+    if kept.name.kind == ReplicaDirKind::Future {
+        return Ok(false);
+    }
+
+    // Kafka's file shows that Ottla has never run here, or that an earlier run has passed this check.
+    let properties = MetaProperties::read(&*node.disk, &kept.log_dir.join(META_PROPERTIES))?;
+    let Some(properties) = properties else { return Ok(false) };
+    if properties.version == 0 {
+        return Ok(true);
+    }
+
+    // A copy takes over only after the metadata has named its log directory.
+    let partition = &kept.name.topic_partition;
+    let topic = node.served_image().and_then(|image| image.topics.by_name(&partition.topic));
+    let assigned = topic.and_then(|topic| topic.partition(partition.partition)?.directory(node.id));
+    Ok(assigned.is_some() && assigned == properties.directory_id)
 }
 
 /// Lists the partition directories of a log directory, with those that this rollback has set aside. Kafka

@@ -6,6 +6,7 @@ use ottla_metadata::bootstrap::BootstrapMetadata;
 use ottla_metadata::config::StaticConfig;
 use ottla_metadata::image::{ConfigResource, ZOOKEEPER_ROLLBACK_ENABLE};
 use ottla_metadata::record::MetadataRecord;
+use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{DirectoryId, TopicId};
 use ottla_replication::quorum::{ReplicaKey, VoterEndpoint};
@@ -274,6 +275,58 @@ fn directories_become_those_of_kafka_and_no_records_are_destroyed() {
         ("/b/.kafka_cleanshutdown", r#"{"version":0,"brokerEpoch":-1}"#),
     ] {
         assert_eq!(files[path], content, "{path}");
+    }
+}
+
+#[test]
+fn two_copies_without_their_original_are_refused() {
+    let canceled = format!("/a/{FUTURE}");
+    let complete = format!("/b/{FUTURE}");
+    let replicas = [(&*canceled, original("kept")), (&*complete, original("kept"))];
+    let node = Node::of_kafka(1, &replicas).taken_over(Vec::new());
+
+    let refusal = node.refusal(&claimed_tree(false), &[]);
+    assert!(refusal.contains(&canceled), "{refusal}");
+    assert!(refusal.contains(&complete), "{refusal}");
+}
+
+/// Returns node 1, which was stopped in a move of `kept` from `/a` to `/b`. The metadata assigns the replica
+/// to the directory `assigned`.
+fn moving_node(assigned: &str) -> Node {
+    let id_of = |dir: &str| directory_id(if dir == "/a" { 1 } else { 11 });
+    let assignment = PartitionChangeRecord {
+        topic_id: original("kept").unwrap().0,
+        partition_id: 0,
+        directories: Some(vec![id_of(assigned).0, directory_id(2).0, directory_id(3).0]),
+        ..Default::default()
+    };
+
+    let copy = format!("/b/{FUTURE}");
+    let replicas = [("/a/kept-0", original("kept")), (&*copy, original("kept"))];
+    let node = Node::of_kafka(1, &replicas).taken_over(vec![MetadataRecord::PartitionChange(assignment)]);
+    for dir in ["/a", "/b"] {
+        let properties = format!("version=1\nnode.id=1\ncluster.id=cluster\ndirectory.id={}", id_of(dir));
+        node.write(&format!("{dir}/meta.properties"), &properties);
+    }
+    node
+}
+
+#[test]
+fn copy_that_may_have_taken_over_is_refused() {
+    let refusal = moving_node("/b").refusal(&claimed_tree(false), &[]);
+    assert!(refusal.contains("/a/kept-0"), "{refusal}");
+    assert!(refusal.contains(FUTURE), "{refusal}");
+}
+
+#[test]
+fn copy_is_set_aside_if_metadata_names_the_source() {
+    let node = moving_node("/a");
+    let mut tree = claimed_tree(false);
+
+    // The second run finds no directory ids, because the first has restored Kafka's `meta.properties`.
+    for _ in 0..2 {
+        node.run(&mut tree, &[]);
+        assert_eq!(node.replicas(), ["/a/kept-0".to_owned(), format!("/b/ASIDE/{FUTURE}")]);
     }
 }
 
