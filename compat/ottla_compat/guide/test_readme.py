@@ -55,6 +55,7 @@ def shell(work_dir):
         "README.md",
         "docs/guide/getting-started.md",
         *(f"docs/guide/{name}.md" for name in ("queues", "backups", "schemas", "http-producer", "mirrors")),
+        "docs/guide/tables.md",
     ],
 )
 def test_page(checks, shell, page):

@@ -228,18 +228,17 @@ impl RowDecoder {
         }
 
         let mut decoded = Vec::new();
-        for (result, value) in results.into_iter().map_while(|result| result).zip(&prepared.values) {
-            let result = match (result, value) {
-                (Err(rejection @ Rejection::Mismatch(_)), Ok(framed)) => {
-                    self.decode_unindexed(*framed, workers)?.ok_or(rejection)
-                }
-                (result, _) => result,
-            };
-            let row_size = result.as_ref().map_or(0, |(_, row)| row.len());
-            decoded.push(self.classify(result));
+        let mut unindexed_size = 0;
+        for (mut result, value) in results.into_iter().map_while(|result| result).zip(&prepared.values) {
+            if let (Err(Rejection::Mismatch(_)), Ok(framed)) = (&result, value)
+                && let Some((row_type, row)) = self.decode_unindexed(*framed, workers)?
+            {
+                unindexed_size += row.len();
+                result = Ok((row_type, row));
+            }
 
-            size += row_size;
-            if size > 3 * size_max {
+            decoded.push(self.classify(result));
+            if unindexed_size > size_max {
                 break;
             }
         }
