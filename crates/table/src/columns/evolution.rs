@@ -37,6 +37,9 @@ const ORIGINS_SIZE_MAX: usize = 256 << 10;
 pub(crate) struct Origins {
     /// The names of fields, such as `unit-price` for the column `unit_price`.
     names: BTreeMap<i32, BTreeSet<String>>,
+    /// The columns that could not get the name of the field for which they were created. Their own names
+    /// belong to no field: `id_2`, the second column of `id`, is not that of a field `id_2`.
+    renamed: BTreeSet<i32>,
     /// The tags of Protobuf's fields.
     tags: BTreeMap<i32, BTreeSet<String>>,
     /// `true` once a record was decoded with a schema. From then on, one without a schema is an error.
@@ -48,6 +51,10 @@ impl Origins {
         self.names.values().chain(self.tags.values()).flatten().map(String::len).sum()
     }
 
+    fn has_own_name(&self, column: &Column, name: &str) -> bool {
+        column.name == name && !self.renamed.contains(&column.id)
+    }
+
     fn has_name(&self, column: &Column, name: &str) -> bool {
         self.names.get(&column.id).is_some_and(|names| names.contains(name))
     }
@@ -57,7 +64,7 @@ impl Origins {
     }
 
     fn record(&mut self, column: &Column, field: &Field) {
-        if column.name != field.name {
+        if !self.has_own_name(column, &field.name) {
             self.names.entry(column.id).or_default().insert(field.name.clone());
         }
         if let Some(tag) = &field.tag {
@@ -141,7 +148,11 @@ impl Evolution {
         for (field, matched) in fields.iter().zip(matches) {
             let index = matched.unwrap_or_else(|| {
                 let name = take_name(&field.name, &mut taken_names);
-                columns.push(self.new_column(name, &field.field_type));
+                let column = self.new_column(name, &field.field_type);
+                if column.name != field.name {
+                    self.origins.renamed.insert(column.id);
+                }
+                columns.push(column);
                 columns.len() - 1
             });
 
@@ -179,12 +190,12 @@ impl Evolution {
     fn belongs(&self, column: &Column, field: &Field, evidence: Evidence) -> bool {
         match evidence {
             Evidence::Tag => field.tag.as_ref().is_some_and(|tag| self.origins.has_tag(column, tag)),
-            Evidence::ColumnName => column.name == field.name,
+            Evidence::ColumnName => self.origins.has_own_name(column, &field.name),
             Evidence::RecordedName => self.origins.has_name(column, &field.name),
             Evidence::Alias => field
                 .aliases
                 .iter()
-                .any(|alias| column.name == *alias || self.origins.has_name(column, alias)),
+                .any(|alias| self.origins.has_own_name(column, alias) || self.origins.has_name(column, alias)),
         }
     }
 
@@ -323,6 +334,12 @@ mod tests {
             "id:int ID:int a.b:int a-b:int _file:int",
             "id:int ID_2:int a_b:int a_b_2:int _file_2:int",
         )]);
+    }
+
+    #[test]
+    fn field_does_not_take_the_column_that_got_its_name_for_another_field() {
+        check(&[("a-b:int a_b:int", "a_b:int a_b_2:int")]);
+        check(&[("id:int", "id:int"), ("id:string", "id_2:string"), ("id_2:string", "id_2_2:string")]);
     }
 
     #[test]
