@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ottla_metadata::authorizer::{AclOperation, ResourceType};
+use ottla_metadata::config::flows::FlowUser;
 use ottla_metadata::config::tables::{COMMIT_INTERVAL_MS, TableMode};
 use ottla_metadata::config::topic_def;
+use ottla_metadata::image::ConfigResource;
 use ottla_metadata::image::{ConfigResource, MetadataImage};
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::report::{
@@ -59,11 +61,8 @@ impl TableState {
         let mut tables = self.own_tables(sources, &viewer.image);
         tables.retain(|table| is_wanted(&table.topic));
         for table in &mut tables {
-            // The reason may quote the record.
-            if let Some(row) = &mut table.last_error_row
-                && !viewer.is_allowed(AclOperation::Read, ResourceType::Topic, &table.topic)
-            {
-                row.reason.clear();
+            if let Some(row) = &mut table.last_error_row {
+                row.reason = visible_reason(&row.reason, &table.topic, viewer).to_owned();
             }
         }
 
@@ -170,6 +169,22 @@ fn write_table_metrics(table: &TableReport, out: &mut Writer) {
     if let Some(duration_us) = table.last_commit_duration_us {
         out.add(Metric::TableCommitDuration, &[&table.topic], duration_us as f64 / 1e6);
     }
+}
+
+/// Returns the part of a row's error that `viewer` may see.
+///
+/// The error may quote the record. After its first colon it may also name the fields of any schema that the
+/// table's user can read, and a producer chooses that schema.
+fn visible_reason<'a>(reason: &'a str, topic: &str, viewer: &Viewer<'_>) -> &'a str {
+    if !viewer.is_allowed(AclOperation::Read, ResourceType::Topic, topic) {
+        return "";
+    }
+
+    let user = FlowUser::of(&viewer.image.configs, &ConfigResource::topic(topic));
+    if viewer.sees_all() || user.is_some_and(|user| viewer.is_user(&user.name)) {
+        return reason;
+    }
+    reason.split(':').next().unwrap_or_default()
 }
 
 /// Returns `None` if the risk is unknown, because the table's offsets are.

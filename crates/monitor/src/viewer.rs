@@ -29,6 +29,11 @@ impl<'a> Viewer<'a> {
         !self.config.is_enabled || self.config.is_super_user(self.requester.user)
     }
 
+    /// Returns `true` if the sender has the principal with this name.
+    pub fn is_user(&self, name: &str) -> bool {
+        self.requester.user == name
+    }
+
     pub fn is_allowed(&self, operation: AclOperation, resource_type: ResourceType, name: &str) -> bool {
         self.sees_all()
             || authorizer::decide(

@@ -40,4 +40,4 @@ pub use ottla_security::http::RequestPath;
 pub use self::client::{Entry, Registry, RegistryError, config_path};
 pub use self::readable::{Decoded, Decoder, EncodedFields, Encoder, Guessing, RecordFields};
 pub use self::response_body::ResponseBody;
-pub use self::row_decoder::{Prepared, RowDecoder};
+pub use self::row_decoder::{Prepared, RowDecoder, SchemaLookup};

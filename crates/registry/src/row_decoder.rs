@@ -27,6 +27,9 @@ const IMPORT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two such waits that fail, so that records with unknown ids cannot stall the table.
 const IMPORT_WAIT_INTERVAL: Duration = Duration::from_secs(600);
 
+/// Time after which a call takes no further value, so that the table's other work and other tables go on.
+const CALL_TIME_MAX: Duration = Duration::from_millis(250);
+
 /// A schema, and the indexes of a Protobuf message.
 type MessageType = (SchemaId, Vec<usize>);
 
@@ -45,6 +48,16 @@ pub struct RowDecoder {
     subject_check: Option<(Instant, bool)>,
     /// The start of the last wait for a mirror's schema.
     import_awaited_at: Option<Instant>,
+}
+
+/// The registry as one table uses it.
+pub struct SchemaLookup<'a> {
+    /// The registry, with the rights of the table's user.
+    pub registry: Registry,
+    /// Returns the highest id that the node's own registry has read, or `None` for an external one.
+    pub highest_id: &'a dyn Fn() -> Option<i32>,
+    /// `true` if a mirror writes the topic, so that a record can arrive before its schema.
+    pub is_mirrored: bool,
 }
 
 /// The first values of a call, whose schemas were looked up.
@@ -84,15 +97,13 @@ impl RowDecoder {
         self.cache_size = 0;
     }
 
-    /// Looks up the schemas of the first `values`, and at least one. `is_mirrored` is `true` if a mirror writes
-    /// the topic, so that a record can arrive before its schema.
+    /// Looks up the schemas of the first `values`, and at least one.
     ///
     /// Errors: the registry is unavailable, or a mirror has yet to import a schema.
     pub async fn prepare<'a>(
         &mut self,
         values: &[EncodedValue<'a>],
-        registry: &Registry,
-        is_mirrored: bool,
+        lookup: &SchemaLookup<'_>,
     ) -> Result<Prepared<'a>, RegistryError> {
         if self.cache_size > CACHE_SIZE_MAX {
             self.forget_schemas();
@@ -100,6 +111,10 @@ impl RowDecoder {
 
         // An id that is unknown now may be registered for a later record, so a miss counts only for this call.
         let mut misses = BTreeMap::<SchemaId, Rejection>::new();
+        let mut highest_id = i32::MAX;
+
+        let SchemaLookup { registry, is_mirrored, .. } = lookup;
+        let deadline = Instant::now() + CALL_TIME_MAX;
         let mut prepared = Vec::new();
         for value in values {
             // No registry assigns an id below 1.
@@ -110,10 +125,18 @@ impl RowDecoder {
             };
 
             if !self.schemas.contains_key(&framed.id) && !misses.contains_key(&framed.id) {
-                if self.cache_size > CACHE_SIZE_MAX {
+                if self.cache_size > CACHE_SIZE_MAX || (!prepared.is_empty() && Instant::now() > deadline) {
                     break;
                 }
-                if let Err(rejection) = self.load(framed.id, registry, is_mirrored).await? {
+
+                if matches!(framed.id, SchemaId::Number(id) if id > highest_id) {
+                    misses.insert(framed.id, Rejection::unknown(framed.id));
+                } else if let Err(rejection) = self.load(framed.id, registry, *is_mirrored).await? {
+                    // The registry reads all its records before it reports an id as unknown. So it then has
+                    // the schemas of all these values, and random bytes need no request each.
+                    if matches!(rejection, Rejection::Mismatch(_)) {
+                        highest_id = (lookup.highest_id)().unwrap_or(i32::MAX);
+                    }
                     misses.insert(framed.id, rejection);
                 }
             }
@@ -159,7 +182,7 @@ impl RowDecoder {
                     Code::Unavailable.error(format!("the mirror has not imported the schema {id} yet"))
                 );
             }
-            return Ok(Err(Rejection::Mismatch(format!("the schema {id} is unknown: {error}"))));
+            return Ok(Err(Rejection::unknown(id)));
         }
 
         // The user may read the topic's own subject. If that is denied too, an external registry denies the
@@ -179,7 +202,7 @@ impl RowDecoder {
     }
 
     /// Decodes the first values of the last call of [`Self::prepare`]: at least one, and no more once their
-    /// rows have `size_max` bytes. It blocks.
+    /// rows have `size_max` bytes, or that has taken long. It blocks.
     ///
     /// Errors: no worker is available.
     pub fn decode(
@@ -201,6 +224,7 @@ impl RowDecoder {
         let mut groups = Vec::from_iter(groups);
         groups.sort_unstable_by_key(|(_, members)| members[0].0);
 
+        let deadline = Instant::now() + CALL_TIME_MAX;
         let mut size = 0;
         for (message_type, members) in groups {
             let schema = self.schemas[&message_type.0].clone();
@@ -209,7 +233,7 @@ impl RowDecoder {
 
             let mut schema_error = None;
             for (index, _) in members {
-                if size > size_max {
+                if index > 0 && (size > size_max || Instant::now() > deadline) {
                     break;
                 }
 
@@ -228,6 +252,7 @@ impl RowDecoder {
         }
 
         let mut decoded = Vec::new();
+        let deadline = Instant::now() + CALL_TIME_MAX;
         let mut unindexed_size = 0;
         for (mut result, value) in results.into_iter().map_while(|result| result).zip(&prepared.values) {
             if let (Err(Rejection::Mismatch(_)), Ok(framed)) = (&result, value)
@@ -238,7 +263,7 @@ impl RowDecoder {
             }
 
             decoded.push(self.classify(result));
-            if unindexed_size > size_max {
+            if unindexed_size > size_max || Instant::now() > deadline {
                 break;
             }
         }
@@ -318,6 +343,10 @@ impl RowDecoder {
 type Row = (Arc<RowType>, Bytes);
 
 impl Rejection {
+    fn unknown(id: SchemaId) -> Self {
+        Self::Mismatch(format!("the registry lacks the schema {id}, or one that it refers to"))
+    }
+
     fn of_input(id: SchemaId, fault: &Fault) -> Self {
         if fault.is_limit {
             return Self::Unusable(format!("it exceeds a limit with the schema {id}: {fault}"));

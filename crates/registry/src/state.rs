@@ -370,6 +370,12 @@ impl State {
         self.recovery_counts.get(cluster_id).copied().map_or(0, i64::from)
     }
 
+    /// Returns a number that no schema id of any context exceeds.
+    #[must_use]
+    pub fn highest_id_anywhere(&self) -> i32 {
+        self.highest_ids.values().copied().max().unwrap_or(0)
+    }
+
     /// Returns the highest id that the records have assigned or skipped in `context`.
     pub(crate) fn highest_stored_id(&self, context: &str) -> i32 {
         let stored = |name: &str| self.highest_ids.get(name).copied().unwrap_or(0);

@@ -174,6 +174,15 @@ impl SharedRegistry {
         })
     }
 
+    /// Returns the highest schema id that this node has read, or `None` if it has read none, or the registry
+    /// is external.
+    pub(crate) fn highest_id(&self) -> Option<i32> {
+        if self.external.is_some() {
+            return None;
+        }
+        self.snapshot.load().as_ref().map(|snapshot| snapshot.state.highest_id_anywhere())
+    }
+
     /// Returns the state for the metrics and the findings.
     pub fn report(&self) -> RegistryReport {
         let mut report = RegistryReport {

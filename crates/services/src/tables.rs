@@ -3,6 +3,7 @@
 //! This thread starts and ends those, divides the memory among them, and reports their state. It reads the
 //! ends of the logs itself, so that the lag of a writer that hangs is still current.
 
+mod conversions;
 mod host;
 mod report;
 mod shares;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_broker::config::source::EffectiveTopicConfig;
+use ottla_client::IsolationLevel;
 use ottla_metadata::config::TopicConfig;
 use ottla_metadata::config::flows::FlowUser;
 use ottla_metadata::config::tables::MEMORY_MAX_BYTES;
@@ -25,9 +27,9 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::TopicId;
 use ottla_reports::report::WarehouseReport;
 use ottla_table::{CatalogRequest, CatalogResponse, Warehouse};
-use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
+use self::conversions::Conversions;
 use self::host::Connection;
 use self::report::Progress;
 use self::shares::Claim;
@@ -47,8 +49,6 @@ pub(super) const SERVICE: Definition = Definition {
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two reads of the ends of the logs.
 const OFFSETS_INTERVAL: Duration = Duration::from_millis(500);
-/// Number of CPUs for each table that may convert records at the same time. The others remain for clients.
-const CPUS_PER_CONVERSION: usize = 4;
 
 /// A node's warehouse and its catalog, which the shell provides.
 ///
@@ -87,7 +87,7 @@ struct Led {
 
 struct Service {
     context: Context,
-    conversions: Arc<Semaphore>,
+    conversions: Arc<Conversions>,
     led: BTreeMap<Arc<str>, Led>,
     /// The tasks that were asked to end, and still hold their memory.
     ending: Vec<Task>,
@@ -101,7 +101,7 @@ impl Drop for Service {
 
 async fn run(context: Context) {
     let monitor = Arc::clone(&context.monitor);
-    let conversions = Arc::new(Semaphore::new((context.cpu_count / CPUS_PER_CONVERSION).max(1)));
+    let conversions = Arc::new(Conversions::new(context.cpu_count));
     let service = RefCell::new(Service { context, conversions, led: BTreeMap::new(), ending: Vec::new() });
 
     let supervising = async {
@@ -135,7 +135,10 @@ async fn follow_offsets(monitor: &Monitor, service: &RefCell<Service>) {
         let read = async |(name, id, partition_count): (Arc<str>, TopicId, usize)| {
             let partitions: Vec<_> = (0..).take(partition_count).collect();
             let logs = match &client {
-                Some(client) => host::offsets(client, &name, &partitions).await.ok(),
+                // A transaction that hangs keeps all later records from the table, which must count as lag.
+                Some(client) => {
+                    host::offsets(client, &name, &partitions, IsolationLevel::ReadUncommitted).await.ok()
+                }
                 None => None,
             };
             if let Some(led) = service.borrow_mut().led.get_mut(&name).filter(|led| led.id == id) {
@@ -230,7 +233,7 @@ impl Service {
 /// Errors: the reason why the table cannot be written, with the remedy.
 fn start_task(
     context: &Context,
-    conversions: &Arc<Semaphore>,
+    conversions: &Arc<Conversions>,
     name: &Arc<str>,
     led: &Led,
 ) -> Result<Task, String> {

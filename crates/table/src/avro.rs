@@ -1,12 +1,15 @@
 //! Avro's container files, which hold manifests and manifest lists.
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use apache_avro::types::Value;
 use apache_avro::{Codec, DeflateSettings, Reader, Schema, Writer};
 use bytes::Bytes;
 
 /// Maximum size in bytes of a file that is read, and of each allocation for its contents.
 pub(crate) const FILE_SIZE_MAX: usize = 32 << 20;
+
+/// Maximum size in bytes of all records of a file, as [`size_of_value`] counts them.
+const DECODED_SIZE_MAX: usize = 128 << 20;
 
 /// Returns a file with `records`, which have the JSON schema `schema_text`. `marker` separates its blocks.
 ///
@@ -38,10 +41,48 @@ pub(crate) fn write(
     Ok(writer.into_inner()?.into())
 }
 
-/// Opens a file, which another engine may have written. The library bounds its recursion and allocations.
-pub(crate) fn read(file: &[u8]) -> anyhow::Result<Reader<'static, &[u8]>> {
-    apache_avro::util::max_allocation_bytes(FILE_SIZE_MAX);
-    Reader::new(file).context("it is no Avro file")
+/// The records of a file, which another engine may have written.
+///
+/// The library bounds the recursion and the memory for one record. A few bytes can stand for many large
+/// records, so this bounds their sum.
+pub(crate) struct Records<'a> {
+    pub reader: Reader<'static, &'a [u8]>,
+    /// The sum of [`size_of_value`] so far.
+    size: usize,
+}
+
+impl<'a> Records<'a> {
+    /// Errors: the file has no valid header.
+    pub fn open(file: &'a [u8]) -> anyhow::Result<Self> {
+        apache_avro::util::max_allocation_bytes(FILE_SIZE_MAX);
+        Ok(Self { reader: Reader::new(file).context("it is no Avro file")?, size: 0 })
+    }
+}
+
+impl Iterator for Records<'_> {
+    type Item = anyhow::Result<Value>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let record = self.reader.next()?;
+        self.size += record.as_ref().map_or(0, size_of_value);
+
+        if self.size > DECODED_SIZE_MAX {
+            return Some(Err(anyhow!("its records have more than {DECODED_SIZE_MAX} bytes")));
+        }
+        Some(record.map_err(anyhow::Error::from))
+    }
+}
+
+/// Returns the bytes of a value's texts, and some for each of its parts.
+fn size_of_value(value: &Value) -> usize {
+    16 + match branch(value) {
+        Value::Bytes(bytes) | Value::Fixed(_, bytes) => bytes.len(),
+        Value::String(text) | Value::Enum(_, text) => text.len(),
+        Value::Array(items) => items.iter().map(size_of_value).sum(),
+        Value::Map(entries) => entries.iter().map(|(key, value)| key.len() + size_of_value(value)).sum(),
+        Value::Record(fields) => fields.iter().map(|(name, value)| name.len() + size_of_value(value)).sum(),
+        _ => 0,
+    }
 }
 
 /// Appends a number in the zigzag encoding of Avro, which Kafka's records have too.

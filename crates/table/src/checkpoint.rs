@@ -5,7 +5,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
-use crate::metadata::Metadata;
+use crate::metadata::{Metadata, Snapshot};
 
 /// The table property with the [`Checkpoint`], and its key in the header of a manifest list.
 pub(crate) const CHECKPOINT_PROPERTY: &str = "ottla.checkpoint";
@@ -100,7 +100,7 @@ impl Checkpoint {
     ///
     /// The checkpoint's snapshot may have expired. Sequence numbers fall from a snapshot to its parent, so the
     /// first ancestor that is not newer than the checkpoint must be its snapshot. If all such ancestors have
-    /// expired too, there is no evidence of a rollback.
+    /// expired too, there may be no evidence of a rollback.
     pub fn is_rolled_back(&self, metadata: &Metadata) -> bool {
         if self.sequence_number == 0 {
             return false;
@@ -109,7 +109,17 @@ impl Checkpoint {
         let ancestors = metadata.ancestors();
         match ancestors.iter().find(|snapshot| snapshot.sequence_number <= self.sequence_number) {
             Some(snapshot) => snapshot.snapshot_id != self.commit_id,
-            None => ancestors.last().is_none_or(|oldest| oldest.parent_snapshot_id.is_none()),
+            None => ancestors.last().is_none_or(|oldest| self.is_bypassed_by(oldest, metadata)),
+        }
+    }
+
+    /// Returns `true` if `oldest`, a newer snapshot without its parent, is known not to descend from this one.
+    fn is_bypassed_by(&self, oldest: &Snapshot, metadata: &Metadata) -> bool {
+        match oldest.parent_snapshot_id {
+            // No snapshot lies between two consecutive sequence numbers.
+            Some(parent) => parent != self.commit_id && oldest.sequence_number - 1 == self.sequence_number,
+            // It has replaced the table. Or pyiceberg has expired its parent, and then this snapshot before it.
+            None => metadata.snapshot(self.commit_id).is_some(),
         }
     }
 }

@@ -55,6 +55,37 @@ impl Column {
     }
 }
 
+/// The size of some columns with all their parts.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Extent {
+    pub column_count: usize,
+    /// Bytes of the full path of each column. A data file repeats those for each row group.
+    pub paths_size: usize,
+}
+
+impl Extent {
+    pub fn of(schema: &Schema) -> Self {
+        let mut extent = Self::default();
+        schema.columns.iter().for_each(|column| extent.add(column, 0));
+        extent
+    }
+
+    fn add(&mut self, column: &Column, parent_path_size: usize) {
+        let path_size = parent_path_size + column.name.len();
+        self.column_count += 1;
+        self.paths_size += path_size;
+
+        match &column.column_type {
+            ColumnType::Primitive(_) | ColumnType::Foreign(_) => {}
+            ColumnType::Struct(fields) => fields.iter().for_each(|field| self.add(field, path_size)),
+            ColumnType::List(element) => self.add(element, path_size),
+            ColumnType::Map(key, value) => {
+                [key, value].into_iter().for_each(|part| self.add(part, path_size))
+            }
+        }
+    }
+}
+
 /// One version of a table's columns.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Schema {

@@ -33,7 +33,7 @@ pub trait Host {
     fn offsets(&self, partitions: Vec<i32>) -> Reply<'_, Vec<Range<Offset>>>;
 
     /// Decodes the first `values` with the schemas that they name: at least one, and no more once the rows
-    /// have `size_max` bytes. Errors: the registry or the workers are unavailable, which says nothing about
+    /// have `size_max` bytes, or that has taken long. Errors: the registry or the workers are unavailable, which says nothing about
     /// the values.
     fn decode<'a>(&'a self, values: &'a [EncodedValue<'a>], size_max: usize) -> Reply<'a, Vec<Decoded>>;
 

@@ -81,7 +81,8 @@ impl Manifests<'_> {
         // A merge that has lost a file would remove its rows from the table. The entries are limited first,
         // because a few bytes can stand for any number of them.
         let mut entry_count = 0;
-        let readers = files.iter().map(|file| avro::read(file)).collect::<anyhow::Result<Vec<_>>>()?;
+        let readers =
+            files.iter().map(|file| avro::Records::open(file)).collect::<anyhow::Result<Vec<_>>>()?;
         let entries = readers.into_iter().zip(sources).flat_map(|(reader, source)| {
             reader.take(FULL_FILE_COUNT as usize).map(|entry| existing_entry(entry?, source))
         });

@@ -98,11 +98,11 @@ impl ManifestList {
     }
 
     fn parse(file: &[u8]) -> anyhow::Result<Self> {
-        let reader = avro::read(file)?;
-        let checkpoint = reader.user_metadata().get(CHECKPOINT_PROPERTY);
+        let records = avro::Records::open(file)?;
+        let checkpoint = records.reader.user_metadata().get(CHECKPOINT_PROPERTY);
         let checkpoint = checkpoint.map(|text| String::from_utf8_lossy(text).into_owned());
 
-        let Schema::Record(schema) = reader.writer_schema() else { bail!("it has no records") };
+        let Schema::Record(schema) = records.reader.writer_schema() else { bail!("it has no records") };
         let mut positions = BTreeMap::new();
         for (position, field) in schema.fields.iter().enumerate() {
             positions.extend(
@@ -113,7 +113,7 @@ impl ManifestList {
         let mut manifests = Vec::new();
         let mut count = 0;
         let mut size = 0;
-        for value in reader {
+        for value in records {
             let Value::Record(fields) = value? else { bail!("an entry is no record") };
             let manifest = Entry { positions: &positions, fields: &fields }.parse()?;
 

@@ -149,6 +149,17 @@ impl Metadata {
         Schema::parse(json).context("cannot write to the table")
     }
 
+    /// Returns a positive number that stands for the table's UUID.
+    pub fn table_id(&self) -> i64 {
+        let digits = self.table_uuid.chars().filter_map(|character| character.to_digit(16));
+        digits.take(15).fold(0, |id, digit| id << 4 | i64::from(digit)).max(1)
+    }
+
+    /// Returns the size in bytes of all versions of the schema.
+    pub fn schemas_size(&self) -> usize {
+        self.schemas.iter().map(|json| json.get().len()).sum()
+    }
+
     /// Returns the id that a catalog gives to a new schema.
     pub fn next_schema_id(&self) -> i32 {
         self.schema_ids().max().unwrap_or_default().saturating_add(1)

@@ -13,7 +13,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of columns of a table, counting those within structs, lists and maps.
+/// Maximum number of columns of a table, counting structs, lists and maps, and each of their parts.
 pub const COLUMN_COUNT_MAX: usize = 1_000;
 /// Maximum number of structs, lists and maps around a value, including the row itself.
 pub const NESTING_MAX: usize = 16;

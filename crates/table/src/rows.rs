@@ -15,7 +15,7 @@ use crate::chunk::{Chunk, Record};
 use crate::columns::evolution::{Evolution, ORIGINS_PROPERTY, Origins, TooWide};
 use crate::files::{Binding, DataFiles, Layout, Partition};
 use crate::host::{Decoded, Host, RowType};
-use crate::metadata::{Metadata, NewTable, PartitionSpec};
+use crate::metadata::{METADATA_SIZE_MAX, Metadata, NewTable, PartitionSpec};
 use crate::row::{Field, Primitive, RowWriter, Type};
 
 /// The last millisecond of the year 9999. Many engines fail on a later time.
@@ -141,6 +141,7 @@ impl Rows {
             origins: origins.unwrap_or_default(),
             last_column_id: metadata.last_column_id,
             change_count: 0,
+            is_frozen: false,
         };
 
         // The envelope gets its columns first, so that there is always room for a record's bytes.
@@ -148,6 +149,9 @@ impl Rows {
             evolution.assign(&envelope()).context("the table has no room for a record's bytes")?;
         let timestamp_id = evolution.schema.columns[assignments[TIMESTAMP_INDEX].index].id;
         let day_spec = metadata.partition_specs.iter().find(|spec| spec.is_by_day(timestamp_id)).cloned();
+
+        // The metadata keeps every version of the schema. Beyond its limit, no row could be committed.
+        evolution.is_frozen = metadata.schemas_size() > METADATA_SIZE_MAX / 4;
 
         let next_schema_id = metadata.next_schema_id();
         if evolution.change_count > 0 {

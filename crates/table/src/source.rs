@@ -20,6 +20,9 @@ pub(crate) struct Source {
     /// Number of fetches. It decides which partition is first, and so is served even if others fill the
     /// response.
     fetch_count: usize,
+    /// `true` if a log was found truncated at these positions before. Then only the same batch before a
+    /// position verifies it, because compaction or retention may since have removed the other one.
+    pub was_truncated: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -47,9 +50,9 @@ pub(crate) struct Batch<'a> {
 }
 
 impl Source {
-    pub fn new(positions: &[Position]) -> Self {
+    pub fn new(positions: &[Position], was_truncated: bool) -> Self {
         let cursors = positions.iter().map(|&position| Cursor { position, is_verified: false });
-        Self { cursors: cursors.collect(), fetch_count: 0 }
+        Self { cursors: cursors.collect(), fetch_count: 0, was_truncated }
     }
 
     pub fn positions(&self) -> impl Iterator<Item = Position> {
@@ -58,6 +61,11 @@ impl Source {
 
     pub fn position(&self, partition: usize) -> Position {
         self.cursors[partition].position
+    }
+
+    /// Returns the number of partitions whose log has yet to be compared with their position.
+    pub fn unverified_count(&self) -> usize {
+        self.cursors.iter().filter(|cursor| cursor.needs_verification()).count()
     }
 
     /// Moves a partition past a record or a batch that was read.
@@ -100,8 +108,10 @@ impl Source {
         let error = ErrorCode::from(data.error_code);
         if error == ErrorCode::OFFSET_OUT_OF_RANGE {
             let offsets = host.offsets(vec![index]).await?;
-            return cursor
-                .explain_out_of_range(offsets.first().context("the partition has no offsets")?.start);
+            return cursor.explain_out_of_range(
+                offsets.first().context("the partition has no offsets")?.start,
+                self.was_truncated,
+            );
         }
         if error.is_error() {
             // The leader may come back from a backup.
@@ -116,7 +126,7 @@ impl Source {
             let is_exact = diverging.epoch == cursor.position.leader_epoch.0;
             return Ok(Some(Break::Truncated(is_exact.then_some(Offset(diverging.end_offset)))));
         }
-        Ok(cursor.verify(data))
+        Ok(cursor.verify(data, self.was_truncated))
     }
 }
 
@@ -125,12 +135,16 @@ impl Cursor {
         !self.is_verified && self.position.has_evidence()
     }
 
-    fn explain_out_of_range(&mut self, log_start: Offset) -> anyhow::Result<Option<Break>> {
+    fn explain_out_of_range(
+        &mut self,
+        log_start: Offset,
+        was_truncated: bool,
+    ) -> anyhow::Result<Option<Break>> {
         let offset = self.position.offset;
         if log_start > offset {
             return Ok(Some(Break::Gap(log_start)));
         }
-        if log_start < offset {
+        if log_start < offset || (was_truncated && self.needs_verification()) {
             return Ok(Some(Break::Truncated(None)));
         }
 
@@ -143,13 +157,17 @@ impl Cursor {
     }
 
     /// Compares the batch before the position with the one that was read, if the response has it.
-    fn verify(&mut self, data: &PartitionData) -> Option<Break> {
+    fn verify(&mut self, data: &PartitionData, was_truncated: bool) -> Option<Break> {
         if !self.needs_verification() {
             return None;
+        }
+        if was_truncated && data.high_watermark < self.position.offset.0 {
+            return Some(Break::Truncated(None));
         }
         let (header, _) = complete_batches(data.records.as_deref()?).next()?;
 
         // Compaction may have removed the whole batch.
+        let mut is_same_batch = false;
         let last_read = Offset(self.position.offset.0 - 1);
         if header.base_offset().is_some_and(|base| base <= last_read) && header.last_offset() >= last_read {
             let known = self.position;
@@ -162,6 +180,10 @@ impl Cursor {
             if known.max_timestamp.zip(found.max_timestamp).is_some_and(|(known, found)| known != found) {
                 return Some(Break::Truncated(None));
             }
+            is_same_batch = known.max_timestamp.is_some() && found.max_timestamp.is_some();
+        }
+        if was_truncated && !is_same_batch {
+            return Some(Break::Truncated(None));
         }
 
         self.is_verified = true;

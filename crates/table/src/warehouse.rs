@@ -39,8 +39,8 @@ impl Warehouse {
         match normalized.strip_prefix(&root).filter(is_plain) {
             Some(key) => Ok(key.to_owned()),
             None => bail!(
-                "the table names {url:.500}, which is outside the warehouse {}: set ottla.iceberg.warehouse.url \
-                 to the location of the catalog's tables",
+                "the table names {url:.500}, which is outside the warehouse {}: a table cannot be moved, so \
+                 ottla.iceberg.warehouse.url must contain its location",
                 self.location
             ),
         }

@@ -16,7 +16,7 @@ pub(crate) mod status;
 
 use std::time::Duration;
 
-use ottla_metadata::config::tables::{Resume, TableMode};
+use ottla_metadata::config::tables::{Resume, StopCause, TableMemo, TableMode};
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::record::reader::RecordReader;
 use ottla_protocol::time::Monotonic;
@@ -35,6 +35,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The bounds of the time after which an idle table is loaded again, to notice what others have done to it.
 const RELOAD_INTERVAL_MIN: Duration = Duration::from_secs(2);
 const RELOAD_INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// Time in milliseconds after which a series of failures is logged as a warning.
+const WARNING_DELAY_MS: i64 = 30_000;
 /// Time between two attempts after a failure.
 const BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(50), Duration::from_secs(5));
@@ -67,6 +69,8 @@ pub struct Settings {
     pub snapshot_count: usize,
     /// `ottla.iceberg.resume`.
     pub resume: Resume,
+    /// `ottla.iceberg.memo`. It applies until the writer has its own, [`Status::memo`].
+    pub memo: Option<TableMemo>,
     /// Number of partitions of the topic.
     pub partition_count: usize,
     /// The table's memory in bytes. Only a single large record exceeds it.
@@ -81,6 +85,8 @@ enum Interruption {
     Failed(anyhow::Error),
     /// Some partitions are unavailable. The others were read.
     Degraded { error: anyhow::Error, has_moved: bool },
+    /// The step has taken long. The run is intact, and continues at once.
+    Yielded,
     /// The run's files are unusable.
     Broken(anyhow::Error),
     /// The table or the log has changed, so the run must be discarded.
@@ -112,6 +118,8 @@ pub struct Writer {
     committed_at: Option<Monotonic>,
     /// Number of steps in a row that have failed.
     failure_count: u32,
+    /// `true` if a warning about those was logged.
+    has_warned: bool,
     status: Status,
 }
 
@@ -128,6 +136,7 @@ impl Writer {
             run: None,
             committed_at: None,
             failure_count: 0,
+            has_warned: false,
             status: Status::default(),
         }
     }
@@ -148,6 +157,7 @@ impl Writer {
                 let backoff = self.fail(&error, host);
                 if has_moved { Duration::ZERO } else { backoff.min(POLL_INTERVAL) }
             }
+            Err(Interruption::Yielded) => Duration::ZERO,
             Err(Interruption::Broken(error)) => {
                 self.discard(host).await;
                 self.fail(&error, host)
@@ -162,6 +172,10 @@ impl Writer {
                 reload_interval(settings)
             }
         };
+
+        if let Some(memo) = &mut self.status.memo {
+            memo.mode = settings.mode;
+        }
 
         let pending = self.run.as_ref().filter(|run| run.has_progress());
         self.status.pending_row_count = pending.map_or(0, |run| run.rows.files.row_count());
@@ -195,14 +209,18 @@ impl Writer {
 
     async fn try_step(&mut self, settings: &Settings, host: &dyn Host) -> Result<Duration, Interruption> {
         let now = host.now().mono;
-        let is_stale = |run: &mut Run| {
-            let is_idle = !run.has_progress() && !run.is_commit_due && run.commit.is_none();
-            is_idle && now.since(run.started_at) >= reload_interval(settings)
-        };
-        self.run.take_if(is_stale);
+        let needs_load = |run: &Run| run.is_idle() && now.since(run.started_at) >= reload_interval(settings);
+        if self.run.as_ref().is_none_or(needs_load) {
+            let mut run = self.start_run(settings, host).await?;
 
-        if self.run.is_none() {
-            self.run = Some(self.start_run(settings, host).await?);
+            // A new source would read the last batch of every partition again.
+            if let Some(idle) = self.run.take()
+                && idle.base.checkpoint == run.base.checkpoint
+                && run.is_idle()
+            {
+                run.source = idle.source;
+            }
+            self.run = Some(run);
         }
         let run = self.run.as_ref().expect("the run has started");
 
@@ -220,7 +238,9 @@ impl Writer {
             return Ok(POLL_INTERVAL);
         }
 
-        let mut reading = Reading { host, reader: &self.reader, settings, status: &mut self.status };
+        let deadline = Monotonic::NEVER;
+        let mut reading =
+            Reading { host, reader: &self.reader, settings, status: &mut self.status, deadline };
         let has_moved = run.read(&mut reading).await?;
         self.succeed();
         Ok(if has_moved { Duration::ZERO } else { POLL_INTERVAL.min(settings.commit_interval) })
@@ -231,7 +251,7 @@ impl Writer {
     fn commit_time(&self, run: &Run, settings: &Settings) -> Monotonic {
         match self.committed_at {
             Some(committed_at) => committed_at + settings.commit_interval,
-            None if run.is_caught_up => run.started_at,
+            None if self.status.is_caught_up => run.started_at,
             None => run.started_at + settings.commit_interval,
         }
     }
@@ -258,12 +278,15 @@ impl Writer {
 
         let run = self.run.take().expect("the run was committed");
         let now = host.now().mono;
-        self.committed_at = Some(now);
+
+        // The commit of a decision has no rows. Those that follow it should not wait for the interval.
+        self.committed_at = if run.is_resumed { None } else { Some(now) };
         self.status.commit_count += 1;
         self.status.committed_row_count += run.rows.files.row_count();
         self.status.last_commit_duration = Some(now.since(started_at));
         self.status.oldest_pending_at = None;
         self.status.stop = None;
+        self.status.memo = self.status.memo.map(|memo| TableMemo { truncated_at: None, ..memo });
 
         // A catalog may respond with a later version than that of the commit. The next step then loads it.
         let checkpoint = Checkpoint::of(&table.metadata)?;
@@ -273,13 +296,16 @@ impl Writer {
         {
             let key = self.warehouse.key_of(&table.metadata.location)?;
             let base = Base { table: *table, checkpoint, key, is_rollback_accepted: false };
-            self.run = Some(Run::new(base, run.source, host)?);
+            let mut source = run.source;
+            source.was_truncated = false;
+            self.run = Some(Run::new(base, source, host)?);
         }
         Ok(())
     }
 
     fn succeed(&mut self) {
         self.failure_count = 0;
+        self.has_warned = false;
         self.status.failure = None;
     }
 
@@ -291,6 +317,11 @@ impl Writer {
         }
 
         let since = self.status.failure.as_ref().map_or(host.now().wall, |(since, _)| *since);
+        if !self.has_warned && host.now().wall.0.saturating_sub(since.0) >= WARNING_DELAY_MS {
+            tracing::warn!(topic = self.topic.name, error, "a table keeps failing; see `ottla table status`");
+            self.has_warned = true;
+        }
+
         self.status.failure = Some((since, error));
         self.failure_count = self.failure_count.saturating_add(1);
         BACKOFF.delay(self.failure_count - 1)
@@ -305,6 +336,12 @@ impl Writer {
             );
         }
         self.succeed();
+
+        if let Some(memo) = &mut self.status.memo
+            && stop.cause == StopCause::Truncated
+        {
+            memo.truncated_at = Some(stop.commit_id);
+        }
         self.status.stop = Some(stop);
     }
 }

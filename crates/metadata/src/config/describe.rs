@@ -18,6 +18,7 @@ use super::flows::FLOW_USER;
 use super::followed::LINK_SCOPE;
 use super::layers::topic_synonyms;
 use super::table::{BROKER_SYNONYMS, GROUP_SYNONYMS};
+use super::tables;
 use super::{
     ConfigLayers, ConfigSource, broker_def, broker_defs, client_metrics_defs, group_def, group_defs,
     topic_def, topic_defs,
@@ -85,11 +86,12 @@ pub fn resource(
     match entries(request, image, layers, id) {
         Ok(entries) => {
             let requested = request.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
-            // The controller sets these topic configs. MirrorMaker would copy them to a cluster that rejects
+            // The nodes set these topic configs. MirrorMaker would copy them to a cluster that rejects
             // them, and tools that reconcile configs would delete them.
             let is_topic = request.resource_type == ConfigResourceType::Topic.id();
-            let is_hidden =
-                |name: &str| is_topic && [PINNED_PARTITIONS, FLOW_USER, LINK_SCOPE].contains(&name);
+            let is_hidden = |name: &str| {
+                is_topic && [PINNED_PARTITIONS, FLOW_USER, LINK_SCOPE, tables::MEMO].contains(&name)
+            };
             let is_requested = |name: &String| requested.map_or(!is_hidden(name), |keys| keys.contains(name));
             let shown = entries.into_iter().filter(|entry| is_requested(&entry.name));
             result.configs = shown.map(|entry| entry.into_result(options)).collect();

@@ -17,6 +17,8 @@ pub const COMMIT_INTERVAL_MS: &str = "ottla.iceberg.commit.interval.ms";
 pub const SNAPSHOT_COUNT: &str = "ottla.iceberg.snapshot.count";
 /// The topic config with which a stopped table continues. Its value is a [`Resume`].
 pub const RESUME: &str = "ottla.iceberg.resume";
+/// The topic config in which the nodes keep what the table itself cannot tell. Its value is a [`TableMemo`].
+pub const MEMO: &str = "ottla.iceberg.memo";
 /// The broker config with the location of all tables.
 pub const WAREHOUSE_URL: &str = "ottla.iceberg.warehouse.url";
 /// The broker config with the memory of all tables.
@@ -72,11 +74,14 @@ pub enum StopCause {
     OtherTopic,
     /// Another engine has rolled the table back behind its last commit.
     RolledBack,
+    /// The topic has had a table, which the warehouse or the catalog no longer has.
+    Missing,
 }
 
 impl StopCause {
     /// All causes.
-    pub const ALL: [Self; 4] = [Self::Gap, Self::Truncated, Self::OtherTopic, Self::RolledBack];
+    pub const ALL: [Self; 5] =
+        [Self::Gap, Self::Truncated, Self::OtherTopic, Self::RolledBack, Self::Missing];
 
     /// Returns the name in [`RESUME`] and in reports.
     #[must_use]
@@ -86,6 +91,7 @@ impl StopCause {
             Self::Truncated => "truncated",
             Self::OtherTopic => "other-topic",
             Self::RolledBack => "rolled-back",
+            Self::Missing => "missing",
         }
     }
 }
@@ -168,6 +174,36 @@ impl fmt::Display for Resume {
 impl FromValue for Resume {
     fn from_value(value: ConfigValue) -> Option<Self> {
         Some(Self::parse(&String::from_value(value)?).unwrap_or_default())
+    }
+}
+
+/// The facts about a topic's table that its cluster remembers, written `TABLE_ID MODE [TRUNCATED_AT]`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TableMemo {
+    /// Identifies the table, so that its loss is noticed, and it is not silently created again.
+    pub table_id: i64,
+    /// The last mode in which it was written, with which `ottla table start` continues it.
+    pub mode: TableMode,
+    /// The id of the table's commit at which the log was found truncated. Compaction and retention can remove
+    /// the evidence of that.
+    pub truncated_at: Option<i64>,
+}
+
+impl TableMemo {
+    /// Parses a value of [`MEMO`]. Returns `None` if it is empty or malformed.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut words = text.split_whitespace();
+        let table_id = words.next()?.parse().ok()?;
+        let mode = TableMode::from_name(words.next()?);
+        Some(Self { table_id, mode, truncated_at: words.next().and_then(|id| id.parse().ok()) })
+    }
+}
+
+impl fmt::Display for TableMemo {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} {}", self.table_id, self.mode.name())?;
+        self.truncated_at.map_or(Ok(()), |commit_id| write!(formatter, " {commit_id}"))
     }
 }
 

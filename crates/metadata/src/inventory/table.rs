@@ -149,7 +149,7 @@ inventory! {
         restore: StaysBehind("They are in the warehouse. With the same one, each table stops until `ottla table \
             resume`."),
         topic_deletion: StaysBehind("A table keeps its rows. It continues if its topic returns from the trash, and \
-            stops for a new topic of that name until `ottla table resume`."),
+            a new topic of that name needs `ottla table start` and `resume`."),
     }
 
     /// The subjects, versions and ids of the schema registry.

@@ -465,7 +465,7 @@ metrics! {
     Node "Iceberg tables" {
         TableLagRecords: Gauge "ottla_table_lag_records" ["topic"]
             ""
-            "Offsets of a topic that its table lacks, up to the last stable offsets. The leader of partition 0 reports all series of a table, and omits those that are unknown.";
+            "Offsets of a topic that its table lacks, up to the high watermarks. The leader of partition 0 reports all series of a table, and omits those that are unknown.";
         TableRows: Gauge "ottla_table_rows" ["topic"]
             ""
             "Rows in the table's current snapshot.";

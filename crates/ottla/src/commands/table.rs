@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use ottla_client::{ConfigChange, ConfigResource};
-use ottla_metadata::config::tables::{COMMIT_INTERVAL_MS, MODE, RESUME, TableMode};
+use ottla_metadata::config::tables::{COMMIT_INTERVAL_MS, MEMO, MODE, RESUME, TableMemo, TableMode};
+use ottla_registry::Registry;
+use ottla_registry::framing::Part;
 use ottla_reports::Cluster;
 use ottla_reports::format::{count, optional, plural};
 use ottla_reports::report::TableStop;
@@ -62,7 +64,10 @@ impl Commands {
         }
 
         let old = before.get(topic);
-        let old_mode = old.map(|table| &*table.report.mode);
+        let old_mode = match old {
+            Some(table) => Some(&*table.report.mode),
+            None => self.last_mode(topic).await?.map(TableMode::name),
+        };
         let mode = options.mode.as_deref().or(old_mode).unwrap_or(TableMode::Schema.name());
         let interval_ms = options.commit_interval.map(|span| span.0);
 
@@ -90,6 +95,15 @@ impl Commands {
         }
         let exit = self.show_one(&after, topic)?;
 
+        if old_mode.is_some_and(|old_mode| old_mode != mode) {
+            eprintln!("note: the existing rows stay as they are; the mode {mode} applies to new ones");
+        }
+        if old_mode.is_none() && options.mode.is_none() && !self.has_subject(topic).await {
+            eprintln!(
+                "note: there is no subject {topic}-value, and values without a schema stay bytes in kafka_value; \
+                 for JSON, run `ottla table start {topic} --mode json`"
+            );
+        }
         if after
             .get(topic)
             .is_some_and(|table| !table.state.is_problem() && !was_running && !has_first_commit(table))
@@ -99,6 +113,18 @@ impl Commands {
             );
         }
         Ok(exit)
+    }
+
+    /// Returns the mode in which a table that is off was written.
+    async fn last_mode(&self, topic: &str) -> anyhow::Result<Option<TableMode>> {
+        let memos = self.cluster.admin().describe_topic_config(&[topic], MEMO).await?;
+        let mode = memos.get(topic).and_then(|text| TableMemo::parse(text)).map(|memo| memo.mode);
+        Ok(mode.filter(|mode| *mode != TableMode::Off))
+    }
+
+    /// Returns `false` only if the registry reports that the topic's values have no subject.
+    async fn has_subject(&self, topic: &str) -> bool {
+        Registry::of_cluster(&self.cluster).has_subject(&Part::Value.subject(topic)).await.unwrap_or(true)
     }
 
     async fn status(&self, topic: Option<&str>) -> anyhow::Result<ExitCode> {
@@ -183,7 +209,16 @@ impl Commands {
             Some(next) => next.options.iter().all(|next| next.config_value != option.config_value),
             None => table.state == State::Running,
         };
-        let after = self.wait(topic, |table| table.is_some_and(is_done)).await?;
+
+        // The first commit has only the decision, and the second the rows that follow it.
+        let commit_count = table.report.commit_count + 2;
+        let has_rows = |table: &Table| {
+            table.state != State::Running
+                || table.report.lag == Some(0)
+                || table.report.commit_count >= commit_count
+        };
+        let after =
+            self.wait(topic, |table| table.is_some_and(|table| is_done(table) && has_rows(table))).await?;
 
         if !self.is_json {
             let is_resumed = after.get(topic).is_some_and(is_done);

@@ -3,9 +3,14 @@
 //! Each format turns a schema into a [`Conversion`]: a type, and a plan that writes a payload as a value of
 //! that type. Both come from one walk over the schema, so they cannot disagree.
 
+use std::ops::Range;
+
 use ottla_table::row::{COLUMN_COUNT_MAX, Field, NESTING_MAX, Primitive, RowWriter, Type};
 
 use super::{Fault, PAYLOAD_SIZE_MAX};
+
+/// The microseconds since 1970 of the years 1 to 9999. One time outside them fails whole queries in ClickHouse.
+const TIME_RANGE: Range<i128> = -62_135_596_800_000_000..253_402_300_800_000_000;
 
 /// The converter of the payloads of one schema, or for Protobuf of one message.
 pub(super) trait Conversion {
@@ -99,8 +104,11 @@ impl<Id: PartialEq> Walk<Id> {
     }
 }
 
-/// Returns the microseconds of a time in nanoseconds, rounded down. Errors: they have more than 64 bits.
+/// Returns the microseconds of a time in nanoseconds, rounded down. Errors: it is outside [`TIME_RANGE`].
 pub(super) fn microseconds(nanoseconds: i128) -> Result<i64, Fault> {
-    i64::try_from(nanoseconds.div_euclid(1_000))
-        .map_err(|_| Fault::new("the time is beyond the range of a timestamp"))
+    let microseconds = nanoseconds.div_euclid(1_000);
+    if !TIME_RANGE.contains(&microseconds) {
+        return Err(Fault::new("the time is outside the years 1 to 9999"));
+    }
+    Ok(microseconds as i64)
 }

@@ -172,12 +172,11 @@ pub(super) fn serve(
 
 /// Adds the results of the first inputs to `response`: at least one, and as many as fit into a slice.
 fn run_slice(operation: &Operation, schemas: &[&Parsed], inputs: &[Bytes], response: &mut Message) {
-    let slice_end = Instant::now() + TIME_SLICE;
-
     // A converter is made once for all inputs.
     let converter =
         if let Operation::Rows { indexes } = operation { Some(schemas[0].rows(indexes)) } else { None };
 
+    let slice_end = Instant::now() + TIME_SLICE;
     for (index, input) in inputs.iter().enumerate() {
         let mut result = match &converter {
             Some(converter) => converter.convert(input),

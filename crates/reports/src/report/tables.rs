@@ -60,7 +60,7 @@ pub struct TableReport {
     pub mode: String,
     /// The table as of its last load or commit, or `None` if it has not been loaded.
     pub contents: Option<TableContents>,
-    /// Number of offsets between the table's and the last stable offsets, or `None` if that is unknown. The
+    /// Number of offsets between the table's and the high watermarks, or `None` if that is unknown. The
     /// markers and the aborted records of transactions count too.
     pub lag: Option<u64>,
     /// Number of rows that were read, and wait for the next commit.
@@ -114,7 +114,7 @@ pub struct ErrorRow {
     /// The record's offset.
     pub offset: i64,
     /// The value of `kafka_error`. It may quote the record, so it is empty unless the requester may read the
-    /// topic.
+    /// topic. It may name the fields of any schema, so only the user of the table gets the part after a colon.
     pub reason: String,
     /// The time at which the record was read.
     pub read_at: i64,
@@ -132,7 +132,7 @@ pub struct TableFailure {
 /// A table that cannot continue without missing or repeating rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableStop {
-    /// `gap`, `truncated`, `other-topic` or `rolled-back`.
+    /// `gap`, `truncated`, `other-topic`, `rolled-back` or `missing`.
     pub cause: String,
     /// The evidence, in lowercase.
     pub reason: String,

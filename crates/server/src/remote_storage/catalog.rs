@@ -81,6 +81,7 @@ impl CatalogClient {
             return Ok(None);
         };
         let url = url.trim().trim_end_matches('/').to_owned();
+        ensure!(!url.ends_with("/v1"), "ottla.iceberg.catalog.url must not end with /v1");
         let endpoint = endpoint(&url, config).context("invalid ottla.iceberg.catalog.url")?;
 
         let login = if let Some(token) = &config.token {
@@ -135,6 +136,10 @@ impl CatalogClient {
 
 fn endpoint(url: &str, config: &CatalogConfig) -> anyhow::Result<Endpoint> {
     check_no_credentials(url)?;
+    ensure!(
+        url.starts_with("https://") || url.starts_with("http://"),
+        "it must start with https:// or http://"
+    );
 
     let mut trust = BTreeMap::new();
     if let Some(path) = &config.ca_file {

@@ -164,7 +164,12 @@ fn location_of(config: &StoreConfig) -> anyhow::Result<String> {
 impl NodeWarehouse {
     fn store(&self) -> anyhow::Result<Arc<Store>> {
         let directory = Path::new(&self.config.bucket);
-        if self.is_default && !directory.exists() {
+        if self.config.provider == Provider::Directory && !directory.exists() {
+            ensure!(
+                self.is_default,
+                "the directory {} does not exist: create it, or mount it",
+                directory.display()
+            );
             create_durably(directory).with_context(|| {
                 format!("cannot create {}; create it, or set {WAREHOUSE_URL}", directory.display())
             })?;

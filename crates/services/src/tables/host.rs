@@ -1,22 +1,23 @@
 //! The effects of one table's writer. Each blocks the table's thread until it is complete.
 //!
-//! The thread holds a permit while it converts records, and none while it waits. So few tables use a CPU at
-//! once, however many are behind, and a store or a registry that hangs holds up no other table.
+//! The thread needs a turn to convert the records of a fetch, and has none while it waits. So a store or a
+//! registry that hangs holds up no other table.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::join_all;
-use ottla_client::{Client, IsolationLevel, OffsetSpec, TopicFetch};
+use ottla_client::{Client, ConfigChange, ConfigResource, IsolationLevel, OffsetSpec, TopicFetch};
 use ottla_metadata::config::flows::FlowUser;
-use ottla_metadata::config::tables::TABLE_CLIENT_ID;
+use ottla_metadata::config::tables::{MEMO, TABLE_CLIENT_ID, TableMemo};
 use ottla_monitor::{Route, Sources};
 use ottla_protocol::budget::Tenant;
 use ottla_protocol::error::ErrorCode;
@@ -24,24 +25,29 @@ use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, Offset, TopicPartition};
 use ottla_registry::workers::Workers;
-use ottla_registry::{Registry, RowDecoder};
+use ottla_registry::{Registry, RowDecoder, SchemaLookup};
 use ottla_table::{CatalogRequest, CatalogResponse, Decoded, EncodedValue, Host, PartitionFetch, Reply};
 use tokio::runtime::Runtime;
-use tokio::sync::SemaphorePermit;
 
+use super::conversions::{Queue, Turn};
 use super::task::Setup;
 use crate::http::Requester;
 
 /// Timeout of each request to a broker, with its retries.
 const API_TIMEOUT: Duration = Duration::from_secs(10);
+/// Duration from which a call of the decoder is slow. It takes no further value after a quarter of that.
+const SLOW_DECODE_TIME_MIN: Duration = Duration::from_secs(1);
 /// The name of the one tenant as which all tables use the schema workers. No tenant gets the last worker, so
 /// the validation of produced records never waits for tables alone.
 const WORKERS_TENANT: &str = "all tables";
 
 pub(super) struct TableHost<'a> {
     setup: &'a Setup,
-    /// The permit to use a CPU, while the thread has it.
-    permit: RefCell<Option<SemaphorePermit<'a>>>,
+    turn: RefCell<Option<Turn>>,
+    /// `true` if the last values were slow to decode.
+    is_slow: Cell<bool>,
+    /// Bytes that were written, and not charged yet.
+    written_size: Cell<usize>,
     connection: RefCell<Connection>,
     decoder: RefCell<RowDecoder>,
     /// The user whose rights apply to schemas, or `None` for those of the node.
@@ -77,7 +83,9 @@ impl<'a> TableHost<'a> {
     pub fn new(setup: &'a Setup) -> std::io::Result<Self> {
         Ok(Self {
             setup,
-            permit: RefCell::default(),
+            turn: RefCell::default(),
+            is_slow: Cell::new(false),
+            written_size: Cell::new(0),
             connection: RefCell::default(),
             decoder: RefCell::new(RowDecoder::new(&setup.topic)),
             user: RefCell::default(),
@@ -92,25 +100,44 @@ impl<'a> TableHost<'a> {
         }
     }
 
-    /// Runs `work` with a permit.
-    pub fn converting<T>(&self, work: impl FnOnce() -> T) -> T {
-        self.acquire_permit();
-        let output = work();
-        self.permit.take();
+    /// Runs a method of the writer.
+    pub fn perform<T>(&self, future: impl Future<Output = T>) -> T {
+        let output = future.now_or_never().expect("the effects are complete when they return");
+        self.turn.take();
         output
     }
 
-    /// Runs `effect` without the permit.
+    /// Returns the number of bytes that were written to the warehouse since the last call.
+    pub fn take_written_size(&self) -> usize {
+        self.written_size.take()
+    }
+
+    /// Stores the memo in the topic's config. Errors: the controller has not confirmed that.
+    pub fn store_memo(&self, memo: TableMemo) -> anyhow::Result<()> {
+        let admin = self.client()?.admin();
+        let resource = ConfigResource::Topic(self.setup.topic.to_string());
+        Ok(self
+            .runtime
+            .block_on(admin.alter_configs(&resource, &[ConfigChange::set(MEMO, memo.to_string())]))?)
+    }
+
+    /// Runs `effect` without a turn. If the thread had one, it then waits for the next.
     fn waiting<T>(&self, effect: impl FnOnce() -> T) -> T {
-        self.permit.take();
+        let had_turn = self.turn.take().is_some();
         let output = effect();
-        self.acquire_permit();
+
+        if had_turn {
+            self.take_turn();
+        }
         output
     }
 
-    fn acquire_permit(&self) {
-        let permit = self.runtime.block_on(self.setup.conversions.acquire());
-        self.permit.replace(Some(permit.expect("the semaphore is never closed")));
+    fn take_turn(&self) {
+        let user = self.user.borrow().as_ref().map(|user| Arc::clone(&user.name));
+        let queue = if self.is_slow.get() { Queue::Slow } else { Queue::User(user) };
+
+        self.turn.take();
+        self.turn.replace(Some(self.runtime.block_on(self.setup.conversions.take(queue))));
     }
 
     fn reply<'b, T: 'b>(&self, effect: impl FnOnce() -> anyhow::Result<T>) -> Reply<'b, T> {
@@ -194,15 +221,18 @@ impl<'a> TableHost<'a> {
             self.setup.monitor.sources.image().configs.mirror_topics().contains_key(&self.setup.topic);
         let mut decoder = self.decoder.borrow_mut();
 
-        let prepared =
-            self.waiting(|| self.runtime.block_on(decoder.prepare(values, &self.registry(), is_mirrored)));
+        let highest_id = || self.setup.registry.highest_id();
+        let lookup = SchemaLookup { registry: self.registry(), highest_id: &highest_id, is_mirrored };
+        let prepared = self.waiting(|| self.runtime.block_on(decoder.prepare(values, &lookup)));
         let prepared = prepared.map_err(|error| anyhow!("waiting for the schema registry: {error}"))?;
 
-        // A worker uses a CPU for this table, so the permit stays.
+        // A worker uses a CPU for this table, so the turn lasts.
+        let started_at = Instant::now();
         let workers = Workers::new(&self.setup.registry.workers, Tenant::Topic(WORKERS_TENANT.into()));
-        decoder
-            .decode(&prepared, &workers, size_max)
-            .map_err(|reason| anyhow!("cannot decode records: {reason}"))
+        let decoded = decoder.decode(&prepared, &workers, size_max);
+
+        self.is_slow.set(started_at.elapsed() >= SLOW_DECODE_TIME_MIN);
+        decoded.map_err(|reason| anyhow!("cannot decode records: {reason}"))
     }
 }
 
@@ -219,13 +249,25 @@ impl Host for TableHost<'_> {
     }
 
     fn fetch(&self, partitions: Vec<PartitionFetch>, size_max: usize) -> Reply<'_, Vec<PartitionData>> {
-        self.reply(|| {
-            Ok(self.runtime.block_on(self.fetch_from_leaders(&self.client()?, &partitions, size_max)))
-        })
+        let fetching =
+            |client| self.runtime.block_on(self.fetch_from_leaders(&client, &partitions, size_max));
+        let fetched = self.client().map(fetching);
+
+        if fetched
+            .iter()
+            .flatten()
+            .any(|data| data.records.as_ref().is_some_and(|records| !records.is_empty()))
+        {
+            self.take_turn();
+        }
+        Box::pin(ready(fetched))
     }
 
     fn offsets(&self, partitions: Vec<i32>) -> Reply<'_, Vec<Range<Offset>>> {
-        self.reply(|| self.runtime.block_on(offsets(&self.client()?, &self.setup.topic, &partitions)))
+        let isolation = IsolationLevel::ReadCommitted;
+        self.reply(|| {
+            self.runtime.block_on(offsets(&self.client()?, &self.setup.topic, &partitions, isolation))
+        })
     }
 
     fn decode<'b>(&'b self, values: &'b [EncodedValue<'b>], size_max: usize) -> Reply<'b, Vec<Decoded>> {
@@ -237,10 +279,12 @@ impl Host for TableHost<'_> {
     }
 
     fn put<'b>(&'b self, key: &'b str, bytes: Bytes) -> Reply<'b, ()> {
+        self.written_size.update(|size| size + bytes.len());
         self.reply(|| self.setup.access.put(key, bytes))
     }
 
     fn create<'b>(&'b self, key: &'b str, bytes: Bytes) -> Reply<'b, bool> {
+        self.written_size.update(|size| size + bytes.len());
         self.reply(|| self.setup.access.create(key, bytes))
     }
 
@@ -257,18 +301,19 @@ impl Host for TableHost<'_> {
     }
 }
 
-/// Returns the log start offset and the last stable offset of each partition. Errors: one is unavailable.
+/// Returns the offsets that a consumer with `isolation` can read in each partition. Errors: one is unavailable.
 pub(super) async fn offsets(
     client: &Client,
     topic: &Arc<str>,
     partitions: &[i32],
+    isolation: IsolationLevel,
 ) -> anyhow::Result<Vec<Range<Offset>>> {
     let admin = client.admin();
     let list = async |spec: OffsetSpec| {
         let requested: Vec<_> =
             partitions.iter().map(|index| (TopicPartition::new(Arc::clone(topic), *index), spec)).collect();
         let mut listed = BTreeMap::new();
-        listed.extend(admin.list_offsets(&requested, IsolationLevel::ReadCommitted).await);
+        listed.extend(admin.list_offsets(&requested, isolation).await);
 
         let offset_of = |(partition, _): &(TopicPartition, _)| {
             let result = listed.remove(partition).context("the response lacks a partition")?;

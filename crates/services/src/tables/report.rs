@@ -1,11 +1,12 @@
 //! The report on one table, with its lag and the warning that retention may pass it.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 use ottla_metadata::config::TopicConfig;
 use ottla_metadata::config::tables::{ResumeChoice, StopCause};
-use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::Offset;
 use ottla_reports::format;
 use ottla_reports::report::{ErrorRow, ResumeOption, TableContents, TableFailure, TableReport, TableStop};
@@ -14,19 +15,28 @@ use ottla_table::{Contents, Status, Stop};
 use super::Led;
 use super::task::State;
 
+/// Duration from which a step counts as a failure.
+const STALL_TIME_MIN: Duration = Duration::from_secs(60);
+
 /// The position of a table relative to its topic.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// The log start offset and the last stable offset of each partition, if all are known.
+    /// The log start offset and the high watermark of each partition, if all are known.
     pub logs: Option<Vec<Range<Offset>>>,
-    /// The time since which the table may lack a record, with the number of its commits at that time.
-    behind_since: Option<(Monotonic, u64)>,
+    /// The partitions of which the table lacks records, each with the table's offset and the time since which
+    /// that has not moved. `None` stands for all, while the lag is unknown.
+    waiting: BTreeMap<Option<usize>, (Offset, Monotonic)>,
 }
 
 pub(super) fn of_table(name: &str, led: &mut Led, now: Now) -> TableReport {
-    let State { status, is_throttled, obstacle } =
+    let State { status, is_throttled, obstacle, step_started_at } =
         led.task.as_ref().map(|task| task.state()).unwrap_or_default();
-    let failure = led.obstacle.clone().or(obstacle).or_else(|| status.failure.clone());
+    let failure = led
+        .obstacle
+        .clone()
+        .or(obstacle)
+        .or_else(|| status.failure.clone())
+        .or_else(|| stall(step_started_at?, now));
 
     // The offsets of such a table are not those of this log.
     let is_comparable = status.stop.as_ref().is_none_or(|stop| stop.cause == StopCause::Gap);
@@ -35,7 +45,13 @@ pub(super) fn of_table(name: &str, led: &mut Led, now: Now) -> TableReport {
     let lags = if is_comparable { lags } else { None };
     let lag = lags.as_ref().map(|lags| lags.iter().map(|lag| lag.count).sum());
 
-    let pending_age = led.progress.pending_age(lag, &status, now);
+    let retention_risk = led.progress.waiting_time(lags.as_deref(), now.mono).and_then(|waiting_time| {
+        let is_stuck = failure.is_some() || status.stop.is_some();
+        let backlog =
+            Backlog { lags: lags.as_deref().unwrap_or_default(), waiting_time, is_stuck, status: &status };
+        backlog.retention_risk(&led.config, now.wall)
+    });
+
     TableReport {
         topic: name.to_owned(),
         mode: led.config.table_mode.name().to_owned(),
@@ -55,30 +71,50 @@ pub(super) fn of_table(name: &str, led: &mut Led, now: Now) -> TableReport {
             read_at: row.read_at.0,
         }),
         is_throttled,
-        retention_risk: pending_age
-            .and_then(|age| retention_risk(&led.config, age, lags.as_deref().unwrap_or_default())),
+        retention_risk,
         failure: failure.map(|(since, error)| TableFailure { since: since.0, error }),
         stop: status.stop.map(|stop| stop_report(stop, &led.config)),
     }
 }
 
+/// Returns a failure for a step that has not ended in time. Its writer cannot report that itself.
+fn stall(started_at: Now, now: Now) -> Option<(Timestamp, String)> {
+    let duration = now.mono.since(started_at.mono);
+    let error = || {
+        format!(
+            "the writer has been in one step for {}: the warehouse, the catalog or the schema workers are slow",
+            format::duration(duration.as_secs_f64())
+        )
+    };
+    (duration >= STALL_TIME_MIN).then(|| (started_at.wall, error()))
+}
+
 impl Progress {
-    /// Returns a lower bound for the age of the oldest record that the table lacks, unless it lacks none. An
-    /// unknown lag counts as one, because a table that cannot be loaded gets no records either.
-    fn pending_age(&mut self, lag: Option<u64>, status: &Status, now: Now) -> Option<Duration> {
-        self.behind_since.take_if(|(_, commit_count)| lag == Some(0) || *commit_count != status.commit_count);
-        if lag == Some(0) {
-            return None;
+    /// Returns the longest time for which a partition's records have waited, unless none wait. An unknown lag
+    /// counts too, because a table that cannot be loaded gets no records either.
+    fn waiting_time(&mut self, lags: Option<&[Lag]>, now: Monotonic) -> Option<Duration> {
+        let mut behind = Vec::new();
+        match lags {
+            Some(lags) => {
+                let lagging = lags.iter().enumerate().filter(|(_, lag)| lag.count > 0);
+                behind.extend(lagging.map(|(partition, lag)| (Some(partition), lag.offset)));
+            }
+            None => behind.push((None, Offset::ZERO)),
         }
 
-        let (since, _) = *self.behind_since.get_or_insert((now.mono, status.commit_count));
-        let age_ms = status.oldest_pending_at.map_or(0, |oldest| now.wall.0.saturating_sub(oldest.0));
-        Some(now.mono.since(since).max(Duration::from_millis(age_ms.try_into().unwrap_or(0))))
+        let previous = std::mem::take(&mut self.waiting);
+        for (partition, offset) in behind {
+            let unmoved = previous.get(&partition).filter(|(known, _)| *known == offset);
+            self.waiting.insert(partition, unmoved.copied().unwrap_or((offset, now)));
+        }
+        self.waiting.values().map(|(_, since)| now.since(*since)).max()
     }
 }
 
 /// The records of a partition that its table lacks.
 struct Lag {
+    /// The first of them.
+    offset: Offset,
     count: u64,
     /// The log's offsets.
     log: Range<Offset>,
@@ -87,35 +123,68 @@ struct Lag {
 fn lags(logs: &[Range<Offset>], offsets: &[Offset]) -> Vec<Lag> {
     let lag_of = |(index, log): (usize, &Range<Offset>)| {
         let offset = offsets.get(index).copied().unwrap_or(Offset::ZERO);
-        Lag { count: log.end.0.saturating_sub(offset.0).try_into().unwrap_or(0), log: log.clone() }
+        Lag { offset, count: log.end.0.saturating_sub(offset.0).try_into().unwrap_or(0), log: log.clone() }
     };
     logs.iter().enumerate().map(lag_of).collect()
 }
 
-/// Returns a warning if the table has used up half of the topic's retention, in time or in size.
-fn retention_risk(config: &TopicConfig, pending_age: Duration, lags: &[Lag]) -> Option<String> {
-    if !config.cleanup_policy.delete {
-        return None;
+/// The records that a table lacks.
+struct Backlog<'a> {
+    /// Empty if the lag is unknown.
+    lags: &'a [Lag],
+    waiting_time: Duration,
+    /// `true` if the table is failing or stopped.
+    is_stuck: bool,
+    status: &'a Status,
+}
+
+impl Backlog<'_> {
+    /// Returns a warning if the table has used up half of the topic's retention, in time or in size.
+    fn retention_risk(&self, config: &TopicConfig, now: Timestamp) -> Option<String> {
+        if !config.cleanup_policy.delete {
+            return None;
+        }
+
+        let age = self.age(now);
+        if let Ok(retention) = config.retention_ms.try_into().map(Duration::from_millis)
+            && age >= retention / 2
+        {
+            let cause = if self.status.is_caught_up && !self.is_stuck {
+                " It waits for its next commit, or for an open transaction: see `ottla txn list`."
+            } else {
+                ""
+            };
+            return Some(format!(
+                "The table lacks a record that is at least {} old, and retention.ms is {}.{cause}",
+                format::duration(age.as_secs_f64()),
+                format::duration(retention.as_secs_f64())
+            ));
+        }
+
+        let retention_bytes = u64::try_from(config.retention_bytes).ok()?;
+        let partition = self.lags.iter().position(|lag| self.exceeds_half(lag, retention_bytes))?;
+        Some(format!(
+            "The table may lack more than half of what retention.bytes keeps in partition {partition}."
+        ))
     }
 
-    if let Ok(retention) = config.retention_ms.try_into().map(Duration::from_millis)
-        && pending_age >= retention / 2
-    {
-        return Some(format!(
-            "The table lacks a record that is at least {} old, and retention.ms is {}.",
-            format::duration(pending_age.as_secs_f64()),
-            format::duration(retention.as_secs_f64())
-        ));
+    /// Returns a lower bound for the age of the oldest record. A record's own time counts only if the table
+    /// does not keep up: a late event among new ones is in no danger.
+    fn age(&self, now: Timestamp) -> Duration {
+        let mut age_ms = 0;
+        if self.is_stuck || !self.status.is_caught_up {
+            age_ms = self.status.oldest_pending_at.map_or(0, |oldest| now.0.saturating_sub(oldest.0));
+        }
+        self.waiting_time.max(Duration::from_millis(age_ms.try_into().unwrap_or(0)))
     }
 
-    // Once retention deletes by size, the log keeps about the number of records that it has now.
-    let is_at_risk =
-        |Lag { count, log }: &Lag| log.start > Offset::ZERO && 2 * count > log.end.0.abs_diff(log.start.0);
-    let partition = lags.iter().position(is_at_risk)?;
-    let text = format!(
-        "The table lacks more than half of the records that retention.bytes keeps in partition {partition}."
-    );
-    (config.retention_bytes >= 0).then_some(text)
+    fn exceeds_half(&self, Lag { count, log, .. }: &Lag, retention_bytes: u64) -> bool {
+        match self.status.offset_size {
+            Some(size) => count.saturating_mul(size) > retention_bytes / 2,
+            // The table has read nothing, and the log may be at its limit already.
+            None => self.is_stuck && 2 * count > log.end.0.abs_diff(log.start.0),
+        }
+    }
 }
 
 fn contents_report(contents: &Contents) -> TableContents {
@@ -151,17 +220,46 @@ fn stop_report(Stop { commit_id, cause, reason, options }: Stop, config: &TopicC
 mod tests {
     use super::*;
 
+    /// Returns `true` if a table that lacks 50 of 100 records, each of 10 bytes and a day old, gets a warning.
+    fn is_at_risk(retention_ms: i64, retention_bytes: i64, waiting_ms: u64, is_stuck: bool) -> bool {
+        let config = TopicConfig { retention_ms, retention_bytes, ..TopicConfig::default() };
+        let oldest_pending_at = Some(Timestamp(0));
+        let status =
+            Status { oldest_pending_at, offset_size: Some(10), is_caught_up: true, ..Status::default() };
+
+        let lags = lags(&[Offset(0)..Offset(100)], &[Offset(50)]);
+        let backlog = Backlog {
+            lags: &lags,
+            waiting_time: Duration::from_millis(waiting_ms),
+            is_stuck,
+            status: &status,
+        };
+        backlog.retention_risk(&config, Timestamp(86_400_000)).is_some()
+    }
+
     #[test]
     fn warning_comes_at_half_of_either_retention() {
-        let is_at_risk = |retention_ms, retention_bytes, age_ms, offset| {
-            let config = TopicConfig { retention_ms, retention_bytes, ..TopicConfig::default() };
-            let lags = lags(&[Offset(100)..Offset(200)], &[Offset(offset)]);
-            retention_risk(&config, Duration::from_millis(age_ms), &lags).is_some()
+        assert!(!is_at_risk(1_000, -1, 499, false));
+        assert!(is_at_risk(1_000, -1, 500, false));
+        assert!(!is_at_risk(-1, 1_000, 0, false));
+        assert!(is_at_risk(-1, 998, 0, false));
+    }
+
+    #[test]
+    fn late_event_is_a_risk_only_for_a_table_that_is_stuck() {
+        assert!(!is_at_risk(86_400_000, -1, 0, false));
+        assert!(is_at_risk(86_400_000, -1, 0, true));
+    }
+
+    #[test]
+    fn partition_behind_an_open_transaction_keeps_waiting_while_another_moves() {
+        let mut progress = Progress::default();
+        let mut waiting_time = |offset, now| {
+            let lags = lags(&[Offset(0)..Offset(9), Offset(0)..Offset(9)], &[Offset(3), Offset(offset)]);
+            progress.waiting_time(Some(&lags), Monotonic(now))
         };
 
-        assert!(!is_at_risk(1_000, -1, 499, 100));
-        assert!(is_at_risk(1_000, -1, 500, 199));
-        assert!(!is_at_risk(-1, 1 << 20, u64::MAX, 150));
-        assert!(is_at_risk(-1, 1 << 20, 0, 149));
+        waiting_time(1, 100);
+        assert_eq!(waiting_time(2, 150), Some(Duration::from_nanos(50)));
     }
 }

@@ -3,21 +3,20 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use futures_util::FutureExt;
 use ottla_broker::config::source::EffectiveTopicConfig;
 use ottla_metadata::config::flows::{FLOW_USER, Flow, FlowUser};
-use ottla_metadata::config::tables::{TABLE_CLIENT_ID, TableMode};
+use ottla_metadata::config::tables::{TABLE_CLIENT_ID, TableMemo, TableMode};
 use ottla_metadata::image::MetadataImage;
 use ottla_monitor::Monitor;
 use ottla_protocol::budget::Tenant;
-use ottla_protocol::time::Timestamp;
+use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::TopicId;
 use ottla_table::{BATCH_SIZE_MAX, Settings, Status, Topic, Writer};
-use tokio::sync::Semaphore;
 
 use super::WarehouseAccess;
+use super::conversions::Conversions;
 use super::host::TableHost;
 use crate::delays::grant_remedy;
 use crate::{SharedRegistry, quota};
@@ -25,13 +24,15 @@ use crate::{SharedRegistry, quota};
 /// Time between two checks of an obstacle that is not in the metadata.
 const OBSTACLE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Time between two attempts to store the memo of a table.
+const STORE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The parts of the node that a table's thread uses.
 pub(super) struct Setup {
     pub monitor: Arc<Monitor>,
     pub registry: Arc<SharedRegistry>,
     pub access: Arc<dyn WarehouseAccess>,
-    /// One permit for each table that may use a CPU.
-    pub conversions: Arc<Semaphore>,
+    pub conversions: Arc<Conversions>,
     pub topic: Arc<str>,
     pub topic_id: TopicId,
 }
@@ -51,6 +52,8 @@ pub(super) struct State {
     pub is_throttled: bool,
     /// The time since which the writer may not run, and the reason.
     pub obstacle: Option<(Timestamp, String)>,
+    /// The start of the step that is in progress.
+    pub step_started_at: Option<Now>,
 }
 
 struct Shared {
@@ -122,6 +125,7 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
     let mut image = sources.image();
     let Some(mut configs) = read_configs(setup, &image) else { return };
     let mut obstacle_since = None;
+    let mut stored_at = None::<Instant>;
     loop {
         // The flag is read first, so that the image is at least as new as the one that has caused it.
         let must_end = shared.must_end.load(Ordering::Relaxed);
@@ -149,6 +153,7 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
             .denial
             .clone()
             .or_else(|| sources.budgets.service_hold.reason().map(|hold| hold.to_string()));
+        shared.state.lock().unwrap_or_else(PoisonError::into_inner).step_started_at = Some(now);
         let read_size_before = writer.status().read_size;
         let wait = if obstacle.is_some() {
             host.perform(writer.discard(host));
@@ -157,24 +162,35 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
             obstacle_since = None;
             host.perform(writer.step(&configs.settings, host))
         };
+
+        // Usually the files are smaller than their records. With many columns or commits they are larger.
+        let size = host.take_written_size().max((writer.status().read_size - read_size_before) as usize);
         if let Some(quota) = quota {
-            quota.record((writer.status().read_size - read_size_before) as usize, now.mono);
+            quota.record(size, sources.host.now().mono);
+        }
+
+        if stored_at.is_none_or(|time| time.elapsed() >= STORE_INTERVAL) {
+            stored_at = maybe_store_memo(host, writer.status(), &configs.settings);
         }
 
         *shared.state.lock().unwrap_or_else(PoisonError::into_inner) = State {
             status: writer.status().clone(),
             is_throttled: configs.settings.is_throttled,
             obstacle: obstacle.map(|reason| (*obstacle_since.get_or_insert(now.wall), reason)),
+            step_started_at: None,
         };
         thread::park_timeout(wait);
     }
 }
 
-impl TableHost<'_> {
-    /// Runs a method of the writer. Each effect of this host blocks, so the future never waits.
-    fn perform<T>(&self, future: impl Future<Output = T>) -> T {
-        self.converting(|| future.now_or_never().expect("the host's effects are complete when they return"))
+/// Stores the writer's memo, unless the topic's config has it. Returns the time of the attempt.
+fn maybe_store_memo(host: &TableHost<'_>, status: &Status, settings: &Settings) -> Option<Instant> {
+    let memo = status.memo.filter(|memo| Some(*memo) != settings.memo)?;
+
+    if let Err(error) = host.store_memo(memo) {
+        tracing::info!(error = format!("{error:#}"), "failed to store the memo of a table; retrying");
     }
+    Some(Instant::now())
 }
 
 /// Returns `None` if the topic has no table in `image`.
@@ -205,6 +221,7 @@ fn read_configs(setup: &Setup, image: &MetadataImage) -> Option<Configs> {
         commit_interval: Duration::from_millis(config.table_commit_interval_ms.unsigned_abs()),
         snapshot_count: config.table_snapshot_count.unsigned_abs() as usize,
         resume: config.table_resume,
+        memo: TableMemo::parse(&config.table_memo),
         partition_count: topic.partitions.len(),
         memory: 0,
         is_throttled: false,

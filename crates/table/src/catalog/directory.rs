@@ -103,11 +103,26 @@ pub(super) async fn commit(
     // This writer may have been paused for so long that others have created its version, and deleted it
     // again. They have then deleted the base before it.
     let base_json = host.get(&version_key(catalog, stored.number), METADATA_SIZE_MAX).await?;
-    ensure!(base_json.as_ref() == Some(&stored.json), "other writers have committed in the meantime");
+    if base_json.as_ref() != Some(&stored.json) {
+        withdraw_if_last(catalog, number, host).await?;
+        anyhow::bail!("the table has changed during the commit");
+    }
 
     write_hint(catalog, number, host).await?;
     delete_old_versions(catalog, stored, host).await;
     Ok(table)
+}
+
+/// Deletes a version that has no base, if no later one exists. The table's directory was then removed during
+/// the commit, and the version would pass for a table whose files are gone.
+async fn withdraw_if_last(catalog: &Catalog, number: u64, host: &dyn Host) -> anyhow::Result<()> {
+    let keys = host.list(&format!("{}/metadata/", catalog.key())).await?;
+    let last = keys.iter().filter_map(|key| version_number(key.rsplit('/').next()?)).max();
+
+    if last == Some(number) {
+        host.delete(vec![version_key(catalog, number)]).await?;
+    }
+    Ok(())
 }
 
 /// Deletes in ascending order, on which [`commit`] relies. After a failure, the next commit continues.

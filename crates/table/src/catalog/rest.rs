@@ -129,7 +129,7 @@ async fn prefix(catalog: &mut Catalog, host: &dyn Host) -> anyhow::Result<String
     let request = CatalogRequest { path: "/v1/config".to_owned(), parameters, body: None };
     let response = host.call_catalog(request).await?;
 
-    let failure = "cannot read the catalog's config; check ottla.iceberg.catalog.url and .warehouse";
+    let failure = "cannot read /v1/config of the catalog; check ottla.iceberg.catalog.url and .warehouse";
     let body = body_of(&response).context(failure)?;
     let Config { defaults, overrides } = serde_json::from_slice::<Config>(body).context(failure)?;
 

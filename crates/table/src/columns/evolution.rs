@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Column, ColumnType, Schema};
+use super::{Column, ColumnType, Extent, Schema};
 use crate::row::{COLUMN_COUNT_MAX, Field, Primitive, Type};
 
 /// The table property with the [`Origins`].
@@ -28,8 +28,8 @@ const RESERVED_NAMES: [&str; 8] = [
 ];
 /// Maximum number of characters of a name, without its suffix.
 const NAME_LENGTH_MAX: usize = 128;
-/// Maximum size in bytes of all texts in the [`Origins`].
-const ORIGINS_SIZE_MAX: usize = 256 << 10;
+/// Maximum size in bytes of the paths of all columns, and again of all texts in the [`Origins`].
+const NAMES_SIZE_MAX: usize = 256 << 10;
 
 /// The fields that have gone to each column, by its id, as far as the column's name does not tell.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,6 +82,8 @@ pub(crate) struct Evolution {
     pub last_column_id: i32,
     /// Number of columns that were added or widened since the table was loaded.
     pub change_count: usize,
+    /// `true` if no column may be added or widened.
+    pub is_frozen: bool,
 }
 
 /// The column of one field.
@@ -96,10 +98,18 @@ pub(crate) struct Assignment {
 /// The error for a schema that the table has no room for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TooWide {
-    #[error("with its fields, the table would have more than {COLUMN_COUNT_MAX} columns")]
+    #[error(
+        "with its fields, the table would have more than {COLUMN_COUNT_MAX} columns: drop some with an engine"
+    )]
     Columns,
-    #[error("with its fields, the table would have more than {ORIGINS_SIZE_MAX} bytes of field names")]
+    #[error(
+        "with its fields, the table would have more than {NAMES_SIZE_MAX} bytes of names: drop some columns"
+    )]
     Names,
+    #[error(
+        "the table's schema has too many versions to change again: remove the unused ones with an engine"
+    )]
+    Versions,
 }
 
 /// The evidence that a column belongs to a field, from the strongest.
@@ -121,12 +131,18 @@ impl Evolution {
         next.schema.columns = columns;
 
         // Another engine may have added columns beyond the limit, which must not reject the known schemas.
-        let leaf_count = |schema: &Schema| schema.columns.iter().map(Column::leaf_count).sum::<usize>();
-        if leaf_count(&next.schema) > COLUMN_COUNT_MAX.max(leaf_count(&self.schema)) {
+        let before = Extent::of(&self.schema);
+        let after = Extent::of(&next.schema);
+        if after.column_count > COLUMN_COUNT_MAX.max(before.column_count) {
             return Err(TooWide::Columns);
         }
-        if next.origins.size() > ORIGINS_SIZE_MAX.max(self.origins.size()) {
+        if after.paths_size > NAMES_SIZE_MAX.max(before.paths_size)
+            || next.origins.size() > NAMES_SIZE_MAX.max(self.origins.size())
+        {
             return Err(TooWide::Names);
+        }
+        if self.is_frozen && next.change_count > self.change_count {
+            return Err(TooWide::Versions);
         }
 
         *self = next;
@@ -192,10 +208,9 @@ impl Evolution {
             Evidence::Tag => field.tag.as_ref().is_some_and(|tag| self.origins.has_tag(column, tag)),
             Evidence::ColumnName => self.origins.has_own_name(column, &field.name),
             Evidence::RecordedName => self.origins.has_name(column, &field.name),
-            Evidence::Alias => field
-                .aliases
-                .iter()
-                .any(|alias| self.origins.has_own_name(column, alias) || self.origins.has_name(column, alias)),
+            Evidence::Alias => field.aliases.iter().any(|alias| {
+                self.origins.has_own_name(column, alias) || self.origins.has_name(column, alias)
+            }),
         }
     }
 

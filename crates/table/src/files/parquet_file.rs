@@ -3,14 +3,15 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use anyhow::Context;
 use bytes::{Buf, Bytes};
-use parquet::column::writer::{ColumnWriter, ColumnWriterImpl};
+use parquet::column::writer::{ColumnWriter, ColumnWriterImpl, get_column_writer};
 use parquet::data_type::{ByteArray, DataType};
-use parquet::file::writer::SerializedFileWriter;
+use parquet::file::statistics::Statistics;
+use parquet::file::writer::{SerializedFileWriter, SerializedPageWriter, TrackedWrite};
 
 use super::layout::{Layout, Leaf};
 use super::shred::{Binding, LeafBuffer};
+use super::statistics::BOUND_SIZE_MAX;
 use super::{DataFile, Partition, statistics};
 
 /// Number of cells after which a call to the library ends at the next row. It bounds the converted values.
@@ -65,12 +66,22 @@ impl ParquetFile {
             return Ok(());
         }
 
+        let columns = self.writer.schema_descr().columns().to_vec();
         let mut row_group = self.writer.next_row_group()?;
-        for (leaf, buffer) in self.layout.leaves.iter().zip(&mut self.buffers) {
-            let mut column =
-                row_group.next_column()?.context("the file has fewer columns than its layout")?;
-            write_leaf(column.untyped(), *leaf, std::mem::take(buffer))?;
-            column.close()?;
+        for ((leaf, buffer), column) in self.layout.leaves.iter().zip(&mut self.buffers).zip(columns) {
+            let mut chunk = TrackedWrite::new(Vec::new());
+            let pages = Box::new(SerializedPageWriter::new(&mut chunk));
+            let mut writer = get_column_writer(column, Arc::clone(&self.layout.properties), pages);
+            write_leaf(&mut writer, *leaf, std::mem::take(buffer))?;
+
+            // The library cannot shorten a maximum that starts with bytes of 0xFF. It would keep the whole value
+            // in memory and in the footer, for each row group.
+            let mut closed = writer.close()?;
+            let maximum = closed.metadata.statistics().and_then(Statistics::max_bytes_opt);
+            if maximum.is_some_and(|maximum| maximum.len() > BOUND_SIZE_MAX) {
+                closed.metadata = closed.metadata.into_builder().clear_statistics().build()?;
+            }
+            row_group.append_column(&Bytes::from(chunk.into_inner()?), closed)?;
         }
         row_group.close()?;
 

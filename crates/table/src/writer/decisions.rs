@@ -19,9 +19,8 @@ pub(super) struct Decision {
 
 impl Decision {
     /// Returns the operator's choice, which is one of the options. Errors: there is none yet.
-    pub fn choice(self, checkpoint: &Checkpoint, settings: &Settings) -> Result<ResumeChoice, Stop> {
+    pub fn choice(self, commit_id: i64, settings: &Settings) -> Result<ResumeChoice, Stop> {
         let Self { cause, reason, options } = self;
-        let commit_id = checkpoint.commit_id;
 
         let is_offered = |choice: &ResumeChoice| options.iter().any(|option| option.choice == *choice);
         let choice = settings.resume.choice(commit_id, cause).filter(is_offered);
@@ -41,6 +40,15 @@ impl Decision {
     }
 }
 
+pub(super) fn missing(location: &str) -> Decision {
+    let reason = format!(
+        "the topic has had a table, but there is none at {location}; unless it was dropped, bring it back, or \
+         correct the settings of the warehouse and the catalog"
+    );
+    let options = vec![reread("a new table gets the records that the topic still has")];
+    Decision { cause: StopCause::Missing, reason, options }
+}
+
 pub(super) fn other_topic(checkpoint: &Checkpoint, topic: &Topic) -> Decision {
     let reason = if checkpoint.cluster_id == topic.cluster_id {
         format!(
@@ -48,8 +56,11 @@ pub(super) fn other_topic(checkpoint: &Checkpoint, topic: &Topic) -> Decision {
             topic.id, checkpoint.topic_id
         )
     } else {
-        format!("the rows are from the topic of this name in the cluster {:.100}", checkpoint.cluster_id)
+        format!("the rows are from the topic of this name in another cluster, {:.100}", checkpoint.cluster_id)
     };
+
+    let reason =
+        reason + "; for an empty table, first drop this one, or without a catalog delete its directory";
 
     let options = vec![
         reread("the old rows stay, and all records of this topic are added, so an offset can have two rows"),

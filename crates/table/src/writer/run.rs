@@ -3,6 +3,8 @@
 //! Invariant: the rows are exactly those of the committed records between the base's positions and the
 //! source's. A position moves only after its record's row was added.
 
+use std::time::Duration;
+
 use anyhow::Context;
 use ottla_metadata::config::tables::{StopCause, TableMode};
 use ottla_protocol::messages::fetch_response::PartitionData;
@@ -24,8 +26,8 @@ use crate::source::{self, Batch, Break, Source, position_within};
 /// The bounds of a fetch's size in bytes, which is a sixteenth of the table's memory.
 const FETCH_SIZE_MIN: usize = 256 << 10;
 const FETCH_SIZE_MAX: usize = 8 << 20;
-/// Number of decompressed bytes after which no further batch of a fetch is read, so that a step ends soon.
-const STEP_SIZE_MAX: u64 = 256 << 20;
+/// Time after which a step leaves the rest of its fetch to the next one, so that settings and commits apply.
+const STEP_TIME_MAX: Duration = Duration::from_secs(5);
 /// Number of data files at which a commit is due, which bounds the size of a manifest.
 const FILE_COUNT_MAX: usize = 500;
 
@@ -37,8 +39,8 @@ pub(super) struct Run {
     pub commit: Option<Commit>,
     /// `true` if the run must be committed before anything else is read.
     pub is_commit_due: bool,
-    /// `true` if the last fetch has reached the end of every partition.
-    pub is_caught_up: bool,
+    /// `true` if the positions follow from a decision of the operator.
+    pub is_resumed: bool,
     pub started_at: Monotonic,
 }
 
@@ -48,6 +50,15 @@ pub(super) struct Reading<'a> {
     pub reader: &'a RecordReader,
     pub settings: &'a Settings,
     pub status: &'a mut Status,
+    /// The time after which no further records are decoded. It is set when the fetch has returned.
+    pub deadline: Monotonic,
+}
+
+impl Reading<'_> {
+    /// Call this only after some progress, so that a slow host still makes some.
+    fn check_deadline(&self) -> Result<(), Interruption> {
+        if self.host.now().mono > self.deadline { Err(Interruption::Yielded) } else { Ok(()) }
+    }
 }
 
 impl Run {
@@ -55,12 +66,13 @@ impl Run {
     pub fn new(base: Base, source: Source, host: &dyn Host) -> anyhow::Result<Self> {
         let rows = Rows::new(&base.table.metadata, &base.key)?;
         let started_at = host.now().mono;
-        Ok(Self { base, source, rows, commit: None, is_commit_due: false, is_caught_up: false, started_at })
+        Ok(Self { base, source, rows, commit: None, is_commit_due: false, is_resumed: false, started_at })
     }
 
     /// Commits a decision of the operator at once, so that it applies to nothing that happens later.
     pub fn resume(&mut self, cause: StopCause) {
         tracing::info!(table = self.base.key, cause = cause.name(), "a stopped table resumes");
+        self.is_resumed = true;
         self.is_commit_due = true;
     }
 
@@ -72,17 +84,24 @@ impl Run {
             .any(|(partition, position)| position.offset != self.committed(partition))
     }
 
+    /// Returns `true` if the run has nothing to commit.
+    pub fn is_idle(&self) -> bool {
+        !self.has_progress() && !self.is_commit_due
+    }
+
     fn committed(&self, partition: usize) -> Offset {
         self.base.checkpoint.positions.get(partition).unwrap_or(&Position::START).offset
     }
 
-    /// Fetches once, and adds the rows. Returns `true` if any partition has moved.
+    /// Fetches once, and adds the rows. Returns `true` if any partition has moved, or was verified.
     pub async fn read(&mut self, reading: &mut Reading<'_>) -> Result<bool, Interruption> {
         let Reading { host, settings, .. } = *reading;
         let size_max = (settings.memory / 16).clamp(FETCH_SIZE_MIN, FETCH_SIZE_MAX);
         let fetches = self.source.next_fetch(settings.partition_count);
         let fetch_count = fetches.len();
+        let unverified_before = self.source.unverified_count();
         let responses = host.fetch(fetches, size_max).await?;
+        reading.deadline = host.now().mono + STEP_TIME_MAX;
 
         // A partition that is unavailable does not hold up the others.
         let mut failure = None;
@@ -99,16 +118,23 @@ impl Run {
             self.handle_breaks(&breaks, settings, host).await?;
             return Ok(true);
         }
-        if readable.len() == fetch_count {
+
+        // A commit would end the suspicion, so no row is read before every partition has refuted it.
+        let is_verified = self.source.unverified_count() == 0;
+        if self.source.was_truncated && !is_verified {
+            return failure
+                .map_or(Ok(self.source.unverified_count() < unverified_before), |error| Err(error.into()));
+        }
+        if is_verified && readable.len() == fetch_count {
             reading.status.stop = None;
         }
+        reading.status.is_caught_up = false;
 
         let before: Vec<_> = self.source.positions().collect();
-        let size_end = reading.status.read_size + STEP_SIZE_MAX;
         let mut chunk = Chunk::default();
         for data in &readable {
             match source::batches(data, before[data.partition_index as usize].offset) {
-                Ok(batches) => self.read_partition(data, &batches, size_end, &mut chunk, reading).await?,
+                Ok(batches) => self.read_partition(data, &batches, &mut chunk, reading).await?,
                 Err(error) => failure = Some(error),
             }
         }
@@ -119,9 +145,10 @@ impl Run {
             (0..=self.source.position(data.partition_index as usize).offset.0)
                 .contains(&data.last_stable_offset)
         };
-        self.is_caught_up = readable.iter().all(is_at_end);
+        reading.status.is_caught_up = readable.iter().all(is_at_end);
 
-        let has_moved = !self.source.positions().eq(before);
+        let has_moved =
+            !self.source.positions().eq(before) || self.source.unverified_count() < unverified_before;
         match failure {
             Some(error) => Err(Interruption::Degraded { error, has_moved }),
             None => Ok(has_moved),
@@ -155,7 +182,7 @@ impl Run {
             let broken = BrokenLog { partition, position: self.committed(partition), kind, log };
             let decision = broken.decision();
             let cause = decision.cause;
-            let choice = decision.choice(&self.base.checkpoint, settings)?;
+            let choice = decision.choice(self.base.checkpoint.commit_id, settings)?;
             jumps.push((partition, broken.next_offset(choice), cause));
         }
 
@@ -166,12 +193,11 @@ impl Run {
         Ok(())
     }
 
-    /// Adds the batches of one partition to `chunk`, until the status has read `size_end` bytes.
+    /// Adds the batches of one partition to `chunk`.
     async fn read_partition(
         &mut self,
         data: &PartitionData,
         batches: &[Batch<'_>],
-        size_end: u64,
         chunk: &mut Chunk,
         reading: &mut Reading<'_>,
     ) -> Result<(), Interruption> {
@@ -187,8 +213,14 @@ impl Run {
             *oldest = timestamp.min(*oldest);
         }
 
+        if let Some(last) = batches.last() {
+            let size: usize = batches.iter().map(|batch| batch.bytes.len()).sum();
+            reading.status.offset_size =
+                Some(size as u64 / last.header.next_offset().0.abs_diff(next_offset.0).max(1));
+        }
+
         for batch in batches {
-            if reading.status.read_size >= size_end || self.is_commit_due {
+            if self.is_commit_due {
                 break;
             }
             if batch.has_rows {
@@ -285,6 +317,9 @@ impl Run {
         for entry in chunk.entries() {
             if let Some(record) = &entry.record {
                 if needs_decoding(record) && results.len() == 0 {
+                    if undecoded.len() < values.len() {
+                        reading.check_deadline()?;
+                    }
                     let decoded = host.decode(undecoded, settings.memory / 16).await?;
                     assert!((1..=undecoded.len()).contains(&decoded.len()));
                     self.rows.add_columns(&decoded, host).map_err(Interruption::Broken)?;
@@ -305,8 +340,9 @@ impl Run {
             }
         }
 
+        let was_full = chunk.is_full();
         chunk.clear();
-        Ok(())
+        if was_full { reading.check_deadline() } else { Ok(()) }
     }
 
     fn append(&mut self, input: Input<'_>, reading: &mut Reading<'_>) -> Result<(), Interruption> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
-use ottla_metadata::config::tables::{ResumeChoice, StopCause};
+use ottla_metadata::config::tables::{ResumeChoice, StopCause, TableMemo};
 use ottla_protocol::types::LeaderEpoch;
 
 use super::decisions::{self, Decision};
@@ -28,6 +28,11 @@ impl Writer {
         let table = self.load_or_create(settings, host).await?;
         let checkpoint = Checkpoint::of(&table.metadata)?;
         let key = self.check_owner(&table.metadata, &checkpoint)?;
+
+        let truncated_at = self.status.memo.or(settings.memo).and_then(|memo| memo.truncated_at);
+        let truncated_at = truncated_at.filter(|commit_id| *commit_id == checkpoint.commit_id);
+        self.status.memo =
+            Some(TableMemo { table_id: table.metadata.table_id(), mode: settings.mode, truncated_at });
         self.status.contents = Some(Contents::of(&table, &checkpoint));
 
         let mut positions = checkpoint.positions.clone();
@@ -37,20 +42,20 @@ impl Writer {
         // For another topic, the offsets of the rollback mean nothing either, so that decision covers both.
         if is_other_topic {
             let decision = decisions::other_topic(&checkpoint, &self.topic);
-            positions = match decision.choice(&checkpoint, settings)? {
+            positions = match decision.choice(checkpoint.commit_id, settings)? {
                 ResumeChoice::Reread => log_starts(settings, host).await?,
                 ResumeChoice::Skip => adopted(&positions, settings),
             };
         } else if is_rolled_back {
             let restored = self.positions_of_current_snapshot(&table.metadata, settings, host).await?;
             let decision = Decision::rolled_back(restored.is_some());
-            if decision.choice(&checkpoint, settings)? == ResumeChoice::Reread {
+            if decision.choice(checkpoint.commit_id, settings)? == ResumeChoice::Reread {
                 positions = restored.expect("the choice was offered");
             }
         }
 
         let base = Base { table, checkpoint, key, is_rollback_accepted: is_rolled_back };
-        let mut run = Run::new(base, Source::new(&positions), host)?;
+        let mut run = Run::new(base, Source::new(&positions, truncated_at.is_some()), host)?;
         if is_other_topic || is_rolled_back {
             let cause = if is_other_topic { StopCause::OtherTopic } else { StopCause::RolledBack };
             run.resume(cause);
@@ -58,9 +63,16 @@ impl Writer {
         Ok(run)
     }
 
-    async fn load_or_create(&mut self, settings: &Settings, host: &dyn Host) -> anyhow::Result<Table> {
+    async fn load_or_create(&mut self, settings: &Settings, host: &dyn Host) -> Result<Table, Interruption> {
         if let Some(table) = self.catalog.load(host).await? {
             return Ok(table);
+        }
+
+        // A mount may be missing, or the URL wrong. A new table would lack the history, and look complete.
+        self.status.contents = None;
+        if let Some(TableMemo { table_id, .. }) = self.status.memo.or(settings.memo) {
+            let location = self.warehouse.url_of(&self.warehouse.table_key(&self.topic.name));
+            decisions::missing(&location).choice(table_id, settings)?;
         }
 
         // The first positions are stored at once, so that no later deletion of records goes unnoticed.
@@ -81,8 +93,13 @@ impl Writer {
         properties.insert("write.metadata.delete-after-commit.enabled".to_owned(), "true".to_owned());
 
         self.catalog.create(&rows::new_table(settings.mode, properties), host).await?;
+        self.committed_at = None;
         tracing::info!(topic = self.topic.name, "created the table of a topic");
-        self.catalog.load(host).await?.context("the table was created, but the catalog does not have it")
+        Ok(self
+            .catalog
+            .load(host)
+            .await?
+            .context("the table was created, but the catalog does not have it")?)
     }
 
     /// Returns the key of the table's directory. Errors: this writer must never write to the table.
@@ -104,8 +121,9 @@ impl Writer {
     ) -> anyhow::Result<Option<Vec<Position>>> {
         let ancestors = metadata.ancestors();
         let Some(snapshot) = ancestors.iter().find(|snapshot| is_own(snapshot)) else {
-            // Unless some ancestors have expired, Ottla has added no row to this history.
-            let is_complete = ancestors.last().is_none_or(|oldest| oldest.parent_snapshot_id.is_none());
+            // Unless some ancestors have expired, Ottla has added no row to this history. A missing parent does
+            // not prove that, because pyiceberg removes the id of one that has expired.
+            let is_complete = ancestors.last().is_none_or(|oldest| oldest.sequence_number == 1);
             return if is_complete { log_starts(settings, host).await.map(Some) } else { Ok(None) };
         };
 

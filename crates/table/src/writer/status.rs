@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_metadata::config::tables::{ResumeChoice, StopCause};
+use ottla_metadata::config::tables::{ResumeChoice, StopCause, TableMemo};
 use ottla_protocol::time::{Monotonic, Timestamp};
 use ottla_protocol::types::Offset;
 
@@ -14,6 +14,12 @@ use crate::checkpoint::Checkpoint;
 pub struct Status {
     /// The table as of its last load or commit.
     pub contents: Option<Contents>,
+    /// The value that the host should store in `ottla.iceberg.memo`, once the table has been loaded.
+    pub memo: Option<TableMemo>,
+    /// `true` if the last fetch has reached the end of every partition.
+    pub is_caught_up: bool,
+    /// The average bytes in the log for each offset of the last fetch that had records.
+    pub offset_size: Option<u64>,
     /// Number of rows that wait for the next commit.
     pub pending_row_count: u64,
     /// The lowest timestamp of the first batches beyond the table's offsets, if any was fetched.
@@ -92,7 +98,7 @@ pub struct ErrorRow {
 /// A table that cannot continue without missing or repeating rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stop {
-    /// The id of the table's last commit, which a decision must name.
+    /// The id of the table's last commit, or of a missing table itself. A decision must name it.
     pub commit_id: i64,
     /// The cause.
     pub cause: StopCause,

@@ -218,7 +218,7 @@ fn write_primitive(
     match (&decoder.schema.nodes[id], logical) {
         (Node::Null, _) => row.null(),
         (Node::Boolean, _) => row.fixed([u8::from(decoder.boolean()?)]),
-        (Node::Int, None | Some(Logical::Time(TimeType::Date))) => row.fixed(decoder.int()?.to_le_bytes()),
+        (Node::Int, None) => row.fixed(decoder.int()?.to_le_bytes()),
         (Node::Long, None) => row.fixed(read_zigzag(&mut decoder.bytes)?.to_le_bytes()),
         (Node::Int | Node::Long, Some(Logical::Time(time_type))) => {
             write_time(read_zigzag(&mut decoder.bytes)?, time_type, row)?;
@@ -234,16 +234,17 @@ fn write_primitive(
     Ok(())
 }
 
-/// Writes a time of day or a timestamp.
 fn write_time(number: i64, time_type: TimeType, row: &mut RowWriter) -> Result<(), Fault> {
     let nanoseconds = i128::from(number) * time_type.unit();
+    let microseconds = microseconds(nanoseconds)?;
 
-    if let TimeType::TimeOfDay(_) = time_type {
-        let text = time::format_time_of_day(nanoseconds, 6)
-            .ok_or_else(|| Fault::new("the time is not within a day"))?;
-        row.bytes(text.as_bytes());
-    } else {
-        row.fixed(microseconds(nanoseconds)?.to_le_bytes());
+    match time_type {
+        TimeType::Date => row.fixed((number as i32).to_le_bytes()),
+        TimeType::Timestamp(_) | TimeType::LocalTimestamp(_) => row.fixed(microseconds.to_le_bytes()),
+        TimeType::TimeOfDay(_) => {
+            let text = time::format_time_of_day(nanoseconds, 6);
+            row.bytes(text.ok_or_else(|| Fault::new("the time is not within a day"))?.as_bytes());
+        }
     }
     Ok(())
 }

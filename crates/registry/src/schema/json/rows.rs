@@ -3,6 +3,7 @@
 //! A JSON schema only constrains values, so the type of a column is the narrowest that holds all values
 //! that it allows. If there is none, the column has their text.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_table::row::{Field, Primitive, RowWriter, Type};
@@ -18,6 +19,9 @@ use crate::time::{self, DAY, WrittenTime};
 
 /// The field with the members that an object's schema does not declare.
 const ADDITIONAL_FIELD: &str = "additional_properties";
+
+/// Maximum number of nodes that the walk over a schema visits. Unions of unions can need exponentially many.
+const VISIT_COUNT_MAX: usize = 200_000;
 
 /// The conversion of one schema's payloads.
 pub(in crate::schema) struct JsonRows {
@@ -43,33 +47,53 @@ impl JsonSchema {
     /// Errors: the schema has too many columns, or unions that contain themselves.
     pub fn rows(&self) -> Result<JsonRows, Fault> {
         let graph = self.python_graph();
-        let (plan, value_type) = Walk::root(|walk| plan(graph, &[graph.root], walk))?;
+        let schema = Schema { graph, visit_count: Cell::new(0) };
+        let (plan, value_type) = Walk::root(|walk| plan(&schema, &[graph.root], walk))?;
         Ok(JsonRows { plan, value_type })
+    }
+}
+
+/// A graph that is being walked.
+struct Schema<'a> {
+    graph: &'a Graph,
+    visit_count: Cell<usize>,
+}
+
+impl Schema<'_> {
+    /// Errors: the walk has visited too many nodes.
+    fn count_visits(&self, count: usize) -> Result<(), Fault> {
+        self.visit_count.update(|visited| visited + count);
+        if self.visit_count.get() > VISIT_COUNT_MAX {
+            return Err(Fault::limit("the schema has too many combinations of unions and references"));
+        }
+        Ok(())
     }
 }
 
 /// The schemas that all apply to one value, unless that is null.
 struct Conjunction<'a> {
-    graph: &'a Graph,
+    schema: &'a Schema<'a>,
     ids: BTreeSet<NodeId>,
     /// The types that they allow.
     types: Types,
 }
 
 impl<'a> Conjunction<'a> {
-    fn of(graph: &'a Graph, ids: &[NodeId], depth: usize) -> Result<Self, Fault> {
-        let mut conjunction = Self { graph, ids: BTreeSet::new(), types: Types::NOT_NULL };
+    fn of(schema: &'a Schema<'a>, ids: &[NodeId], depth: usize) -> Result<Self, Fault> {
+        let mut conjunction = Self { schema, ids: BTreeSet::new(), types: Types::NOT_NULL };
         ids.iter().try_for_each(|id| conjunction.add(*id, depth))?;
         Ok(conjunction)
     }
 
     fn add(&mut self, id: NodeId, depth: usize) -> Result<(), Fault> {
         check_depth(depth)?;
+        self.schema.count_visits(1)?;
         if !self.ids.insert(id) {
             return Ok(());
         }
 
-        let node = &self.graph[id];
+        let node = &self.schema.graph[id];
+        self.schema.count_visits(node.values.as_ref().map_or(0, BTreeSet::len) + node.properties.len())?;
         self.types = self.types.intersection(node.types);
         if let Some(values) = &node.values {
             self.types =
@@ -80,7 +104,7 @@ impl<'a> Conjunction<'a> {
         for union in &node.unions {
             let mut possible = Vec::new();
             for branch in &union.branches {
-                let branch = Self::of(self.graph, &[*branch], depth + 1)?;
+                let branch = Self::of(self.schema, &[*branch], depth + 1)?;
                 if branch.types != Types::NONE {
                     possible.push(branch);
                 }
@@ -90,6 +114,7 @@ impl<'a> Conjunction<'a> {
                 .types
                 .intersection(possible.iter().map(|branch| branch.types).fold(Types::NONE, Types::union));
             if let [only] = &possible[..] {
+                self.schema.count_visits(only.ids.len())?;
                 self.ids.extend(&only.ids);
             }
         }
@@ -97,7 +122,7 @@ impl<'a> Conjunction<'a> {
     }
 
     fn nodes(&self) -> impl Iterator<Item = &'a Node> {
-        self.ids.iter().map(|id| &self.graph[*id])
+        self.ids.iter().map(|id| &self.schema.graph[*id])
     }
 
     /// Returns the nodes that describe parts. They identify a type that contains itself, whichever references
@@ -105,7 +130,7 @@ impl<'a> Conjunction<'a> {
     fn identity(&self) -> Vec<NodeId> {
         let has_parts =
             |node: &Node| !node.properties.is_empty() || node.items.or(node.additional_properties).is_some();
-        self.ids.iter().copied().filter(|id| has_parts(&self.graph[*id])).collect()
+        self.ids.iter().copied().filter(|id| has_parts(&self.schema.graph[*id])).collect()
     }
 
     /// Returns the schemas of one keyword, without those that allow everything.
@@ -128,8 +153,8 @@ impl<'a> Conjunction<'a> {
 }
 
 /// Returns the plan and the type of a value to which all `ids` apply.
-fn plan(graph: &Graph, ids: &[NodeId], walk: &mut Walk<Vec<NodeId>>) -> Result<(Plan, Type), Fault> {
-    let schemas = Conjunction::of(graph, ids, 0)?;
+fn plan(schema: &Schema<'_>, ids: &[NodeId], walk: &mut Walk<Vec<NodeId>>) -> Result<(Plan, Type), Fault> {
+    let schemas = Conjunction::of(schema, ids, 0)?;
     if let Some(primitive) = schemas.primitive() {
         return Ok((Plan::Primitive(primitive), walk.leaf(primitive)?));
     }
@@ -150,16 +175,16 @@ fn plan(graph: &Graph, ids: &[NodeId], walk: &mut Walk<Vec<NodeId>>) -> Result<(
     let id = Some(schemas.identity());
 
     let nested = if is_object && !properties.is_empty() {
-        walk.within(id, |walk| plan_object(graph, &properties, is_closed, walk))?
+        walk.within(id, |walk| plan_object(schema, &properties, is_closed, walk))?
     } else if is_object && !additional.is_empty() && !is_closed && !has_patterns {
         walk.within(id, |walk| {
             walk.leaf(Primitive::String)?;
-            let (plan, value_type) = plan(graph, &additional, walk)?;
+            let (plan, value_type) = plan(schema, &additional, walk)?;
             Ok((Plan::Map(Box::new(plan)), Type::Map(Primitive::String, Box::new(value_type))))
         })?
     } else if schemas.types == Types::ARRAY && !items.is_empty() && !is_tuple {
         walk.within(id, |walk| {
-            let (plan, item_type) = plan(graph, &items, walk)?;
+            let (plan, item_type) = plan(schema, &items, walk)?;
             Ok((Plan::Array(Box::new(plan)), Type::List(Box::new(item_type))))
         })?
     } else {
@@ -169,7 +194,7 @@ fn plan(graph: &Graph, ids: &[NodeId], walk: &mut Walk<Vec<NodeId>>) -> Result<(
 }
 
 fn plan_object(
-    graph: &Graph,
+    schema: &Schema<'_>,
     properties: &BTreeMap<&str, Vec<NodeId>>,
     is_closed: bool,
     walk: &mut Walk<Vec<NodeId>>,
@@ -177,7 +202,7 @@ fn plan_object(
     let mut members = Vec::new();
     let mut fields = Vec::new();
     for (name, ids) in properties {
-        let (plan, field_type) = plan(graph, ids, walk)?;
+        let (plan, field_type) = plan(schema, ids, walk)?;
         members.push(((*name).to_owned(), plan));
         fields.push(Field::new(*name, field_type));
     }

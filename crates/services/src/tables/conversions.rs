@@ -1,0 +1,83 @@
+//! The turns in which tables convert records, so that they leave most CPUs to the clients.
+//!
+//! A turn is short, unless a schema worker needs seconds for one record. A table with such records takes its
+//! further turns in a queue of their own. The tables of one user hold only a few places in the other queue.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Number of CPUs for each table that may convert records at the same time.
+const CPUS_PER_TURN: usize = 4;
+
+/// The queue in which a table waits for its turns.
+pub(super) enum Queue {
+    /// That of the user who has started the table, or of all tables if there is no authorizer.
+    User(Option<Arc<str>>),
+    /// That of the tables whose last records were slow to decode.
+    Slow,
+}
+
+/// The turns of one broker. They are granted in the order of the requests.
+pub(super) struct Conversions {
+    turn_count: usize,
+    all: Arc<Semaphore>,
+    slow: Arc<Semaphore>,
+    /// The places of each user that has a turn, or waits for one.
+    by_user: Mutex<BTreeMap<Option<Arc<str>>, Arc<Semaphore>>>,
+}
+
+/// The right to use one CPU, until it is dropped.
+pub(super) struct Turn {
+    _permits: Vec<OwnedSemaphorePermit>,
+}
+
+impl Conversions {
+    pub fn new(cpu_count: usize) -> Self {
+        let turn_count = (cpu_count / CPUS_PER_TURN).max(1);
+        let all = Arc::new(Semaphore::new(turn_count));
+        Self { turn_count, all, slow: Arc::new(Semaphore::new(1)), by_user: Mutex::default() }
+    }
+
+    pub async fn take(&self, queue: Queue) -> Turn {
+        let semaphores = match queue {
+            Queue::User(user) => vec![self.places_of(user), Arc::clone(&self.all)],
+            Queue::Slow => vec![Arc::clone(&self.slow)],
+        };
+
+        let mut permits = Vec::new();
+        for semaphore in semaphores {
+            permits.push(semaphore.acquire_owned().await.expect("the semaphore is never closed"));
+        }
+        Turn { _permits: permits }
+    }
+
+    fn places_of(&self, user: Option<Arc<str>>) -> Arc<Semaphore> {
+        let mut by_user = self.by_user.lock().unwrap_or_else(PoisonError::into_inner);
+        by_user.retain(|_, places| Arc::strong_count(places) > 1);
+        Arc::clone(by_user.entry(user).or_insert_with(|| Arc::new(Semaphore::new(self.turn_count))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn table_waits_for_one_turn_of_a_user_with_many_tables() {
+        let conversions = Conversions::new(1);
+        let take = |user: &str| Box::pin(conversions.take(Queue::User(Some(user.into()))));
+
+        let first = take("many").now_or_never().unwrap();
+        let mut waiting = [take("many"), take("many"), take("one")];
+        assert!(waiting.iter_mut().all(|turn| turn.now_or_never().is_none()));
+        assert!(conversions.take(Queue::Slow).now_or_never().is_some());
+
+        drop(first);
+        let turns = waiting.each_mut().map(FutureExt::now_or_never);
+        assert_eq!(turns.each_ref().map(Option::is_some), [false, false, true]);
+    }
+}
