@@ -130,6 +130,8 @@ async fn read(mirror: &Mirror, client: &mut Client, kind: StateKind) -> Option<F
         | StateKind::ShareState | StateKind::DelayCheckpoints | StateKind::GroupMembers
         // The target has its own, which the checkers of its replicas and its store cover.
         | StateKind::Placement | StateKind::RemoteSegments
+        // They are in the warehouse, and no run with a mirror has one.
+        | StateKind::Tables
         // Each cluster keeps the topics that were deleted in it.
         | StateKind::Trash
         // Each cluster gets its own when its nodes are formatted.
