@@ -115,6 +115,16 @@ pub enum Bug {
     ForgetMissedMove,
     /// A coordinator deletes the offsets of a topic that goes to the trash.
     DeleteTrashedOffsets,
+    /// After an unknown outcome, a table's writer commits the same files without comparing the checkpoint.
+    CommitFilesAgain,
+    /// A table's writer deletes the data files of a commit whose outcome is unknown.
+    DeleteFilesInDoubt,
+    /// The manifests of an expired snapshot are deleted, although a remaining snapshot has inherited them.
+    DeleteInheritedManifests,
+    /// A table's writer continues at its checkpoint, although another engine has rolled the table back.
+    IgnoreTableRollback,
+    /// A commit to a REST catalog lacks the condition that the table's current snapshot is unchanged.
+    CommitOnAnySnapshot,
 }
 
 impl Bug {
@@ -183,6 +193,15 @@ impl Bug {
         Self::CheckpointAheadOfCopy,
         Self::PromotionIgnoresLogStart,
         Self::TrustOwnConfigs,
+    ];
+
+    /// The bugs that need an Iceberg table.
+    pub const TABLES: [Self; 5] = [
+        Self::CommitFilesAgain,
+        Self::DeleteFilesInDoubt,
+        Self::DeleteInheritedManifests,
+        Self::IgnoreTableRollback,
+        Self::CommitOnAnySnapshot,
     ];
 
     /// The bugs that need an operator who makes mistakes.

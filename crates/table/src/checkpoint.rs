@@ -1,6 +1,7 @@
 //! The checkpoint: the records that a table has. It is committed together with their snapshot.
 
 use anyhow::Context;
+use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
@@ -102,7 +103,7 @@ impl Checkpoint {
     /// first ancestor that is not newer than the checkpoint must be its snapshot. If all such ancestors have
     /// expired too, there may be no evidence of a rollback.
     pub fn is_rolled_back(&self, metadata: &Metadata) -> bool {
-        if self.sequence_number == 0 {
+        if self.sequence_number == 0 || has_bug(Bug::IgnoreTableRollback) {
             return false;
         }
 

@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context;
+use ottla_protocol::planted::{Bug, has_bug};
 
 use crate::catalog::{Catalog, Table};
 use crate::checkpoint::{CHECKPOINT_PROPERTY, Checkpoint};
@@ -100,10 +101,12 @@ impl Commit {
 
         let Some(table) = environment.catalog.load(host).await? else { return Ok(Outcome::Superseded) };
         let Ok(checkpoint) = Checkpoint::of(&table.metadata) else { return Ok(Outcome::Superseded) };
-        if checkpoint.commit_id == self.contents.checkpoint.commit_id {
+        if has_bug(Bug::CommitFilesAgain) && self.sent.is_some() {
+            self.contents.checkpoint.commit_id = (self.contents.checkpoint.commit_id / 2).max(1);
+            self.sent = None;
+        } else if checkpoint.commit_id == self.contents.checkpoint.commit_id {
             return Ok(self.finish(table, base, environment).await);
-        }
-        if !can_continue(base, &table.metadata, &checkpoint) {
+        } else if !can_continue(base, &table.metadata, &checkpoint) {
             return Ok(Outcome::Superseded);
         }
 

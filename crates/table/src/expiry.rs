@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use ottla_protocol::planted::{Bug, has_bug};
+
 use crate::commit::is_own;
 use crate::host::Host;
 use crate::manifest_list::ManifestList;
@@ -87,7 +89,8 @@ pub(crate) async fn delete_files(
 
     for snapshot in &metadata.snapshots {
         keep(&snapshot.manifest_list)?;
-        if snapshot.parent_snapshot_id.is_none_or(|parent| !remaining_ids.contains(&parent)) {
+        let has_parent = snapshot.parent_snapshot_id.is_some_and(|parent| remaining_ids.contains(&parent));
+        if !has_parent && !has_bug(Bug::DeleteInheritedManifests) {
             for manifest in ManifestList::load(snapshot, warehouse, host).await?.manifests {
                 keep(&manifest.url)?;
             }

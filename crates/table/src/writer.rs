@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use ottla_metadata::config::tables::{Resume, StopCause, TableMemo, TableMode};
 use ottla_protocol::backoff::ExponentialBackoff;
+use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::record::reader::RecordReader;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::TopicId;
@@ -197,7 +198,8 @@ impl Writer {
     /// Forgets the rows that were read, and deletes their files, unless a commit of those has begun.
     pub async fn discard(&mut self, host: &dyn Host) {
         let Some(run) = self.run.take() else { return };
-        if run.commit.is_some() || run.rows.files.written().is_empty() {
+        let may_be_committed = run.commit.is_some() && !has_bug(Bug::DeleteFilesInDoubt);
+        if may_be_committed || run.rows.files.written().is_empty() {
             return;
         }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, anyhow};
+use ottla_protocol::planted::{Bug, has_bug};
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -63,6 +64,9 @@ pub(super) async fn commit(
         json!({ "type": "assert-table-uuid", "uuid": base.table_uuid }),
         json!({ "type": "assert-ref-snapshot-id", "ref": MAIN, "snapshot-id": current }),
     ];
+    if has_bug(Bug::CommitOnAnySnapshot) {
+        requirements.pop();
+    }
     let mut updates = Vec::new();
 
     // The files have the ids of the new columns and of the new spec, so no other change may take those.
