@@ -36,6 +36,7 @@ const SUITES: &[Suite] = &[
             "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1020 --determinism-check-every 25",
             "cargo xtask sim --nodes 3 --operator --tiering-percent 50 --think-time-factor 50 --seeds 0..10",
             "cargo xtask sim --nodes 3 --mirror --think-time-factor 10 --seeds 0..5 --determinism-check-every 10",
+            "cargo xtask sim --nodes 3 --table --think-time-factor 50 --seeds 0..3 --determinism-check-every 10",
         ],
     ),
 ];

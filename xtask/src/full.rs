@@ -42,6 +42,14 @@ pub const SUITES: &[Suite] = &[
         &["cargo xtask sim --nodes 3 --mirror --think-time-factor 10 --seeds 0..2000"],
     ),
     long(
+        "sim-tables",
+        "simulator: 2,000 seeds with an Iceberg table, half of them on one node",
+        &[
+            "cargo xtask sim --table --think-time-factor 50 --seeds 0..1000",
+            "cargo xtask sim --nodes 3 --table --think-time-factor 50 --seeds 0..1000",
+        ],
+    ),
+    long(
         "sim-combinations",
         "simulator: 2,000 seeds, each with its own combination of features",
         &["cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 4000000..4002000"],
@@ -75,6 +83,7 @@ pub const SUITES: &[Suite] = &[
             "cargo xtask sim --plant all --nodes 3 --tiering --seeds 0..200",
             "cargo xtask sim --plant all --nodes 3 --operator --tiering-percent 50 --seeds 0..200",
             "cargo xtask sim --plant all --nodes 3 --mirror --think-time-factor 10 --seeds 0..400",
+            "cargo xtask sim --plant all --table --think-time-factor 50 --seeds 0..200",
             "cargo xtask sim --plant AbandonElr --nodes 5 --think-time-factor 50 --seeds 0..200",
         ],
     ),

@@ -1,5 +1,6 @@
 //! The combination of features that a seed draws. Each feature is drawn independently of the others, so every
-//! pair meets within a few hundred seeds. The kernel draws tiered storage and the authorizer in every run.
+//! pair meets within a few hundred seeds. The kernel draws tiered storage, the authorizer and the Iceberg table
+//! in every run.
 
 use crate::parts::Clients;
 use crate::random::Random;
@@ -25,7 +26,8 @@ const FEATURES: [(&[Clients], u64); 6] = [
 /// Returns `options` with the features that `seed` draws. A part that `options` disables stays disabled.
 pub fn draw(options: RunOptions, seed: u64) -> RunOptions {
     let mut random = Random::new(seed ^ COMBINATION_STREAM);
-    let has_mirror = random.chance(MIRROR_PERMILLE);
+    // A run with a mirror has no table, so a seed that must have one draws no mirror.
+    let has_mirror = random.chance(MIRROR_PERMILLE) && options.table_percent < 100;
     let has_operator = random.chance(OPERATOR_PERMILLE);
 
     let mut kinds = Clients::ALL.to_vec();

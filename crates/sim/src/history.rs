@@ -11,6 +11,7 @@ use std::fmt;
 use std::rc::Rc;
 
 use crate::kernel::Sim;
+use crate::workload::table::Table;
 
 mod expiry;
 mod final_check;
@@ -118,6 +119,8 @@ pub struct History {
     pub operations: BTreeMap<&'static str, u64>,
     /// The topics that go to the trash and come back.
     pub trash: Trash,
+    /// The Iceberg table, from the start of its writers until its audit.
+    pub(crate) table: Option<Rc<Table>>,
     producers: Vec<Guarantee>,
     /// Producer ids and epochs that have been issued.
     identities: BTreeSet<(i64, i16)>,
@@ -333,6 +336,19 @@ impl History {
     /// Stores the records that the auditor read from a partition.
     pub fn audit(&mut self, topic_partition: &TopicPartition, is_committed: bool, records: Vec<Audited>) {
         self.logs.entry(topic_partition.clone()).or_default()[usize::from(is_committed)] = records;
+    }
+
+    /// Returns the offsets and the values of the records that the auditor read from a partition with
+    /// `read_committed`, and of those that were acknowledged as committed, which may have expired.
+    #[must_use]
+    pub fn committed_records(&self, topic_partition: &TopicPartition) -> Vec<(i64, Value)> {
+        let is_committed = |(_, value): &(i64, Value)| {
+            let transaction = self.sent[value].transaction;
+            transaction.is_none_or(|number| self.transactions[number] == TransactionOutcome::Committed)
+        };
+        let [_, audited] = &self.logs[topic_partition];
+        let audited = audited.iter().map(|&(offset, value, _)| (offset, value));
+        audited.chain(self.acknowledged(topic_partition).filter(is_committed)).collect()
     }
 }
 

@@ -45,6 +45,8 @@ const TIERING_STREAM: u64 = 0x71e2 << 32;
 const SCRUBBER_STREAM: u64 = 0x5c2b << 32;
 /// Selects the generator that decides whether a seed has the audit log.
 const AUDIT_LOG_STREAM: u64 = 0xa0d1 << 32;
+/// Selects the generator that decides whether a seed has an Iceberg table.
+const TABLE_STREAM: u64 = 0x7ab1 << 32;
 
 /// Index of a task.
 pub type TaskId = usize;
@@ -95,6 +97,8 @@ pub struct Kernel {
     pub has_audit_log: bool,
     /// The history of the metadata, in a run with the audit log.
     pub(crate) committed_states: RefCell<crate::workload::audit_log::check::CommittedStates>,
+    /// Whether a topic has an Iceberg table.
+    pub has_table: bool,
     /// Whether an operator makes mistakes.
     pub has_operator: bool,
     /// Whether the cluster is the target of a mirror. Its topics are then copies, with their sources' names.
@@ -145,6 +149,7 @@ impl Kernel {
             has_scrubber: Random::new(seed ^ SCRUBBER_STREAM).range(0, 100) < 25,
             has_audit_log: Random::new(seed ^ AUDIT_LOG_STREAM).range(0, 100) < 50,
             committed_states: RefCell::default(),
+            has_table: Random::new(seed ^ TABLE_STREAM).range(0, 100) < options.table_percent,
             has_operator: options.has_operator,
             has_mirror: options.has_mirror,
             has_combination: options.draws_combination,

@@ -41,6 +41,12 @@ struct Arguments {
     /// Run every seed with tiered storage.
     #[arg(long, conflicts_with = "tiering_percent")]
     tiering: bool,
+    /// Percentage of the seeds in which a topic has an Iceberg table. A run with a mirror has none.
+    #[arg(long, default_value_t = RunOptions::NODE.table_percent)]
+    table_percent: u64,
+    /// Run every seed with an Iceberg table, and so none with a mirror.
+    #[arg(long, conflicts_with_all = ["table_percent", "mirror"])]
+    table: bool,
     /// Add an operator who restores, clones, replaces and misconfigures nodes. Needs `--nodes 3`.
     #[arg(long)]
     operator: bool,
@@ -76,8 +82,8 @@ struct Arguments {
     #[arg(long, num_args = 0..=1, default_missing_value = "info")]
     logs: Option<String>,
     /// Plant a bug, or `all` bugs one at a time, and print the first seed that finds it. Fails if no seed
-    /// does. `--operator`, `--tiering` and `--mirror` select the bugs that need them; the others run
-    /// without.
+    /// does. `--operator`, `--tiering`, `--table` and `--mirror` select the bugs that need them; the others
+    /// run without.
     #[cfg(feature = "planted-bugs")]
     #[arg(long)]
     plant: Option<String>,
@@ -97,6 +103,7 @@ impl Arguments {
             think_time_factor: self.think_time_factor,
             authorizer_percent: self.authorizer_percent,
             tiering_percent: if self.tiering { 100 } else { self.tiering_percent },
+            table_percent: if self.table { 100 } else { self.table_percent },
             has_operator: self.operator,
             has_mirror: self.mirror,
             forced_fault: self.force,
@@ -132,8 +139,10 @@ fn plant(name: &str, options: RunOptions, seeds: (u64, u64)) -> bool {
     std::panic::set_hook(Box::new(|_| {}));
     let mut planted = 0;
     let mut found_count = 0;
-    let options = RunOptions { draws_combination: false, ..options };
+    let table_percent = if options.table_percent == 100 { 100 } else { 0 };
+    let options = RunOptions { draws_combination: false, table_percent, ..options };
     let (bugs, options) = match options {
+        RunOptions { table_percent: 100, .. } => (&Bug::TABLES[..], options),
         RunOptions { has_mirror: true, .. } => (&Bug::MIRRORED[..], options),
         RunOptions { has_operator: true, .. } => (&Bug::OPERATED[..], options),
         RunOptions { tiering_percent: 100, .. } => (&Bug::TIERED[..], options),
@@ -237,7 +246,8 @@ impl Totals {
 
 /// Returns the seeds that once failed, each with its think time factor, its percentages of the authorizer
 /// and of tiered storage, and 1 for an operator, 2 for a mirror, 3 for a drawn combination or 4 for only the
-/// clients of the trash and the audit log. They are the first word of each line of a file in `seeds/`.
+/// clients of the trash and the audit log, and then its percentage of tables. They are the first word of each
+/// line of a file in `seeds/`.
 fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
     let file = match options.nodes {
         1 => include_str!("../seeds/regressions.txt"),
@@ -251,12 +261,14 @@ fn regressions(options: RunOptions) -> impl Iterator<Item = (u64, RunOptions)> {
         let authorizer_percent = numbers.next().unwrap_or(0);
         let tiering_percent = numbers.next().unwrap_or(0);
         let extra = numbers.next();
+        let table_percent = numbers.next().unwrap_or(0);
         let only = match extra {
             Some(4) => options.only.with_clients(&[Clients::Trash, Clients::AuditLog]),
             _ => options.only,
         };
         let options = RunOptions {
             only,
+            table_percent,
             has_operator: extra == Some(1),
             has_mirror: extra == Some(2),
             draws_combination: extra == Some(3),

@@ -46,11 +46,13 @@ pub enum Clients {
     AuditLog,
     /// An operator who deletes, restores and purges topics, and their writers.
     Trash,
+    /// The writers of an Iceberg table and their producers, in a run with a table.
+    Table,
 }
 
 impl Clients {
     /// All kinds.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::Producers,
         Self::Pipeline,
         Self::Transactions,
@@ -71,6 +73,7 @@ impl Clients {
         Self::Compacted,
         Self::AuditLog,
         Self::Trash,
+        Self::Table,
     ];
 }
 

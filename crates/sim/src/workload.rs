@@ -42,6 +42,7 @@ mod replay;
 mod share_member;
 mod share_session;
 mod streams_member;
+pub mod table;
 mod tail;
 mod transactions;
 mod trash;
@@ -137,6 +138,7 @@ pub fn begin(context: &ClientContext) {
     kinds.retain(|kind| *kind != Clients::Trash || sim.trash.has_restores);
     kinds.retain(|kind| *kind != Clients::Guests || sim.has_authorizer);
     kinds.retain(|kind| *kind != Clients::AuditLog || sim.has_audit_log);
+    kinds.retain(|kind| *kind != Clients::Table || sim.has_table);
     kinds.retain(|kind| !matches!(kind, Clients::Archive | Clients::Replay) || sim.tiering.is_some());
     let group_config = share_member::choose_config(&sim);
     sim.spawn(SETUP_TASK, async move {
@@ -172,6 +174,7 @@ pub fn audit(context: &ClientContext) {
     let own = context.clone();
     context.sim.spawn("auditor", async move {
         auditor::run(own.clone(), &audited_topics(&own.sim)).await;
+        table::audit(&own).await;
         share_member::drain(&own).await;
     });
 }
@@ -302,6 +305,7 @@ fn start_clients(context: &ClientContext, kind: Clients) {
         Clients::Delays => sim.spawn("delays", queues::delays::run(context.clone())),
         Clients::Conditions => sim.spawn("conditions", queues::conditions::run(context.clone())),
         Clients::AuditLog => sim.spawn("audit log", audit_log::run(context.clone())),
+        Clients::Table => table::start(context),
         Clients::Churn => sim.spawn("churn", churn::run(context.clone())),
         Clients::Trash => sim.spawn("trash operator", trash::run(context.clone())),
         Clients::Admin if sim.nodes() > 1 => sim.spawn("administrator", admin::run(context.clone())),

@@ -97,6 +97,8 @@ pub struct RunOptions {
     pub authorizer_percent: u64,
     /// Percentage of the seeds that run with tiered storage.
     pub tiering_percent: u64,
+    /// Percentage of the seeds in which a topic has an Iceberg table. A run with a mirror has none.
+    pub table_percent: u64,
     /// Whether an operator makes mistakes, in a cluster of three nodes.
     pub has_operator: bool,
     /// Whether the cluster mirrors a second one.
@@ -118,6 +120,7 @@ impl RunOptions {
         think_time_factor: 1,
         authorizer_percent: 25,
         tiering_percent: 33,
+        table_percent: 10,
         has_operator: false,
         has_mirror: false,
         draws_combination: false,
@@ -143,6 +146,7 @@ impl RunOptions {
             think_time_factor,
             authorizer_percent,
             tiering_percent,
+            table_percent,
             has_operator,
             has_mirror,
             draws_combination,
@@ -167,7 +171,12 @@ impl RunOptions {
             percent if percent == Self::NODE.tiering_percent => String::new(),
             percent => format!(" --tiering-percent {percent}"),
         };
-        let features = format!("{acls}{tiering}{operator}{mirror}{plain}");
+        let table = match table_percent {
+            100 => " --table".to_owned(),
+            percent if percent == Self::NODE.table_percent => String::new(),
+            percent => format!(" --table-percent {percent}"),
+        };
+        let features = format!("{acls}{tiering}{table}{operator}{mirror}{plain}");
         format!("cargo xtask sim --nodes {nodes} {factor}{faults}{features} --seed {seed}{only}")
     }
 }

@@ -8,7 +8,8 @@ use anyhow::{Context, ensure};
 use super::SUITES;
 
 /// The suites of the simulator, without those that only add seeds.
-const SIMULATIONS: &str = "sim sim-tiering sim-operator sim-mirror sim-combinations sim-load planted-bugs";
+const SIMULATIONS: &str =
+    "sim sim-tiering sim-operator sim-mirror sim-tables sim-combinations sim-load planted-bugs";
 
 /// The beginning of a path, and the suites that cover such files. Every matching row applies. `SIMULATIONS`
 /// stands for [`SIMULATIONS`], and `PYTEST` for all suites of `compat/`.
@@ -32,6 +33,7 @@ const COVERAGE: &[(&str, &str)] = &[
     ("crates/broker/src/node", "metadata quorum"),
     ("crates/balancer/", "sim sim-operator cluster remedies"),
     ("crates/mirror/", "sim-mirror sim-combinations planted-bugs mirror combinations"),
+    ("crates/table/", "sim-tables planted-bugs"),
     ("crates/security/", "security kerberos fuzz"),
     ("crates/client/", "first-programs examples kerberos mirror"),
     ("crates/reports/", "remedies console helm roll usage audit"),

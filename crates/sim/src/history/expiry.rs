@@ -54,7 +54,8 @@ impl History {
     }
 
     /// Returns the first offset of a partition that the final check covers.
-    pub(super) fn audited_start(&self, topic_partition: &TopicPartition) -> i64 {
+    #[must_use]
+    pub fn audited_start(&self, topic_partition: &TopicPartition) -> i64 {
         self.expiry.audited.get(topic_partition).copied().unwrap_or(0)
     }
 
