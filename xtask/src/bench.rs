@@ -26,6 +26,7 @@ mod segments;
 mod shards;
 mod start;
 mod sustained;
+mod tables;
 mod throughput;
 mod tiered;
 mod trash;
@@ -71,6 +72,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "artemis", title: "Comparison with ActiveMQ Artemis", run: artemis::run },
     Suite { name: "queues", title: "Delays and per-key order", run: queues::run },
     Suite { name: "mirror", title: "Mirrors, beside MirrorMaker 2", run: mirror::run },
+    Suite { name: "tables", title: "Iceberg tables, beside Iceberg's sink for Connect", run: tables::run },
     // Ottla alone.
     Suite { name: "network", title: "Replication over links with a delay", run: network::run },
     Suite { name: "shards", title: "More cores", run: shards::run },
@@ -79,6 +81,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "partitions", title: "Many partitions", run: partitions::run },
     Suite { name: "tiered", title: "Tiered storage", run: tiered::run },
     Suite { name: "schemas", title: "Schemas and producing over HTTP", run: schemas::run },
+    Suite { name: "table-commits", title: "Many commits to a table", run: tables::commits::run },
 ];
 
 const REPETITIONS: u32 = 3;
@@ -115,7 +118,7 @@ pub struct Options {
     /// because it has no link-time optimization.
     #[arg(long)]
     release: bool,
-    /// An earlier Ottla binary, which the suites `sustained` and `production` measure too.
+    /// An earlier Ottla binary, which the suites `sustained`, `production` and `tables` measure too.
     #[arg(long, value_name = "BINARY")]
     baseline: Option<PathBuf>,
     /// First of the 200 ports that the brokers may use.
