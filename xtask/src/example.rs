@@ -35,10 +35,19 @@ struct Example {
     broker_arguments: &'static [&'static str],
     /// Whether it takes `--registry`, the URL of the schema registry.
     uses_schemas: bool,
+    /// Whether it takes `--ottla`, the binary whose commands it runs.
+    uses_command_line: bool,
 }
 
 const fn example(name: &'static str, language: Language, description: &'static str) -> Example {
-    Example { name, language, description, broker_arguments: &[], uses_schemas: false }
+    Example {
+        name,
+        language,
+        description,
+        broker_arguments: &[],
+        uses_schemas: false,
+        uses_command_line: false,
+    }
 }
 
 const EXAMPLES: &[Example] = &[
@@ -70,6 +79,11 @@ const EXAMPLES: &[Example] = &[
         ..example("activity-tracking", Language::Java, "clicks from a web page, as sessions and a funnel")
     },
     example("event-sourcing", Language::Rust, "accounts as events, with transactions, snapshots and replay"),
+    Example {
+        uses_schemas: true,
+        uses_command_line: true,
+        ..example("lakehouse", Language::Python, "a topic as an Iceberg table, queried with SQL")
+    },
     example("hadoop", Language::Java, "a topic into HDFS exactly once, and back through MapReduce"),
     example("spark", Language::Java, "Structured Streaming to Parquet and back to a topic, across a kill"),
     example("storm", Language::Java, "a topology with KafkaSpout and KafkaBolt"),
@@ -145,6 +159,14 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
             (address, Some(broker))
         }
     };
+
+    if example.uses_command_line {
+        let binary = match &broker {
+            Some(broker) => broker.binary.clone(),
+            None => broker_binary(options.binary.as_deref())?,
+        };
+        command.arg("--ottla").arg(binary);
+    }
 
     println!("Running {name} against {address}\n");
     command.args(["--bootstrap-server", &address]).args(&options.arguments).current_dir(&output_dir);
@@ -258,7 +280,8 @@ impl Broker {
         let log = output_dir.join("broker.log");
         let process = Command::new(&binary)
             .args(["serve", "--listen", "127.0.0.1:0", "--data-dir"])
-            .arg(data_dir.path())
+            // A node writes its tables beside its data directory, and they must be removed too.
+            .arg(data_dir.path().join("data"))
             .args(["--set", "ottla.registry.listener=127.0.0.1:0"])
             .args(example.broker_arguments)
             .stdout(Stdio::piped())

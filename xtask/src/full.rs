@@ -259,7 +259,7 @@ pub const SUITES: &[Suite] = &[
     ),
     long(
         "examples",
-        "the examples of the six use cases",
+        "the examples of the six use cases, and the lakehouse",
         &[
             "cargo xtask example messaging --diagnose",
             "cargo xtask example stream-processing --diagnose",
@@ -267,6 +267,7 @@ pub const SUITES: &[Suite] = &[
             "cargo xtask example metrics --diagnose",
             "cargo xtask example activity-tracking --diagnose",
             "cargo xtask example event-sourcing --diagnose",
+            "cargo xtask example lakehouse --diagnose",
         ],
     ),
     long(
