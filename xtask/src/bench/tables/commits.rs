@@ -1,7 +1,8 @@
 //! The suite `table-commits`: the duration of a commit to a young table and to an old one.
 //!
 //! A table commits at most every 100 ms, so the old one takes about 20 minutes to make, in which the machine
-//! is mostly idle. The two tables are then measured in turns, so that other work affects both alike.
+//! is mostly idle. The two tables are then measured in turns, so that other work affects both alike. But a
+//! table's thread has the lowest priority, so on a busy machine a duration is mostly a wait for the CPU.
 
 use std::io::Write;
 use std::process::{Child, Stdio};
