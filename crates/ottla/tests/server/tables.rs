@@ -152,9 +152,13 @@ async fn table_of_a_recreated_topic_stops_until_it_is_reread() {
 
 #[tokio::test]
 async fn table_stops_at_deleted_records_until_they_are_skipped() {
-    let cluster = start().await;
+    let mut cluster = start().await;
     cluster.run(START);
     cluster.run("table stop orders");
+
+    // The writer ends in the background, and must not read the next records.
+    cluster.nodes[0].stop(Signal::TERM).await;
+    cluster.nodes[0].start().await;
     cluster.shell.run("produce orders", "3\n4\n5\n").unwrap();
     cluster.run("topic delete-records orders:0 --before-offset 4");
 
