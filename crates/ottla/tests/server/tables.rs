@@ -136,6 +136,7 @@ async fn error_row_is_in_the_metrics_the_diagnosis_and_the_console() {
 async fn table_of_a_recreated_topic_stops_until_it_is_reread() {
     let cluster = start().await;
     cluster.run(START);
+    wait_for_rows(&cluster.shell, 2).await;
     cluster.run("topic delete orders");
     cluster.create("orders", "--partitions 1").await;
     cluster.shell.run("produce orders", "3\n").unwrap();
@@ -154,6 +155,7 @@ async fn table_of_a_recreated_topic_stops_until_it_is_reread() {
 async fn table_stops_at_deleted_records_until_they_are_skipped() {
     let mut cluster = start().await;
     cluster.run(START);
+    wait_for_rows(&cluster.shell, 2).await;
     cluster.run("table stop orders");
 
     // The writer ends in the background, and must not read the next records.
@@ -173,6 +175,7 @@ async fn table_stops_at_deleted_records_until_they_are_skipped() {
 async fn failing_table_is_reported_before_retention_deletes_its_next_records() {
     let cluster = start().await;
     cluster.run(START);
+    wait_for_rows(&cluster.shell, 2).await;
 
     // The table cannot commit while a file is in the place of its directory.
     let dir = cluster.nodes[0].path("data-tables/ottla/orders");
@@ -198,6 +201,7 @@ async fn failing_table_is_reported_before_retention_deletes_its_next_records() {
 async fn node_in_safe_mode_starts_no_table_and_shows_the_others_as_failing() {
     let mut cluster = start().await;
     cluster.run(START);
+    wait_for_rows(&cluster.shell, 2).await;
     cluster.create("returns", "--partitions 1").await;
 
     cluster.nodes[0].stop(Signal::TERM).await;
