@@ -10,7 +10,6 @@ use ottla_metadata::authorizer::{AclOperation, ResourceType};
 use ottla_metadata::config::flows::FlowUser;
 use ottla_metadata::config::tables::{COMMIT_INTERVAL_MS, TableMode};
 use ottla_metadata::config::topic_def;
-use ottla_metadata::image::ConfigResource;
 use ottla_metadata::image::{ConfigResource, MetadataImage};
 use ottla_protocol::collect::CollectTree;
 use ottla_reports::report::{

@@ -22,11 +22,9 @@ const CACHE_SIZE_MAX: usize = 4 << 20;
 const ENTRY_SIZE: usize = 1 << 10;
 /// Time for which the absence of the topic's subject is remembered.
 const SUBJECT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time for which a mirror may take to import the schema of a record that it has copied.
-const IMPORT_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time between two such waits that fail, so that records with unknown ids cannot stall the table.
-const IMPORT_WAIT_INTERVAL: Duration = Duration::from_secs(600);
-
+/// Maximum number of ids by which the registry of a mirror's source is taken to be ahead. Beyond that, an id
+/// is more likely some other bytes.
+const IMPORT_LAG_MAX: i32 = 10_000;
 /// Time after which a call takes no further value, so that the table's other work and other tables go on.
 const CALL_TIME_MAX: Duration = Duration::from_millis(250);
 
@@ -46,8 +44,6 @@ pub struct RowDecoder {
     row_type_count: u64,
     /// The time of the last check of `subject`, and its result.
     subject_check: Option<(Instant, bool)>,
-    /// The start of the last wait for a mirror's schema.
-    import_awaited_at: Option<Instant>,
 }
 
 /// The registry as one table uses it.
@@ -58,6 +54,23 @@ pub struct SchemaLookup<'a> {
     pub highest_id: &'a dyn Fn() -> Option<i32>,
     /// `true` if a mirror writes the topic, so that a record can arrive before its schema.
     pub is_mirrored: bool,
+}
+
+impl SchemaLookup<'_> {
+    /// Errors: the unknown schema `id` may still come from a mirror's source, however long that takes.
+    fn check_not_awaited(&self, id: SchemaId) -> Result<(), RegistryError> {
+        let Some(highest_id) = (self.highest_id)() else { return Ok(()) };
+        let is_implausible =
+            matches!(id, SchemaId::Number(id) if id > highest_id.saturating_add(IMPORT_LAG_MAX));
+        if !self.is_mirrored || is_implausible {
+            return Ok(());
+        }
+
+        Err(Code::Unavailable.error(format!(
+            "the mirror has not copied the schema {id}: let it copy the schemas; if the source lacks it too, pass \
+             the record with `ottla table start TOPIC --mode bytes`"
+        )))
+    }
 }
 
 /// The first values of a call, whose schemas were looked up.
@@ -86,7 +99,6 @@ impl RowDecoder {
             cache_size: 0,
             row_type_count: 0,
             subject_check: None,
-            import_awaited_at: None,
         }
     }
 
@@ -109,11 +121,12 @@ impl RowDecoder {
             self.forget_schemas();
         }
 
-        // An id that is unknown now may be registered for a later record, so a miss counts only for this call.
+        // An id that is unknown now may be registered for a later record, so a miss counts only for this
+        // call.
         let mut misses = BTreeMap::<SchemaId, Rejection>::new();
         let mut highest_id = i32::MAX;
 
-        let SchemaLookup { registry, is_mirrored, .. } = lookup;
+        let registry = &lookup.registry;
         let deadline = Instant::now() + CALL_TIME_MAX;
         let mut prepared = Vec::new();
         for value in values {
@@ -130,11 +143,13 @@ impl RowDecoder {
                 }
 
                 if matches!(framed.id, SchemaId::Number(id) if id > highest_id) {
+                    lookup.check_not_awaited(framed.id)?;
                     misses.insert(framed.id, Rejection::unknown(framed.id));
-                } else if let Err(rejection) = self.load(framed.id, registry, *is_mirrored).await? {
+                } else if let Err(rejection) = self.load(framed.id, registry).await? {
                     // The registry reads all its records before it reports an id as unknown. So it then has
                     // the schemas of all these values, and random bytes need no request each.
                     if matches!(rejection, Rejection::Mismatch(_)) {
+                        lookup.check_not_awaited(framed.id)?;
                         highest_id = (lookup.highest_id)().unwrap_or(i32::MAX);
                     }
                     misses.insert(framed.id, rejection);
@@ -155,7 +170,6 @@ impl RowDecoder {
         &mut self,
         id: SchemaId,
         registry: &Registry,
-        is_mirrored: bool,
     ) -> Result<Result<(), Rejection>, RegistryError> {
         let registry = registry.with_own_reservation();
         let loading = async {
@@ -168,7 +182,6 @@ impl RowDecoder {
             Ok(schema) => {
                 self.cache_size += ENTRY_SIZE + schema.size();
                 self.schemas.insert(id, schema);
-                self.import_awaited_at = None;
                 return Ok(Ok(()));
             }
             Err(error) => error,
@@ -177,11 +190,6 @@ impl RowDecoder {
         // Any other 404 may come from a wrong URL.
         let missing = [Code::SchemaNotFound, Code::SubjectNotFound, Code::VersionNotFound];
         if missing.into_iter().any(|code| error.code == code as u32) {
-            if is_mirrored && self.awaits_import() {
-                return Err(
-                    Code::Unavailable.error(format!("the mirror has not imported the schema {id} yet"))
-                );
-            }
             return Ok(Err(Rejection::unknown(id)));
         }
 
@@ -194,11 +202,6 @@ impl RowDecoder {
             403 | 422 => Ok(Err(Rejection::Unusable(format!("the schema {id} cannot be used: {error}")))),
             _ => Err(error),
         }
-    }
-
-    fn awaits_import(&mut self) -> bool {
-        self.import_awaited_at.take_if(|since| since.elapsed() > IMPORT_WAIT_INTERVAL);
-        self.import_awaited_at.get_or_insert_with(Instant::now).elapsed() < IMPORT_TIMEOUT
     }
 
     /// Decodes the first values of the last call of [`Self::prepare`]: at least one, and no more once their

@@ -219,7 +219,8 @@ impl Workers {
         Outputs::new(self, Operation::Rows { indexes: indexes.to_vec() }, &[schema], payloads)
     }
 
-    /// Returns the fields of the rows that start with the byte `variant`, and their approximate size in bytes.
+    /// Returns the fields of the rows that start with the byte `variant`, and their approximate size in
+    /// bytes.
     pub(crate) fn row_fields(
         &self,
         schema: &HashedSource,

@@ -133,8 +133,8 @@ impl Endpoint {
         Ok((response.status().as_u16(), body.map_err(|error| failed(&error))?))
     }
 
-    /// Posts a form, with an `Authorization` header if one is given, and returns the response body. Errors: as
-    /// for `get`.
+    /// Posts a form, with an `Authorization` header if one is given, and returns the response body. Errors:
+    /// as for `get`.
     pub fn post_form(
         &self,
         authorization: Option<&str>,

@@ -99,9 +99,9 @@ impl Checkpoint {
 
     /// Returns `true` if the table's current snapshot does not descend from that of this checkpoint.
     ///
-    /// The checkpoint's snapshot may have expired. Sequence numbers fall from a snapshot to its parent, so the
-    /// first ancestor that is not newer than the checkpoint must be its snapshot. If all such ancestors have
-    /// expired too, there may be no evidence of a rollback.
+    /// The checkpoint's snapshot may have expired. Sequence numbers fall from a snapshot to its parent, so
+    /// the first ancestor that is not newer than the checkpoint must be its snapshot. If all such ancestors
+    /// have expired too, there may be no evidence of a rollback.
     pub fn is_rolled_back(&self, metadata: &Metadata) -> bool {
         if self.sequence_number == 0 || has_bug(Bug::IgnoreTableRollback) {
             return false;
@@ -114,12 +114,14 @@ impl Checkpoint {
         }
     }
 
-    /// Returns `true` if `oldest`, a newer snapshot without its parent, is known not to descend from this one.
+    /// Returns `true` if `oldest`, a newer snapshot without its parent, is known not to descend from this
+    /// one.
     fn is_bypassed_by(&self, oldest: &Snapshot, metadata: &Metadata) -> bool {
         match oldest.parent_snapshot_id {
             // No snapshot lies between two consecutive sequence numbers.
             Some(parent) => parent != self.commit_id && oldest.sequence_number - 1 == self.sequence_number,
-            // It has replaced the table. Or pyiceberg has expired its parent, and then this snapshot before it.
+            // It has replaced the table. Or pyiceberg has expired its parent, and then this snapshot before
+            // it.
             None => metadata.snapshot(self.commit_id).is_some(),
         }
     }

@@ -56,9 +56,9 @@ pub(crate) fn select(metadata: &Metadata, kept_count: usize, now_ms: i64) -> Vec
 /// Deletes the files of the `expired` snapshots that no snapshot of `metadata` has. `table_key` is the
 /// table's directory, outside which nothing is deleted.
 ///
-/// A snapshot gets a manifest by adding it, or from its parent. So if a remaining snapshot has a manifest, then
-/// following its parents leads to the snapshot that has added it, or to one whose parent has expired. Only
-/// the lists of the latter are read.
+/// A snapshot gets a manifest by adding it, or from its parent. So if a remaining snapshot has a manifest,
+/// then following its parents leads to the snapshot that has added it, or to one whose parent has expired.
+/// Only the lists of the latter are read.
 ///
 /// Errors: a list is unreadable, or the store has failed. The files then stay.
 pub(crate) async fn delete_files(

@@ -33,9 +33,13 @@ pub trait Host {
     fn offsets(&self, partitions: Vec<i32>) -> Reply<'_, Vec<Range<Offset>>>;
 
     /// Decodes the first `values` with the schemas that they name: at least one, and no more once the rows
-    /// have `size_max` bytes, or that has taken long. Errors: the registry or the workers are unavailable, which says nothing about
-    /// the values.
+    /// have `size_max` bytes, or that has taken long. Errors: the registry or the workers are unavailable,
+    /// which says nothing about the values.
     fn decode<'a>(&'a self, values: &'a [EncodedValue<'a>], size_max: usize) -> Reply<'a, Vec<Decoded>>;
+
+    /// Returns `true` if the writer may convert records that exceed its memory, until the end of its step.
+    /// Each is copied several times, so only one table of a node should do that at a time.
+    fn admit_large_records(&self) -> bool;
 
     /// Reads an object. Returns `None` if it does not exist. Errors: also if it exceeds `size_max` bytes.
     fn get<'a>(&'a self, key: &'a str, size_max: usize) -> Reply<'a, Option<Bytes>>;

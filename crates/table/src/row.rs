@@ -1,8 +1,8 @@
 //! Typed rows: the form in which a decoder passes a record's value to a table.
 //!
-//! A row has the value of each of its fields. Every value starts with a byte, which is 0 for null and 1 otherwise. The
-//! rest depends on its [`Type`], and is little-endian. Both ends run the same binary, and no row is stored,
-//! so the format has no versions.
+//! A row has the value of each of its fields. Every value starts with a byte, which is 0 for null and 1
+//! otherwise. The rest depends on its [`Type`], and is little-endian. Both ends run the same binary, and no
+//! row is stored, so the format has no versions.
 //!
 //! ```text
 //! boolean                1 byte          string, binary    size (u32), bytes

@@ -163,8 +163,8 @@ impl Rows {
         Ok(Self { evolution, files, day_spec, error_row_count: 0, next_schema_id, bindings, row: Vec::new() })
     }
 
-    /// Adds the columns for all `decoded` values. Each change closes the open files, so that is cheaper before
-    /// the first of their rows than between them.
+    /// Adds the columns for all `decoded` values. Each change closes the open files, so that is cheaper
+    /// before the first of their rows than between them.
     ///
     /// Errors: Parquet's library has failed. All files are then unusable.
     pub fn add_columns(&mut self, decoded: &[Decoded], host: &dyn Host) -> anyhow::Result<()> {
@@ -229,7 +229,8 @@ impl Rows {
         }
     }
 
-    /// Puts a row into `self.row`, and returns its binding. The inner error is the reason why it does not fit.
+    /// Puts a row into `self.row`, and returns its binding. The inner error is the reason why it does not
+    /// fit.
     fn encode(
         &mut self,
         input: Input<'_>,

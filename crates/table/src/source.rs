@@ -79,10 +79,21 @@ impl Source {
         self.cursors[partition] = Cursor { position: Position::at(offset), is_verified: true };
     }
 
-    /// Returns the fetch of a topic that has `partition_count` partitions in this node's metadata.
+    /// Returns `true` if records were read from a partition that a topic with `partition_count` lacks.
+    pub fn has_lost_partitions(&self, partition_count: usize) -> bool {
+        self.cursors.iter().skip(partition_count).any(|cursor| cursor.position.offset > Offset::ZERO)
+    }
+
+    /// Forgets the partitions that the topic lacks.
+    pub fn truncate(&mut self, partition_count: usize) {
+        self.cursors.truncate(partition_count);
+    }
+
+    /// Returns the fetch of a topic that has `partition_count` partitions, and has lost none.
     pub fn next_fetch(&mut self, partition_count: usize) -> Vec<PartitionFetch> {
+        assert!(!self.has_lost_partitions(partition_count));
         let added = Cursor { position: Position::START, is_verified: true };
-        self.cursors.resize(self.cursors.len().max(partition_count), added);
+        self.cursors.resize(partition_count, added);
 
         let mut fetches = Vec::new();
         for (cursor, partition) in self.cursors.iter().zip(0..) {

@@ -5,12 +5,15 @@
 use crate::source::SourceFile;
 
 /// The paths below `crates/` that may parse one.
-const EXCEPTIONS: [&str; 4] = [
+const EXCEPTIONS: [&str; 6] = [
     "security/src/json.rs",
     // Files in the node's own directories.
     "replication/src/quorum/election_state.rs",
     "storage/src/clean_shutdown.rs",
     "storage/src/incarnation.rs",
+    // Files that the simulation itself has written.
+    "sim/src/workload/table/files.rs",
+    "sim/src/workload/table/warehouse.rs",
 ];
 
 /// The texts that precede the type of a parsed value. The last is an extractor of `axum`.

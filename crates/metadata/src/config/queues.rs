@@ -41,8 +41,8 @@ pub const TOPIC_KEYS: [&str; 3] = [CONDITIONAL_APPEND, DELAY_SOURCE, DELAY_TARGE
 /// The group configs that turn a feature on.
 pub const GROUP_KEYS: [&str; 3] = [BACKOFF_MODE, SHARE_EXPIRED, SHARE_ORDERING];
 
-/// Returns `true` if this config turns a queue feature, validation, a mirror or a table on, so that all brokers must
-/// run Ottla.
+/// Returns `true` if this config turns a queue feature, validation, a mirror or a table on, so that all
+/// brokers must run Ottla.
 #[must_use]
 pub fn needs_ottla(kind: ConfigResourceType, key: &str, value: &str) -> bool {
     let def = match kind {

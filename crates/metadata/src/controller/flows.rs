@@ -38,7 +38,8 @@ impl Controller {
             }
         }
 
-        // The user belongs to the flow that the resource has after the change. Without one, any row removes it.
+        // The user belongs to the flow that the resource has after the change. Without one, any row removes
+        // it.
         let with_user = || changes.iter().filter(|change| change.config.has_user);
         let Some(change) = with_user().find(|change| change.other_end().is_some()).or(with_user().next())
         else {

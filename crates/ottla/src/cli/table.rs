@@ -89,7 +89,8 @@ pub struct TableStartOptions {
     /// The columns: those of each value's registered schema, JSON as text, or only bytes [default: schema]
     #[arg(long, value_name = "MODE", value_parser = ["schema", "json", "bytes"])]
     pub mode: Option<String>,
-    /// Time between two commits, from 100ms to 1d; a shorter one gives newer rows, in smaller files [default: 5m]
+    /// Time between two commits, from 100ms to 1d; a shorter one gives newer rows, in smaller files [default:
+    /// 5m]
     #[arg(long, value_name = "DURATION")]
     pub commit_interval: Option<Span>,
     /// Return without waiting for the first commit

@@ -9,7 +9,8 @@ use ottla_table::row::{COLUMN_COUNT_MAX, Field, NESTING_MAX, Primitive, RowWrite
 
 use super::{Fault, PAYLOAD_SIZE_MAX};
 
-/// The microseconds since 1970 of the years 1 to 9999. One time outside them fails whole queries in ClickHouse.
+/// The microseconds since 1970 of the years 1 to 9999. One time outside them fails whole queries in
+/// ClickHouse.
 const TIME_RANGE: Range<i128> = -62_135_596_800_000_000..253_402_300_800_000_000;
 
 /// The converter of the payloads of one schema, or for Protobuf of one message.

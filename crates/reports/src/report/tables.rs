@@ -114,7 +114,8 @@ pub struct ErrorRow {
     /// The record's offset.
     pub offset: i64,
     /// The value of `kafka_error`. It may quote the record, so it is empty unless the requester may read the
-    /// topic. It may name the fields of any schema, so only the user of the table gets the part after a colon.
+    /// topic. It may name the fields of any schema, so only the user of the table gets the part after a
+    /// colon.
     pub reason: String,
     /// The time at which the record was read.
     pub read_at: i64,

@@ -24,7 +24,8 @@ use super::store::Store;
 use super::url::parse_parts;
 use crate::limits::ProcessLimits;
 
-/// Maximum size in bytes of the parts of all uploads. They are slices of files that the tables have in memory.
+/// Maximum size in bytes of the parts of all uploads. They are slices of files that the tables have in
+/// memory.
 const UPLOAD_SIZE_MAX: usize = 256 << 20;
 /// The object with which conditional writes are tested, below the namespace. No topic has such a name.
 const PROBE_NAME: &str = "+conditional-write-test";

@@ -24,11 +24,13 @@ pub(super) struct Conversions {
     turn_count: usize,
     all: Arc<Semaphore>,
     slow: Arc<Semaphore>,
+    /// One permit, for the table that converts large records.
+    large: Arc<Semaphore>,
     /// The places of each user that has a turn, or waits for one.
     by_user: Mutex<BTreeMap<Option<Arc<str>>, Arc<Semaphore>>>,
 }
 
-/// The right to use one CPU, until it is dropped.
+/// The right to use one CPU, or the memory for large records, until it is dropped.
 pub(super) struct Turn {
     _permits: Vec<OwnedSemaphorePermit>,
 }
@@ -37,7 +39,8 @@ impl Conversions {
     pub fn new(cpu_count: usize) -> Self {
         let turn_count = (cpu_count / CPUS_PER_TURN).max(1);
         let all = Arc::new(Semaphore::new(turn_count));
-        Self { turn_count, all, slow: Arc::new(Semaphore::new(1)), by_user: Mutex::default() }
+        let single = || Arc::new(Semaphore::new(1));
+        Self { turn_count, all, slow: single(), large: single(), by_user: Mutex::default() }
     }
 
     pub async fn take(&self, queue: Queue) -> Turn {
@@ -51,6 +54,11 @@ impl Conversions {
             permits.push(semaphore.acquire_owned().await.expect("the semaphore is never closed"));
         }
         Turn { _permits: permits }
+    }
+
+    /// Returns the right to convert large records, unless another table has it.
+    pub fn try_take_large(&self) -> Option<Turn> {
+        Some(Turn { _permits: vec![Arc::clone(&self.large).try_acquire_owned().ok()?] })
     }
 
     fn places_of(&self, user: Option<Arc<str>>) -> Arc<Semaphore> {

@@ -44,6 +44,8 @@ const WORKERS_TENANT: &str = "all tables";
 pub(super) struct TableHost<'a> {
     setup: &'a Setup,
     turn: RefCell<Option<Turn>>,
+    /// The right to convert large records, which lasts until the end of a step.
+    large_turn: RefCell<Option<Turn>>,
     /// `true` if the last values were slow to decode.
     is_slow: Cell<bool>,
     /// Bytes that were written, and not charged yet.
@@ -84,6 +86,7 @@ impl<'a> TableHost<'a> {
         Ok(Self {
             setup,
             turn: RefCell::default(),
+            large_turn: RefCell::default(),
             is_slow: Cell::new(false),
             written_size: Cell::new(0),
             connection: RefCell::default(),
@@ -104,6 +107,7 @@ impl<'a> TableHost<'a> {
     pub fn perform<T>(&self, future: impl Future<Output = T>) -> T {
         let output = future.now_or_never().expect("the effects are complete when they return");
         self.turn.take();
+        self.large_turn.take();
         output
     }
 
@@ -274,6 +278,12 @@ impl Host for TableHost<'_> {
         Box::pin(ready(self.decode_values(values, size_max)))
     }
 
+    fn admit_large_records(&self) -> bool {
+        let mut turn = self.large_turn.borrow_mut();
+        *turn = turn.take().or_else(|| self.setup.conversions.try_take_large());
+        turn.is_some()
+    }
+
     fn get<'b>(&'b self, key: &'b str, size_max: usize) -> Reply<'b, Option<Bytes>> {
         self.reply(|| self.setup.access.get(key, size_max))
     }
@@ -301,7 +311,8 @@ impl Host for TableHost<'_> {
     }
 }
 
-/// Returns the offsets that a consumer with `isolation` can read in each partition. Errors: one is unavailable.
+/// Returns the offsets that a consumer with `isolation` can read in each partition. Errors: one is
+/// unavailable.
 pub(super) async fn offsets(
     client: &Client,
     topic: &Arc<str>,

@@ -220,7 +220,8 @@ fn stop_report(Stop { commit_id, cause, reason, options }: Stop, config: &TopicC
 mod tests {
     use super::*;
 
-    /// Returns `true` if a table that lacks 50 of 100 records, each of 10 bytes and a day old, gets a warning.
+    /// Returns `true` if a table that lacks 50 of 100 records, each of 10 bytes and a day old, gets a
+    /// warning.
     fn is_at_risk(retention_ms: i64, retention_bytes: i64, waiting_ms: u64, is_stuck: bool) -> bool {
         let config = TopicConfig { retention_ms, retention_bytes, ..TopicConfig::default() };
         let oldest_pending_at = Some(Timestamp(0));

@@ -74,8 +74,8 @@ impl ParquetFile {
             let mut writer = get_column_writer(column, Arc::clone(&self.layout.properties), pages);
             write_leaf(&mut writer, *leaf, std::mem::take(buffer))?;
 
-            // The library cannot shorten a maximum that starts with bytes of 0xFF. It would keep the whole value
-            // in memory and in the footer, for each row group.
+            // The library cannot shorten a maximum that starts with bytes of 0xFF. It would keep the whole
+            // value in memory and in the footer, for each row group.
             let mut closed = writer.close()?;
             let maximum = closed.metadata.statistics().and_then(Statistics::max_bytes_opt);
             if maximum.is_some_and(|maximum| maximum.len() > BOUND_SIZE_MAX) {

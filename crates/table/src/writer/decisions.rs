@@ -49,6 +49,18 @@ pub(super) fn missing(location: &str) -> Decision {
     Decision { cause: StopCause::Missing, reason, options }
 }
 
+pub(super) fn lost_partitions(partition_count: usize) -> Decision {
+    let reason =
+        format!("the table has rows of partition {partition_count} or a later one, which the topic has lost");
+    let options = vec![
+        reread(
+            "all rows stay, and other truncated partitions are read again, so an offset can have two rows",
+        ),
+        skip("all rows stay, and other truncated partitions continue at the table's offsets"),
+    ];
+    Decision { cause: StopCause::Truncated, reason, options }
+}
+
 pub(super) fn other_topic(checkpoint: &Checkpoint, topic: &Topic) -> Decision {
     let reason = if checkpoint.cluster_id == topic.cluster_id {
         format!(

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use ottla_metadata::config::tables::{StopCause, TableMode};
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::record::reader::{ReadError, RecordReader, StoredRecord};
@@ -13,7 +13,7 @@ use ottla_protocol::record::records::RecordHeaders;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
 
-use super::decisions::BrokenLog;
+use super::decisions::{self, BrokenLog};
 use super::status::{ErrorRow, Status};
 use super::{Interruption, Settings};
 use crate::checkpoint::Position;
@@ -28,6 +28,8 @@ const FETCH_SIZE_MIN: usize = 256 << 10;
 const FETCH_SIZE_MAX: usize = 8 << 20;
 /// Time after which a step leaves the rest of its fetch to the next one, so that settings and commits apply.
 const STEP_TIME_MAX: Duration = Duration::from_secs(5);
+/// Size in bytes above which a record is not covered by the memory of its table.
+const LARGE_RECORD_SIZE: usize = 2 << 20;
 /// Number of data files at which a commit is due, which bounds the size of a manifest.
 const FILE_COUNT_MAX: usize = 500;
 
@@ -96,6 +98,10 @@ impl Run {
     /// Fetches once, and adds the rows. Returns `true` if any partition has moved, or was verified.
     pub async fn read(&mut self, reading: &mut Reading<'_>) -> Result<bool, Interruption> {
         let Reading { host, settings, .. } = *reading;
+        if self.source.has_lost_partitions(settings.partition_count) {
+            return self.handle_lost_partitions(settings).map(|()| true);
+        }
+
         let size_max = (settings.memory / 16).clamp(FETCH_SIZE_MIN, FETCH_SIZE_MAX);
         let fetches = self.source.next_fetch(settings.partition_count);
         let fetch_count = fetches.len();
@@ -153,6 +159,19 @@ impl Run {
             Some(error) => Err(Interruption::Degraded { error, has_moved }),
             None => Ok(has_moved),
         }
+    }
+
+    fn handle_lost_partitions(&mut self, settings: &Settings) -> Result<(), Interruption> {
+        if self.has_progress() {
+            self.is_commit_due = true;
+            return Ok(());
+        }
+
+        decisions::lost_partitions(settings.partition_count)
+            .choice(self.base.checkpoint.commit_id, settings)?;
+        self.source.truncate(settings.partition_count);
+        self.resume(StopCause::Truncated);
+        Ok(())
     }
 
     async fn handle_breaks(
@@ -261,6 +280,15 @@ impl Run {
                     match record {
                         // As for a consumer, a record whose offset does not ascend is invisible.
                         Ok(record) if !(next_offset..end).contains(&record.offset) => {}
+                        Ok(record)
+                            if record_size(&record) > LARGE_RECORD_SIZE
+                                && !reading.host.admit_large_records() =>
+                        {
+                            self.flush(chunk, reading).await?;
+                            return Err(
+                                anyhow!("waiting for other tables to convert their large records").into()
+                            );
+                        }
                         Ok(record) => {
                             next_offset = record.offset.next();
                             chunk.push(partition, position_within(&batch.header, next_offset), &record, None);
@@ -360,4 +388,11 @@ impl Run {
         }
         Ok(())
     }
+}
+
+/// Returns the approximate size of a record in bytes.
+fn record_size(record: &StoredRecord<'_>) -> usize {
+    let size = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+    let headers = record.headers.map(|header| 2 + header.key.len() + size(header.value));
+    size(record.key) + size(record.value) + headers.sum::<usize>()
 }

@@ -121,8 +121,8 @@ impl Writer {
     ) -> anyhow::Result<Option<Vec<Position>>> {
         let ancestors = metadata.ancestors();
         let Some(snapshot) = ancestors.iter().find(|snapshot| is_own(snapshot)) else {
-            // Unless some ancestors have expired, Ottla has added no row to this history. A missing parent does
-            // not prove that, because pyiceberg removes the id of one that has expired.
+            // Unless some ancestors have expired, Ottla has added no row to this history. A missing parent
+            // does not prove that, because pyiceberg removes the id of one that has expired.
             let is_complete = ancestors.last().is_none_or(|oldest| oldest.sequence_number == 1);
             return if is_complete { log_starts(settings, host).await.map(Some) } else { Ok(None) };
         };

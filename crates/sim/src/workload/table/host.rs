@@ -186,6 +186,10 @@ impl ottla_table::Host for Host {
         unreachable!("no writer has the mode `schema`")
     }
 
+    fn admit_large_records(&self) -> bool {
+        true
+    }
+
     fn get<'a>(&'a self, key: &'a str, _: usize) -> Reply<'a, Option<Bytes>> {
         let key = key.to_owned();
         Box::pin(self.request(format!("get {key}"), 1, move |warehouse, _| warehouse.get(&key)))
