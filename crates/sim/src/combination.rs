@@ -1,6 +1,6 @@
 //! The combination of features that a seed draws. Each feature is drawn independently of the others, so every
-//! pair meets within a few hundred seeds. The kernel draws tiered storage, the authorizer and the Iceberg table
-//! in every run.
+//! pair meets within a few hundred seeds. The kernel draws tiered storage, the authorizer and the Iceberg
+//! table in every run.
 
 use crate::parts::Clients;
 use crate::random::Random;

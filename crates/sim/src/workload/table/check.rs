@@ -165,8 +165,8 @@ impl Checker {
             return Err(Violation { rule: "every committed record is a row", detail: format!("{record:?}") });
         }
 
-        // A record that has expired is unknown if its producer did not learn its offset or its outcome. Its row
-        // must still agree with all that the clients have learned.
+        // A record that has expired is unknown if its producer did not learn its offset or its outcome. Its
+        // row must still agree with all that the clients have learned.
         for row in rows.difference(&records) {
             let partition = (topic.to_owned(), row.partition);
             if row.offset >= history.audited_start(&partition) {
