@@ -17,11 +17,11 @@ mod host;
 mod operator;
 mod warehouse;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use ottla_metadata::config::tables::{Resume, TableMode};
+use ottla_metadata::config::tables::{Resume, TableMemo, TableMode};
 use ottla_protocol::record::reader::RecordReader;
 use ottla_protocol::types::TopicId;
 use ottla_table::{BATCH_SIZE_MAX, RestCatalog, Settings, Topic, Writer};
@@ -48,6 +48,8 @@ pub struct Table {
     warehouse: RefCell<Warehouse>,
     /// `ottla.iceberg.resume`.
     resume: RefCell<Resume>,
+    /// `ottla.iceberg.memo`, as the last writer to end a step has stored it.
+    memo: Cell<Option<TableMemo>>,
     /// Share of the effects that fail, in thousandths.
     fault_permille: u64,
     /// The writer that has ended last, for the audit.
@@ -62,6 +64,7 @@ pub fn start(context: &ClientContext) {
         topic,
         warehouse: RefCell::new(Warehouse::new(topic, sim.chance(400))),
         resume: RefCell::default(),
+        memo: Cell::new(None),
         fault_permille: [2, 10, 30][sim.index(3)],
         last_writer: RefCell::default(),
     });
@@ -192,6 +195,7 @@ fn choose_settings(sim: &Kernel) -> Settings {
         commit_interval: Duration::from_millis([500, 1_000, 3_000][sim.index(3)]),
         snapshot_count: [2, 3, 6][sim.index(3)],
         resume: Resume::default(),
+        memo: None,
         partition_count: PARTITION_COUNT as usize,
         // With little memory, files are written before their commit begins.
         memory: if sim.chance(200) { 16 << 10 } else { 64 << 20 },
@@ -203,8 +207,12 @@ fn choose_settings(sim: &Kernel) -> Settings {
 async fn step(writer: &mut Writer, settings: &Settings, host: &Host) {
     let sim = &host.context.sim;
     let resume = host.table.resume.borrow().clone();
-    let wait = writer.step(&Settings { resume, ..settings.clone() }, host).await;
+    let memo = host.table.memo.get();
+    let wait = writer.step(&Settings { resume, memo, ..settings.clone() }, host).await;
 
+    if let Some(memo) = writer.status().memo {
+        host.table.memo.set(Some(memo));
+    }
     if let Some((_, error)) = &writer.status().failure {
         sim.log(|| format!("{} has failed: {error}", host.name));
     }

@@ -27,7 +27,7 @@ pub async fn resume(context: &ClientContext, table: &Table, stop: &Stop) {
         // Only a single node serves records that it can lose (docs/decisions/0003).
         StopCause::Truncated => sim.nodes() == 1 && has_lost_records(context, table, commit_id).await,
         StopCause::Gap => table.warehouse.borrow().checker.has_gap(commit_id),
-        StopCause::OtherTopic => false,
+        StopCause::OtherTopic | StopCause::Missing => false,
     };
     if !has_cause {
         return context.history().fail("a table stops only with a cause", format!("{stop:?}"));
