@@ -29,6 +29,12 @@ const SUITES: &[Suite] = &[
         "hostile schemas, payloads, headers and queue configs on a node with 1 GiB",
         &["pytest compat/ottla_compat/isolation -m compat"],
     ),
+    Suite::new(
+        "tables",
+        15,
+        "Iceberg tables, read by pyiceberg; exactly once under kills, pauses and lost commits",
+        &["pytest compat/ottla_compat/tables -m compat"],
+    ),
     Suite::new("share", 15, "share groups", &["pytest compat/ottla_compat/share -m compat"]),
     Suite::new(
         "groups",

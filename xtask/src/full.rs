@@ -173,6 +173,11 @@ pub const SUITES: &[Suite] = &[
         "2,000 Protobuf and 2,000 Avro schemas in other parsers, and 10,000 Avro verdicts",
         &["pytest compat/ottla_compat/schemas -m full"],
     ),
+    long(
+        "tables",
+        "Iceberg tables in Spark, ClickHouse and DuckDB; 1,500 generated schemas; exactly once under faults",
+        &["pytest compat/ottla_compat/tables -m full"],
+    ),
     long("acls", "ACL requests in mixed clusters", &["pytest compat/ottla_compat/acls -m full"]),
     long(
         "security",

@@ -1,0 +1,99 @@
+"""A table stops if it or its topic has gone back in time, and continues as the operator decides."""
+
+import shutil
+
+import pytest
+
+from ottla_compat.tables.node import Node, Record
+
+pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
+
+
+def append(node, topic, *values):
+    for value in values:
+        node.append(topic, [Record(value.encode())])
+
+
+def table_contents(node, topic):
+    """Returns the offset and the value of each row."""
+    return sorted((row["kafka_offset"], row["kafka_value"].decode()) for row in node.lake.rows(topic))
+
+
+def check_stop(node, topic, cause, contents):
+    stop = node.wait_for_state(topic, "stopped")["stop"]
+    assert stop["cause"] == cause
+    assert table_contents(node, topic) == contents
+
+
+@pytest.mark.parametrize(
+    ("choice", "resumed"),
+    [("reread", [(0, "kept"), (1, "undone"), (2, "new")]), ("skip", [(0, "kept"), (2, "new")])],
+    ids=["reread", "skip"],
+)
+def test_rollback_stops_the_table(choice, resumed, node_of):
+    node = node_of("catalog-directory")
+    topic = f"rollback-{choice}"
+    node.create_table(topic, "bytes")
+
+    append(node, topic, "kept")
+    node.wait_for_rows(topic, 1)
+    snapshot_id = node.lake.load(topic).current_snapshot().snapshot_id
+    append(node, topic, "undone")
+    node.wait_for_rows(topic, 2)
+
+    node.lake.load(topic).manage_snapshots().rollback_to_snapshot(snapshot_id).commit()
+    append(node, topic, "new")
+    check_stop(node, topic, "rolled-back", [(0, "kept")])
+
+    node.run("table", "resume", topic, f"--{choice}")
+    node.wait_for_rows(topic, len(resumed))
+    assert table_contents(node, topic) == resumed
+
+    # The decision stays in the topic's config, but must not apply to the next rollback.
+    node.lake.load(topic).manage_snapshots().rollback_to_snapshot(snapshot_id).commit()
+    append(node, topic, "newer")
+    check_stop(node, topic, "rolled-back", [(0, "kept")])
+
+
+def test_older_copy_of_the_data_stops_the_table(new_lake, work_dir):
+    # One log stays shorter than its table. The others grow beyond it before their tables start again.
+    topics = ["shorter", "regrown-reread", "regrown-skip"]
+    before = [(0, "kept"), (1, "lost"), (2, "lost")]
+
+    with Node(work_dir, new_lake("directory")) as node:
+        for topic in topics:
+            node.create_table(topic, "bytes")
+            append(node, topic, "kept")
+            node.wait_for_rows(topic, 1)
+            node.run("table", "stop", topic)
+
+        node.stop()
+        shutil.copytree(node.data, f"{work_dir}/backup")
+        node.start()
+
+        for topic in topics:
+            node.run("table", "start", topic, "--mode=bytes")
+            append(node, topic, "lost", "lost")
+            node.wait_for_rows(topic, len(before))
+
+        node.stop()
+        shutil.rmtree(node.data)
+        shutil.move(f"{work_dir}/backup", node.data)
+        node.start()
+
+        for topic in topics:
+            if topic != "shorter":
+                append(node, topic, "new", "new", "new")
+            node.run("topic", "alter", topic, "--set=ottla.iceberg.mode=bytes")
+            check_stop(node, topic, "truncated", before)
+
+        node.run("table", "resume", "regrown-skip", "--skip")
+        node.wait_for_rows("regrown-skip", len(before) + 1)
+        assert table_contents(node, "regrown-skip") == [*before, (3, "new")]
+
+        # Rereading may repeat a row, but must not miss one.
+        node.run("table", "resume", "regrown-reread", "--reread")
+        node.until(
+            lambda: (3, "new") in table_contents(node, "regrown-reread"), "the table has the last record"
+        )
+        assert set(table_contents(node, "regrown-reread")) == {*before, (1, "new"), (2, "new"), (3, "new")}
