@@ -175,8 +175,13 @@ pub const SUITES: &[Suite] = &[
     ),
     long(
         "tables",
-        "Iceberg tables in Spark, ClickHouse and DuckDB; 1,500 generated schemas; exactly once under faults",
-        &["pytest compat/ottla_compat/tables -m full"],
+        "Iceberg tables in Spark, ClickHouse and DuckDB; exactly once under faults and Spark's compaction",
+        &["pytest compat/ottla_compat/tables -m full --ignore=compat/ottla_compat/tables/test_generated.py"],
+    ),
+    long(
+        "table-schemas",
+        "Iceberg tables of 500 generated schemas of each format, against Confluent's deserializers",
+        &["pytest compat/ottla_compat/tables -m full -k test_generated"],
     ),
     long("acls", "ACL requests in mixed clusters", &["pytest compat/ottla_compat/acls -m full"]),
     long(

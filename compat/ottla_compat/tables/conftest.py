@@ -8,10 +8,8 @@ import tempfile
 import pytest
 
 from ottla_compat.tables import servers
-from ottla_compat.tables.lake import Lake
+from ottla_compat.tables.lake import LAKE_KINDS, Lake
 from ottla_compat.tables.node import Node
-
-LAKE_KINDS = ["directory", "s3", "catalog-directory", "catalog-s3"]
 
 
 @pytest.fixture(scope="package")

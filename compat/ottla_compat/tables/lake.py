@@ -11,6 +11,8 @@ from pyiceberg.table import StaticTable
 
 from ottla_compat.tables import servers
 
+LAKE_KINDS = ["directory", "s3", "catalog-directory", "catalog-s3"]
+
 _serials = itertools.count(1)
 
 

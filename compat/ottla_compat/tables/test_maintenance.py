@@ -2,6 +2,7 @@
 
 import pytest
 
+from ottla_compat.tables.lake import LAKE_KINDS
 from ottla_compat.tables.manifests import check_statistics
 from ottla_compat.tables.node import Record
 from ottla_compat.tiers import compat_tier, full_tier
@@ -13,8 +14,16 @@ SNAPSHOT_COUNT = 4
 MERGED_COUNT = 10
 
 
-@pytest.mark.parametrize("commit_count", [compat_tier(26), full_tier(230)])
-def test_manifests_are_merged_and_snapshots_expire(commit_count, node):
+@pytest.mark.parametrize(
+    ("lake_kind", "commit_count"),
+    [
+        compat_tier("s3", 26),
+        compat_tier("catalog-directory", 26),
+        *(full_tier(kind, 230) for kind in LAKE_KINDS),
+    ],
+)
+def test_manifests_are_merged_and_snapshots_expire(lake_kind, commit_count, node_of):
+    node = node_of(lake_kind)
     topic = f"aging-{commit_count}"
     configs = {"ottla.iceberg.snapshot.count": str(SNAPSHOT_COUNT), "ottla.iceberg.commit.interval.ms": "100"}
     node.create_table(topic, "bytes", configs=configs)

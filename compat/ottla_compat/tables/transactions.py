@@ -5,6 +5,7 @@ import concurrent.futures
 import itertools
 import random
 import threading
+import time
 
 import confluent_kafka
 
@@ -13,6 +14,7 @@ from ottla_compat.tables.node import TIMEOUT_S, committed_records, until
 PARTITION_COUNT = 3
 ABORTED_SHARE = 0.3
 PAUSE_S = 0.03
+SLOW_TRANSACTION_S = 3
 
 
 class Transactions:
@@ -79,6 +81,7 @@ class Transactions:
 
         serials = itertools.count()
         while not self._stopping.wait(PAUSE_S):
+            began = time.monotonic()
             values = [b"%d" % next(serials) for _ in range(self._random.randint(1, 12))]
             producer.begin_transaction()
             for value in values:
@@ -88,6 +91,10 @@ class Transactions:
             producer.flush(TIMEOUT_S)
             is_committed = self._end(producer, wants_commit=self._random.random() >= ABORTED_SHARE)
             (self._committed if is_committed else self._aborted).update(values)
+
+            # The table cannot grow meanwhile, which explains a slow step of the test.
+            if (duration_s := time.monotonic() - began) > SLOW_TRANSACTION_S:
+                print(f"a transaction has taken {duration_s:.1f} s", flush=True)
 
     def _end(self, producer, wants_commit):
         """Ends the transaction. Returns `True` if it was committed."""
