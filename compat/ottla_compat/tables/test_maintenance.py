@@ -47,11 +47,16 @@ def test_manifests_are_merged_and_snapshots_expire(lake_kind, commit_count, node
     # The writer deletes files after its commit.
     used = used_files(node.lake, topic)
     node.until(lambda: node.status(topic)["commit_count"] >= commit_count, "the last commit has ended")
-    assert set(node.lake.file_sizes(topic)) == used
+    assert without_scheme(node.lake.file_sizes(topic)) == without_scheme(used)
+
+
+def without_scheme(locations):
+    """The catalog names its local metadata files by their paths, and not by URLs."""
+    return {location.removeprefix("file://") for location in locations}
 
 
 def used_files(lake, topic):
-    """Returns the URLs of all files that the table's metadata names."""
+    """Returns the locations of all files that the table's metadata names."""
     table = lake.load(topic)
     used = {table.metadata_location, *(entry.metadata_file for entry in table.metadata.metadata_log)}
     if not lake.catalog:

@@ -83,7 +83,8 @@ def test_mode_schema_gives_all_types_and_evolves(node):
     check_statistics(node.lake, "types")
 
 
-def test_value_that_does_not_decode_keeps_its_bytes_and_the_reason(node):
+def test_value_that_does_not_decode_keeps_its_bytes_and_the_reason(node_of):
+    node = node_of("catalog-directory")
     node.create_table("errors", "schema")
     series = Series(node, node.registry(), "errors")
     series.write(EVENT, [{"number": 1, "name": "before"}])
@@ -136,7 +137,8 @@ def test_wild_timestamps_give_a_bounded_number_of_files(node):
     assert node.lake.rows("wild", row_filter=IsNull("kafka_timestamp")) == without_time
 
 
-def test_compressed_batches_and_added_partitions_are_read(node):
+def test_compressed_batches_and_added_partitions_are_read(node_of):
+    node = node_of("s3")
     node.create_table("codecs", "bytes")
     written = node.append("codecs", [Record(b"before")])
     node.wait_for_rows("codecs", len(written))
