@@ -3,7 +3,7 @@
 import pytest
 
 from ottla_compat.tables import columns, samples
-from ottla_compat.tables.engines import ClickHouse, DuckDb, Spark
+from ottla_compat.tables.engines import ClickHouse, DuckDb, EngineError, Spark
 from ottla_compat.tables.node import NO_TIMESTAMP, Record
 from ottla_compat.tables.transactions import PARTITION_COUNT, Transactions
 
@@ -11,6 +11,7 @@ pytestmark = [pytest.mark.full, pytest.mark.ottla_only]
 
 DAY_MS = 86_400_000
 MAINTENANCE_ROUND_COUNT = 3
+REWRITE_ATTEMPT_COUNT = 5
 
 
 @pytest.mark.parametrize("engine_class", [Spark, ClickHouse, DuckDb], ids=["spark", "clickhouse", "duckdb"])
@@ -71,8 +72,7 @@ def test_each_record_has_one_row_while_spark_maintains_the_table(lake_kind, node
             assert result["rewritten_data_files_count"] >= 3
 
             wait_for_commits(2)
-            (result,) = spark.query(f"CALL lake.system.rewrite_manifests('{name}')")
-            assert result["rewritten_manifests_count"] >= 2
+            assert rewrite_manifests(spark, name) >= 2
 
             wait_for_commits(1)
             all_but_one = "older_than => TIMESTAMP '2999-01-01 00:00:00', retain_last => 1"
@@ -86,3 +86,16 @@ def test_each_record_has_one_row_while_spark_maintains_the_table(lake_kind, node
 
         transactions.finish(lake, [node])
         assert offsets(spark.rows(topic)) == offsets(lake.rows(topic))
+
+
+def rewrite_manifests(spark, name):
+    """Runs Spark's procedure until it commits. Returns the number of manifests that it has replaced."""
+    for _ in range(REWRITE_ATTEMPT_COUNT):
+        try:
+            (result,) = spark.query(f"CALL lake.system.rewrite_manifests('{name}')")
+            return result["rewritten_manifests_count"]
+        except EngineError as error:
+            # Iceberg refuses the commit if the writer has merged one of those manifests meanwhile.
+            if "could not be found in the latest snapshot" not in str(error):
+                raise
+    raise AssertionError("every attempt has conflicted with a merge of manifests")
