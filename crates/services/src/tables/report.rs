@@ -54,7 +54,7 @@ pub(super) fn of_table(name: &str, led: &mut Led, now: Now) -> TableReport {
 
     TableReport {
         topic: name.to_owned(),
-        mode: led.config.table_mode.name().to_owned(),
+        mode: led.config.iceberg_mode.name().to_owned(),
         contents: status.contents.as_ref().map(contents_report),
         lag,
         pending_row_count: status.pending_row_count,
@@ -207,7 +207,7 @@ fn stop_report(Stop { commit_id, cause, reason, options }: Stop, config: &TopicC
             ResumeChoice::Skip => "--skip".to_owned(),
         },
         effect: option.effect,
-        config_value: config.table_resume.with(commit_id, cause, option.choice).to_string(),
+        config_value: config.iceberg_resume.with(commit_id, cause, option.choice).to_string(),
     };
     TableStop {
         cause: cause.name().to_owned(),

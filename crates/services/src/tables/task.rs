@@ -201,7 +201,7 @@ fn read_configs(setup: &Setup, image: &MetadataImage) -> Option<Configs> {
 
     // No config of a table has a default among the broker's dynamic configs.
     let config = EffectiveTopicConfig::of_topic(name, image, &sources.config).topic;
-    if config.table_mode == TableMode::Off {
+    if config.iceberg_mode == TableMode::Off {
         return None;
     }
 
@@ -217,11 +217,11 @@ fn read_configs(setup: &Setup, image: &MetadataImage) -> Option<Configs> {
     });
 
     let settings = Settings {
-        mode: config.table_mode,
-        commit_interval: Duration::from_millis(config.table_commit_interval_ms.unsigned_abs()),
-        snapshot_count: config.table_snapshot_count.unsigned_abs() as usize,
-        resume: config.table_resume,
-        memo: TableMemo::parse(&config.table_memo),
+        mode: config.iceberg_mode,
+        commit_interval: Duration::from_millis(config.iceberg_commit_interval_ms.unsigned_abs()),
+        snapshot_count: config.iceberg_snapshot_count.unsigned_abs() as usize,
+        resume: config.iceberg_resume,
+        memo: TableMemo::parse(&config.iceberg_memo),
         partition_count: topic.partitions.len(),
         memory: 0,
         is_throttled: false,
