@@ -97,3 +97,62 @@ def test_older_copy_of_the_data_stops_the_table(new_lake, work_dir):
             lambda: (3, "new") in table_contents(node, "regrown-reread"), "the table has the last record"
         )
         assert set(table_contents(node, "regrown-reread")) == {*before, (1, "new"), (2, "new"), (3, "new")}
+
+
+def test_missing_table_is_created_again_only_on_request(new_lake, work_dir):
+    with Node(work_dir, new_lake("directory")) as node:
+        node.create_table("lost", "json")
+        append(node, "lost", "1")
+        node.wait_for_rows("lost", 1)
+
+        # Only the topic's memo tells the next writer of the table, and of its mode.
+        node.run("table", "stop", "lost")
+        node.stop()
+        shutil.rmtree(node.lake.location("lost").removeprefix("file://"))
+        node.start()
+        node.run("topic", "alter", "lost", "--set=ottla.iceberg.mode=json")
+
+        assert node.wait_for_state("lost", "stopped")["stop"]["cause"] == "missing"
+        assert node.lake.row_count("lost") == 0
+        node.run("table", "resume", "lost", "--reread")
+        node.wait_for_rows("lost", 1)
+
+        node.run("table", "stop", "lost")
+        node.run("table", "start", "lost")
+        assert node.status("lost")["mode"] == "json"
+
+
+def test_stop_after_a_backup_outlasts_its_evidence(new_lake, work_dir):
+    with Node(work_dir, new_lake("directory")) as node:
+        for topic in ("emptied", "shrunk"):
+            node.create_table(topic, "bytes")
+
+        node.stop()
+        shutil.copytree(node.data, f"{work_dir}/backup")
+        node.start()
+
+        append(node, "emptied", "lost", "lost")
+        node.run("topic", "alter", "shrunk", "--partitions=2")
+        node.append("shrunk", [Record(b"lost")], partition=1)
+        node.wait_for_rows("emptied", 2)
+        node.wait_for_rows("shrunk", 1)
+
+        node.stop()
+        shutil.rmtree(node.data)
+        shutil.move(f"{work_dir}/backup", node.data)
+        node.start()
+
+        check_stop(node, "shrunk", "truncated", [(0, "lost")])
+        node.run("table", "resume", "shrunk", "--skip")
+        node.wait_for_state("shrunk", "running")
+
+        # The log then starts exactly at the table's position, so no batch is left to compare.
+        check_stop(node, "emptied", "truncated", [(0, "lost"), (1, "lost")])
+        node.run("table", "stop", "emptied")
+        append(node, "emptied", "new", "new", "new")
+        node.run("topic", "delete-records", "emptied:0", "--before-offset=2", "--yes")
+
+        node.stop()
+        node.start()
+        node.run("topic", "alter", "emptied", "--set=ottla.iceberg.mode=bytes")
+        check_stop(node, "emptied", "truncated", [(0, "lost"), (1, "lost")])
