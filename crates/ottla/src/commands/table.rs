@@ -11,7 +11,7 @@ use ottla_metadata::config::tables::{COMMIT_INTERVAL_MS, MEMO, MODE, RESUME, Tab
 use ottla_registry::Registry;
 use ottla_registry::framing::Part;
 use ottla_reports::Cluster;
-use ottla_reports::format::{count, optional, plural};
+use ottla_reports::format::{count, plural};
 use ottla_reports::report::TableStop;
 use ottla_reports::tables::{self, State, Table, Tables};
 use serde_json::json;
@@ -260,12 +260,7 @@ impl Commands {
             if let Some(table) = table
                 && started.elapsed() >= QUIET_WAIT
             {
-                print_notice(&format!(
-                    "the table is {}, and has read {} with a lag of {}",
-                    table.state.name(),
-                    plural(table.report.pending_row_count, "row"),
-                    optional(table.report.lag, count)
-                ));
+                print_notice(&progress(table));
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -285,6 +280,17 @@ impl Commands {
 
         table.ok_or_else(|| no_table(topic))?;
         Ok(exit_code(tables))
+    }
+}
+
+/// Returns the line that a wait prints, such as `the table is running, and has read 5 rows; its lag is 20`.
+fn progress(table: &Table) -> String {
+    let state = table.state.name();
+    let rows = plural(table.report.pending_row_count, "row");
+
+    match table.report.lag {
+        Some(lag) => format!("the table is {state}, and has read {rows}; its lag is {}", count(lag)),
+        None => format!("the table is {state}, and has read {rows}"),
     }
 }
 
