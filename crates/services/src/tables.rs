@@ -60,6 +60,8 @@ pub trait WarehouseAccess: Send + Sync {
     fn report(&self) -> WarehouseReport;
     /// Reads an object, if it exists.
     fn get(&self, key: &str, size_max: usize) -> anyhow::Result<Option<Bytes>>;
+    /// Returns `true` if an object exists.
+    fn exists(&self, key: &str) -> anyhow::Result<bool>;
     /// Writes an object.
     fn put(&self, key: &str, bytes: Bytes) -> anyhow::Result<()>;
     /// Writes an object, unless it exists.

@@ -72,6 +72,8 @@ pub(crate) enum Outcome {
     Committed(Box<Table>),
     /// The table has changed, so that the files can no longer be added. It may have them already.
     Superseded,
+    /// The warehouse has lost the file with this key, so the commit would make the table unreadable.
+    FileMissing(String),
 }
 
 /// The effects and the settings of an attempt.
@@ -117,8 +119,37 @@ impl Commit {
         }
 
         let (_, change) = self.sent.as_ref().expect("the change was prepared");
+        if let Some(key) = self.find_missing_file(change, environment).await? {
+            return Ok(Outcome::FileMissing(key));
+        }
+
         let table = environment.catalog.commit(&table, change, host).await?;
         Ok(self.finish(table, base, environment).await)
+    }
+
+    /// Returns the key of a file that was written for `change`, and no longer exists.
+    ///
+    /// A catalog does not check that. For example, its login may have failed for days, while another engine
+    /// has deleted the files as orphans. Or they were written to a mount point while its mount was absent.
+    async fn find_missing_file(
+        &self,
+        change: &Change,
+        environment: &Environment<'_>,
+    ) -> anyhow::Result<Option<String>> {
+        let Environment { host, warehouse, .. } = *environment;
+
+        let mut keys: Vec<_> = self.contents.files.iter().map(|file| file.key.clone()).collect();
+        for manifest in self.added.iter().flatten() {
+            keys.push(warehouse.key_of(&manifest.url)?);
+        }
+        keys.push(warehouse.key_of(&change.snapshot.manifest_list)?);
+
+        for key in keys {
+            if !host.exists(&key).await.context("cannot check the files of a commit")? {
+                return Ok(Some(key));
+            }
+        }
+        Ok(None)
     }
 
     async fn finish(&self, table: Table, base: &Base, environment: &Environment<'_>) -> Outcome {

@@ -44,6 +44,9 @@ pub trait Host {
     /// Reads an object. Returns `None` if it does not exist. Errors: also if it exceeds `size_max` bytes.
     fn get<'a>(&'a self, key: &'a str, size_max: usize) -> Reply<'a, Option<Bytes>>;
 
+    /// Returns `true` if an object exists. It must not be an empty one.
+    fn exists<'a>(&'a self, key: &'a str) -> Reply<'a, bool>;
+
     /// Writes an object atomically and durably.
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> Reply<'a, ()>;
 

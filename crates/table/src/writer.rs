@@ -16,6 +16,7 @@ pub(crate) mod status;
 
 use std::time::Duration;
 
+use anyhow::anyhow;
 use ottla_metadata::config::tables::{Resume, StopCause, TableMemo, TableMode};
 use ottla_protocol::backoff::ExponentialBackoff;
 use ottla_protocol::planted::{Bug, has_bug};
@@ -274,8 +275,13 @@ impl Writer {
         let snapshot_count = settings.snapshot_count;
         let mut environment =
             Environment { host, catalog: &mut self.catalog, warehouse: &self.warehouse, snapshot_count };
-        let Outcome::Committed(table) = commit.attempt(&run.base, &mut environment).await? else {
-            return Err(Interruption::Obsolete);
+        let table = match commit.attempt(&run.base, &mut environment).await? {
+            Outcome::Committed(table) => table,
+            Outcome::Superseded => return Err(Interruption::Obsolete),
+            Outcome::FileMissing(key) => {
+                let error = anyhow!("{key} has vanished before its commit, so its records are read again");
+                return Err(Interruption::Broken(error));
+            }
         };
 
         let run = self.run.take().expect("the run was committed");

@@ -243,6 +243,14 @@ impl WarehouseAccess for NodeWarehouse {
         }
     }
 
+    fn exists(&self, key: &str) -> anyhow::Result<bool> {
+        match self.store()?.get(&self.full_key(key), Some(0..1)) {
+            Ok(_) => Ok(true),
+            Err(error) if error.kind == RemoteErrorKind::Missing => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     fn put(&self, key: &str, bytes: Bytes) -> anyhow::Result<()> {
         // Each part of an upload has its own deadline, so a slow network can still write a large file.
         let part = |range: std::ops::Range<u64>| Ok(bytes.slice(range.start as usize..range.end as usize));

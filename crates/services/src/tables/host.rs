@@ -288,6 +288,10 @@ impl Host for TableHost<'_> {
         self.reply(|| self.setup.access.get(key, size_max))
     }
 
+    fn exists<'b>(&'b self, key: &'b str) -> Reply<'b, bool> {
+        self.reply(|| self.setup.access.exists(key))
+    }
+
     fn put<'b>(&'b self, key: &'b str, bytes: Bytes) -> Reply<'b, ()> {
         self.written_size.update(|size| size + bytes.len());
         self.reply(|| self.setup.access.put(key, bytes))

@@ -195,6 +195,11 @@ impl ottla_table::Host for Host {
         Box::pin(self.request(format!("get {key}"), 1, move |warehouse, _| warehouse.get(&key)))
     }
 
+    fn exists<'a>(&'a self, key: &'a str) -> Reply<'a, bool> {
+        let key = key.to_owned();
+        Box::pin(self.request(format!("check {key}"), 1, move |warehouse, _| warehouse.get(&key).is_some()))
+    }
+
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> Reply<'a, ()> {
         let key = key.to_owned();
         Box::pin(self.request(format!("put {key}"), 1, move |warehouse, context| {
