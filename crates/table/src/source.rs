@@ -37,8 +37,11 @@ struct Cursor {
 pub(crate) enum Break {
     /// The log starts at this later offset.
     Gap(Offset),
-    /// The log has lost or replaced records below the position: those from this offset on, if that is known.
-    Truncated(Option<Offset>),
+    /// The log has lost or replaced records below the position.
+    ///
+    /// The first of them is unknown. The leader reports where an epoch ends, but a log that went back to a
+    /// backup can have other records within the same epoch.
+    Truncated,
 }
 
 /// A batch that ends at or after a partition's position.
@@ -130,12 +133,8 @@ impl Source {
             bail!("cannot read partition {index}: {}", error.name());
         }
 
-        // For an earlier epoch, the logs may differ even before its end. For example, the table has the
-        // offsets below 100 of epoch 3 and then epoch 4, but the new leader has epoch 3 up to 150.
-        let diverging = &data.diverging_epoch;
-        if diverging.end_offset >= 0 {
-            let is_exact = diverging.epoch == cursor.position.leader_epoch.0;
-            return Ok(Some(Break::Truncated(is_exact.then_some(Offset(diverging.end_offset)))));
+        if data.diverging_epoch.end_offset >= 0 {
+            return Ok(Some(Break::Truncated));
         }
         Ok(cursor.verify(data, self.was_truncated))
     }
@@ -156,7 +155,7 @@ impl Cursor {
             return Ok(Some(Break::Gap(log_start)));
         }
         if log_start < offset || (was_truncated && self.needs_verification()) {
-            return Ok(Some(Break::Truncated(None)));
+            return Ok(Some(Break::Truncated));
         }
 
         // Retention has deleted exactly the records that the table has, so nothing is left to compare.
@@ -173,7 +172,7 @@ impl Cursor {
             return None;
         }
         if was_truncated && data.high_watermark < self.position.offset.0 {
-            return Some(Break::Truncated(None));
+            return Some(Break::Truncated);
         }
         let (header, _) = complete_batches(data.records.as_deref()?).next()?;
 
@@ -184,17 +183,16 @@ impl Cursor {
             let known = self.position;
             let found = position_within(&header, known.offset);
 
-            // The leader has confirmed the epoch up to the offset of the fetch.
             if known.leader_epoch != LeaderEpoch::UNKNOWN && known.leader_epoch != found.leader_epoch {
-                return Some(Break::Truncated(Some(last_read)));
+                return Some(Break::Truncated);
             }
             if known.max_timestamp.zip(found.max_timestamp).is_some_and(|(known, found)| known != found) {
-                return Some(Break::Truncated(None));
+                return Some(Break::Truncated);
             }
             is_same_batch = known.max_timestamp.is_some() && found.max_timestamp.is_some();
         }
         if was_truncated && !is_same_batch {
-            return Some(Break::Truncated(None));
+            return Some(Break::Truncated);
         }
 
         self.is_verified = true;

@@ -98,9 +98,8 @@ impl BrokenLog {
     pub fn next_offset(&self, choice: ResumeChoice) -> Offset {
         let Range { start, end } = self.log;
         let offset = match (self.kind, choice) {
-            (Break::Gap(_), _) | (Break::Truncated(None), ResumeChoice::Reread) => start,
-            (Break::Truncated(Some(first_lost)), ResumeChoice::Reread) => first_lost,
-            (Break::Truncated(_), ResumeChoice::Skip) => self.position.min(end),
+            (Break::Gap(_), _) | (Break::Truncated, ResumeChoice::Reread) => start,
+            (Break::Truncated, ResumeChoice::Skip) => self.position.min(end),
         };
         offset.max(start)
     }
@@ -110,23 +109,18 @@ impl BrokenLog {
         let reread_at = self.next_offset(ResumeChoice::Reread);
         let skip_at = self.next_offset(ResumeChoice::Skip);
 
-        let first_lost = match self.kind {
-            Break::Truncated(first_lost) => first_lost,
-            Break::Gap(start) => {
-                let last = start.0 - 1;
-                let reason = format!(
-                    "the offsets {position} to {last} of partition {partition} were deleted before they became rows"
-                );
-                let options = vec![skip("the deleted records stay missing, in all partitions")];
-                return Decision { cause: StopCause::Gap, reason, options };
-            }
-        };
+        if let Break::Gap(start) = self.kind {
+            let last = start.0 - 1;
+            let reason = format!(
+                "the offsets {position} to {last} of partition {partition} were deleted before they became rows"
+            );
+            let options = vec![skip("the deleted records stay missing, in all partitions")];
+            return Decision { cause: StopCause::Gap, reason, options };
+        }
 
-        let extent =
-            first_lost.map_or_else(|| "some of them".to_owned(), |first| format!("those from {first} on"));
         let reason = format!(
             "the table has the offsets below {position} of partition {partition}, but the log has lost or \
-             replaced {extent}"
+             replaced some of them"
         );
         let options = vec![
             reread(format!(

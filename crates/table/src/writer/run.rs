@@ -182,8 +182,7 @@ impl Run {
     ) -> Result<(), Interruption> {
         // Perhaps only uncommitted rows are of lost records. A new run compares the table's own positions.
         let has_lost_rows = |(partition, kind): &(usize, Break)| {
-            matches!(kind, Break::Truncated(_))
-                && self.source.position(*partition).offset != self.committed(*partition)
+            *kind == Break::Truncated && self.source.position(*partition).offset != self.committed(*partition)
         };
         if breaks.iter().any(has_lost_rows) {
             return Err(Interruption::Obsolete);
