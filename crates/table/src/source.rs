@@ -30,6 +30,8 @@ struct Cursor {
     position: Position,
     /// `true` if the log has had the batch before the position since the last load or error.
     is_verified: bool,
+    /// The break that the last comparison with the log has found.
+    found_break: Option<Break>,
 }
 
 /// The reason why a partition's log does not continue at its position.
@@ -54,7 +56,7 @@ pub(crate) struct Batch<'a> {
 
 impl Source {
     pub fn new(positions: &[Position], was_truncated: bool) -> Self {
-        let cursors = positions.iter().map(|&position| Cursor { position, is_verified: false });
+        let cursors = positions.iter().map(|&position| Cursor::unverified(position));
         Self { cursors: cursors.collect(), fetch_count: 0, was_truncated }
     }
 
@@ -66,20 +68,27 @@ impl Source {
         self.cursors[partition].position
     }
 
-    /// Returns the number of partitions whose log has yet to be compared with their position.
-    pub fn unverified_count(&self) -> usize {
-        self.cursors.iter().filter(|cursor| cursor.needs_verification()).count()
+    /// Returns the number of the topic's partitions whose log has yet to be compared with their position.
+    pub fn uncompared_count(&self, partition_count: usize) -> usize {
+        let cursors = self.cursors.iter().take(partition_count);
+        cursors.filter(|cursor| cursor.needs_verification() && cursor.found_break.is_none()).count()
+    }
+
+    /// Returns the partitions whose log does not continue at their position.
+    pub fn breaks(&self) -> Vec<(usize, Break)> {
+        let cursors = self.cursors.iter().enumerate();
+        cursors.filter_map(|(partition, cursor)| Some((partition, cursor.found_break?))).collect()
     }
 
     /// Moves a partition past a record or a batch that was read.
     pub fn advance(&mut self, partition: usize, next: Position) {
         assert!(next.offset > self.position(partition).offset, "a record must become one row");
-        self.cursors[partition] = Cursor { position: next, is_verified: true };
+        self.cursors[partition] = Cursor::verified(next);
     }
 
     /// Moves a partition to any offset, because the operator has decided so.
     pub fn jump(&mut self, partition: usize, offset: Offset) {
-        self.cursors[partition] = Cursor { position: Position::at(offset), is_verified: true };
+        self.cursors[partition] = Cursor::verified(Position::at(offset));
     }
 
     /// Returns `true` if records were read from a partition that a topic with `partition_count` lacks.
@@ -92,14 +101,15 @@ impl Source {
         self.cursors.truncate(partition_count);
     }
 
-    /// Returns the fetch of a topic that has `partition_count` partitions, and has lost none.
+    /// Returns the fetch of a topic that has `partition_count` partitions.
     pub fn next_fetch(&mut self, partition_count: usize) -> Vec<PartitionFetch> {
-        assert!(!self.has_lost_partitions(partition_count));
-        let added = Cursor { position: Position::START, is_verified: true };
-        self.cursors.resize(partition_count, added);
+        // The positions of lost partitions stay until the operator has decided about them.
+        if !self.has_lost_partitions(partition_count) {
+            self.cursors.resize(partition_count, Cursor::verified(Position::START));
+        }
 
         let mut fetches = Vec::new();
-        for (cursor, partition) in self.cursors.iter().zip(0..) {
+        for (cursor, partition) in self.cursors.iter().take(partition_count).zip(0..) {
             let Position { offset, leader_epoch, .. } = cursor.position;
             let offset = if cursor.needs_verification() { Offset(offset.0 - 1) } else { offset };
             fetches.push(PartitionFetch { partition, offset, last_fetched_epoch: leader_epoch });
@@ -111,36 +121,57 @@ impl Source {
         fetches
     }
 
-    /// Compares a partition's response with its position. If there is no break, its batches can be read.
+    /// Compares a partition's response with its position. If there are no [`Self::breaks`], its batches can be
+    /// read.
     ///
     /// Errors: the partition is unavailable.
-    pub async fn check(&mut self, data: &PartitionData, host: &dyn Host) -> anyhow::Result<Option<Break>> {
-        let index = data.partition_index;
-        let cursor = usize::try_from(index).ok().and_then(|index| self.cursors.get_mut(index));
+    pub async fn check(&mut self, data: &PartitionData, host: &dyn Host) -> anyhow::Result<()> {
+        let cursor = usize::try_from(data.partition_index).ok().and_then(|index| self.cursors.get_mut(index));
         let cursor = cursor.context("a fetch has returned another partition")?;
 
+        // A response may have no room for the batch that would refute an earlier result.
+        let found = cursor.compare(data, self.was_truncated, host).await?;
+        if found.is_some() || !cursor.needs_verification() {
+            cursor.found_break = found;
+        }
+        Ok(())
+    }
+}
+
+impl Cursor {
+    const fn unverified(position: Position) -> Self {
+        Self { position, is_verified: false, found_break: None }
+    }
+
+    const fn verified(position: Position) -> Self {
+        Self { position, is_verified: true, found_break: None }
+    }
+
+    async fn compare(
+        &mut self,
+        data: &PartitionData,
+        was_truncated: bool,
+        host: &dyn Host,
+    ) -> anyhow::Result<Option<Break>> {
+        let index = data.partition_index;
         let error = ErrorCode::from(data.error_code);
         if error == ErrorCode::OFFSET_OUT_OF_RANGE {
             let offsets = host.offsets(vec![index]).await?;
-            return cursor.explain_out_of_range(
-                offsets.first().context("the partition has no offsets")?.start,
-                self.was_truncated,
-            );
+            let log = offsets.first().context("the partition has no offsets")?;
+            return self.explain_out_of_range(log.start, was_truncated);
         }
         if error.is_error() {
             // The leader may come back from a backup.
-            cursor.is_verified = false;
+            self.is_verified = false;
             bail!("cannot read partition {index}: {}", error.name());
         }
 
         if data.diverging_epoch.end_offset >= 0 {
             return Ok(Some(Break::Truncated));
         }
-        Ok(cursor.verify(data, self.was_truncated))
+        Ok(self.verify(data, was_truncated))
     }
-}
 
-impl Cursor {
     fn needs_verification(self) -> bool {
         !self.is_verified && self.position.has_evidence()
     }

@@ -46,6 +46,13 @@ pub(super) struct Run {
     pub started_at: Monotonic,
 }
 
+/// The offset at which a partition continues after a break.
+struct Jump {
+    partition: usize,
+    offset: Offset,
+    cause: StopCause,
+}
+
 /// The effects and the settings of a read.
 pub(super) struct Reading<'a> {
     pub host: &'a dyn Host,
@@ -98,40 +105,38 @@ impl Run {
     /// Fetches once, and adds the rows. Returns `true` if any partition has moved, or was verified.
     pub async fn read(&mut self, reading: &mut Reading<'_>) -> Result<bool, Interruption> {
         let Reading { host, settings, .. } = *reading;
-        if self.source.has_lost_partitions(settings.partition_count) {
-            return self.handle_lost_partitions(settings).map(|()| true);
-        }
+        let partition_count = settings.partition_count;
 
         let size_max = (settings.memory / 16).clamp(FETCH_SIZE_MIN, FETCH_SIZE_MAX);
-        let fetches = self.source.next_fetch(settings.partition_count);
-        let fetch_count = fetches.len();
-        let unverified_before = self.source.unverified_count();
+        let fetches = self.source.next_fetch(partition_count);
+        let uncompared_before = self.source.uncompared_count(partition_count);
         let responses = host.fetch(fetches, size_max).await?;
         reading.deadline = host.now().mono + STEP_TIME_MAX;
 
         // A partition that is unavailable does not hold up the others.
         let mut failure = None;
-        let mut breaks = Vec::new();
         let mut readable = Vec::new();
         for data in &responses {
             match self.source.check(data, host).await {
-                Ok(None) => readable.push(data),
-                Ok(Some(kind)) => breaks.push((data.partition_index as usize, kind)),
+                Ok(()) => readable.push(data),
                 Err(error) => failure = Some(error),
             }
         }
-        if !breaks.is_empty() {
-            self.handle_breaks(&breaks, settings, host).await?;
-            return Ok(true);
+
+        // A commit would end the suspicion of a truncation, so every partition is compared before one.
+        let uncompared_count = self.source.uncompared_count(partition_count);
+        let has_compared = uncompared_count < uncompared_before;
+        if self.source.was_truncated && uncompared_count > 0 {
+            // Without a decision, the stop is reported at once.
+            self.decide(settings, host).await?;
+            return failure.map_or(Ok(has_compared), |error| Err(error.into()));
         }
 
-        // A commit would end the suspicion, so no row is read before every partition has refuted it.
-        let is_verified = self.source.unverified_count() == 0;
-        if self.source.was_truncated && !is_verified {
-            return failure
-                .map_or(Ok(self.source.unverified_count() < unverified_before), |error| Err(error.into()));
+        if self.source.has_lost_partitions(partition_count) || !self.source.breaks().is_empty() {
+            self.handle_breaks(settings, host).await?;
+            return Ok(true);
         }
-        if is_verified && readable.len() == fetch_count {
+        if uncompared_count == 0 && failure.is_none() {
             reading.status.stop = None;
         }
         reading.status.is_caught_up = false;
@@ -153,33 +158,42 @@ impl Run {
         };
         reading.status.is_caught_up = readable.iter().all(is_at_end);
 
-        let has_moved =
-            !self.source.positions().eq(before) || self.source.unverified_count() < unverified_before;
+        let has_moved = has_compared || !self.source.positions().eq(before);
         match failure {
             Some(error) => Err(Interruption::Degraded { error, has_moved }),
             None => Ok(has_moved),
         }
     }
 
-    fn handle_lost_partitions(&mut self, settings: &Settings) -> Result<(), Interruption> {
-        if self.has_progress() {
-            self.is_commit_due = true;
+    /// Continues after the source's breaks and lost partitions, as the operator has decided.
+    async fn handle_breaks(&mut self, settings: &Settings, host: &dyn Host) -> Result<(), Interruption> {
+        let jumps = self.decide(settings, host).await?;
+        if self.is_commit_due {
             return Ok(());
         }
 
-        decisions::lost_partitions(settings.partition_count)
-            .choice(self.base.checkpoint.commit_id, settings)?;
-        self.source.truncate(settings.partition_count);
-        self.resume(StopCause::Truncated);
+        if self.source.has_lost_partitions(settings.partition_count) {
+            self.source.truncate(settings.partition_count);
+            self.resume(StopCause::Truncated);
+        }
+        for Jump { partition, offset, cause } in jumps {
+            self.source.jump(partition, offset);
+            self.resume(cause);
+        }
         Ok(())
     }
 
-    async fn handle_breaks(
-        &mut self,
-        breaks: &[(usize, Break)],
-        settings: &Settings,
-        host: &dyn Host,
-    ) -> Result<(), Interruption> {
+    /// Returns the operator's decision for each of the source's breaks. If rows were read, it instead makes
+    /// their commit due, because a decision applies to the table's last commit.
+    ///
+    /// Errors: a break or a lost partition has no decision, which stops the table.
+    async fn decide(&mut self, settings: &Settings, host: &dyn Host) -> Result<Vec<Jump>, Interruption> {
+        let breaks = self.source.breaks();
+        let has_lost_partitions = self.source.has_lost_partitions(settings.partition_count);
+        if breaks.is_empty() && !has_lost_partitions {
+            return Ok(Vec::new());
+        }
+
         // Perhaps only uncommitted rows are of lost records. A new run compares the table's own positions.
         let has_lost_rows = |(partition, kind): &(usize, Break)| {
             *kind == Break::Truncated && self.source.position(*partition).offset != self.committed(*partition)
@@ -191,24 +205,27 @@ impl Run {
         // The rows are committed first, because the log may no longer have their records.
         if self.has_progress() {
             self.is_commit_due = true;
-            return Ok(());
+            return Ok(Vec::new());
+        }
+
+        let commit_id = self.base.checkpoint.commit_id;
+        if has_lost_partitions {
+            decisions::lost_partitions(settings.partition_count).choice(commit_id, settings)?;
+        }
+        if breaks.is_empty() {
+            return Ok(Vec::new());
         }
 
         let logs = host.offsets(breaks.iter().map(|(partition, _)| *partition as i32).collect()).await?;
         let mut jumps = Vec::new();
-        for (&(partition, kind), log) in breaks.iter().zip(logs) {
+        for ((partition, kind), log) in breaks.into_iter().zip(logs) {
             let broken = BrokenLog { partition, position: self.committed(partition), kind, log };
             let decision = broken.decision();
             let cause = decision.cause;
-            let choice = decision.choice(self.base.checkpoint.commit_id, settings)?;
-            jumps.push((partition, broken.next_offset(choice), cause));
+            let choice = decision.choice(commit_id, settings)?;
+            jumps.push(Jump { partition, offset: broken.next_offset(choice), cause });
         }
-
-        for (partition, offset, cause) in jumps {
-            self.source.jump(partition, offset);
-            self.resume(cause);
-        }
-        Ok(())
+        Ok(jumps)
     }
 
     /// Adds the batches of one partition to `chunk`.
