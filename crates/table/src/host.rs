@@ -37,9 +37,9 @@ pub trait Host {
     /// which says nothing about the values.
     fn decode<'a>(&'a self, values: &'a [EncodedValue<'a>], size_max: usize) -> Reply<'a, Vec<Decoded>>;
 
-    /// Returns `true` if the writer may convert records that exceed its memory, until the end of its step.
-    /// Each is copied several times, so only one table of a node should do that at a time.
-    fn admit_large_records(&self) -> bool;
+    /// Waits until the writer may convert batches that exceed its memory, which it then may until the end of
+    /// its step. Only one table of a node should do that at a time.
+    fn admit_large_batches(&self) -> LocalBoxFuture<'_, ()>;
 
     /// Reads an object. Returns `None` if it does not exist. Errors: also if it exceeds `size_max` bytes.
     fn get<'a>(&'a self, key: &'a str, size_max: usize) -> Reply<'a, Option<Bytes>>;

@@ -38,3 +38,5 @@ pub use self::writer::{Settings, Topic, Writer};
 
 /// Maximum size in bytes to which a batch is decompressed. A larger one becomes a single row.
 pub const BATCH_SIZE_MAX: usize = 64 << 20;
+/// Size in bytes up to which the memory of any table covers a record or a batch.
+pub const LARGE_SIZE: usize = 2 << 20;

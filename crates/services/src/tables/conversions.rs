@@ -17,6 +17,8 @@ pub(super) enum Queue {
     User(Option<Arc<str>>),
     /// That of the tables whose last records were slow to decode.
     Slow,
+    /// That of the tables with a batch that exceeds their memory. Its turn is held besides any other.
+    Large,
 }
 
 /// The turns of one broker. They are granted in the order of the requests.
@@ -24,13 +26,13 @@ pub(super) struct Conversions {
     turn_count: usize,
     all: Arc<Semaphore>,
     slow: Arc<Semaphore>,
-    /// One permit, for the table that converts large records.
+    /// One permit, for the table that converts large batches.
     large: Arc<Semaphore>,
     /// The places of each user that has a turn, or waits for one.
     by_user: Mutex<BTreeMap<Option<Arc<str>>, Arc<Semaphore>>>,
 }
 
-/// The right to use one CPU, or the memory for large records, until it is dropped.
+/// The right to use one CPU, or the memory for large batches, until it is dropped.
 pub(super) struct Turn {
     _permits: Vec<OwnedSemaphorePermit>,
 }
@@ -47,6 +49,7 @@ impl Conversions {
         let semaphores = match queue {
             Queue::User(user) => vec![self.places_of(user), Arc::clone(&self.all)],
             Queue::Slow => vec![Arc::clone(&self.slow)],
+            Queue::Large => vec![Arc::clone(&self.large)],
         };
 
         let mut permits = Vec::new();
@@ -54,11 +57,6 @@ impl Conversions {
             permits.push(semaphore.acquire_owned().await.expect("the semaphore is never closed"));
         }
         Turn { _permits: permits }
-    }
-
-    /// Returns the right to convert large records, unless another table has it.
-    pub fn try_take_large(&self) -> Option<Turn> {
-        Some(Turn { _permits: vec![Arc::clone(&self.large).try_acquire_owned().ok()?] })
     }
 
     fn places_of(&self, user: Option<Arc<str>>) -> Arc<Semaphore> {

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::join_all;
+use futures_util::future::{LocalBoxFuture, join_all};
 use ottla_client::{Client, ConfigChange, ConfigResource, IsolationLevel, OffsetSpec, TopicFetch};
 use ottla_metadata::config::flows::FlowUser;
 use ottla_metadata::config::tables::{MEMO, TABLE_CLIENT_ID, TableMemo};
@@ -26,7 +26,9 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, Offset, TopicPartition};
 use ottla_registry::workers::Workers;
 use ottla_registry::{Registry, RowDecoder, SchemaLookup};
-use ottla_table::{CatalogRequest, CatalogResponse, Decoded, EncodedValue, Host, PartitionFetch, Reply};
+use ottla_table::{
+    CatalogRequest, CatalogResponse, Decoded, EncodedValue, Host, LARGE_SIZE, PartitionFetch, Reply,
+};
 use tokio::runtime::Runtime;
 
 use super::conversions::{Queue, Turn};
@@ -44,7 +46,7 @@ const WORKERS_TENANT: &str = "all tables";
 pub(super) struct TableHost<'a> {
     setup: &'a Setup,
     turn: RefCell<Option<Turn>>,
-    /// The right to convert large records, which lasts until the end of a step.
+    /// The right to convert large batches, which lasts until the end of a step.
     large_turn: RefCell<Option<Turn>>,
     /// `true` if the last values were slow to decode.
     is_slow: Cell<bool>,
@@ -142,6 +144,13 @@ impl<'a> TableHost<'a> {
 
         self.turn.take();
         self.turn.replace(Some(self.runtime.block_on(self.setup.conversions.take(queue))));
+    }
+
+    fn take_large_turn(&self) {
+        if self.large_turn.borrow().is_none() {
+            let turn = self.waiting(|| self.runtime.block_on(self.setup.conversions.take(Queue::Large)));
+            self.large_turn.replace(Some(turn));
+        }
     }
 
     fn reply<'b, T: 'b>(&self, effect: impl FnOnce() -> anyhow::Result<T>) -> Reply<'b, T> {
@@ -253,15 +262,24 @@ impl Host for TableHost<'_> {
     }
 
     fn fetch(&self, partitions: Vec<PartitionFetch>, size_max: usize) -> Reply<'_, Vec<PartitionData>> {
-        let fetching =
-            |client| self.runtime.block_on(self.fetch_from_leaders(&client, &partitions, size_max));
-        let fetched = self.client().map(fetching);
+        let fetch = || {
+            let client = self.client()?;
+            Ok(self.runtime.block_on(self.fetch_from_leaders(&client, &partitions, size_max)))
+        };
+        let largest_size = |fetched: &anyhow::Result<Vec<PartitionData>>| {
+            let records = fetched.iter().flatten().filter_map(|data| data.records.as_ref());
+            records.map(|records| records.len()).max().unwrap_or_default()
+        };
 
-        if fetched
-            .iter()
-            .flatten()
-            .any(|data| data.records.as_ref().is_some_and(|records| !records.is_empty()))
-        {
+        // A leader returns the first batch whatever its size. No table may hold such a one while it waits.
+        let mut fetched = fetch();
+        if largest_size(&fetched) > size_max + LARGE_SIZE {
+            drop(fetched);
+            self.take_large_turn();
+            fetched = fetch();
+        }
+
+        if largest_size(&fetched) > 0 {
             self.take_turn();
         }
         Box::pin(ready(fetched))
@@ -278,10 +296,9 @@ impl Host for TableHost<'_> {
         Box::pin(ready(self.decode_values(values, size_max)))
     }
 
-    fn admit_large_records(&self) -> bool {
-        let mut turn = self.large_turn.borrow_mut();
-        *turn = turn.take().or_else(|| self.setup.conversions.try_take_large());
-        turn.is_some()
+    fn admit_large_batches(&self) -> LocalBoxFuture<'_, ()> {
+        self.take_large_turn();
+        Box::pin(ready(()))
     }
 
     fn get<'b>(&'b self, key: &'b str, size_max: usize) -> Reply<'b, Option<Bytes>> {

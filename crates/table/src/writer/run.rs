@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use ottla_metadata::config::tables::{StopCause, TableMode};
 use ottla_protocol::messages::fetch_response::PartitionData;
-use ottla_protocol::record::reader::{ReadError, RecordReader, StoredRecord};
+use ottla_protocol::record::reader::{OpenBatch, ReadError, RecordReader, StoredRecord};
 use ottla_protocol::record::records::RecordHeaders;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
@@ -16,6 +16,7 @@ use ottla_protocol::types::Offset;
 use super::decisions::{self, BrokenLog};
 use super::status::{ErrorRow, Status};
 use super::{Interruption, Settings};
+use crate::LARGE_SIZE;
 use crate::checkpoint::Position;
 use crate::chunk::{Chunk, Record};
 use crate::commit::{Base, Commit};
@@ -28,8 +29,6 @@ const FETCH_SIZE_MIN: usize = 256 << 10;
 const FETCH_SIZE_MAX: usize = 8 << 20;
 /// Time after which a step leaves the rest of its fetch to the next one, so that settings and commits apply.
 const STEP_TIME_MAX: Duration = Duration::from_secs(5);
-/// Size in bytes above which a record is not covered by the memory of its table.
-const LARGE_RECORD_SIZE: usize = 2 << 20;
 /// Number of data files at which a commit is due, which bounds the size of a manifest.
 const FILE_COUNT_MAX: usize = 500;
 
@@ -64,6 +63,22 @@ pub(super) struct Reading<'a> {
 }
 
 impl Reading<'_> {
+    /// Opens a batch. If that exceeds the table's memory, it first waits for the host's permission.
+    async fn open<'b>(&mut self, batch: &Batch<'b>) -> Result<OpenBatch<'b>, ReadError> {
+        let open = self.reader.open(batch.bytes)?;
+        if !is_large(&open, batch.bytes.len(), self.settings.memory) {
+            return Ok(open);
+        }
+
+        // The tables that wait must not each hold a decompressed batch.
+        drop(open);
+        let started_at = self.host.now().mono;
+        self.host.admit_large_batches().await;
+        self.deadline = self.deadline + self.host.now().mono.since(started_at);
+
+        self.reader.open(batch.bytes)
+    }
+
     /// Call this only after some progress, so that a slow host still makes some.
     fn check_deadline(&self) -> Result<(), Interruption> {
         if self.host.now().mono > self.deadline { Err(Interruption::Yielded) } else { Ok(()) }
@@ -284,7 +299,7 @@ impl Run {
         let end = batch.header.next_offset();
         let mut unreadable = None;
 
-        match reading.reader.open(batch.bytes) {
+        match reading.open(batch).await {
             Err(ReadError::Busy) => {
                 self.flush(chunk, reading).await?;
                 return Err(anyhow::Error::from(ReadError::Busy).into());
@@ -296,15 +311,6 @@ impl Run {
                     match record {
                         // As for a consumer, a record whose offset does not ascend is invisible.
                         Ok(record) if !(next_offset..end).contains(&record.offset) => {}
-                        Ok(record)
-                            if record_size(&record) > LARGE_RECORD_SIZE
-                                && !reading.host.admit_large_records() =>
-                        {
-                            self.flush(chunk, reading).await?;
-                            return Err(
-                                anyhow!("waiting for other tables to convert their large records").into()
-                            );
-                        }
                         Ok(record) => {
                             next_offset = record.offset.next();
                             chunk.push(partition, position_within(&batch.header, next_offset), &record, None);
@@ -404,6 +410,17 @@ impl Run {
         }
         Ok(())
     }
+}
+
+/// Returns `true` if a table with `memory` bytes has too few for a batch of `stored_size` bytes.
+fn is_large(batch: &OpenBatch<'_>, stored_size: usize, memory: usize) -> bool {
+    let size = batch.decompressed_size().max(stored_size);
+    if size <= LARGE_SIZE {
+        return false;
+    }
+
+    // The conversion copies each record several times.
+    size > memory / 8 || batch.records().flatten().any(|record| record_size(&record) > LARGE_SIZE)
 }
 
 /// Returns the approximate size of a record in bytes.

@@ -2,9 +2,9 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::future::{pending, poll_fn};
+use std::future::{pending, poll_fn, ready};
 use std::ops::Range;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::Poll;
 
@@ -186,8 +186,8 @@ impl ottla_table::Host for Host {
         unreachable!("no writer has the mode `schema`")
     }
 
-    fn admit_large_records(&self) -> bool {
-        true
+    fn admit_large_batches(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+        Box::pin(ready(()))
     }
 
     fn get<'a>(&'a self, key: &'a str, _: usize) -> Reply<'a, Option<Bytes>> {
