@@ -44,6 +44,8 @@ pub struct RowDecoder {
     row_type_count: u64,
     /// The time of the last check of `subject`, and its result.
     subject_check: Option<(Instant, bool)>,
+    /// Maximum number of values that the next call decodes. See [`Self::adapt_window`].
+    window: usize,
 }
 
 /// The registry as one table uses it.
@@ -99,6 +101,7 @@ impl RowDecoder {
             cache_size: 0,
             row_type_count: 0,
             subject_check: None,
+            window: usize::MAX,
         }
     }
 
@@ -129,7 +132,7 @@ impl RowDecoder {
         let registry = &lookup.registry;
         let deadline = Instant::now() + CALL_TIME_MAX;
         let mut prepared = Vec::new();
-        for value in values {
+        for value in values.iter().take(self.window) {
             // No registry assigns an id below 1.
             let framed = Framed::parse(value.bytes, value.header);
             let Some(framed) = framed.filter(|framed| !matches!(framed.id, SchemaId::Number(..=0))) else {
@@ -254,6 +257,8 @@ impl RowDecoder {
             }
         }
 
+        self.adapt_window(&results);
+
         let mut decoded = Vec::new();
         let deadline = Instant::now() + CALL_TIME_MAX;
         let mut unindexed_size = 0;
@@ -271,6 +276,23 @@ impl RowDecoder {
             }
         }
         Ok(decoded)
+    }
+
+    /// Sizes the next call, from the `results` of this one.
+    ///
+    /// The values are decoded by schema, but only an unbroken prefix can be returned. If two schemas
+    /// alternate, and the first alone reaches a limit, that prefix is a single row. So the calls shrink until
+    /// they fit the limits.
+    fn adapt_window<T>(&mut self, results: &[Option<T>]) {
+        let result_count = results.iter().flatten().count();
+        let prefix_count = results.iter().take_while(|result| result.is_some()).count();
+
+        if prefix_count < result_count {
+            self.window = result_count / 2;
+        } else if prefix_count == self.window {
+            self.window += self.window / 8 + 1;
+        }
+        assert!(self.window > 0, "the first value always has a result");
     }
 
     fn payload_of<'a>(&self, framed: Framed<'a>) -> Result<(MessageType, &'a [u8]), Rejection> {
