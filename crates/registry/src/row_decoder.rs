@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ottla_metadata::config::tables::AWAIT_SCHEMAS;
 use ottla_table::{Decoded, EncodedValue, RowType};
 
 use crate::api::Code;
@@ -22,9 +23,6 @@ const CACHE_SIZE_MAX: usize = 4 << 20;
 const ENTRY_SIZE: usize = 1 << 10;
 /// Time for which the absence of the topic's subject is remembered.
 const SUBJECT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of ids by which the registry of a mirror's source is taken to be ahead. Beyond that, an id
-/// is more likely some other bytes.
-const IMPORT_LAG_MAX: i32 = 10_000;
 /// Time after which a call takes no further value, so that the table's other work and other tables go on.
 const CALL_TIME_MAX: Duration = Duration::from_millis(250);
 
@@ -54,23 +52,22 @@ pub struct SchemaLookup<'a> {
     pub registry: Registry,
     /// Returns the highest id that the node's own registry has read, or `None` for an external one.
     pub highest_id: &'a dyn Fn() -> Option<i32>,
-    /// `true` if a mirror writes the topic, so that a record can arrive before its schema.
-    pub is_mirrored: bool,
+    /// `true` if an unknown schema may still come, because a mirror can copy a record before its schema.
+    pub awaits_schemas: bool,
 }
 
 impl SchemaLookup<'_> {
     /// Errors: the unknown schema `id` may still come from a mirror's source, however long that takes.
     fn check_not_awaited(&self, id: SchemaId) -> Result<(), RegistryError> {
-        let Some(highest_id) = (self.highest_id)() else { return Ok(()) };
-        let is_implausible =
-            matches!(id, SchemaId::Number(id) if id > highest_id.saturating_add(IMPORT_LAG_MAX));
-        if !self.is_mirrored || is_implausible {
+        // No mirror copies schemas to an external registry.
+        let is_external = (self.highest_id)().is_none();
+        if !self.awaits_schemas || is_external {
             return Ok(());
         }
 
         Err(Code::Unavailable.error(format!(
-            "the mirror has not copied the schema {id}: let it copy the schemas; if the source lacks it too, pass \
-             the record with `ottla table start TOPIC --mode bytes`"
+            "the mirror has not copied the schema {id}: let it copy the schemas; if the source lacks it too, set \
+             the topic's {AWAIT_SCHEMAS}=false until the table has passed the record"
         )))
     }
 }

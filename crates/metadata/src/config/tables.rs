@@ -15,6 +15,8 @@ pub const MODE: &str = "ottla.iceberg.mode";
 pub const COMMIT_INTERVAL_MS: &str = "ottla.iceberg.commit.interval.ms";
 /// The topic config with the number of snapshots that a table keeps.
 pub const SNAPSHOT_COUNT: &str = "ottla.iceberg.snapshot.count";
+/// The topic config that makes the table of a mirror's topic wait for a schema that the registry lacks.
+pub const AWAIT_SCHEMAS: &str = "ottla.iceberg.await.schemas";
 /// The topic config with which a stopped table continues. Its value is a [`Resume`].
 pub const RESUME: &str = "ottla.iceberg.resume";
 /// The topic config in which the nodes keep what the table itself cannot tell. Its value is a [`TableMemo`].

@@ -56,6 +56,8 @@ pub(super) struct TableHost<'a> {
     decoder: RefCell<RowDecoder>,
     /// The user whose rights apply to schemas, or `None` for those of the node.
     user: RefCell<Option<FlowUser>>,
+    /// `ottla.iceberg.await.schemas`.
+    pub awaits_schemas: Cell<bool>,
     /// It drives the connections only during an effect.
     runtime: Runtime,
 }
@@ -94,6 +96,7 @@ impl<'a> TableHost<'a> {
             connection: RefCell::default(),
             decoder: RefCell::new(RowDecoder::new(&setup.topic)),
             user: RefCell::default(),
+            awaits_schemas: Cell::new(true),
             runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
         })
     }
@@ -232,10 +235,11 @@ impl<'a> TableHost<'a> {
     fn decode_values(&self, values: &[EncodedValue<'_>], size_max: usize) -> anyhow::Result<Vec<Decoded>> {
         let is_mirrored =
             self.setup.monitor.sources.image().configs.mirror_topics().contains_key(&self.setup.topic);
+        let awaits_schemas = is_mirrored && self.awaits_schemas.get();
         let mut decoder = self.decoder.borrow_mut();
 
         let highest_id = || self.setup.registry.highest_id();
-        let lookup = SchemaLookup { registry: self.registry(), highest_id: &highest_id, is_mirrored };
+        let lookup = SchemaLookup { registry: self.registry(), highest_id: &highest_id, awaits_schemas };
         let prepared = self.waiting(|| self.runtime.block_on(decoder.prepare(values, &lookup)));
         let prepared = prepared.map_err(|error| anyhow!("waiting for the schema registry: {error}"))?;
 

@@ -111,6 +111,8 @@ impl Drop for Task {
 struct Configs {
     settings: Settings,
     user: Option<FlowUser>,
+    /// `ottla.iceberg.await.schemas`.
+    awaits_schemas: bool,
     /// The reason why the user may not have the table, with the remedy.
     denial: Option<String>,
 }
@@ -147,6 +149,7 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
         configs.settings.is_throttled = quota.as_ref().is_some_and(|quota| quota.is_exceeded(now.mono));
         configs.settings.memory = shared.memory.load(Ordering::Relaxed);
         host.set_user(configs.user.clone());
+        host.awaits_schemas.set(configs.awaits_schemas);
 
         // During a restore, the topic may have yet to get records that its table has.
         let obstacle = configs
@@ -226,5 +229,5 @@ fn read_configs(setup: &Setup, image: &MetadataImage) -> Option<Configs> {
         memory: 0,
         is_throttled: false,
     };
-    Some(Configs { settings, user, denial })
+    Some(Configs { settings, user, awaits_schemas: config.iceberg_await_schemas, denial })
 }
