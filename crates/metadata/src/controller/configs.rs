@@ -29,7 +29,7 @@ use super::{Controller, Outcome, RequestContext};
 use crate::api_error::{ApiError, code_and_message};
 use crate::config::flows::{self, FLOW_USER};
 use crate::config::followed::{FOLLOWED, LINK_SCOPE};
-use crate::config::{ConfigLayers, describe, mirrors, queues, validate};
+use crate::config::{ConfigLayers, describe, mirrors, queues, tables, validate};
 use crate::features::MetadataVersion;
 use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, ZOOKEEPER_ROLLBACK_ENABLE};
 use crate::policy::{Checker, Policies};
@@ -232,8 +232,10 @@ impl Controller {
             resource.kind != ConfigResourceType::Broker
                 && existing.get(name.as_str()).map(|text| &**text) == value.as_deref()
         };
-        // Only an explicit change gives up the rollback, or the user or the scope of a flow that continues.
-        let is_kept = |name: &str| [ZOOKEEPER_ROLLBACK_ENABLE, FLOW_USER, LINK_SCOPE].contains(&name);
+        // Only an explicit change gives up the rollback, the user or the scope of a flow that continues,
+        // or the memo of a table.
+        let is_kept =
+            |name: &str| [ZOOKEEPER_ROLLBACK_ENABLE, FLOW_USER, LINK_SCOPE, tables::MEMO].contains(&name);
         let deleted = existing
             .keys()
             .filter(|name| !requested.contains_key(&***name) && !is_kept(name))
