@@ -12,6 +12,9 @@ use crate::schema::rows::{Conversion, Walk, check_size, microseconds};
 use crate::schema::{Fault, read_zigzag, take};
 use crate::time;
 
+/// Number of a field's aliases that can name its column. The broker compares each with every column.
+const ALIAS_COUNT_MAX: usize = 16;
+
 /// The conversion of one schema's payloads.
 pub(in crate::schema) struct AvroRows<'a> {
     schema: &'a Avro,
@@ -52,7 +55,7 @@ impl Avro {
                     let (plan, field_type) = self.plan(field.node, walk)?;
                     plans.push(plan);
                     types.push(Field {
-                        aliases: field.aliases.clone(),
+                        aliases: field.aliases.iter().take(ALIAS_COUNT_MAX).cloned().collect(),
                         ..Field::new(&field.name, field_type)
                     });
                 }
