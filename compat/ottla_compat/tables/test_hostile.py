@@ -58,3 +58,38 @@ def test_idle_table_reads_every_partition_although_one_batch_fills_a_fetch(new_l
         node.start()
         node.append("wide", [Record(b"late")], partition_count - 2)
         node.wait_for_rows("wide", partition_count + 1)
+
+
+def test_alternating_schemas_do_not_stall_the_table(new_lake, work_dir):
+    record_count = 8_000
+    with Node(work_dir, new_lake("directory"), {"ottla.iceberg.memory.max.bytes": str(8 << 20)}) as node:
+        values = []
+        for field_count in (60, 61):
+            fields = [{"name": f"f{index}", "type": "long"} for index in range(field_count)]
+            text = json.dumps({"type": "record", "name": "Wide", "fields": fields})
+            schema_id = node.registry().register_schema("mixed-value", Schema(text, "AVRO"))
+            values.append(framed(schema_id, b"\x02" * field_count))
+
+        # The rows of either schema in this batch exceed what one call of the decoder may return.
+        node.create_table("mixed", "schema")
+        node.append("mixed", [Record(values[index % 2]) for index in range(record_count)])
+
+        node.wait_for_rows("mixed", record_count)
+        assert [row["f60"] for row in node.lake.rows("mixed")] == [None, 1] * (record_count // 2)
+
+
+def test_tables_with_batches_beyond_their_memory_all_get_their_rows(new_lake, work_dir):
+    topics = ["first", "second", "third"]
+    value = b"a" * 3_000_000
+    with Node(work_dir, new_lake("directory"), {"ottla.iceberg.memory.max.bytes": str(12 << 20)}) as node:
+        # The broker compresses the batches of one topic, which are then large only when they are read.
+        for topic, compression in zip(topics, ["producer", "producer", "zstd"], strict=True):
+            configs = {"max.message.bytes": "4000000", "compression.type": compression}
+            node.create_table(topic, "bytes", configs=configs)
+
+        for topic in topics * 3:
+            node.append(topic, [Record(value)])
+
+        for topic in topics:
+            node.wait_for_rows(topic, 3)
+            assert [row["kafka_value"] for row in node.lake.rows(topic)] == [value] * 3

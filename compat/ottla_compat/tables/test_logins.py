@@ -3,6 +3,7 @@
 import base64
 import itertools
 import json
+import os
 import re
 import time
 import urllib.parse
@@ -181,3 +182,30 @@ def test_unreachable_registry_means_waiting_and_no_error_rows(outage, node_of, n
 
         proxy.handle = proxy.forward
         series.check()
+
+
+def test_files_that_were_removed_while_the_commit_was_refused_are_written_again(lake, proxy, work_dir):
+    with Node(work_dir, lake, lake.configs(proxy.url)) as node:
+        node.create_table(TOPIC, "bytes")
+        commit_a_row(node)
+        committed = set(lake.file_sizes(TOPIC))
+
+        refused = []
+
+        def refuse_commits(request):
+            if request.method == "GET":
+                return proxy.forward(request)
+            refused.append(request)
+            return error_response(403, "ForbiddenException")
+
+        proxy.handle = refuse_commits
+        node.append(TOPIC, [Record(b"delayed")])
+        node.until(lambda: refused, "a commit was refused")
+
+        # After three days, `remove_orphan_files` does the same.
+        for url in set(lake.file_sizes(TOPIC)) - committed:
+            os.remove(url.removeprefix("file://"))
+        proxy.handle = proxy.forward
+
+        node.wait_for_rows(TOPIC, 2)
+        assert [row["kafka_value"] for row in lake.rows(TOPIC)] == [b"value", b"delayed"]

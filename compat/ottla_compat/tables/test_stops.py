@@ -1,10 +1,11 @@
 """A table stops if it or its topic has gone back in time, and continues as the operator decides."""
 
+import os
 import shutil
 
 import pytest
 
-from ottla_compat.tables.node import Node, Record
+from ottla_compat.tables.node import Node, Record, committed_records
 
 pytestmark = [pytest.mark.compat, pytest.mark.ottla_only]
 
@@ -156,3 +157,40 @@ def test_stop_after_a_backup_outlasts_its_evidence(new_lake, work_dir):
         node.start()
         node.run("topic", "alter", "emptied", "--set=ottla.iceberg.mode=bytes")
         check_stop(node, "emptied", "truncated", [(0, "lost"), (1, "lost")])
+
+
+def test_one_decision_rereads_all_records_of_all_truncated_partitions(new_lake, work_dir):
+    partitions = range(3)
+    with Node(work_dir, new_lake("directory"), {"ottla.iceberg.memory.max.bytes": str(8 << 20)}) as node:
+        node.create_table("many", "bytes", len(partitions))
+
+        node.stop()
+        shutil.copytree(node.data, f"{work_dir}/backup")
+        node.start()
+
+        for partition in partitions:
+            node.append("many", [Record(b"lost")], partition)
+        append(node, "many", "lost", "lost")
+        node.wait_for_rows("many", 5)
+
+        node.stop()
+        shutil.rmtree(node.data)
+        shutil.move(f"{work_dir}/backup", node.data)
+        node.start()
+        node.wait_for_state("many", "stopped")
+
+        # Each batch fills a fetch. They have the epoch of the lost ones, which ends with the restart.
+        for partition in partitions:
+            node.append("many", [Record(os.urandom(600_000))], partition)
+        node.stop()
+        node.start()
+        append(node, "many", "new", "new", "new")
+
+        node.wait_for_state("many", "stopped")
+        node.run("table", "resume", "many", "--reread")
+
+        records = committed_records(node.address, "many")
+        node.wait_for_rows("many", 5 + len(records))
+        rows = node.lake.rows("many")
+        new_values = [row["kafka_value"] for row in rows if row["kafka_value"] != b"lost"]
+        assert new_values == [record.value for record in records]
