@@ -45,7 +45,11 @@ pub(super) fn of_table(name: &str, led: &mut Led, now: Now) -> TableReport {
     let lags = if is_comparable { lags } else { None };
     let lag = lags.as_ref().map(|lags| lags.iter().map(|lag| lag.count).sum());
 
-    let retention_risk = led.progress.waiting_time(lags.as_deref(), now.mono).and_then(|waiting_time| {
+    // Even if the lag is unknown, a topic without records has none that retention could delete.
+    let is_empty = led.progress.logs.as_ref().is_some_and(|logs| logs.iter().all(Range::is_empty));
+    let waiting_lags = if is_empty { Some(&[][..]) } else { lags.as_deref() };
+
+    let retention_risk = led.progress.waiting_time(waiting_lags, now.mono).and_then(|waiting_time| {
         let is_stuck = failure.is_some() || status.stop.is_some();
         let backlog =
             Backlog { lags: lags.as_deref().unwrap_or_default(), waiting_time, is_stuck, status: &status };
@@ -154,8 +158,9 @@ impl Backlog<'_> {
             } else {
                 ""
             };
+            let verb = if self.lags.is_empty() { "may lack" } else { "lacks" };
             return Some(format!(
-                "The table lacks a record that is at least {} old, and retention.ms is {}.{cause}",
+                "The table {verb} a record that is at least {} old, and retention.ms is {}.{cause}",
                 format::duration(age.as_secs_f64()),
                 format::duration(retention.as_secs_f64())
             ));
