@@ -71,8 +71,9 @@ pub(super) fn other_topic(checkpoint: &Checkpoint, topic: &Topic) -> Decision {
         format!("the rows are from the topic of this name in another cluster, {:.100}", checkpoint.cluster_id)
     };
 
-    let reason =
-        reason + "; for an empty table, first drop this one, or without a catalog delete its directory";
+    let reason = reason
+        + "; for an empty table, first drop this one, or without a catalog delete its directory; after a restore, \
+           first import the schemas";
 
     let options = vec![
         reread("the old rows stay, and all records of this topic are added, so an offset can have two rows"),

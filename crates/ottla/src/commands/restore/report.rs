@@ -77,7 +77,8 @@ fn print_text(plan: &Plan, mode: Mode) -> io::Result<()> {
     writeln!(
         out,
         "\nThis cluster now owns the remote storage. Next:\n  \
-         1. Create the users and quotas again (`ottla user`, `ottla quota`).\n  \
+         1. Create the users and quotas again (`ottla user`, `ottla quota`). Import the schemas before you \
+         resume a table.\n  \
          2. Restart the clients with this cluster's address. Records from the recovery points on are lost.\n  \
          3. Remove {RESTORE_ENABLE} from the nodes; that takes effect at their next start."
     )
