@@ -75,8 +75,8 @@ async fn spellings_of_kafka_and_rpk_are_accepted() {
     shell.fails("topic list -b broker.invalid", "broker.invalid:9092");
     shell.fails("config check --join SSL://broker.invalid", "does not configure TLS");
     shell.fails("health -u broker.invalid", "http://broker.invalid:9404/");
-    let note = "note: these outlive a topic, and apply to a new one of its name: group configs, schemas, \
-                schema settings, ACLs";
+    let note = "note: these outlive a topic, and apply to a new one of its name: group configs, Iceberg \
+                tables, schemas, schema settings, ACLs";
     check("topics rm --topic orders", &format!("deleted topic orders\n{note}\n"));
 }
 

@@ -88,8 +88,7 @@ impl Supervisor {
     /// the node and starts its threads.
     pub(crate) fn start(options: &Options, hosting: Hosting) -> anyhow::Result<Self> {
         let clock = Clock::start();
-        let disk: Arc<dyn Disk> =
-            if options.ephemeral { Arc::new(UnsyncedDisk(PosixDisk)) } else { Arc::new(PosixDisk) };
+        let disk = disk_for(options);
         let mut configuration = load_configuration(options)?;
         let directory = options.ephemeral.then(|| configuration.create_temporary_directory()).transpose()?;
         let config = check_before_start(&configuration)?;
@@ -235,6 +234,11 @@ impl Supervisor {
         tracing::info!(uptime_s = Duration::from_nanos(clock.monotonic().0).as_secs(), "node stopped");
         Ok(())
     }
+}
+
+/// Returns the disk of a node. That of an ephemeral one syncs nothing.
+fn disk_for(options: &Options) -> Arc<dyn Disk> {
+    if options.ephemeral { Arc::new(UnsyncedDisk(PosixDisk)) } else { Arc::new(PosixDisk) }
 }
 
 /// Binds the listeners of the monitor, the schema registry and the HTTP producer.

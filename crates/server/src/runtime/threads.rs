@@ -133,6 +133,28 @@ fn shard_channels(
     (0..total_count).map(|_| mpsc::unbounded_channel()).unzip()
 }
 
+/// The monitor's thread, with its channels.
+struct Monitoring {
+    thread: thread::JoinHandle<()>,
+    queries: QuerySender,
+    /// Dropping it stops the thread.
+    stop: oneshot::Sender<()>,
+}
+
+/// Starts the monitor, the HTTP server and the services. Errors: their thread has panicked.
+fn start_monitor(
+    thread: MonitorThread,
+    services: ottla_services::Context,
+    connection_count_max: usize,
+    to_supervisor: &mpsc::UnboundedSender<NodeEvent>,
+) -> anyhow::Result<Monitoring> {
+    let (query_sender, queries) = queue::channel();
+    let (stop_sender, stop) = oneshot::channel();
+
+    let setup = MonitorSetup { services, queries, connection_count_max, events: to_supervisor.clone(), stop };
+    Ok(Monitoring { thread: thread.start_monitor(setup)?, queries: query_sender, stop: stop_sender })
+}
+
 fn identity_of(booted: &Booted, config: &BrokerConfig) -> Identity {
     Identity {
         cluster_id: booted.cluster_id.clone(),
@@ -167,8 +189,6 @@ impl Threads {
         let pools = Arc::new(JobPools::new(&config.node.log_dirs, limits.cpu_count)?);
 
         let disk = Arc::new(TimedDisk::new(disk, &config.node.log_dirs));
-        let (to_monitor, queries) = queue::channel();
-        let (stop_monitor, stop) = oneshot::channel();
         let images = watch::Sender::new(Arc::clone(&booted.image));
         let control_plane = watch::Sender::default();
         let liveness = Arc::<Liveness>::default();
@@ -209,10 +229,8 @@ impl Threads {
             connection_count_max: descriptors.api_connections,
             cpu_count: limits.cpu_count,
         };
-        let connection_count_max = descriptors.http_connections;
-        let setup =
-            MonitorSetup { services, queries, connection_count_max, events: to_supervisor.clone(), stop };
-        let monitor_thread = monitor_thread.start_monitor(setup)?;
+        let monitoring =
+            start_monitor(monitor_thread, services, descriptors.http_connections, &to_supervisor)?;
 
         let identity = identity_of(&booted, &config);
         let node = node_thread::NodeSetup {
@@ -249,9 +267,9 @@ impl Threads {
             to_shards,
             to_supervisor,
             monitor,
-            to_monitor,
-            stop_monitor,
-            running: vec![monitor_thread],
+            to_monitor: monitoring.queries,
+            stop_monitor: monitoring.stop,
+            running: vec![monitoring.thread],
             unstarted,
             image_count: Arc::clone(&node.image_count),
             shard_count,

@@ -101,9 +101,9 @@ impl<'a> TableHost<'a> {
         })
     }
 
-    pub fn set_user(&self, user: Option<FlowUser>) {
+    pub fn set_user(&self, user: Option<&FlowUser>) {
         // The schemas that were read with one user's rights must not serve another.
-        if self.user.replace(user.clone()) != user {
+        if self.user.replace(user.cloned()).as_ref() != user {
             self.decoder.borrow_mut().forget_schemas();
         }
     }

@@ -148,7 +148,7 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
         let quota = configs.user.as_ref().and_then(|user| quota::find(sources, &user.name, TABLE_CLIENT_ID));
         configs.settings.is_throttled = quota.as_ref().is_some_and(|quota| quota.is_exceeded(now.mono));
         configs.settings.memory = shared.memory.load(Ordering::Relaxed);
-        host.set_user(configs.user.clone());
+        host.set_user(configs.user.as_ref());
         host.awaits_schemas.set(configs.awaits_schemas);
 
         // During a restore, the topic may have yet to get records that its table has.

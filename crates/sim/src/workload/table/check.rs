@@ -212,7 +212,7 @@ impl Checker {
             let detail = format!("{snapshot} follows {}", previous["current-snapshot-id"]);
             return Err(Violation { rule: "a snapshot's parent is the one that it replaces", detail });
         }
-        if snapshot["summary"]["total-records"] != rows.len().to_string() {
+        if snapshot["summary"]["total-records"].as_str() != Some(&rows.len().to_string()) {
             let detail = format!("{snapshot} has {} rows", rows.len());
             return Err(Violation { rule: "a snapshot's summary counts its rows", detail });
         }
