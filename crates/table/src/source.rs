@@ -32,6 +32,8 @@ struct Cursor {
     is_verified: bool,
     /// The break that the last comparison with the log has found.
     found_break: Option<Break>,
+    /// `false` if the leader does not know the position's epoch, so that only a batch can be compared.
+    sends_epoch: bool,
 }
 
 /// The reason why a partition's log does not continue at its position.
@@ -112,7 +114,8 @@ impl Source {
         for (cursor, partition) in self.cursors.iter().take(partition_count).zip(0..) {
             let Position { offset, leader_epoch, .. } = cursor.position;
             let offset = if cursor.needs_verification() { Offset(offset.0 - 1) } else { offset };
-            fetches.push(PartitionFetch { partition, offset, last_fetched_epoch: leader_epoch });
+            let last_fetched_epoch = if cursor.sends_epoch { leader_epoch } else { LeaderEpoch::UNKNOWN };
+            fetches.push(PartitionFetch { partition, offset, last_fetched_epoch });
         }
 
         self.fetch_count += 1;
@@ -140,11 +143,11 @@ impl Source {
 
 impl Cursor {
     const fn unverified(position: Position) -> Self {
-        Self { position, is_verified: false, found_break: None }
+        Self { position, is_verified: false, found_break: None, sends_epoch: true }
     }
 
     const fn verified(position: Position) -> Self {
-        Self { position, is_verified: true, found_break: None }
+        Self { position, is_verified: true, found_break: None, sends_epoch: true }
     }
 
     async fn compare(
@@ -163,10 +166,20 @@ impl Cursor {
         if error.is_error() {
             // The leader may come back from a backup.
             self.is_verified = false;
+            self.sends_epoch = true;
             bail!("cannot read partition {index}: {}", error.name());
         }
 
-        if data.diverging_epoch.end_offset >= 0 {
+        // A new replica never learns an epoch whose batches compaction has all removed. It then reports that
+        // an earlier epoch lasts up to the position or beyond. The batch before the position tells whether
+        // the log really has other records there.
+        let diverging_offset = data.diverging_epoch.end_offset;
+        if diverging_offset >= self.position.offset.0 {
+            self.is_verified = false;
+            self.sends_epoch = false;
+            return Ok(None);
+        }
+        if diverging_offset >= 0 {
             return Ok(Some(Break::Truncated));
         }
         Ok(self.verify(data, was_truncated))
