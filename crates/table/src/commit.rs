@@ -101,6 +101,11 @@ impl Commit {
             self.added = Some(self.write_added(base, environment).await?);
         }
 
+        // This can take seconds. After the load, it would make a conflict with another engine more likely.
+        if let Some(key) = find_missing(self.added_keys(environment.warehouse)?, host).await? {
+            return Ok(Outcome::FileMissing(key));
+        }
+
         let Some(table) = environment.catalog.load(host).await? else { return Ok(Outcome::Superseded) };
         let Ok(checkpoint) = Checkpoint::of(&table.metadata) else { return Ok(Outcome::Superseded) };
         if has_bug(Bug::CommitFilesAgain) && self.sent.is_some() {
@@ -119,7 +124,8 @@ impl Commit {
         }
 
         let (_, change) = self.sent.as_ref().expect("the change was prepared");
-        if let Some(key) = self.find_missing_file(change, environment).await? {
+        let list_key = environment.warehouse.key_of(&change.snapshot.manifest_list)?;
+        if let Some(key) = find_missing(vec![list_key], host).await? {
             return Ok(Outcome::FileMissing(key));
         }
 
@@ -127,29 +133,13 @@ impl Commit {
         Ok(self.finish(table, base, environment).await)
     }
 
-    /// Returns the key of a file that was written for `change`, and no longer exists.
-    ///
-    /// A catalog does not check that. For example, its login may have failed for days, while another engine
-    /// has deleted the files as orphans. Or they were written to a mount point while its mount was absent.
-    async fn find_missing_file(
-        &self,
-        change: &Change,
-        environment: &Environment<'_>,
-    ) -> anyhow::Result<Option<String>> {
-        let Environment { host, warehouse, .. } = *environment;
-
+    /// Returns the keys of the new data files, and of their manifests.
+    fn added_keys(&self, warehouse: &Warehouse) -> anyhow::Result<Vec<String>> {
         let mut keys: Vec<_> = self.contents.files.iter().map(|file| file.key.clone()).collect();
         for manifest in self.added.iter().flatten() {
             keys.push(warehouse.key_of(&manifest.url)?);
         }
-        keys.push(warehouse.key_of(&change.snapshot.manifest_list)?);
-
-        for key in keys {
-            if !host.exists(&key).await.context("cannot check the files of a commit")? {
-                return Ok(Some(key));
-            }
-        }
-        Ok(None)
+        Ok(keys)
     }
 
     async fn finish(&self, table: Table, base: &Base, environment: &Environment<'_>) -> Outcome {
@@ -290,6 +280,19 @@ impl Commit {
             snapshot_id: self.contents.checkpoint.commit_id,
         }
     }
+}
+
+/// Returns the first of `keys` whose file does not exist.
+///
+/// A catalog does not check the files of a commit. For example, its login may have failed for days, while
+/// another engine has deleted them as orphans. Or they were written to a mount point without its mount.
+async fn find_missing(keys: Vec<String>, host: &dyn Host) -> anyhow::Result<Option<String>> {
+    for key in keys {
+        if !host.exists(&key).await.context("cannot check the files of a commit")? {
+            return Ok(Some(key));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns `true` if the rows that were read from `base` follow those of the table's current version.
