@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ottla_protocol::budget::Budget;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Number of CPUs for each table that may convert records at the same time.
@@ -17,18 +18,29 @@ pub(super) enum Queue {
     User(Option<Arc<str>>),
     /// That of the tables whose last records were slow to decode.
     Slow,
-    /// That of the tables with a batch that exceeds their memory. Its turn is held besides any other.
-    Large,
+    /// That of the tables with a batch that exceeds their memory, in which each user has one place. Its turn
+    /// is held besides any other.
+    Large(Option<Arc<str>>),
 }
 
 /// The turns of one broker. They are granted in the order of the requests.
 pub(super) struct Conversions {
-    turn_count: usize,
     all: Arc<Semaphore>,
     slow: Arc<Semaphore>,
     /// One permit, for the table that converts large batches.
     large: Arc<Semaphore>,
-    /// The places of each user that has a turn, or waits for one.
+    /// The places in the queue of `all`.
+    places: Places,
+    /// The places in the queue of `large`.
+    large_places: Places,
+    /// The memory of the large responses that tables are receiving, or hold.
+    pub responses: Budget,
+}
+
+/// The places in one queue, of each user that has a turn or waits for one.
+struct Places {
+    /// Number of places of each user.
+    count: usize,
     by_user: Mutex<BTreeMap<Option<Arc<str>>, Arc<Semaphore>>>,
 }
 
@@ -42,14 +54,21 @@ impl Conversions {
         let turn_count = (cpu_count / CPUS_PER_TURN).max(1);
         let all = Arc::new(Semaphore::new(turn_count));
         let single = || Arc::new(Semaphore::new(1));
-        Self { turn_count, all, slow: single(), large: single(), by_user: Mutex::default() }
+        Self {
+            all,
+            slow: single(),
+            large: single(),
+            places: Places::new(turn_count),
+            large_places: Places::new(1),
+            responses: Budget::default(),
+        }
     }
 
     pub async fn take(&self, queue: Queue) -> Turn {
         let semaphores = match queue {
-            Queue::User(user) => vec![self.places_of(user), Arc::clone(&self.all)],
+            Queue::User(user) => vec![self.places.of(user), Arc::clone(&self.all)],
             Queue::Slow => vec![Arc::clone(&self.slow)],
-            Queue::Large => vec![Arc::clone(&self.large)],
+            Queue::Large(user) => vec![self.large_places.of(user), Arc::clone(&self.large)],
         };
 
         let mut permits = Vec::new();
@@ -58,11 +77,17 @@ impl Conversions {
         }
         Turn { _permits: permits }
     }
+}
 
-    fn places_of(&self, user: Option<Arc<str>>) -> Arc<Semaphore> {
+impl Places {
+    fn new(count: usize) -> Self {
+        Self { count, by_user: Mutex::default() }
+    }
+
+    fn of(&self, user: Option<Arc<str>>) -> Arc<Semaphore> {
         let mut by_user = self.by_user.lock().unwrap_or_else(PoisonError::into_inner);
         by_user.retain(|_, places| Arc::strong_count(places) > 1);
-        Arc::clone(by_user.entry(user).or_insert_with(|| Arc::new(Semaphore::new(self.turn_count))))
+        Arc::clone(by_user.entry(user).or_insert_with(|| Arc::new(Semaphore::new(self.count))))
     }
 }
 

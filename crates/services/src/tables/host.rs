@@ -19,7 +19,7 @@ use ottla_client::{Client, ConfigChange, ConfigResource, IsolationLevel, OffsetS
 use ottla_metadata::config::flows::FlowUser;
 use ottla_metadata::config::tables::{MEMO, TABLE_CLIENT_ID, TableMemo};
 use ottla_monitor::{Route, Sources};
-use ottla_protocol::budget::Tenant;
+use ottla_protocol::budget::{Budget, Tenant};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::time::Now;
@@ -64,14 +64,18 @@ pub(super) struct TableHost<'a> {
 
 /// A client of the own cluster, with the route on which it was opened.
 #[derive(Default)]
-pub(super) struct Connection(Option<(Route, Client)>);
+pub(super) struct Connection {
+    open: Option<(Route, Client)>,
+    /// The budget in which a large response is reserved before it is read.
+    responses: Budget,
+}
 
 impl Connection {
     /// Errors: no broker is reachable.
     pub async fn client(&mut self, sources: &Sources) -> anyhow::Result<Client> {
         // The brokers' addresses or this node's credentials may have changed.
         let route = sources.route();
-        if let Some((_, client)) = self.0.as_ref().filter(|(known, _)| *known == route) {
+        if let Some((_, client)) = self.open.as_ref().filter(|(known, _)| *known == route) {
             return Ok(client.clone());
         }
 
@@ -79,21 +83,26 @@ impl Connection {
             TABLE_CLIENT_ID.clone_into(&mut options.connection.client_id);
             options.connection.connect_timeout = API_TIMEOUT / 4;
             options.api_timeout = API_TIMEOUT;
+
+            // All tables together may receive as much as one response can have.
+            let size_max = options.connection.response_size_max;
+            options.connection.response_budget = Some((self.responses.clone(), size_max));
         });
-        Ok(self.0.insert((route, connecting.await?)).1.clone())
+        Ok(self.open.insert((route, connecting.await?)).1.clone())
     }
 }
 
 impl<'a> TableHost<'a> {
     /// Errors: the system has no resources for a runtime.
     pub fn new(setup: &'a Setup) -> std::io::Result<Self> {
+        let responses = setup.conversions.responses.of(&Tenant::Topic(Arc::clone(&setup.topic)));
         Ok(Self {
             setup,
             turn: RefCell::default(),
             large_turn: RefCell::default(),
             is_slow: Cell::new(false),
             written_size: Cell::new(0),
-            connection: RefCell::default(),
+            connection: RefCell::new(Connection { open: None, responses }),
             decoder: RefCell::new(RowDecoder::new(&setup.topic)),
             user: RefCell::default(),
             awaits_schemas: Cell::new(true),
@@ -141,9 +150,12 @@ impl<'a> TableHost<'a> {
         output
     }
 
+    fn user_name(&self) -> Option<Arc<str>> {
+        self.user.borrow().as_ref().map(|user| Arc::clone(&user.name))
+    }
+
     fn take_turn(&self) {
-        let user = self.user.borrow().as_ref().map(|user| Arc::clone(&user.name));
-        let queue = if self.is_slow.get() { Queue::Slow } else { Queue::User(user) };
+        let queue = if self.is_slow.get() { Queue::Slow } else { Queue::User(self.user_name()) };
 
         self.turn.take();
         self.turn.replace(Some(self.runtime.block_on(self.setup.conversions.take(queue))));
@@ -151,7 +163,8 @@ impl<'a> TableHost<'a> {
 
     fn take_large_turn(&self) {
         if self.large_turn.borrow().is_none() {
-            let turn = self.waiting(|| self.runtime.block_on(self.setup.conversions.take(Queue::Large)));
+            let queue = Queue::Large(self.user_name());
+            let turn = self.waiting(|| self.runtime.block_on(self.setup.conversions.take(queue)));
             self.large_turn.replace(Some(turn));
         }
     }
