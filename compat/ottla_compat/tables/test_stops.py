@@ -117,6 +117,7 @@ def test_missing_table_is_created_again_only_on_request(new_lake, work_dir):
         assert node.lake.row_count("lost") == 0
         node.run("table", "resume", "lost", "--reread")
         node.wait_for_rows("lost", 1)
+        node.until(lambda: "missing=" not in node.run("topic", "describe", "lost"), "the decision is gone")
 
         node.run("table", "stop", "lost")
         node.run("table", "start", "lost")

@@ -17,7 +17,7 @@ use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
 use ottla_client::{Client, ConfigChange, ConfigResource, IsolationLevel, OffsetSpec, TopicFetch};
 use ottla_metadata::config::flows::FlowUser;
-use ottla_metadata::config::tables::{MEMO, TABLE_CLIENT_ID, TableMemo};
+use ottla_metadata::config::tables::{MEMO, RESUME, TABLE_CLIENT_ID, TableMemo};
 use ottla_monitor::{Route, Sources};
 use ottla_protocol::budget::{Budget, Tenant};
 use ottla_protocol::error::ErrorCode;
@@ -130,13 +130,20 @@ impl<'a> TableHost<'a> {
         self.written_size.take()
     }
 
-    /// Stores the memo in the topic's config. Errors: the controller has not confirmed that.
-    pub fn store_memo(&self, memo: TableMemo) -> anyhow::Result<()> {
+    /// Stores the memo in the topic's config, in the place of `old`. Errors: the controller has not confirmed
+    /// that.
+    pub fn store_memo(&self, memo: TableMemo, old: Option<TableMemo>) -> anyhow::Result<()> {
+        let mut changes = vec![ConfigChange::set(MEMO, memo.to_string())];
+
+        // The decision to replace a missing table names that table. It must not apply again if that comes
+        // back, and is missing once more.
+        if old.is_some_and(|old| old.table_id != memo.table_id) {
+            changes.push(ConfigChange::delete(RESUME));
+        }
+
         let admin = self.client()?.admin();
         let resource = ConfigResource::Topic(self.setup.topic.to_string());
-        Ok(self
-            .runtime
-            .block_on(admin.alter_configs(&resource, &[ConfigChange::set(MEMO, memo.to_string())]))?)
+        Ok(self.runtime.block_on(admin.alter_configs(&resource, &changes))?)
     }
 
     /// Runs `effect` without a turn. If the thread had one, it then waits for the next.

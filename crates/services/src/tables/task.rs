@@ -190,7 +190,7 @@ fn run(setup: &Setup, host: &TableHost<'_>, shared: &Shared) {
 fn maybe_store_memo(host: &TableHost<'_>, status: &Status, settings: &Settings) -> Option<Instant> {
     let memo = status.memo.filter(|memo| Some(*memo) != settings.memo)?;
 
-    if let Err(error) = host.store_memo(memo) {
+    if let Err(error) = host.store_memo(memo, settings.memo) {
         tracing::info!(error = format!("{error:#}"), "failed to store the memo of a table; retrying");
     }
     Some(Instant::now())
