@@ -139,7 +139,7 @@ class Version:
                 return Type(COLUMN_KINDS[TYPE_NAMES[type(values[0])]])
             case _ if is_recursive or len(enclosing) >= NESTING_MAX:
                 return JSON_TEXT
-            case {"type": "array", "items": dict(items)}:
+            case {"type": "array", "items": dict(items)} if items:
                 return Type("list", element=self._column_type(items, inner))
             case {"type": "object", "properties": _}:
                 return self._struct_type(schema, [*enclosing, schema])
