@@ -30,7 +30,7 @@ def check_sections(tab, node, suffix):
     """Opens each page that the navigation links to."""
     links = tab.open(node, "/").get_by_role("navigation", name="Sections").get_by_role("link")
     sections = {link.locator("span").first.inner_text(): link.get_attribute("href") for link in links.all()}
-    assert len(sections) == 15
+    assert len(sections) == 16
     for label, path in sections.items():
         page = tab.open(node, path)
         expect(page.locator("h1")).to_have_text(label)

@@ -31,7 +31,7 @@ import dataclasses
 import re
 import subprocess
 
-INERT_LANGUAGES = {"go", "ini", "java", "json", "mermaid", "properties", "rust", "toml", "xml", "yaml"}
+INERT_LANGUAGES = {"go", "ini", "java", "json", "mermaid", "properties", "rust", "sql", "toml", "xml", "yaml"}
 SKIPPED_PROGRAMS = {
     "build": {"cargo", "cd", "git"},
     "test": {"cargo", "mvn", "pytest"},
