@@ -180,6 +180,9 @@ impl RemoteLogManager {
                 Some(topic) if is_leader || (count > 0 && age >= takeover_delay) => {
                     own.push((partition, topic))
                 }
+                // A partition without segments may still have the object with its log start offset. The
+                // leader may be down, and this broker may be about to succeed it.
+                Some(_) if age < takeover_delay => {}
                 None if is_leader && count > 0 && age >= REPORT_DELAY => {
                     state.unknown.push((partition, count))
                 }
