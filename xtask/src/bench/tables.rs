@@ -240,7 +240,9 @@ impl<'a> Testbed<'a> {
             || self.node.table_status(TOPIC).map(drop),
         )?;
 
+        // With its memo, the next round's table would stop, because this one is missing.
         self.node.run(&format!("table stop {TOPIC}"))?;
+        self.node.run(&format!("topic alter {TOPIC} --delete ottla.iceberg.memo"))?;
         Ok(figures.with("idle_mb", idle_mb))
     }
 
