@@ -242,7 +242,7 @@ impl<'a> Testbed<'a> {
 
         // With its memo, the next round's table would stop, because this one is missing.
         self.node.run(&format!("table stop {TOPIC}"))?;
-        self.node.run(&format!("topic alter {TOPIC} --delete ottla.iceberg.memo"))?;
+        self.node.run(&format!("topic alter {TOPIC} --set ottla.iceberg.memo="))?;
         Ok(figures.with("idle_mb", idle_mb))
     }
 
