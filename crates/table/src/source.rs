@@ -124,8 +124,8 @@ impl Source {
         fetches
     }
 
-    /// Compares a partition's response with its position. If there are no [`Self::breaks`], its batches can be
-    /// read.
+    /// Compares a partition's response with its position. If there are no [`Self::breaks`], its batches can
+    /// be read.
     ///
     /// Errors: the partition is unavailable.
     pub async fn check(&mut self, data: &PartitionData, host: &dyn Host) -> anyhow::Result<()> {
