@@ -141,6 +141,22 @@ async fn hostile_logins_get_errors_and_close_without_leaking_secrets() {
 }
 
 #[tokio::test]
+async fn scram_needs_no_login_module_of_its_own() {
+    let (mut server, port) = with_sasl("PLAIN,SCRAM-SHA-256");
+    let path = server.path("jaas.conf");
+    let text = format!("KafkaServer {{ {PLAIN_MODULE} required user_alice=\"alice-secret\"; }};");
+    fs::write(&path, text).unwrap();
+    let options = format!("-Djava.security.auth.login.config={}", path.display());
+    server.environment.push(("KAFKA_OPTS".into(), options));
+
+    server.start().await;
+
+    let mut socket = Socket::begin(port, "PLAIN");
+    assert_eq!(socket.token(ALICE).error_code, 0);
+    assert!(socket.is_served());
+}
+
+#[tokio::test]
 async fn jaas_file_of_kafka_opts_is_read_by_section() {
     let (server, port) = with_sasl("PLAIN");
     let mut server = server.set("listener.name.client.plain.connections.max.reauth.ms", "3600000");

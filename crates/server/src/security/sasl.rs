@@ -128,7 +128,7 @@ fn enable(
         }
         (_, Some(scram)) => {
             configs.callback_handler(&["scram.internals.ScramServerCallbackHandler"])?;
-            entry()?;
+            jaas::check_configured(configs, name)?;
             Mechanism::Scram(scram)
         }
         ("OAUTHBEARER", _) => Mechanism::OAuthBearer(jwt::validator(configs, &entry()?, differences)?),

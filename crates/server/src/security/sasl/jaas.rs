@@ -32,25 +32,11 @@ pub(crate) struct JaasEntry {
 ///
 /// Errors: there is none, it is malformed, or it names an unknown login module.
 pub(super) fn entry(configs: &SaslConfigs<'_>, mechanism: &str) -> anyhow::Result<JaasEntry> {
-    let SaslConfigs { config, jvm, listener, .. } = *configs;
-    let key = mechanism_key(listener, mechanism, "sasl.jaas.config");
-    let (source, modules) = match config.get(&key) {
-        Some(text) => {
-            let module = jaas::parse_entry(text).with_context(|| format!("cannot parse {key}"))?;
-            (key, vec![module])
-        }
-        None => file_section(&key, listener, jvm)?,
-    };
-    if let Some(unknown) = modules.iter().find(|module| MODULES.iter().all(|it| it.1 != module.class)) {
-        bail!(
-            "{source} names the unknown login module {}, and Ottla cannot load Java classes. Use Kafka's own \
-             module for the mechanism",
-            unknown.class
-        );
-    }
+    let Section { source, modules } = section(configs, mechanism)?;
     let Some((_, class)) = MODULES.iter().find(|(name, _)| *name == mechanism) else {
         bail!("{mechanism} is not a SASL mechanism");
     };
+
     // As in Kafka, the first entry that has an option decides.
     let matching = modules.into_iter().filter(|module| module.class == *class).rev();
     let module = matching.reduce(|mut later, earlier| {
@@ -62,12 +48,50 @@ pub(super) fn entry(configs: &SaslConfigs<'_>, mechanism: &str) -> anyhow::Resul
     Ok(JaasEntry { source, module })
 }
 
-/// Returns the description and the entries of the listener's section in the JAAS file.
+/// Checks the JAAS configuration of a mechanism that reads no option from it. As in Kafka, there must be one,
+/// but it may have only the login modules of other mechanisms.
+///
+/// Errors: those of [`entry`].
+pub(super) fn check_configured(configs: &SaslConfigs<'_>, mechanism: &str) -> anyhow::Result<()> {
+    section(configs, mechanism).map(drop)
+}
+
+/// The login modules that apply to a listener's mechanism.
+struct Section {
+    /// The key, or the section and the file, for error messages.
+    source: String,
+    modules: Vec<LoginModule>,
+}
+
+fn section(configs: &SaslConfigs<'_>, mechanism: &str) -> anyhow::Result<Section> {
+    let SaslConfigs { config, jvm, listener, .. } = *configs;
+    let key = mechanism_key(listener, mechanism, "sasl.jaas.config");
+    let section = match config.get(&key) {
+        Some(text) => {
+            let module = jaas::parse_entry(text).with_context(|| format!("cannot parse {key}"))?;
+            Section { source: key, modules: vec![module] }
+        }
+        None => file_section(&key, listener, jvm)?,
+    };
+
+    let is_unknown = |module: &&LoginModule| MODULES.iter().all(|(_, class)| *class != module.class);
+    if let Some(unknown) = section.modules.iter().find(is_unknown) {
+        bail!(
+            "{} names the unknown login module {}, and Ottla cannot load Java classes. Use Kafka's own module \
+             for the mechanism",
+            section.source,
+            unknown.class
+        );
+    }
+    Ok(section)
+}
+
+/// Returns the listener's section in the JAAS file.
 fn file_section(
     inline_key: &str,
     listener: &str,
     properties: &BTreeMap<String, String>,
-) -> anyhow::Result<(String, Vec<LoginModule>)> {
+) -> anyhow::Result<Section> {
     let Some(path) = jvm::jaas_file(properties) else {
         bail!("no JAAS entry: set {inline_key}, or add -D{JAAS_FILE}=FILE to KAFKA_OPTS");
     };
@@ -78,7 +102,7 @@ fn file_section(
     let shared = properties.get(&section_property(listener)).map(|other| format!("{other}.{SECTION}"));
     let names = [Some(own.as_str()), shared.as_deref(), Some(SECTION)];
     match names.into_iter().flatten().find_map(|name| sections.remove_entry(name)) {
-        Some((name, modules)) => Ok((format!("section {name} of {file}"), modules)),
+        Some((name, modules)) => Ok(Section { source: format!("section {name} of {file}"), modules }),
         None => bail!("{file} has no section {own} or {SECTION}: add one, or set {inline_key}"),
     }
 }
