@@ -71,6 +71,7 @@ def test_health_checks_and_topic_setup_of_compose_files_work(host):
         f"kafka-topics.sh --list {server}": "",
         f"{create} --replication-factor 1 --config retention.ms=1000 && {create}": "",
         f"/opt/kafka/bin/kafka-topics.sh {server} --list | grep -x orders": "orders",
+        f"/kafka/bin/kafka-topics.sh {server} --list": "orders",
         f"/opt/bitnami/kafka/bin/kafka-topics.sh {server} --topic orders --describe": "retention.ms",
         f"kafka-broker-api-versions --bootstrap-server={BOOTSTRAP}": "Produce(0)",
         f"cub kafka-ready -b {BOOTSTRAP} 1 20": "",
