@@ -139,7 +139,7 @@ pub enum ShardInput {
 
 /// The arguments of [`Shard::new`].
 pub struct ShardSetup {
-    /// The id of the shard.
+    /// The id of the shard. The data shards have the ids below `shard_count`.
     pub id: ShardId,
     /// Number of shards of the broker.
     pub shard_count: u16,
@@ -185,7 +185,8 @@ pub struct Shard {
     has_stopped: bool,
     /// The time at which the last round ended, and from which the throttle times of its responses count.
     round_ended_at: Monotonic,
-    /// The start of each flush job in progress. A commit is listed under its first partition.
+    /// The time at which each running flush job started, for the metric of flush times. A commit of the
+    /// journal covers several partitions, and is listed under the first of them.
     flushes: BTreeMap<PartitionId, Monotonic>,
 }
 
@@ -198,6 +199,15 @@ impl Shard {
         let config = Arc::new(setup.config_source.broker_at_start(&setup.image)?);
         setup.budgets.audit.configure(&config);
 
+        // The shard of the controller listeners starts before the node has caught up with the metadata log,
+        // so its image may lack ACLs. Its authorizer stays unloaded until then.
+        let is_data_shard = setup.id.0 < setup.shard_count.max(1);
+        let authorizer = if is_data_shard {
+            Authorizer::new(&config, &setup.image, &setup.budgets.audit)
+        } else {
+            Authorizer::unloaded(&config, &setup.budgets.audit)
+        };
+
         let cx = ShardContext {
             id: setup.id,
             shard_count: setup.shard_count.max(1),
@@ -206,11 +216,7 @@ impl Shard {
             disk: setup.disk,
             remote_storage: setup.remote_storage,
             schemas: setup.schemas,
-            // The shard of the controller listeners starts before the node has caught up with the log.
-            authorizer: match setup.id.0 < setup.shard_count.max(1) {
-                true => Authorizer::new(&config, &setup.image, &setup.budgets.audit),
-                false => Authorizer::unloaded(&config, &setup.budgets.audit),
-            },
+            authorizer,
             config,
             source: setup.config_source,
             image: setup.image,
@@ -239,12 +245,14 @@ impl Shard {
             flushes: BTreeMap::new(),
             cx,
         };
+
         shard.replicas.start(&mut shard.cx, now);
         shard.dispatch_events(now);
         shard.cx.rpc.push(ShardEffect::ToNode(NodeMessage::ShardReady { shard: setup.id }));
         shard.share.on_metadata(&shard.cx, &MetadataChanges::default(), now);
         shard.coordinators.start(&mut shard.cx, &mut shard.replicas, now);
         shard.remote.on_metadata(&mut shard.cx, &mut shard.replicas, None, now);
+
         Ok(shard)
     }
 
@@ -278,26 +286,30 @@ impl Shard {
         now: Now,
         elapsed: impl FnOnce() -> Duration,
     ) -> Dispatch {
-        let start = sink.bytes.len();
+        let response_start = sink.bytes.len();
         let first_effect = self.cx.rpc.effect_count();
+
         self.cx.authorizer.tick(now);
         self.cx.rejections.tick(now.mono);
         let dispatch = api::pipeline::process(&mut self.apis(), connection, request, frame, sink, now);
         self.dispatch_events(now);
+
+        // Charge the request to its quotas and metrics. The messages that it has sent to other shards carry
+        // its account, so that their time is charged too.
         let Self { cx, api, .. } = self;
         let elapsed = elapsed();
         if let Some(account) =
-            api.metered.on_dispatched(cx, (request, dispatch), (sink, start), elapsed, now.mono)
+            api.metered.on_dispatched(cx, (request, dispatch), (sink, response_start), elapsed, now.mono)
         {
             cx.rpc.charge_messages(first_effect, account);
         }
-        api.measured.on_dispatched(cx, (request, dispatch), (sink, start), elapsed, now.mono);
+        api.measured.on_dispatched(cx, (request, dispatch), (sink, response_start), elapsed, now.mono);
         dispatch
     }
 
-    /// Like [`Self::handle`], for a host that measures request time. `elapsed` returns the time since `now`,
-    /// and is called only for a delayed request, or a part of one, to which a `request_percentage` quota
-    /// applies.
+    /// Like [`Self::handle`], for a host that measures request time. `elapsed` returns the time since `now`.
+    /// It is called only if the input resumes a delayed request, or is a part of another shard's request, and
+    /// a `request_percentage` quota applies to that request.
     pub fn handle_timed(&mut self, input: ShardInput, now: Now, elapsed: impl FnOnce() -> Duration) {
         let account = if let ShardInput::FromShard(envelope) = &input { envelope.account() } else { None };
         self.handle(input, now);
@@ -311,13 +323,15 @@ impl Shard {
         let Self { cx, replicas, coordinators, .. } = self;
         match input {
             ShardInput::Publish { image, changes } => self.on_metadata(image, &changes, now),
-            ShardInput::NodeResponse(NodeResponse { request, frame, .. }) => match frame {
-                frame if request.connection.is_internal() => {
-                    cx.rpc.complete_with_frame(request.sequence, frame)
+            ShardInput::NodeResponse(NodeResponse { request, frame, .. }) => {
+                if request.connection.is_internal() {
+                    cx.rpc.complete_with_frame(request.sequence, frame);
+                } else if let Some(bytes) = frame {
+                    cx.respond(request, ResponseSink { bytes, ..ResponseSink::default() });
+                } else {
+                    cx.rpc.close(request.connection);
                 }
-                Some(bytes) => cx.respond(request, ResponseSink { bytes, ..ResponseSink::default() }),
-                None => cx.rpc.close(request.connection),
-            },
+            }
             ShardInput::ProducerIds(block) => {
                 coordinators.on_producer_ids(block.ok());
                 delayed::complete_producer_ids(&mut self.apis());
@@ -345,6 +359,7 @@ impl Shard {
             ShardInput::Tick => self.tick(now),
             ShardInput::Stop => self.stop(now),
         }
+
         self.dispatch_events(now);
         if self.cx.is_stopping && !self.has_stopped {
             self.maybe_finish_stop();
@@ -361,9 +376,11 @@ impl Shard {
         result
     }
 
-    /// Deletes the records before `offset`, and returns the log start offset. Unlike a DeleteRecords request,
-    /// which has only the topic's name, it cannot hit another topic of that name or a later leader's records.
-    /// It does not wait for the followers. Call [`Self::end_round`] afterwards.
+    /// Deletes the records before `offset`, and returns the log start offset. It does not wait for the
+    /// followers. Call [`Self::end_round`] afterwards.
+    ///
+    /// A DeleteRecords request has only the topic's name. This function takes the topic's id and a leader
+    /// epoch, so it cannot delete the records of another topic with that name, or those of a later leader.
     ///
     /// Errors: `UNKNOWN_TOPIC_ID`, `FENCED_LEADER_EPOCH`, or those of DeleteRecords.
     pub fn delete_records(
@@ -384,21 +401,25 @@ impl Shard {
         self.round_ended_at = now.mono;
         self.remote.run(&mut self.cx, &mut self.replicas, now);
         self.run_coordinators(now);
+
         while let Some(id) = self.replicas.pop_changed() {
             let has_waiters = self.replicas.partition(id).is_some_and(Partition::has_waiters);
             if has_waiters {
                 delayed::complete_flushed(&mut self.apis(), id);
             }
+
             self.replicas.advance(&mut self.cx, id, now);
             // A failed directory must release its requests with an error before their offsets are checked.
             self.dispatch_events(now);
             if has_waiters {
                 delayed::check_and_complete(&mut self.apis(), id, now);
             }
+
             self.share.on_partition_changed(&mut self.cx, &self.replicas, id);
             self.coordinators.on_partition_changed(&self.replicas, id, now);
             self.run_coordinators(now);
         }
+
         self.replicas.end_round(&mut self.cx, now);
         self.run_coordinators(now);
     }
@@ -406,18 +427,25 @@ impl Shard {
     /// Returns the next action that the host must perform, or `None` if there is none for now.
     pub fn poll_effect(&mut self) -> Option<ShardEffect> {
         let mut effect = self.cx.rpc.poll_effect()?;
-        if let ShardEffect::Respond { request, ref mut response } = effect {
-            self.api.amendments.apply(&self.cx, request, response);
-            self.api.metered.on_response(&self.cx, request, response, self.round_ended_at);
-            self.api.measured.on_response(&mut self.cx, request, response, self.round_ended_at);
-            api::pipeline::complete(&mut self.api, request, Dispatch::Deferred);
-        } else if let ShardEffect::ToShard { .. } = effect {
-            self.cx.metrics.shard_messages += 1;
-        } else if let ShardEffect::Run(Job::Flush { partition, .. }) = effect {
-            self.flushes.insert(partition, self.round_ended_at);
-        } else if let ShardEffect::Run(Job::Commit { partitions, .. }) = &effect {
-            self.flushes.insert(partitions[0], self.round_ended_at);
+
+        match &mut effect {
+            ShardEffect::Respond { request, response } => {
+                let request = *request;
+                self.api.amendments.apply(&self.cx, request, response);
+                self.api.metered.on_response(&self.cx, request, response, self.round_ended_at);
+                self.api.measured.on_response(&mut self.cx, request, response, self.round_ended_at);
+                api::pipeline::complete(&mut self.api, request, Dispatch::Deferred);
+            }
+            ShardEffect::ToShard { .. } => self.cx.metrics.shard_messages += 1,
+            ShardEffect::Run(Job::Flush { partition, .. }) => {
+                self.flushes.insert(*partition, self.round_ended_at);
+            }
+            ShardEffect::Run(Job::Commit { partitions, .. }) => {
+                self.flushes.insert(partitions[0], self.round_ended_at);
+            }
+            _ => {}
         }
+
         Some(effect)
     }
 
@@ -429,9 +457,11 @@ impl Shard {
         let remote = if self.offsets_collector.queue.is_empty() {
             self.remote.next_deadline(&self.cx)
         } else {
+            // Each tick collects a part of the offsets that are to be backed up, so the next is due at once.
             Monotonic(0)
         };
         let replicas = self.replicas.next_deadline(&self.cx).min(self.cx.pauses.deadline());
+
         requests.min(coordinators).min(remote).min(replicas)
     }
 
@@ -482,11 +512,11 @@ impl Shard {
         self.share.dropped_records()
     }
 
-    /// Returns the shard's metadata image while the broker's lease guarantees that no other broker has taken
-    /// over a partition that it leads there.
+    /// Returns the shard's metadata image, or `None` if the broker's lease has expired. While the lease
+    /// lasts, no other broker has taken over a partition that this broker leads according to the image.
     #[must_use]
     pub fn leased_image(&self, now: Now) -> Option<&Arc<MetadataImage>> {
-        self.cx.may(Action::ReportLeaderships, now).then_some(&self.cx.image)
+        if self.cx.may(Action::ReportLeaderships, now) { Some(&self.cx.image) } else { None }
     }
 
     /// Returns a copy of the shard's metrics.
@@ -498,7 +528,7 @@ impl Shard {
         ShardMetrics { failed_isr_updates, purgatory, waiting_since, ..self.cx.metrics.clone() }
     }
 
-    /// Returns the numbers of the requests that have failed since the previous call.
+    /// Returns the counts of the requests that have failed since the previous call, and resets them.
     pub fn take_failures(&mut self) -> FailureTable<u64> {
         std::mem::take(&mut self.cx.failures)
     }
@@ -557,6 +587,7 @@ impl Shard {
         self.remote.snapshot(&self.cx)
     }
 
+    /// Borrows the components that request handlers use.
     fn apis(&mut self) -> Apis<'_> {
         let Self { cx, api, coordinators, share, replicas, .. } = self;
         Apis { cx, state: api, replicas, coordinators, share }
@@ -582,6 +613,7 @@ impl Shard {
         }
     }
 
+    /// Delivers events until none is left. After each event, it begins again with the replicas' events.
     fn dispatch_queued_events(&mut self, now: Now) {
         loop {
             if let Some(event) = self.replicas.poll_event(&mut self.cx) {
@@ -840,32 +872,41 @@ impl Shard {
         if changes.caught_up || self.cx.authorizer.is_loaded() {
             self.cx.authorizer.update(&image);
         }
+
         self.api.refresh_hints.on_metadata(&self.cx, &image, changes, now.mono);
         self.cx.image = image;
-        changes.deleted_topics.keys().for_each(|id| self.cx.topic_metrics.remove(*id));
+        for topic_id in changes.deleted_topics.keys() {
+            self.cx.topic_metrics.remove(*topic_id);
+        }
+
         self.api.on_metadata(&self.cx, changes);
         self.replicas.apply_metadata(&mut self.cx, changes, now);
         self.cx.budgets.audit.configure(&self.cx.config);
         self.dispatch_events(now);
+
         if changes.acls && self.cx.authorizer.is_enabled() {
             delayed::end_revoked_fetches(&mut self.apis(), now);
         }
+
         self.remote.on_metadata(&mut self.cx, &mut self.replicas, Some(changes), now);
         self.share.on_metadata(&self.cx, changes, now);
         self.coordinators.on_metadata(&mut self.cx, &mut self.replicas, changes, now);
         self.run_coordinators(now);
     }
 
+    /// Performs the work of each component that is due at `now`.
     fn tick(&mut self, now: Now) {
         self.cx.check_pause(now);
         api::tick(&mut self.apis(), now);
         self.coordinators.tick(&mut self.cx, &mut self.replicas, now);
         self.share.tick(&mut self.cx, &mut self.replicas, now);
+
         if self.replicas.tick(&mut self.cx, now) && !self.cx.is_stopping {
             api::evict_idle(&mut self.apis(), now);
             self.coordinators.evict_members(&self.cx, now);
             self.cx.budgets.audit.tick(now.mono);
         }
+
         self.remote.apply_late_configs(&mut self.replicas);
         self.remote.run(&mut self.cx, &mut self.replicas, now);
         if self.offsets_collector.queue.is_empty() {
@@ -874,6 +915,7 @@ impl Shard {
         if let Some((partition, backup)) = self.coordinators.collect_offsets(&mut self.offsets_collector) {
             self.remote.back_up_offsets(&mut self.cx, partition, backup, now);
         }
+
         self.cx.authorizer.tick(now);
         self.cx.rejections.tick(now.mono);
         self.cx.rpc.fail_unsent();
@@ -886,14 +928,18 @@ impl Shard {
         api::request_memory::close_waiting(&mut self.apis());
         self.coordinators.unload_all();
         self.run_coordinators(now);
+
         delayed::expire_all(&mut self.apis(), now);
         self.share.stop(&mut self.cx, &mut self.replicas, now);
         self.dispatch_events(now);
+
         self.replicas.stop(&mut self.cx, now);
     }
 
+    /// Reports the end of the shutdown to the node and the host, once all logs are closed.
     fn maybe_finish_stop(&mut self) {
         let Some(outcome) = self.replicas.shutdown_result() else { return };
+
         self.has_stopped = true;
         self.cx.rpc.push(ShardEffect::ToNode(NodeMessage::ShardStopped { shard: self.cx.id, outcome }));
         self.cx.rpc.push(ShardEffect::Stopped);

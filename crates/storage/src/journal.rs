@@ -37,10 +37,11 @@ use ottla_protocol::collect::CollectTree;
 pub use recovery::{CorruptCommit, JournalContents, JournaledBatches, remove_files};
 use writer::JournalFile;
 
-/// A file that cannot be replaced yet grows to this multiple of its size. Commits are then declined.
+/// A full file that cannot be replaced yet, because the previous one is not trimmed, grows to at most this
+/// multiple of its size. Commits are then declined.
 const OVERRUN_FACTOR: u64 = 4;
 
-/// A file takes at most this fraction of its file system.
+/// Limit of the size from which a file is full, as a divisor of the size of its file system: 64 means 1/64.
 const DISK_DIVISOR: u64 = 64;
 
 /// The journal of one log directory.
@@ -66,6 +67,7 @@ struct State {
     group: Group,
     /// Set while one thread writes a group. That thread has taken `active`.
     is_writing: bool,
+    /// The file to which commits are appended. `None` before the first write, and during a write.
     active: Option<JournalFile>,
     /// A full file, until a trim takes it.
     full: Option<JournalFile>,
@@ -73,7 +75,9 @@ struct State {
     spare: Option<JournalFile>,
     /// Set from the time a file is full until it is the spare. No third file is created meanwhile.
     awaits_spare: bool,
+    /// Set while a thread runs [`Journal::trim`].
     is_trimming: bool,
+    /// The generation in the name of the next file that is created or reused.
     next_generation: u64,
     /// The files of earlier processes. They are removed once `unreplayed` is empty.
     inherited: Vec<JournalFileName>,
@@ -90,7 +94,7 @@ struct Group {
     parts: Vec<Vec<u8>>,
     /// Set if the directory of a log may not be durable yet.
     has_new_log: bool,
-    /// `Ok(false)` if the group was declined.
+    /// The result that all commits of the group share, once it is written. `Ok(false)` if it was declined.
     outcome: Arc<OnceLock<Result<bool, Failure>>>,
 }
 
@@ -109,7 +113,7 @@ impl Journal {
     /// creates no file before the first commit. `file_size` is in bytes; the journal has up to two files.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, file_size: u64, contents: JournalContents) -> Self {
-        let share = disk.space(dir).map_or(u64::MAX, |space| space.total / DISK_DIVISOR);
+        let file_size_max = disk.space(dir).map_or(u64::MAX, |space| space.total / DISK_DIVISOR);
         let state = State {
             next_generation: contents.files.last().map_or(0, |name| name.generation + 1),
             inherited: contents.files,
@@ -120,11 +124,12 @@ impl Journal {
                 .collect_map(),
             ..State::default()
         };
+
         Self {
             file_system: disk.open_file_system(dir),
             disk,
             dir: dir.to_path_buf(),
-            file_size: file_size.min(share).max(format::BLOCK_SIZE as u64),
+            file_size: file_size.min(file_size_max).max(format::BLOCK_SIZE as u64),
             is_trim_due: AtomicBool::new(state.needs_trim()),
             state: Mutex::new(state),
             written: Condvar::new(),
@@ -144,7 +149,7 @@ impl Journal {
     }
 
     /// Records that the log in the directory `name` has been opened or deleted. The files of earlier
-    /// processes are kept until this is so for every log in them.
+    /// processes are kept until every log with batches in them has been opened or deleted.
     pub fn mark_replayed(&self, name: &str) {
         let mut state = self.lock();
         state.unreplayed.remove(name);
@@ -164,11 +169,17 @@ impl Journal {
     ) -> Result<Vec<Option<Flushed>>, StorageError> {
         let mut entries = Vec::with_capacity(tickets.iter().map(JournalTicket::encoded_size).sum());
         let has_new_log = tickets.iter().any(JournalTicket::is_new_log);
+
         let flushed = tickets.into_iter().map(|ticket| ticket.encode(&mut entries));
         let mut flushed = flushed.collect::<Result<Vec<_>, _>>()?;
-        if !entries.is_empty() && !self.write_in_group(entries, has_new_log, salt)? {
-            flushed.fill_with(|| None);
+
+        if !entries.is_empty() {
+            let is_written = self.write_in_group(entries, has_new_log, salt)?;
+            if !is_written {
+                flushed.fill_with(|| None);
+            }
         }
+
         Ok(flushed)
     }
 
@@ -188,6 +199,8 @@ impl Journal {
         if !state.needs_trim() {
             return Ok(());
         }
+
+        // Take the files out of the state, so that the lock is not held during the disk I/O.
         state.is_trimming = true;
         let mut full = state.full.take();
         let mut obsolete = Vec::new();
@@ -195,11 +208,14 @@ impl Journal {
             std::mem::swap(&mut obsolete, &mut state.inherited);
         }
         let name = JournalFileName { generation: state.next_generation, salt };
-        state.next_generation += u64::from(full.is_some());
+        if full.is_some() {
+            state.next_generation += 1;
+        }
         drop(state);
 
         let result = self.sync_and_reuse(full.as_mut(), name, &mut obsolete);
 
+        // Return the files. After an error, those that were not removed or reused wait for the next trim.
         let mut state = self.lock();
         state.is_trimming = false;
         state.inherited.append(&mut obsolete);
@@ -211,6 +227,7 @@ impl Journal {
             Some(file) => state.full = Some(file),
             None => {}
         }
+
         let result =
             result.map_err(|error| if error.is_transient() { error } else { state.fail(error).into() });
         self.update_trim_due(&state);
@@ -224,12 +241,20 @@ impl Journal {
         name: JournalFileName,
         obsolete: &mut Vec<JournalFileName>,
     ) -> Result<(), StorageError> {
-        self.file_system.as_ref().map_or_else(|| self.disk.sync_all(&self.dir), FileSystem::sync)?;
+        match &self.file_system {
+            Some(file_system) => file_system.sync()?,
+            None => self.disk.sync_all(&self.dir)?,
+        }
+
         while let Some(last) = obsolete.last() {
             self.disk.remove_file(&last.in_dir(&self.dir))?;
             obsolete.pop();
         }
-        full.map_or(Ok(()), |file| file.reuse(&*self.disk, &self.dir, name))
+
+        match full {
+            Some(file) => file.reuse(&*self.disk, &self.dir, name),
+            None => Ok(()),
+        }
     }
 
     /// Adds `entries` to the next group, and waits until that is synced. The first thread to find no write in
@@ -239,11 +264,15 @@ impl Journal {
         state.group.parts.push(entries);
         state.group.has_new_log |= has_new_log;
         let outcome = Arc::clone(&state.group.outcome);
+
+        // Wait until another thread has written this group, or until no write is in progress.
         let is_waiting = |state: &mut State| state.is_writing && outcome.get().is_none();
         let mut state = self.written.wait_while(state, is_waiting).unwrap_or_else(PoisonError::into_inner);
         if let Some(outcome) = outcome.get() {
             return outcome.clone().map_err(StorageError::from);
         }
+
+        // No other thread has taken the group, so this one writes it.
         let group = std::mem::take(&mut state.group);
         let result = match state.failure.clone() {
             Some(failure) => Err(failure),
@@ -258,6 +287,7 @@ impl Journal {
                 result.map_err(|error| state.fail(error))
             }
         };
+
         let result = outcome.get_or_init(|| result).clone();
         drop(state);
         self.written.notify_all();
@@ -266,14 +296,17 @@ impl Journal {
 
     /// Takes the file for the next write: the active one, or its successor if that is full and has one.
     fn take_writable(&self, state: &mut State, salt: u64) -> JournalFile {
+        // A full file stays active while the previous one is not trimmed, because there are at most two.
         if let Some(file) = state.active.take_if(|file| file.size() < self.file_size || state.awaits_spare) {
             return file;
         }
+
         let mut next = state.spare.take().unwrap_or_else(|| {
             let name = JournalFileName { generation: state.next_generation, salt };
             state.next_generation += 1;
             JournalFile::new(name, self.file_size)
         });
+
         if let Some(full) = state.active.take() {
             next.follow(&full);
             state.full = Some(full);
@@ -288,8 +321,11 @@ impl Journal {
         if file.size() >= self.file_size.saturating_mul(OVERRUN_FACTOR) {
             return (file, Ok(false));
         }
+
         let result = match file.append(&*self.disk, &self.dir, &group.parts, group.has_new_log) {
             Ok(()) => Ok(true),
+
+            // Any other transient error only declines the group, but a failed sync is never retried.
             Err(error) if error.is_transient() && error.operation != Operation::Sync => Ok(false),
             Err(error) => Err(error),
         };
@@ -311,6 +347,7 @@ impl State {
         has_work && !self.is_trimming && self.failure.is_none()
     }
 
+    /// Records the journal's failure, and returns it. The first error is kept.
     fn fail(&mut self, error: StorageError) -> Failure {
         self.failure.get_or_insert(Failure(Arc::new(error))).clone()
     }

@@ -13,11 +13,14 @@ use crate::request::ConnectionId;
 /// The id of a delayed operation. It never matches another operation, even after its slot is reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DelayedOperationId {
+    /// Index of the operation's slot in [`Purgatory`]. Later operations reuse it.
     index: usize,
+    /// Number that is unique to the operation, and distinguishes it from others in the same slot.
     generation: u64,
 }
 
 impl DelayedOperationId {
+    /// The lowest and the highest id, as bounds of a range.
     const FIRST: Self = Self { index: 0, generation: 0 };
     const LAST: Self = Self { index: usize::MAX, generation: u64::MAX };
 }
@@ -32,8 +35,11 @@ struct Entry<T> {
 /// The delayed operations of one shard.
 pub struct Purgatory<T> {
     parked: Slab<Entry<T>>,
+    /// Index of `parked` by deadline, with exactly one element for each operation.
     deadlines: BTreeSet<(Monotonic, DelayedOperationId)>,
+    /// Index of the operations in `parked` that have a connection.
     by_connection: BTreeSet<(ConnectionId, DelayedOperationId)>,
+    /// Generation of the latest operation.
     generation: u64,
 }
 
@@ -61,8 +67,13 @@ impl<T> Purgatory<T> {
         let generation = self.generation;
         let index = self.parked.insert(Entry { generation, deadline, connection, operation });
         let id = DelayedOperationId { index, generation };
+
         self.deadlines.insert((deadline, id));
-        self.by_connection.extend(connection.map(|connection| (connection, id)));
+        if let Some(connection) = connection {
+            self.by_connection.insert((connection, id));
+        }
+        debug_assert_eq!(self.deadlines.len(), self.parked.len());
+
         id
     }
 
@@ -81,7 +92,7 @@ impl<T> Purgatory<T> {
     /// Returns the operation `id`, if it is still delayed.
     pub fn get_mut(&mut self, id: DelayedOperationId) -> Option<&mut T> {
         let parked = self.parked.get_mut(id.index)?;
-        (parked.generation == id.generation).then_some(&mut parked.operation)
+        if parked.generation == id.generation { Some(&mut parked.operation) } else { None }
     }
 
     /// Returns `true` if the operation is still delayed.
@@ -101,11 +112,15 @@ impl<T> Purgatory<T> {
         if !self.contains(id) {
             return None;
         }
+
         let parked = self.parked.remove(id.index);
         self.deadlines.remove(&(parked.deadline, id));
         if let Some(connection) = parked.connection {
             self.by_connection.remove(&(connection, id));
         }
+
+        debug_assert_eq!(self.deadlines.len(), self.parked.len());
+
         Some(parked.operation)
     }
 
@@ -125,13 +140,14 @@ impl<T> Purgatory<T> {
 
     /// Returns the operations that belong to a connection.
     pub fn of_connections(&self) -> impl Iterator<Item = &T> {
-        self.parked.iter().filter(|(_, it)| it.connection.is_some()).map(|(_, it)| &it.operation)
+        self.parked.iter().filter(|(_, entry)| entry.connection.is_some()).map(|(_, entry)| &entry.operation)
     }
 
     /// Returns the operation with the earliest deadline, if that is not after `now`. It is not removed.
     #[must_use]
     pub fn first_due(&self, now: Monotonic) -> Option<DelayedOperationId> {
-        self.deadlines.first().filter(|(deadline, _)| *deadline <= now).map(|(_, id)| *id)
+        let (deadline, id) = *self.deadlines.first()?;
+        if deadline <= now { Some(id) } else { None }
     }
 
     /// Returns the earliest deadline.

@@ -33,7 +33,7 @@ pub(crate) enum ListenerEvent {
 /// A function that sends a [`ListenerEvent`] to one shard without blocking.
 pub(crate) type ShardSender = Arc<dyn Fn(ListenerEvent) + Send + Sync>;
 
-/// The tasks that accept connections on the controller listeners.
+/// The tasks that accept connections on the controller listeners, one for each listening socket.
 pub(crate) struct Acceptors {
     tasks: JoinSet<()>,
     security: Arc<NodeSecurity>,
@@ -63,6 +63,7 @@ impl Acceptors {
             };
             self.tasks.spawn(acceptor.run(socket));
         }
+
         Ok(())
     }
 
@@ -78,6 +79,7 @@ pub(super) struct Acceptor {
     pub listener: Arc<str>,
     pub protocol: SecurityProtocol,
     pub security: Arc<NodeSecurity>,
+    /// One sender for each shard that serves the listener.
     pub to_shards: Vec<ShardSender>,
     pub admission: Arc<Admission>,
 }
@@ -93,55 +95,62 @@ impl Acceptor {
         handshakes.as_mut()
     }
 
+    /// Accepts connections on `socket`, and passes each admitted one to the next shard, until the task is
+    /// aborted. On a TLS listener, the handshake comes first, on another thread.
     pub(super) async fn run(self, socket: tokio::net::TcpListener) {
         let mut handshakes = None;
-        let mut next = 0;
+        let mut shard_index = 0;
         let mut held = JoinSet::new();
+
         loop {
-            match socket.accept().await {
-                Ok((stream, remote_addr)) => {
-                    match self.admission.throttle(&self.listener, remote_addr.ip()) {
-                        ConnectionThrottle::Delay(Duration::ZERO) => {}
-                        ConnectionThrottle::Delay(delay) => {
-                            self.record_limit(remote_addr.ip(), "delayed by `max.connection.creation.rate`");
-                            tokio::time::sleep(delay).await;
-                        }
-                        ConnectionThrottle::Reject(time) => {
-                            tracing::debug!(%remote_addr, "connection_creation_rate exceeded; closing");
-                            self.record_limit(remote_addr.ip(), "rejected by `connection_creation_rate`");
-                            self.hold(stream, time, &mut held);
-                            continue;
-                        }
-                    }
-                    let Some(admitted) = self.admit(remote_addr.ip()).await else {
-                        continue;
-                    };
-                    let Ok(stream) = stream.into_std() else { continue };
-                    next = (next + 1) % self.to_shards.len();
-                    let to_shard = &self.to_shards[next];
-                    if !uses_tls(self.protocol) {
-                        to_shard(ListenerEvent::Accepted(stream, admitted, None));
-                    } else if let Some(tls) = self.security.tls.server(&self.listener)
-                        && let Some(handshakes) = self.start_threads(&mut handshakes)
-                    {
-                        let maps_principal = self.protocol == SecurityProtocol::SSL;
-                        let to_shard = Arc::clone(to_shard);
-                        let handshake =
-                            Handshake { stream, remote_addr, admitted, tls, maps_principal, to_shard };
-                        handshakes.spawn(handshake).await;
-                    }
-                }
+            let (stream, remote_addr) = match socket.accept().await {
+                Ok(accepted) => accepted,
                 Err(error) => {
                     // The likely cause is that file descriptors ran out. Back off until some are released.
                     tracing::warn!(%error, "failed to accept a connection");
                     tokio::time::sleep(Duration::from_millis(100)).await;
+                    continue;
                 }
+            };
+
+            match self.admission.throttle(&self.listener, remote_addr.ip()) {
+                ConnectionThrottle::Delay(Duration::ZERO) => {}
+                ConnectionThrottle::Delay(delay) => {
+                    self.record_limit(remote_addr.ip(), "delayed by `max.connection.creation.rate`");
+                    tokio::time::sleep(delay).await;
+                }
+                ConnectionThrottle::Reject(time) => {
+                    tracing::debug!(%remote_addr, "connection_creation_rate exceeded; closing");
+                    self.record_limit(remote_addr.ip(), "rejected by `connection_creation_rate`");
+                    self.hold(stream, time, &mut held);
+                    continue;
+                }
+            }
+
+            let Some(admitted) = self.admit(remote_addr.ip()).await else {
+                continue;
+            };
+
+            // Each shard has its own runtime, so the socket must leave the runtime of this task.
+            let Ok(stream) = stream.into_std() else { continue };
+            shard_index = (shard_index + 1) % self.to_shards.len();
+            let to_shard = &self.to_shards[shard_index];
+
+            if !uses_tls(self.protocol) {
+                to_shard(ListenerEvent::Accepted(stream, admitted, None));
+            } else if let Some(tls) = self.security.tls.server(&self.listener)
+                && let Some(handshakes) = self.start_threads(&mut handshakes)
+            {
+                let maps_principal = self.protocol == SecurityProtocol::SSL;
+                let to_shard = Arc::clone(to_shard);
+                let handshake = Handshake { stream, remote_addr, admitted, tls, maps_principal, to_shard };
+                handshakes.spawn(handshake).await;
             }
         }
     }
 
-    /// Calls [`Admission::admit`], and reports a wait for as long as it lasts: it blocks all later
-    /// connections.
+    /// Calls [`Admission::admit`]. While that waits for a slot, this socket accepts no other connection, so
+    /// the wait is reported to the monitor every [`WAIT_REPORT_INTERVAL`].
     async fn admit(&self, ip: IpAddr) -> Option<Admitted> {
         let mut admitting = pin!(self.admission.admit(&self.listener, ip));
         loop {
@@ -155,6 +164,7 @@ impl Acceptor {
         }
     }
 
+    /// Reports to the monitor that a limit on the rate of new connections has delayed or rejected `ip`.
     fn record_limit(&self, ip: IpAddr, reason: &str) {
         let peer = Peer::unnamed(&self.listener, ip);
         self.admission.record_problem(ConnectionProblemKind::LimitedConnections, peer, reason);
@@ -162,7 +172,9 @@ impl Acceptor {
 
     /// Closes a rejected connection after `time`, so that its client does not reconnect at once.
     fn hold(&self, stream: tokio::net::TcpStream, time: Duration, held: &mut JoinSet<()>) {
+        // Remove the finished tasks, so that `held` counts only the connections that are still open.
         while held.try_join_next().is_some() {}
+
         if held.len() < HELD_MAX
             && let Some(descriptor) = self.admission.spare_descriptor()
         {

@@ -191,15 +191,18 @@ impl Mailbox {
     /// Stores the response to the deferred request with this sequence number.
     pub(crate) fn deliver(&self, sequence: u64, response: ResponseSink) {
         self.mute.extend(response.muted_until, response.muted_by);
+
         let mut slots = self.slots.borrow_mut();
         let Some(index) = sequence.checked_sub(slots.first) else { return };
         let size = response.memory_size();
         let Some(slot) = usize::try_from(index).ok().and_then(|index| slots.queue.get_mut(index)) else {
             return;
         };
+
         slot.bytes += size;
         slot.response = Some(response);
         slots.bytes += size;
+
         // Wake the connection if it can send this response next, or if it must charge a large one to the
         // memory budget.
         let should_wake = index == 0 || size >= LARGE_RESPONSE;
@@ -234,8 +237,12 @@ impl Mailbox {
     /// Returns the time from which the connection counts as idle: its last transfer, or the end of its
     /// throttle time.
     pub(crate) fn idle_since(&self) -> Monotonic {
-        let latest = if self.is_draining() { self.active_at() + DRAINING_MUTE_MAX } else { Monotonic::NEVER };
-        self.active_at().max(self.mute.until().min(latest))
+        let mut muted_until = self.mute.until();
+        if self.is_draining() {
+            muted_until = muted_until.min(self.active_at() + DRAINING_MUTE_MAX);
+        }
+
+        self.active_at().max(muted_until)
     }
 
     /// Returns `true` if the connection only remains open to complete the requests it has received.
@@ -243,10 +250,14 @@ impl Mailbox {
         self.finishing.get() || self.is_half_closed.get()
     }
 
-    /// Returns the bytes of unsent responses, and whether the connection is already closing and about to
-    /// release them.
-    pub(crate) fn unsent(&self) -> (usize, bool) {
-        (self.unsent.borrow().amount(), self.closed.get())
+    /// Returns the size in bytes of the unsent responses that are in memory.
+    pub(crate) fn unsent_size(&self) -> usize {
+        self.unsent.borrow().amount()
+    }
+
+    /// Returns `true` if the connection closes the next time its task runs, which releases its memory.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.closed.get()
     }
 
     /// Returns `true` if the connection's tenant has more than its share of `limit` bytes of unsent
@@ -285,6 +296,7 @@ pub(crate) async fn serve<H: ConnectionHost>(
     // Clients send no priority data, so this completes at the client's FIN or reset. Unlike a read, it does
     // so while requests that may not start yet are still in the socket.
     let mut half_closed = pin!(poll_when_woken(write_half.ready(Interest::PRIORITY)));
+
     mailbox.set_tenant(&host.tenant(&mailbox.state.borrow()));
     let charged_as = mailbox.state.borrow().principal().clone();
     let mut connection = Connection {
@@ -302,6 +314,7 @@ pub(crate) async fn serve<H: ConnectionHost>(
         half_close_reported_at: None,
         close_reason: None,
     };
+
     let served = poll_fn(|cx| {
         let is_half_closed = &connection.mailbox.is_half_closed;
         if !is_half_closed.get() && half_closed.as_mut().poll(cx).is_ready() {
@@ -309,6 +322,7 @@ pub(crate) async fn serve<H: ConnectionHost>(
         }
         connection.poll(cx)
     });
+
     // An error means that the client disconnected or violated the protocol. It affects only this connection.
     if let Err(reason) = served.await {
         tracing::debug!(peer = %connection.state().remote_addr(), %reason, "connection closed");
@@ -323,23 +337,31 @@ async fn poll_when_woken<F: Future>(future: F) -> F::Output {
         is_woken: AtomicBool,
         task: Waker,
     }
+
     impl Wake for Flag {
         fn wake(self: Arc<Self>) {
             self.is_woken.store(true, Ordering::Release);
             self.task.wake_by_ref();
         }
     }
+
     let task = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
     let flag = Arc::new(Flag { is_woken: AtomicBool::new(true), task });
     let waker = Waker::from(Arc::clone(&flag));
     let mut future = pin!(future);
-    poll_fn(|_| match flag.is_woken.load(Ordering::Relaxed) && flag.is_woken.swap(false, Ordering::Acquire) {
-        true => future.as_mut().poll(&mut Context::from_waker(&waker)),
-        false => Poll::Pending,
+
+    poll_fn(|_| {
+        // The flag is usually clear, and the load then avoids the atomic write of `swap`.
+        if flag.is_woken.load(Ordering::Relaxed) && flag.is_woken.swap(false, Ordering::Acquire) {
+            future.as_mut().poll(&mut Context::from_waker(&waker))
+        } else {
+            Poll::Pending
+        }
     })
     .await
 }
 
+/// The state of a connection that only its own task accesses. The shared part is the [`Mailbox`].
 struct Connection<'a, H> {
     stream: Stream<'a>,
     limits: Limits,
@@ -375,17 +397,21 @@ struct PartialFrame {
 }
 
 impl<H: ConnectionHost> Connection<'_, H> {
+    /// Sends responses, and reads and dispatches requests, until the connection must wait or yield. Completes
+    /// only with an error, which is the reason for closing the connection.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.slice_end = self.host.monotonic() + TIME_SLICE;
         loop {
             self.host.end_round();
             self.report_half_close();
+
             if self.mailbox.closed.get() {
                 return Poll::Ready(Err(io::Error::other("closed by the broker")));
             }
             if self.mailbox.finishing.get() && self.close_reason.is_none() {
                 self.close_reason = Some(io::Error::other("the broker or the listener is shutting down"));
             }
+
             self.mailbox.mute.poll_end(|| self.host.monotonic(), cx);
             self.collect_responses();
             let sent_before = self.output.total_sent;
@@ -393,6 +419,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
             if self.output.total_sent != sent_before {
                 self.record_transfer(&self.mailbox.counters.bytes_out, self.output.total_sent - sent_before);
             }
+
             if let Some(reason) = self.close_reason.take() {
                 // Requests that started before the error still get their responses.
                 if flushed.is_ready() && self.mailbox.is_idle() {
@@ -401,18 +428,25 @@ impl<H: ConnectionHost> Connection<'_, H> {
                 self.close_reason = Some(reason);
                 return self.park(cx);
             }
+
+            // Apply backpressure: read nothing while the client does not read its responses, or while no
+            // further request may start.
             if flushed.is_pending() && self.output.sink.size() > self.limits.response_bytes {
                 return self.park(cx);
             }
             if !self.may_dispatch() {
                 return self.park(cx);
             }
+
+            // Frames that are already buffered start before more is read. If the first of them is blocked,
+            // the next iteration parks the task.
             if self.partial.filled > 0 && (self.dispatch_buffered() || self.blocked.is_some()) {
                 if self.is_slice_over() {
                     return self.yield_now(cx);
                 }
                 continue;
             }
+
             self.report_memory();
             let read = if self.mailbox.allocation.borrow().is_under_pressure() {
                 self.poll_one_request(cx)
@@ -424,6 +458,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
                 }
                 self.poll_requests(cx)
             };
+
             match read? {
                 Poll::Ready(0) => self.close_reason = Some(io::Error::other("closed by the client")),
                 Poll::Ready(_) if self.is_slice_over() => return self.yield_now(cx),
@@ -439,7 +474,8 @@ impl<H: ConnectionHost> Connection<'_, H> {
         }
     }
 
-    /// Notifies the shard of a half close, again after every request that has started since.
+    /// Notifies the shard that the client has shut down its sending side. The notification is repeated if
+    /// further requests have started since the last one, so that it also applies to those.
     fn report_half_close(&mut self) {
         if self.mailbox.is_half_closed.get() && self.half_close_reported_at != Some(self.sequence) {
             self.half_close_reported_at = Some(self.sequence);
@@ -454,9 +490,11 @@ impl<H: ConnectionHost> Connection<'_, H> {
     /// the client costs as much as the CRC of a request.
     fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let mut read = ready!(self.poll_fill(cx))?;
-        let mut is_open = read > 0;
-        while is_open
-            && read < READ_BATCH_BYTES
+        if read == 0 {
+            return Poll::Ready(Ok(0));
+        }
+
+        while read < READ_BATCH_BYTES
             && self.partial.last_large_size > 0
             && self.close_reason.is_none()
             && self.output.sink.splices.is_empty()
@@ -467,9 +505,10 @@ impl<H: ConnectionHost> Connection<'_, H> {
                 Poll::Ready(more) if more > 0 => read += more,
                 // The next read sees the same end of stream or empty socket, after the responses have been
                 // sent.
-                _ => is_open = false,
+                _ => break,
             }
         }
+
         Poll::Ready(Ok(read))
     }
 
@@ -486,8 +525,12 @@ impl<H: ConnectionHost> Connection<'_, H> {
             }
             return self.poll_fill_shared(PARTIAL_MIN, cx);
         }
+
         let size = frame_end(self.partial.bytes()).unwrap_or(FRAME_LENGTH_SIZE);
         let missing = size.saturating_sub(self.partial.filled).max(1);
+
+        // Filling the existing buffer takes no further memory. Only a full buffer, which must grow, needs a
+        // grant from the budget.
         if self.partial.is_full() {
             let mut allocation = self.mailbox.allocation.borrow_mut();
             if !allocation.try_reserve_share(missing as u64) {
@@ -497,6 +540,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
                 }
             }
         }
+
         self.poll_fill_own(missing, cx)
     }
 
@@ -514,6 +558,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
             WaitingFor::Broker
         };
         self.mailbox.allocation.borrow_mut().set(bytes as u64, waiting_for);
+
         let unsent = self.output.sink.bytes.len();
         let before = self.mailbox.unsent.borrow().amount();
         if unsent != before {
@@ -551,6 +596,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
     /// the connection is waiting for them.
     fn park(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
         self.report_memory();
+
         let mut waker = self.mailbox.waker.borrow_mut();
         if !waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
             *waker = Some(cx.waker().clone());
@@ -558,6 +604,8 @@ impl<H: ConnectionHost> Connection<'_, H> {
         Poll::Pending
     }
 
+    /// Returns `true` if the limits on in-flight requests, the client's quota and the order of requests allow
+    /// the next request to start.
     fn may_dispatch(&self) -> bool {
         let slots = self.mailbox.slots.borrow();
         slots.queue.len() < self.limits.requests_in_flight
@@ -584,12 +632,17 @@ impl<H: ConnectionHost> Connection<'_, H> {
             self.blocked = None;
             return false;
         }
+
+        // The buffer is frozen so that a request can keep a reference to it, and other shards can append its
+        // batches without a copy.
         let buffer = std::mem::take(&mut self.partial.buffer).freeze();
         let filled = self.partial.filled;
         let consumed = self.dispatch_frames(&buffer[..filled], Some(&buffer));
         self.partial.filled -= consumed;
+
         let buffers = self.host.buffers();
         match buffer.try_into_mut() {
+            // No request has kept a reference. Move the rest to the front, and reuse the buffer.
             Ok(mut buffer) => {
                 if consumed > 0 {
                     buffer.copy_within(consumed..filled, 0);
@@ -597,15 +650,18 @@ impl<H: ConnectionHost> Connection<'_, H> {
                 self.partial.buffer = buffer;
                 self.partial.release_if_empty(buffers);
             }
+
+            // A request still refers to the buffer, so the rest is copied into a new one.
             Err(shared) => {
                 if consumed < filled {
-                    self.partial.buffer =
-                        buffers.acquire(self.partial.last_large_size.max(filled - consumed + 1));
-                    self.partial.buffer[..filled - consumed].copy_from_slice(&shared[consumed..filled]);
+                    let rest = &shared[consumed..filled];
+                    self.partial.buffer = buffers.acquire(self.partial.last_large_size.max(rest.len() + 1));
+                    self.partial.buffer[..rest.len()].copy_from_slice(rest);
                 }
                 buffers.release(shared);
             }
         }
+
         consumed > 0
     }
 
@@ -620,10 +676,12 @@ impl<H: ConnectionHost> Connection<'_, H> {
         }
     }
 
+    /// Like [`Self::poll_fill`], with the per-connection buffer, and for at most `bytes_max` bytes.
     fn poll_fill_own(&mut self, bytes_max: usize, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let unfilled = self.partial.reserve(self.host.buffers());
         let size = unfilled.len().min(bytes_max);
         let mut into = ReadBuf::new(&mut unfilled[..size]);
+
         let read = match Pin::new(&mut self.stream).poll_read(cx, &mut into) {
             Poll::Ready(result) => result.map(|()| into.filled().len())?,
             Poll::Pending => {
@@ -631,6 +689,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
                 return Poll::Pending;
             }
         };
+
         self.partial.filled += read;
         self.record_transfer(&self.mailbox.counters.bytes_in, read as u64);
         if read > 0 {
@@ -639,15 +698,21 @@ impl<H: ConnectionHost> Connection<'_, H> {
         Poll::Ready(Ok(read))
     }
 
+    /// Like [`Self::poll_fill`], with the shard's shared buffer, and for at most `bytes_max` bytes.
     fn poll_fill_shared(&mut self, bytes_max: usize, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let host = Rc::clone(&self.host);
         let mut shared = host.read_buffer().borrow_mut();
         let size = shared.len().min(bytes_max);
         let mut into = ReadBuf::new(&mut shared[..size]);
+
         ready!(Pin::new(&mut self.stream).poll_read(cx, &mut into))?;
         let read = into.filled().len();
         self.record_transfer(&self.mailbox.counters.bytes_in, read as u64);
+
         let consumed = self.dispatch_frames(&shared[..read], None);
+
+        // The next connection overwrites the shared buffer, so the bytes that were not dispatched move to a
+        // buffer of this connection.
         let rest = &shared[consumed..read];
         if !rest.is_empty() {
             self.partial.buffer = grow_buffer(rest, host.buffers());
@@ -661,63 +726,82 @@ impl<H: ConnectionHost> Connection<'_, H> {
     fn dispatch_frames(&mut self, bytes: &[u8], buffer: Option<&Bytes>) -> usize {
         let mut consumed = 0;
         self.blocked = None;
-        while let Some(size) = bytes.get(consumed..consumed + 4) {
-            let size_field = [size[0], size[1], size[2], size[3]];
-            let size = i32::from_be_bytes(size_field);
-            let size = usize::try_from(size).ok().filter(|size| *size <= self.limits.frame_bytes);
+
+        while let Some(field) = bytes.get(consumed..consumed + FRAME_LENGTH_SIZE) {
+            let size_field = [field[0], field[1], field[2], field[3]];
+            let declared_size = i32::from_be_bytes(size_field);
+            let size = usize::try_from(declared_size).ok().filter(|size| *size <= self.limits.frame_bytes);
             let Some(size) = size.and_then(|size| self.state().accepted_size(size)) else {
                 self.mailbox.counters.invalid_size_field.set(Some(size_field));
                 self.close_reason = Some(io::Error::new(io::ErrorKind::InvalidData, "invalid frame size"));
                 consumed = bytes.len();
                 break;
             };
-            let end = consumed + 4 + size;
+
+            let start = consumed + FRAME_LENGTH_SIZE;
+            let end = start + size;
             if end > bytes.len()
                 || !self.may_dispatch()
                 || self.output.sink.size() > self.limits.response_bytes
             {
                 break;
             }
+
+            // The first frame starts even after the time slice has ended, so that each call makes progress.
             if consumed > 0 && self.is_slice_over() {
                 break;
             }
-            let class = RequestClass::of(&bytes[end - size..end]);
+
+            let class = RequestClass::of(&bytes[start..end]);
             if !self.mailbox.slots.borrow().admits(class) {
                 self.blocked = Some(class);
                 break;
             }
+
             let is_large = size >= self.limits.large_frame_bytes;
-            self.partial.last_large_size = if is_large { 4 + size } else { 0 };
+            self.partial.last_large_size = if is_large { FRAME_LENGTH_SIZE + size } else { 0 };
             consumed = end;
+
             // The budget counts only the frame while it is in flight, so its buffer must not be much larger.
             let buffer = buffer.filter(|buffer| is_large && buffer.len() <= 2 * size);
-            if let Err(reason) =
-                self.dispatch_frame(class, RequestFrame { bytes: &bytes[end - size..end], buffer })
-            {
+            let frame = RequestFrame { bytes: &bytes[start..end], buffer };
+            if let Err(reason) = self.dispatch_frame(class, frame) {
                 self.close_reason = Some(reason);
                 consumed = bytes.len();
                 break;
             }
         }
+
         consumed
     }
 
+    /// Passes one request to the shard, and gives it a slot unless its response is already in the output.
+    ///
+    /// Errors: the connection must be closed, because the shard has rejected the request, or because the
+    /// response is too large for a frame.
     fn dispatch_frame(&mut self, class: RequestClass, frame: RequestFrame<'_>) -> io::Result<()> {
         let request = RequestId { connection: self.state().id(), sequence: self.sequence };
+
+        // Responses are sent in request order. The shard may write directly into the output only if no
+        // earlier request is in flight. Otherwise an immediate response waits in a slot.
         let is_next = self.mailbox.slots.borrow().queue.is_empty();
-        let mut deferred = ResponseSink::default();
-        let sink = if is_next { &mut self.output.sink } else { &mut deferred };
+        let mut queued = ResponseSink::default();
+        let sink = if is_next { &mut self.output.sink } else { &mut queued };
         let outcome = self.host.request(&mut self.mailbox.state.borrow_mut(), request, frame, sink);
         self.mailbox.mute.extend(sink.muted_until.take(), sink.muted_by);
         let sink_is_broken = sink.is_broken;
         self.sequence += 1;
+
+        // The request may have been a login, which changes the tenant.
         let state = self.mailbox.state.borrow();
         if *state.principal() != self.charged_as {
             self.charged_as = state.principal().clone();
             self.mailbox.set_tenant(&self.host.tenant(&state));
         }
+
         self.mailbox.counters.request_count.set(self.sequence);
         self.mailbox.counters.advance_stage(frame.bytes);
+
         let mut slots = self.mailbox.slots.borrow_mut();
         if sink_is_broken {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "response too large for a frame"));
@@ -726,7 +810,7 @@ impl<H: ConnectionHost> Connection<'_, H> {
             Dispatch::Close => return Err(io::Error::new(io::ErrorKind::InvalidData, "bad request")),
             Dispatch::Done | Dispatch::NoResponse if is_next => slots.first = self.sequence,
             Dispatch::Done | Dispatch::NoResponse => {
-                slots.push(class, frame.bytes.len() + deferred.memory_size(), Some(deferred))
+                slots.push(class, frame.bytes.len() + queued.memory_size(), Some(queued))
             }
             Dispatch::Deferred => slots.push(class, frame.bytes.len(), None),
         }
@@ -748,9 +832,12 @@ fn is_produce(request: &[u8]) -> bool {
 /// Copies the start of a frame into a larger buffer. The buffer grows with the bytes that have been received,
 /// so that a size field alone cannot reserve memory.
 fn grow_buffer(received: &[u8], buffers: &BufferPool) -> BytesMut {
-    let size =
-        frame_end(received).unwrap_or(0).min(received.len() * 2).max(PARTIAL_MIN).max(received.len() + 1);
+    let frame_size = frame_end(received).unwrap_or(0);
+    let doubled_size = frame_size.min(received.len() * 2);
+    let size = doubled_size.max(PARTIAL_MIN).max(received.len() + 1);
+
     let mut buffer = buffers.acquire(size);
+
     buffer[..received.len()].copy_from_slice(received);
     buffer
 }

@@ -45,7 +45,8 @@ pub(crate) struct Output {
     pub total_sent: u64,
     /// Number of bytes of `sink.bytes` that have been sent.
     sent: usize,
-    /// Number of splices that have been sent completely.
+    /// Number of splices that have been sent completely. A splice is a file region that is inserted at a
+    /// position of `sink.bytes`.
     spliced: usize,
 }
 
@@ -60,6 +61,7 @@ impl Output {
     ) -> io::Result<Poll<()>> {
         let socket = stream.socket.as_ref();
         let tls = &mut stream.tls;
+
         let mut sends = 0;
         while self.has_more() || tls.as_ref().is_some_and(|tls| tls.has_unsent()) {
             if sends == SENDS_PER_POLL_MAX {
@@ -68,8 +70,15 @@ impl Output {
                 return Ok(Poll::Pending);
             }
             sends += 1;
+
             let result = match tls {
-                None => self.send_some(socket, &mut scratch.borrow_mut()).inspect(|sent| self.advance(*sent)),
+                None => {
+                    let result = self.send_some(socket, &mut scratch.borrow_mut());
+                    if let Ok(sent) = result {
+                        self.advance(sent);
+                    }
+                    result
+                }
                 Some(tls) => self.send_encrypted(socket, tls, &mut scratch.borrow_mut()),
             };
             match result {
@@ -83,6 +92,8 @@ impl Output {
                 Err(error) => return Err(error),
             }
         }
+
+        // Everything has been sent. The buffer is kept for the next response, unless it is large.
         self.sent = 0;
         self.spliced = 0;
         self.sink.splices.clear();
@@ -90,6 +101,7 @@ impl Output {
         if self.sink.bytes.capacity() > RETAINED_CAPACITY_MAX {
             self.sink.bytes = Vec::new();
         }
+
         Ok(Poll::Ready(()))
     }
 
@@ -113,9 +125,11 @@ impl Output {
                 let (size, _) = self.coalesce(&mut scratch[..size_max], Copied::AllRegions)?;
                 &scratch[..size]
             };
+
             tls.encrypt(chunk)?;
             self.advance(chunk.len());
         }
+
         tls.send(socket)
     }
 
@@ -123,6 +137,7 @@ impl Output {
     fn send_some(&self, stream: &TcpStream, scratch: &mut [u8]) -> io::Result<usize> {
         let splices = &self.sink.splices[self.spliced..];
         let Some(next) = splices.first() else { return send(stream, &self.sink.bytes[self.sent..], false) };
+
         if next.size > COPIED_MAX {
             return if next.at == self.sent {
                 send_file(stream, next)
@@ -130,6 +145,7 @@ impl Output {
                 send(stream, &self.sink.bytes[self.sent..next.at], true)
             };
         }
+
         let (size, has_more) = self.coalesce(scratch, Copied::SmallRegions)?;
         send(stream, &scratch[..size], has_more)
     }
@@ -140,24 +156,33 @@ impl Output {
         let mut size = 0;
         let mut from = self.sent;
         let mut splices = self.sink.splices[self.spliced..].iter();
+
         loop {
+            // Copy the bytes in memory that precede the next region, or all of them if there is no region.
             let splice = splices.next();
             let until = splice.map_or(self.sink.bytes.len(), |splice| splice.at);
             let count = (until - from).min(scratch.len() - size);
             scratch[size..size + count].copy_from_slice(&self.sink.bytes[from..from + count]);
             size += count;
             from += count;
-            let Some(splice) = splice else { return Ok((size, from < until)) };
+            let is_cut_short = from < until;
+            let Some(splice) = splice else { return Ok((size, is_cut_short)) };
+
             let remaining = (scratch.len() - size) as u64;
-            if from < until || (copied == Copied::SmallRegions && splice.size > COPIED_MAX.min(remaining)) {
+            let is_region_excluded =
+                copied == Copied::SmallRegions && splice.size > COPIED_MAX.min(remaining);
+            if is_cut_short || is_region_excluded {
                 return Ok((size, true));
             }
+
+            // Copy as much of the region as fits.
             let end = size + splice.size.min(remaining) as usize;
-            if splice.file.read_at(&mut scratch[size..end], splice.position).map_err(io::Error::other)?
-                < end - size
-            {
+            let read =
+                splice.file.read_at(&mut scratch[size..end], splice.position).map_err(io::Error::other)?;
+            if read < end - size {
                 return Err(truncated_file_error());
             }
+
             size = end;
             if splice.size > remaining {
                 return Ok((size, true));
@@ -168,12 +193,15 @@ impl Output {
     /// Advances the position by `count` sent bytes.
     fn advance(&mut self, mut count: usize) {
         while let Some(splice) = self.sink.splices.get_mut(self.spliced) {
+            // The sent bytes cover first the bytes in memory that precede the region.
             let before = count.min(splice.at - self.sent);
             self.sent += before;
             count -= before;
             if self.sent < splice.at {
                 return;
             }
+
+            // The rest belongs to the region, which shrinks to its unsent part.
             let of_file = splice.size.min(count as u64);
             splice.position += of_file;
             splice.size -= of_file;
@@ -181,8 +209,11 @@ impl Output {
             if splice.size > 0 {
                 return;
             }
+
             self.spliced += 1;
         }
+
+        // No region is left, so the rest was sent from memory.
         self.sent += count;
     }
 }
@@ -208,6 +239,7 @@ fn send_file(stream: &TcpStream, splice: &Splice) -> io::Result<usize> {
             stream.try_write(&copy[..read])?
         }
     };
+
     if sent == 0 { Err(truncated_file_error()) } else { Ok(sent) }
 }
 

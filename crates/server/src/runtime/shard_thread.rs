@@ -114,8 +114,10 @@ pub(crate) fn run(setup: ThreadSetup) -> anyhow::Result<()> {
         .max_blocking_threads(LOOKUP_THREADS)
         .thread_keep_alive(Duration::from_secs(60))
         .build_local(LocalOptions::default())?;
+
     let id = setup.shard.id;
     let shard = Shard::new(setup.shard, setup.host.clock.now())?;
+
     // Run the loop as a task, like the connections: the future passed to `block_on` is polled whenever any
     // task wakes.
     let serving = runtime.spawn_local(serve(setup.host, shard, id));
@@ -123,6 +125,8 @@ pub(crate) fn run(setup: ThreadSetup) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Runs the main task of the shard's thread, which delivers ticks and opens connections, until the shard has
+/// stopped or its inbox is closed.
 async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
     let (to_synced, synced) = mpsc::unbounded_channel();
     let host = Rc::new_cyclic(|host| ShardHost {
@@ -156,12 +160,14 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
         is_round_open: Cell::new(false),
         stopped: Cell::new(false),
     });
+
     let mut connections = Connections::default();
     // Each frequent event has a task of its own, so that it polls nothing else.
     let mut tasks = JoinSet::new();
     tasks.spawn_local(sweep(Rc::clone(&host), setup.idle_max, setup.progress));
     tasks.spawn_local(receive_messages(Rc::clone(&host)));
     tasks.spawn_local(receive_syncs(Rc::clone(&host)));
+
     let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
     host.run_effects();
     while !host.stopped.get() {
@@ -184,6 +190,7 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
             Some(ended) = tasks.join_next() => return resume_panic(ended),
         }
     }
+
     // Requests that started before the shutdown still get their responses, if the clients read them.
     host.finish_connections();
     let finished = async { while connections.tasks.join_next().await.is_some() {} };
@@ -209,12 +216,16 @@ async fn receive_messages(host: Rc<ShardHost>) {
         if count == 0 {
             return;
         }
+
         let mut now = host.now();
         for message in messages.drain(..) {
             host.receive(message, now);
             now.mono = host.monotonic();
         }
+
         host.run_effects_at(now);
+
+        // A full batch means that more messages may be waiting. The other tasks run before them.
         if count == MESSAGE_BATCH_MAX {
             tokio::task::yield_now().await;
         }
@@ -258,9 +269,13 @@ async fn sweep(host: Rc<ShardHost>, idle_max: Option<Duration>, progress: Progre
 #[derive(Default)]
 struct Connections {
     tasks: JoinSet<()>,
+    /// Number of connections that the shard has opened. It makes each [`ConnectionId`] unique.
     opened: u64,
 }
 
+/// Registers an accepted connection with the shard, and starts the task that serves it.
+///
+/// Errors: the socket cannot be configured, or has no peer address.
 fn open(
     host: &Rc<ShardHost>,
     connections: &mut Connections,
@@ -272,6 +287,7 @@ fn open(
     stream.set_nodelay(true)?;
     let remote_addr = stream.peer_addr()?;
     let stream = TcpStream::from_std(stream)?;
+
     let id = ConnectionId::new(host.id, connections.opened);
     connections.opened += 1;
     let state = ConnectionState::new(id, remote_addr, Arc::clone(&admitted.listener));
@@ -280,24 +296,31 @@ fn open(
         Some(Established { session, principal, .. }) => (state.with_principal(principal), Some(session)),
         None => (state, None),
     };
+
     if let Some(sasl) = host.security.sasl.listener(&admitted.listener) {
         host.shard.borrow_mut().require_login(&mut state, Arc::clone(sasl), host.clock.now());
     }
+
     host.close_excess(&admitted);
     host.shard.borrow_mut().metrics_mut().listener_mut(&admitted.listener).opened += 1;
+
     let mut mailbox =
         Mailbox::new(state, Allocation::new(&host.budget), &host.response_bytes, host.monotonic());
     mailbox.certificate = certificate;
     let mailbox = Rc::new(mailbox);
     host.mailboxes.borrow_mut().insert(id, Rc::clone(&mailbox));
+
     let host = Rc::clone(host);
     connections.tasks.spawn_local(async move {
+        // Completes when the connection must give up its file descriptor. The connection of another broker
+        // never does.
         let displaced = async {
             admitted.descriptor.contended().await;
             while host.shard.borrow().is_inter_broker(id) {
                 admitted.descriptor.contended().await;
             }
         };
+
         // The block closes the socket before the connection is reported as closed.
         {
             let mut served = pin!(connection::serve(stream, tls, Rc::clone(&host), Rc::clone(&mailbox)));
@@ -308,6 +331,7 @@ fn open(
                 () = displaced => {}
             }
         }
+
         host.mailboxes.borrow_mut().remove(&id);
         host.sampler.borrow_mut().on_closed(&mailbox, &host.shard.borrow(), host.monotonic());
         problems::on_closed(&mailbox, &admitted, host.monotonic());
@@ -316,6 +340,7 @@ fn open(
         host.handle(ShardInput::ConnectionClosed(id));
         drop(admitted);
     });
+
     Ok(())
 }
 
@@ -324,8 +349,8 @@ struct ShardHost {
     id: ShardId,
     shard: RefCell<Shard>,
     pools: Arc<JobPools>,
-    /// Completed syncs. They bypass the inbox, which is read only after all ready connections have run; the
-    /// disk would be idle meanwhile.
+    /// The channel of completed syncs. They bypass the inbox, because that is read only after all ready
+    /// connections have run, and the disk would be idle meanwhile.
     to_synced: mpsc::UnboundedSender<JobDone>,
     synced: RefCell<mpsc::UnboundedReceiver<JobDone>>,
     inbox: RefCell<mpsc::UnboundedReceiver<ShardMessage>>,
@@ -374,8 +399,9 @@ impl ConnectionHost for ShardHost {
         self.shard.borrow().tenant(connection)
     }
 
-    /// Closes the largest users' connections with large unsent responses, the longest stalled first, until
-    /// the broker is within its limit.
+    /// Closes slow readers until the broker is within its limit on unsent responses. It considers connections
+    /// with at least [`UNSENT_MIN`] unsent bytes whose tenant exceeds its share, and begins with the one that
+    /// has been inactive the longest.
     ///
     /// A request of a few bytes can have a response of megabytes, so pausing reads does not bound the
     /// responses. The `latest` connection is exempt, because its client has not had time to read yet.
@@ -383,17 +409,22 @@ impl ConnectionHost for ShardHost {
         let Some(mut excess) = self.response_bytes.used().checked_sub(self.response_bytes_max) else {
             return;
         };
+
         let mailboxes = self.mailboxes.borrow();
         let others = mailboxes.iter().filter(|(id, mailbox)| {
             **id != latest
-                && mailbox.unsent().0 >= UNSENT_MIN
+                && mailbox.unsent_size() >= UNSENT_MIN
                 && mailbox.exceeds_response_share(self.response_bytes_max)
         });
         let mut others: Vec<_> = others.map(|(_, mailbox)| mailbox).collect();
-        others.sort_by_key(|mailbox| (!mailbox.unsent().1, mailbox.active_at()));
+
+        // Connections that are already closing come first: they are about to release their bytes, so fewer
+        // others must be closed.
+        others.sort_by_key(|mailbox| (!mailbox.is_closing(), mailbox.active_at()));
+
         for mailbox in others {
-            let (bytes, is_closing) = mailbox.unsent();
-            if excess > 0 && !is_closing {
+            let bytes = mailbox.unsent_size();
+            if excess > 0 && !mailbox.is_closing() {
                 tracing::warn!(bytes, "too many unsent responses; closing the connection of a slow reader");
                 mailbox.close();
             }
@@ -418,9 +449,11 @@ impl ConnectionHost for ShardHost {
     ) -> Dispatch {
         self.is_round_open.set(true);
         self.apply_published_images();
+
         let now = self.now();
         let elapsed = || self.read_clock() - now.mono;
         let dispatch = self.shard.borrow_mut().request_timed(connection, request, frame, sink, now, elapsed);
+
         let api = || decode_request_head(frame.bytes).map_or("request", |head| head.api_key.name());
         self.steps.borrow_mut().record(now.mono, self.monotonic(), api);
         dispatch
@@ -431,6 +464,7 @@ impl ConnectionHost for ShardHost {
             self.is_round_open.set(true);
             self.handle_in_round(ShardInput::JobDone(done), self.now());
         }
+
         if self.is_round_open.get() {
             self.run_effects();
         }
@@ -455,6 +489,7 @@ impl ShardHost {
         now
     }
 
+    /// Passes an input to the shard, and ends the round.
     fn handle(&self, input: ShardInput) {
         self.handle_in_round(input, self.now());
         self.run_effects();
@@ -471,13 +506,16 @@ impl ShardHost {
         }
     }
 
-    /// Handles the inputs in the inbox now if a new image is among them. Another shard may already have told
-    /// the client about that change, so its request must not overtake the image. The caller ends the round.
+    /// Handles the inputs in the inbox at once if a new image is among them. The caller ends the round.
+    ///
+    /// A request must not overtake an image, because another shard may already have told the client about the
+    /// change. For example, a client that has seen a new topic expects every shard to know it.
     fn apply_published_images(&self) {
         let count = self.image_count.load(Ordering::Acquire);
         if self.seen_image_count.replace(count) == count {
             return;
         }
+
         let mut inbox = self.inbox.borrow_mut();
         for _ in 0..inbox.len() {
             let Ok(message) = inbox.try_recv() else { break };
@@ -506,6 +544,7 @@ impl ShardHost {
         if messages.is_empty() {
             return;
         }
+
         for message in messages {
             let now = self.now();
             match message {
@@ -534,11 +573,11 @@ impl ShardHost {
                     self.handle_in_round(ShardInput::NodeResponse(response), now);
                 }
                 ShardMessage::Listener(ListenerEvent::Closed(name)) => {
-                    let mailboxes = self.mailboxes.borrow();
-                    mailboxes
-                        .values()
-                        .filter(|it| it.listener() == name)
-                        .for_each(|mailbox| mailbox.finish());
+                    for mailbox in self.mailboxes.borrow().values() {
+                        if mailbox.listener() == name {
+                            mailbox.finish();
+                        }
+                    }
                 }
                 ShardMessage::Listener(ListenerEvent::Accepted(stream, admitted, established)) => {
                     if let Err(error) = open(self, connections, stream, admitted, established) {
@@ -547,6 +586,7 @@ impl ShardHost {
                 }
             }
         }
+
         self.run_effects();
     }
 
@@ -563,13 +603,15 @@ impl ShardHost {
     fn run_effects_at(&self, now: Now) {
         self.is_round_open.set(false);
         self.shard.borrow_mut().end_round(now);
+
         loop {
+            // The effect is polled in its own statement, so that the shard is not borrowed while the effect
+            // is performed.
             let effect = self.shard.borrow_mut().poll_effect();
-            match effect {
-                Some(effect) => self.perform(effect),
-                None => break,
-            }
+            let Some(effect) = effect else { break };
+            self.perform(effect);
         }
+
         let deadline = self.shard.borrow().poll_deadline();
         // The timer is only moved to an earlier time. Most operations complete before their deadline, so
         // postponing it each time would be wasted work.
@@ -577,6 +619,7 @@ impl ShardHost {
             self.armed.set(deadline);
             self.timer.notify_one();
         }
+
         self.steps.borrow_mut().record(now.mono, self.read_clock(), || "end of a round");
     }
 
@@ -631,14 +674,18 @@ impl ShardHost {
             let to_synced = self.to_synced.clone();
             return pool.run(move || drop(to_synced.send(job.run())));
         }
+
         let to_self = self.to_shard(self.id).clone();
         pool.run(move || {
             let _ = to_self.send(ShardMessage::Input(ShardInput::JobDone(job.run())));
         });
     }
 
+    /// Closes each connection once the responses to its started requests have been sent.
     fn finish_connections(&self) {
-        self.mailboxes.borrow().values().for_each(|mailbox| mailbox.finish());
+        for mailbox in self.mailboxes.borrow().values() {
+            mailbox.finish();
+        }
     }
 
     /// Closes the least recently active client connection if inter-broker connections have pushed the broker
@@ -647,6 +694,7 @@ impl ShardHost {
         if !admitted.is_broker_over_limit() {
             return;
         }
+
         let mailboxes = self.mailboxes.borrow();
         let excess = mailboxes.values().filter(|mailbox| admitted.is_listener_over_limit(mailbox.listener()));
         if let Some(least_active) = excess.min_by_key(|mailbox| mailbox.active_at()) {
@@ -658,9 +706,12 @@ impl ShardHost {
     fn close_idle(&self, idle_max: Option<Duration>) {
         let now = self.read_clock();
         for mailbox in self.mailboxes.borrow().values() {
-            let timeout = match mailbox.is_draining() {
-                true => Some(DRAIN_TIMEOUT),
-                false => idle_max.filter(|_| mailbox.is_idle()),
+            let timeout = if mailbox.is_draining() {
+                Some(DRAIN_TIMEOUT)
+            } else if mailbox.is_idle() {
+                idle_max
+            } else {
+                None
             };
             if timeout.is_some_and(|timeout| now.since(mailbox.idle_since()) > timeout) {
                 mailbox.close();
@@ -673,11 +724,13 @@ impl ShardHost {
         if !self.budget.is_under_pressure() {
             return;
         }
+
         let mut closed = 0;
         for mailbox in self.mailboxes.borrow().values().filter(|mailbox| mailbox.is_stalled(MEMORY_SWEEP)) {
             mailbox.close();
             closed += 1;
         }
+
         if closed > 0 {
             tracing::warn!(closed, "queued.max.request.bytes reached; closed stalled connections");
         }

@@ -69,7 +69,8 @@ pub(super) struct AuthorizedRequest {
     pub is_from_node: bool,
     /// The end of the connection's SASL session.
     expires_at: Option<Monotonic>,
-    /// The size of the frame, if the request is held and its quotas are not charged yet.
+    /// The size of the frame in bytes, if the request is held because its client is over a quota. The quotas
+    /// are charged with it when the request resumes.
     pub uncharged_size: Option<usize>,
 }
 
@@ -89,6 +90,7 @@ pub(crate) fn process(
         }
         Dispatch::Close
     });
+
     if dispatch != Dispatch::Deferred {
         complete(apis.state, request, dispatch);
     }
@@ -149,6 +151,7 @@ fn run_stages(
         }
         _ => {}
     }
+
     let mut context = connection.request_context(&head);
     if context.usage.is_none() && listener == Listener::Broker && apis.cx.config.monitor.is_usage_enabled {
         context.usage = Some(apis.cx.open_usage_account(&context, connection.software()));
@@ -160,22 +163,29 @@ fn run_stages(
 
     // Authorize. A denied request still passes admission, because its error response takes memory too.
     let authorization = authorize(apis, route, listener, &context, &mut body)?;
+    let is_denied = matches!(authorization, Authorization::Denied(_));
     let origin = RequestOrigin { request, context };
 
     // Measure.
     let is_from_follower = head.api_key == ApiKey::Fetch
         && (listener == Listener::Controller || body.as_fetch(head.api_version)?.replica_id >= 0);
-    let is_counted_by_handler = !matches!(authorization, Authorization::Denied(_))
+    let is_counted_by_handler = !is_denied
         && matches!(handler, Handler::Shard(ShardApi::Produce | ShardApi::Fetch | ShardApi::Metadata));
+    // On a controller listener, the sender is a node that logs the rejection itself.
+    let sender = if !is_counted_by_handler && listener == Listener::Broker {
+        Some(Sender::of(&origin.context, body.bytes))
+    } else {
+        None
+    };
     apis.state.measured.current = Some(MeasuredRequest {
         kind: RequestKind { api: head.api_key, is_from_follower },
         version: head.api_version,
         is_counted_by_handler,
-        // On a controller listener, the sender is a node that logs the rejection itself.
-        sender: (!is_counted_by_handler && listener == Listener::Broker)
-            .then(|| Sender::of(&origin.context, body.bytes)),
+        sender,
     });
-    // The only request that changes the state of its connection, to which handlers have no access.
+
+    // Impersonation changes the state of its connection, to which handlers have no access. It is therefore
+    // handled here.
     if head.api_key == ApiKey::OttlaImpersonate && authorization == Authorization::Allowed {
         let log = &mut apis.state.impersonation_log;
         let context = &origin.context;
@@ -183,15 +193,17 @@ fn run_stages(
         return Ok(crate::request::response::respond(sink, context, response));
     }
 
-    // Meter. Other nodes are exempt from quotas, and denied requests are not. Clients that share
-    // a principal with the voters must not delay the setup of the quorum's connections either.
-    let is_from_node = !matches!(authorization, Authorization::Denied(_))
+    // Meter. The requests of other nodes are exempt from quotas, unless they are denied. ApiVersions is
+    // exempt on a controller listener and on a follower's connection. Otherwise a client that shares its
+    // principal with the voters could use up their quota, and delay the setup of the quorum's connections.
+    let is_from_node = !is_denied
         && (route.quota == Quota::Exempt
             || is_from_follower
             || (head.api_key == ApiKey::ApiVersions
                 && (listener == Listener::Controller
                     || apis.replicas.is_follower_connection(request.connection)))
             || is_inter_broker(route.inter_broker, head.api_version, &mut body)?);
+
     let mut held_until = None;
     if !is_from_node && throttling::is_enabled(apis.cx) {
         held_until = throttling::hold(apis.cx, connection, &origin.context, sink, now.mono);
@@ -199,7 +211,8 @@ fn run_stages(
             apis.state.metered.begin(apis.cx, &origin, frame.len(), body.bytes, now.mono);
         }
     }
-    let request = AuthorizedRequest {
+
+    let authorized = AuthorizedRequest {
         origin,
         handler,
         fan_out: route.fan_out,
@@ -210,15 +223,15 @@ fn run_stages(
     };
 
     // Admit, and handle.
-    Ok(match request_memory::admit(apis, request, &mut body, held_until, now)? {
-        Admission::Admitted(request) => handle(apis, request, &mut body, sink, now)?,
+    Ok(match request_memory::admit(apis, authorized, &mut body, held_until, now)? {
+        Admission::Admitted(admitted) => handle(apis, admitted, &mut body, sink, now)?,
         Admission::Queued => Dispatch::Deferred,
         Admission::Stopping => Dispatch::Close,
     })
 }
 
-/// The handle stage: fails a denied request, and passes any other to its handler, on each shard if it is
-/// split.
+/// Runs the handle stage: fails a denied request, and passes any other to its handler. A request that is
+/// split runs on each shard that owns some of its partitions.
 fn handle(
     apis: &mut Apis<'_>,
     request: AuthorizedRequest,
@@ -226,7 +239,8 @@ fn handle(
     sink: &mut ResponseSink,
     now: Now,
 ) -> Result<Dispatch, DecodeError> {
-    // Produce and Fetch have no guard, and should not pay for finding that out.
+    // Count the request in the usage rows. Produce and Fetch have no guard (see `resources::guard`), so there
+    // is nothing to count for them here, and they skip the cost of the call.
     if !matches!(request.origin.context.api_key, ApiKey::Produce | ApiKey::Fetch) {
         usage::count_for_shard(apis, &request, body.bytes);
     }
@@ -235,6 +249,7 @@ fn handle(
     if let Authorization::Denied(error) = authorization {
         return Ok(error_response::respond(sink, &origin.context, body.bytes, error));
     }
+
     if let (Authorization::PerResource, Handler::Shard(api)) = (authorization, handler) {
         match resources::guard(apis, api, &origin, body.bytes, sink)? {
             Guarded::Unchanged => {}
@@ -245,11 +260,13 @@ fn handle(
             }
         }
     }
+
     if let FanOut::Split(api) = fan_out
         && split::begin(apis, api, &origin, body.bytes, now)?
     {
         return Ok(Dispatch::Deferred);
     }
+
     match handler {
         Handler::Shard(api) if log_wait::maybe_delay(apis, api, &origin, body.bytes, now)? => {
             Ok(Dispatch::Deferred)
@@ -258,8 +275,12 @@ fn handle(
             let connection = origin.request.connection;
             let api_key = origin.context.api_key;
             let dispatch = handlers::run(apis, api, origin, body, sink, now)?;
-            // The client chooses how long its fetch waits, and would get records after its session has ended.
-            if let Some(deadline) = expires_at.filter(|_| route(api_key).quota == Quota::Fetch) {
+
+            // The client chooses how long its fetch waits. Without a limit, the fetch could return records
+            // after the connection's SASL session has expired.
+            if let Some(deadline) = expires_at
+                && route(api_key).quota == Quota::Fetch
+            {
                 delayed::limit_long_polls(apis, connection, deadline, now);
             }
             Ok(dispatch)
@@ -296,6 +317,7 @@ fn handle_restricted(
     let id = request.origin.request;
     let mut response = ResponseSink::default();
     let dispatch = handle(apis, request, &mut RequestBody::new(body), &mut response, now)?;
+
     if dispatch == Dispatch::Done {
         apis.state.amendments.apply(apis.cx, id, &mut response);
         if response.is_broken {
@@ -330,10 +352,12 @@ pub(crate) fn complete(state: &mut ApiState, request: RequestId, dispatch: Dispa
 pub(super) fn resume(apis: &mut Apis<'_>, request: AuthorizedRequest, body: &[u8], now: Now) -> bool {
     let id = request.origin.request;
     let mut sink = ResponseSink::default();
+
     if let Some(size) = request.uncharged_size {
         apis.state.metered.begin(apis.cx, &request.origin, size, body, now.mono);
     }
     apis.state.metered.on_resumed(id);
+
     match handle(apis, request, &mut RequestBody::new(body), &mut sink, now) {
         Ok(Dispatch::Done | Dispatch::NoResponse) => {
             // The next waiting request needs the memory before this response reaches the complete stage.
@@ -361,9 +385,11 @@ pub(crate) fn handle_sub_request(apis: &mut Apis<'_>, origin: RequestOrigin, bod
     handle_authorized(apis, origin, FanOut::None, body, now);
 }
 
+/// Runs the handle stage for a request that a shard has sent, and responds unless the request is deferred.
 fn handle_authorized(apis: &mut Apis<'_>, origin: RequestOrigin, fan_out: FanOut, body: &[u8], now: Now) {
     let id = origin.request;
     let mut sink = ResponseSink::default();
+
     let dispatch = route(origin.context.api_key).handler(Listener::Broker).and_then(|handler| {
         let request = AuthorizedRequest {
             origin,
@@ -376,6 +402,7 @@ fn handle_authorized(apis: &mut Apis<'_>, origin: RequestOrigin, fan_out: FanOut
         };
         handle(apis, request, &mut RequestBody::new(body), &mut sink, now).ok()
     });
+
     match dispatch {
         Some(Dispatch::Done) => apis.cx.respond(id, sink),
         Some(Dispatch::NoResponse | Dispatch::Deferred) => {}

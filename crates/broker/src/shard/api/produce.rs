@@ -68,15 +68,19 @@ const LOCAL_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// A delayed Produce, or this shard's part of another shard's Produce.
 pub(crate) struct DelayedProduce {
+    /// The client, or the shard that has the client's connection.
     requester: Requester,
+    /// The request's `acks`: 0, 1, or -1 for all in-sync replicas.
     acks: i16,
     /// Sorted by `request_index`.
     outcomes: Vec<Outcome>,
-    /// The indexes in `outcomes` of this shard's partitions that were pending at first, sorted.
+    /// The partitions of this shard that were pending when the request was parked, each with its index in
+    /// `outcomes`. Sorted by partition.
     by_partition: Vec<(PartitionId, usize)>,
     /// Number of pending outcomes.
     waiting: usize,
-    /// The time at which all pending outcomes time out, not only those that wait for followers.
+    /// The time at which all pending outcomes time out. The client's timeout, which may be earlier, ends only
+    /// the waits for followers.
     final_deadline: Monotonic,
 }
 
@@ -122,6 +126,7 @@ pub(crate) fn handle(
     let version = origin.context.api_version;
     let buffer = body.buffer;
     let request = body.as_produce(version)?;
+
     let access = apis.cx.access(&origin.context);
     let (topics, mut partitions) = resolve(apis.cx, access, request);
     let writer = check_transaction(access, request, &partitions).and_then(|()| Writer::of(request, version));
@@ -132,6 +137,7 @@ pub(crate) fn handle(
             return Ok(reject_all(apis.cx, &origin, request.acks, &topics, &partitions, error, sink));
         }
     };
+
     let mut outcomes = Vec::with_capacity(partitions.len());
     let mut by_shard = Vec::<(ShardId, Vec<ShardBatch>)>::new();
     let mut unverified = Vec::new();
@@ -147,12 +153,15 @@ pub(crate) fn handle(
         hinted_partition: None,
         has_delay_copies: writer.as_ref().is_some_and(is_delay_service),
     };
+
+    // Each batch is rejected, forwarded to its partition's shard, held for verification, or appended.
     for (request_index, &RequestedPartition { topic, id, records }) in partitions.iter().enumerate() {
         let found = &topics[topic];
         let allowed = may_append(apis.cx, apis.replicas, found, id);
         if allowed.is_ok() && apis.state.refresh_hints.rejects(apis.cx, &params, id, records, now.mono) {
             params.hinted_partition = Some(id);
         }
+
         let copy = || ShardBatch { index: request_index, id, records: Bytes::copy_from_slice(records) };
         let (response, pending) = match allowed {
             Err(error @ ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
@@ -169,9 +178,12 @@ pub(crate) fn handle(
                     Some(buffer) => {
                         ShardBatch { index: request_index, id, records: buffer.slice_ref(records) }
                     }
-                    None => copy(),
+                    None => {
+                        apis.cx.metrics.shard_copied_bytes += records.len() as u64;
+                        copy()
+                    }
                 };
-                apis.cx.metrics.shard_copied_bytes += if buffer.is_some() { 0 } else { records.len() as u64 };
+
                 let owner = apis.cx.owner(id);
                 match by_shard.binary_search_by_key(&owner, |(shard, _)| *shard) {
                     Ok(at) => by_shard[at].1.push(batch),
@@ -185,15 +197,20 @@ pub(crate) fn handle(
             }
             Ok(()) => append(apis, id, &mut params, records, VerificationResult::Unchecked, None, now),
         };
+
         if pending == Pending::Validation {
             queued.push((copy(), VerificationResult::Unchecked));
         }
         outcomes.push(Outcome { request_index, topic: found.key.clone(), id, response, pending });
     }
+
     let waiting = outcomes.iter().filter(|outcome| outcome.pending != Pending::Nothing).count();
     if waiting == 0 {
         return Ok(build_response(apis.cx, &origin, request.acks, &outcomes, sink));
     }
+
+    // Park the request before the remaining work starts, because that work reports its results to the id of
+    // the delayed operation.
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let allowance = if by_shard.is_empty() { Duration::ZERO } else { SHARD_ALLOWANCE };
     let acks = request.acks;
@@ -207,11 +224,13 @@ pub(crate) fn handle(
         final_deadline,
     };
     let waiter = park(apis, delayed, now.mono + timeout);
+
     for (other, batches) in by_shard {
         let transactional_id = writer.as_ref().map(|writer| Arc::clone(&writer.transactional_id));
         let append = ShardAppend { waiter, params: params.clone(), timeout, transactional_id, batches };
         apis.cx.rpc.send_to_shard(other, InterShardMessage::Append(append));
     }
+
     if let Some(writer) = &writer {
         writer.verify(apis, UnverifiedBatches { waiter, params: params.clone(), batches: unverified }, now);
     }
@@ -256,24 +275,28 @@ fn build_response(
         cx.rejections.record(&origin.context, failed.response.error_code.into(), || failed.cause(cx));
         record_failures(cx, origin, outcomes);
     }
+
     let codes = outcomes.iter().map(|outcome| outcome.response.error_code);
     if acks == 0 && codes.clone().all(|code| code == 0) {
         return Dispatch::NoResponse;
     }
+
     cx.metrics.requests.count_errors(ApiKey::Produce, codes);
     if acks == 0 {
         // Without a response, closing the connection is the only way to report an error.
         return Dispatch::Close;
     }
+
     encode(cx, origin, outcomes, sink);
     Dispatch::Done
 }
 
+/// Records the errors of `outcomes` in the shard's table of failed requests.
 #[cold]
 fn record_failures(cx: &mut ShardContext, origin: &RequestOrigin, outcomes: &[Outcome]) {
     let mut errors = RequestErrors::default();
     for Outcome { topic, response, .. } in outcomes {
-        // A conflict is a result of a conditional append, and no fault.
+        // A conflict is a regular result of a conditional append, so it does not count as a failure.
         if !response.error_message.as_deref().is_some_and(is_conflict_message) {
             errors.add_topic(topic.name(), topic.id().0, response.error_code);
         }
@@ -285,6 +308,7 @@ fn record_failures(cx: &mut ShardContext, origin: &RequestOrigin, outcomes: &[Ou
 pub(crate) fn append_for_shard(apis: &mut Apis<'_>, from: ShardId, request: ShardAppend, now: Now) {
     let ShardAppend { waiter, mut params, timeout, transactional_id, batches } = request;
     let writer = transactional_id.and_then(|id| Writer::of_batches(id, &batches, params.version));
+
     let mut outcomes = Vec::with_capacity(batches.len());
     let mut unverified = Vec::new();
     let mut queued = Vec::new();
@@ -293,21 +317,23 @@ pub(crate) fn append_for_shard(apis: &mut Apis<'_>, from: ShardId, request: Shar
         let id = batch.id;
         let needs_verification =
             writer.as_ref().is_some_and(|writer| writer.needs_verification(apis, id, &batch.records));
+
         // A batch that waits must not keep the buffer of its whole request, which no budget would count.
         let copy = || ShardBatch { records: Bytes::copy_from_slice(&batch.records), ..batch };
         let (response, pending) = if needs_verification {
             unverified.push(copy());
             (PartitionProduceResponse::default(), Pending::Verification)
         } else {
-            let outcome =
+            let (response, pending) =
                 append(apis, id, &mut params, &batch.records, VerificationResult::Unchecked, None, now);
-            if outcome.1 == Pending::Validation {
+            if pending == Pending::Validation {
                 queued.push((copy(), VerificationResult::Unchecked));
             }
-            outcome
+            (response, pending)
         };
         outcomes.push(Outcome { request_index, topic: TopicKey::Id(id.topic_id), id, response, pending });
     }
+
     let waiting = outcomes.iter().filter(|outcome| outcome.pending != Pending::Nothing).count();
     let delayed = DelayedProduce {
         requester: Requester::Shard(from, waiter),
@@ -320,8 +346,10 @@ pub(crate) fn append_for_shard(apis: &mut Apis<'_>, from: ShardId, request: Shar
     if waiting == 0 {
         return respond(apis.cx, delayed);
     }
+
     let timeout = if queued.is_empty() { timeout } else { timeout.max(SHARD_ALLOWANCE) };
     let waiter = park(apis, delayed, now.mono + timeout);
+
     if let Some(writer) = writer {
         writer.verify(apis, UnverifiedBatches { waiter, params: params.clone(), batches: unverified }, now);
     }
@@ -342,6 +370,7 @@ pub(crate) fn on_appended(
         outcome.pending = Pending::Nothing;
         delayed.waiting -= 1;
     }
+
     respond_if_done(apis, waiter);
 }
 
@@ -357,6 +386,7 @@ fn update_outcome(
     else {
         return;
     };
+
     let outcome = &mut delayed.outcomes[index];
     debug_assert!(matches!(outcome.pending, Pending::Verification | Pending::Validation), "appended twice");
     outcome.response = response;
@@ -375,15 +405,19 @@ fn check_transaction(
     partitions: &[RequestedPartition<'_>],
 ) -> Result<(), ErrorCode> {
     let mut headers = partitions.iter().filter_map(|partition| BatchHeader::parse(partition.records).ok());
+    if !headers.any(|header| header.attributes.is_transactional()) {
+        return Ok(());
+    }
+
     match request.transactional_id.as_deref() {
-        _ if !headers.any(|header| header.attributes.is_transactional()) => Ok(()),
         Some(id) => access.check_transaction(AclOperation::Write, id),
         None => Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
     }
 }
 
-/// Returns `true` if `writer` releases delayed records. Its id needs `CLUSTER_ACTION`, which
-/// [`check_transaction`] has checked for every request that has a writer.
+/// Returns `true` if `writer` is the service that releases delayed records. A client cannot pose as that
+/// service: its transactional id needs `CLUSTER_ACTION`, which [`check_transaction`] has checked for every
+/// request that has a writer.
 fn is_delay_service(writer: &Writer) -> bool {
     writer.transactional_id.starts_with(DELAY_ID_PREFIX)
 }
@@ -393,7 +427,8 @@ struct ResolvedTopic {
     key: TopicKey,
     /// The error of all its partitions, if the topic is unknown or denied.
     access: Result<(), ErrorCode>,
-    /// The error of those of its partitions that exist.
+    /// The error of its existing partitions if the topic rejects this request, as a mirror topic does. A
+    /// partition that does not exist gets `UNKNOWN_TOPIC_OR_PARTITION` instead.
     writability: Result<(), ErrorCode>,
 }
 
@@ -424,33 +459,46 @@ fn resolve<'a>(
             let records = partition.records.unwrap_or_default();
             partitions.push(RequestedPartition { topic: topics.len(), id, records });
         }
+
         let writability = found.and_then(|found| check_writable(cx, access, request.acks, &found.name));
         topics.push(ResolvedTopic { key, access: found.map(drop), writability });
     }
+
     (topics, partitions)
 }
 
-/// As in Kafka, a duplicate partition keeps the position of its first entry and the records of its last.
-/// Nothing is appended to an unknown topic, so its duplicates do no harm.
+/// Leaves one entry for each partition. As in Kafka, a partition that is listed several times keeps the
+/// position of its first entry and the records of its last.
+///
+/// Unknown topics all have the id zero, so their entries are kept. Nothing is appended to them.
 fn remove_duplicates(partitions: &mut Vec<RequestedPartition<'_>>) {
     if partitions.len() < 2 {
         return;
     }
+
+    // Sorting brings the entries of a partition together, in the order of the request.
     let key = |id: PartitionId| (u128::from_ne_bytes(id.topic_id.0.0), id.partition);
-    let mut sorted: Vec<_> = partitions.iter().enumerate().map(|(at, it)| (key(it.id), at)).collect();
+    let mut sorted: Vec<_> =
+        partitions.iter().enumerate().map(|(at, requested)| (key(requested.id), at)).collect();
     sorted.sort_unstable();
-    let mut later = BTreeSet::new();
+
+    let mut duplicates = BTreeSet::new();
     for same in sorted.chunk_by(|a, b| a.0 == b.0) {
         if let [(_, first), .., (_, last)] = *same
             && partitions[first].id.topic_id != TopicId::ZERO
         {
             partitions[first].records = partitions[last].records;
-            later.extend(same[1..].iter().map(|(_, at)| *at));
+            duplicates.extend(same[1..].iter().map(|(_, at)| *at));
         }
     }
-    if !later.is_empty() {
-        let mut indexes = 0..;
-        partitions.retain(|_| indexes.next().is_some_and(|at| !later.contains(&at)));
+
+    if !duplicates.is_empty() {
+        let mut index = 0;
+        partitions.retain(|_| {
+            let is_duplicate = duplicates.contains(&index);
+            index += 1;
+            !is_duplicate
+        });
     }
 }
 
@@ -464,8 +512,10 @@ fn find_topic<'a>(
     if access.context.api_version >= TOPIC_IDS_FROM {
         let id = TopicId(topic.topic_id);
         let found = topics.by_id(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID);
-        return (TopicKey::Id(id), found.and_then(|it| check_write(cx, access, &it.name).map(|()| &**it)));
+        let found = found.and_then(|image| check_write(cx, access, &image.name).map(|()| &**image));
+        return (TopicKey::Id(id), found);
     }
+
     let found = topics.by_name(&topic.name).map(|found| &**found);
     let name = found.map_or_else(|| Arc::from(&*topic.name), |found| Arc::clone(&found.name));
     let found =
@@ -483,11 +533,13 @@ fn denial_message(cx: &ShardContext, origin: &RequestOrigin, key: &TopicKey) -> 
 
     let is_target_denied = cx.image.configs.delay_targets().contains_key(name)
         && cx.access(&origin.context).allows(AclOperation::Write, ResourceType::Topic, name);
-    is_target_denied.then(|| "A delay topic also needs WRITE on its target.".to_owned())
+    if is_target_denied { Some("A delay topic also needs WRITE on its target.".to_owned()) } else { None }
 }
 
+/// Checks that the client has all rights that a write to `topic` needs.
 fn check_write(cx: &ShardContext, access: Access<'_>, topic: &str) -> Result<(), ErrorCode> {
     access.check_topic(AclOperation::Write, topic)?;
+
     // The records of a delay topic are written to its target later.
     let delay_targets = cx.image.configs.delay_targets();
     if !delay_targets.is_empty()
@@ -496,16 +548,20 @@ fn check_write(cx: &ShardContext, access: Access<'_>, topic: &str) -> Result<(),
         access.check_topic(AclOperation::Write, target)?;
         access.count(AclOperation::Write, ResourceType::Topic, target);
     }
-    // Their records decide about the groups, transactions and remote segments of all users, which no ACL
-    // on a topic may allow. Any other client gets Kafka's error for an internal topic.
+
+    // The records of internal topics control the groups, transactions and remote segments of all users, so an
+    // ACL on the topic is not enough to write them. A client without the admin client's id needs no check for
+    // the coordinators' topics, because `check_writable` rejects it with Kafka's error.
     if topic == topic_name::REMOTE_LOG_METADATA
         || (topic_name::is_internal(topic) && access.context.client_id.as_deref() == Some(ADMIN_CLIENT))
     {
         access.check_cluster(AclOperation::ClusterAction)?;
     }
+
     Ok(())
 }
 
+/// Checks that `acks` is valid, and that the topic `name` accepts records from this client at all.
 fn check_writable(
     cx: &ShardContext,
     access: Access<'_>,
@@ -521,6 +577,7 @@ fn check_writable(
     if ottla_metadata::node_topics::rejects_writer(name, access.context.client_id.as_deref()) {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
+
     let mirror_topics = cx.image.configs.mirror_topics();
     if !mirror_topics.is_empty() && mirror_topics.contains_key(name) {
         return Err(ErrorCode::POLICY_VIOLATION);
@@ -528,6 +585,8 @@ fn check_writable(
     Ok(())
 }
 
+/// Returns the first error that applies to a partition: that its topic is unknown or denied, that the
+/// partition does not exist, or that the topic rejects the request.
 fn may_append(
     cx: &ShardContext,
     replicas: &ReplicaManager,
@@ -541,25 +600,29 @@ fn may_append(
     topic.writability
 }
 
+/// Stores `delayed` in the purgatory, and registers it with each partition whose batch is not durable yet.
 fn park(apis: &mut Apis<'_>, mut delayed: DelayedProduce, deadline: Monotonic) -> DelayedOperationId {
     let is_local = |outcome: &Outcome| !matches!(outcome.pending, Pending::Nothing | Pending::Shard);
     let pending = delayed.outcomes.iter().enumerate().filter(|(_, outcome)| is_local(outcome));
     delayed.by_partition = pending.map(|(index, outcome)| (outcome.id, index)).collect();
     delayed.by_partition.sort_unstable();
-    let needs = delayed.outcomes.iter().filter_map(|outcome| match outcome.pending {
+
+    let awaited_ends = delayed.outcomes.iter().filter_map(|outcome| match outcome.pending {
         Pending::Durability(end) => Some((outcome.id, end)),
         Pending::Nothing | Pending::Shard | Pending::Verification | Pending::Validation => None,
     });
-    let needs: Vec<_> = needs.collect();
+    let awaited_ends: Vec<_> = awaited_ends.collect();
+
     let connection = match &delayed.requester {
         Requester::Client(origin) => Some(origin.request.connection),
         Requester::Shard(..) => None,
     };
     let waiter =
         apis.state.purgatory.park(DelayedOperation::Produce(Box::new(delayed)), deadline, connection);
-    for (id, needed) in needs {
+
+    for (id, end) in awaited_ends {
         match apis.replicas.partition_mut(id) {
-            Some(partition) if partition.is_online() => partition.await_durability(needed, waiter),
+            Some(partition) if partition.is_online() => partition.await_durability(end, waiter),
             // The append to another partition of the request has taken the log directory offline.
             _ => fail(apis, waiter, id, ErrorCode::KAFKA_STORAGE_ERROR),
         }
@@ -587,6 +650,8 @@ pub(crate) fn fail(apis: &mut Apis<'_>, waiter: DelayedOperationId, id: Partitio
     complete_partition(apis, waiter, id, Some(error));
 }
 
+/// Ends the wait for the durability of a partition's batch, with `error` if there is one. Does nothing if the
+/// request or that wait has already ended.
 fn complete_partition(
     apis: &mut Apis<'_>,
     waiter: DelayedOperationId,
@@ -595,12 +660,14 @@ fn complete_partition(
 ) {
     // The error response names the new leader, if there is one.
     let rejected = error.map(|error| Rejection::Code(error).response(apis.cx, apis.replicas, id));
+
     let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     let Ok(found) = delayed.by_partition.binary_search_by_key(&id, |(id, _)| *id) else { return };
     let outcome = &mut delayed.outcomes[delayed.by_partition[found].1];
     if !matches!(outcome.pending, Pending::Durability(_)) {
         return;
     }
+
     outcome.pending = Pending::Nothing;
     if let Some(rejected) = rejected {
         outcome.response = rejected;
@@ -609,6 +676,7 @@ fn complete_partition(
     respond_if_done(apis, waiter);
 }
 
+/// Removes a delayed Produce from the purgatory and responds, if none of its outcomes is pending.
 fn respond_if_done(apis: &mut Apis<'_>, waiter: DelayedOperationId) {
     if let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter)
         && delayed.waiting == 0
@@ -627,16 +695,25 @@ pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) 
     if is_stopping || final_deadline <= now.mono {
         return false;
     }
+
+    // A batch waits for followers if it is above the high watermark, and the ISR has other replicas. Any
+    // other batch waits only for this broker, which has until `final_deadline`.
     for outcome in &mut delayed.outcomes {
         if let Pending::Durability(end) = outcome.pending
-            && apis.replicas.partition(outcome.id).is_some_and(|it| it.high_watermark() < end)
-            && apis.cx.image.topics.partition(outcome.id).is_some_and(|it| it.isr.len() > 1)
+            && apis.replicas.partition(outcome.id).is_some_and(|partition| partition.high_watermark() < end)
+            && apis
+                .cx
+                .image
+                .topics
+                .partition(outcome.id)
+                .is_some_and(|registration| registration.isr.len() > 1)
         {
             outcome.fail(ErrorCode::REQUEST_TIMED_OUT);
             outcome.pending = Pending::Nothing;
             delayed.waiting -= 1;
         }
     }
+
     apis.state.purgatory.set_deadline(waiter, final_deadline);
     respond_if_done(apis, waiter);
     true
@@ -650,6 +727,7 @@ pub(crate) fn expire(cx: &mut ShardContext, mut delayed: DelayedProduce) {
     respond(cx, delayed);
 }
 
+/// Sends the outcomes to the client, or to the shard that has the client's connection.
 fn respond(cx: &mut ShardContext, delayed: DelayedProduce) {
     match delayed.requester {
         Requester::Client(origin) => {
@@ -673,17 +751,22 @@ fn respond(cx: &mut ShardContext, delayed: DelayedProduce) {
 impl Outcome {
     /// Describes the error of a failed outcome for the log.
     fn cause(&self, cx: &ShardContext) -> Cause {
-        let reason = self.response.error_message.clone().or_else(|| {
-            Some(match ErrorCode::from(self.response.error_code) {
-                ErrorCode::MESSAGE_TOO_LARGE => "the batch exceeds the topic's max.message.bytes".to_owned(),
-                ErrorCode::NOT_ENOUGH_REPLICAS => {
-                    let count = cx.image.topics.partition(self.id)?.isr.len();
-                    format!("the ISR has {count} replicas, fewer than the topic's min.insync.replicas")
-                }
-                _ => return None,
-            })
-        });
+        let reason = self.response.error_message.clone().or_else(|| self.default_reason(cx));
         Cause { partition: Some(cx.partition_name(&self.topic, self.id.partition)), reason }
+    }
+
+    /// Explains the common errors for which the response has no message.
+    fn default_reason(&self, cx: &ShardContext) -> Option<String> {
+        match ErrorCode::from(self.response.error_code) {
+            ErrorCode::MESSAGE_TOO_LARGE => {
+                Some("the batch exceeds the topic's max.message.bytes".to_owned())
+            }
+            ErrorCode::NOT_ENOUGH_REPLICAS => {
+                let count = cx.image.topics.partition(self.id)?.isr.len();
+                Some(format!("the ISR has {count} replicas, fewer than the topic's min.insync.replicas"))
+            }
+            _ => None,
+        }
     }
 
     fn fail(&mut self, error: ErrorCode) {
@@ -691,6 +774,7 @@ impl Outcome {
     }
 }
 
+/// Writes the response frame. Consecutive outcomes of the same topic share one topic entry.
 fn encode(cx: &ShardContext, origin: &RequestOrigin, outcomes: &[Outcome], sink: &mut ResponseSink) {
     let context = &origin.context;
     let mut frame = FrameWriter::begin(sink, context);
@@ -703,12 +787,15 @@ fn encode(cx: &ShardContext, origin: &RequestOrigin, outcomes: &[Outcome], sink:
             encoder.partition(&outcome.response);
         }
     }
+
+    // An error that names a new leader comes with that leader's endpoint.
     let leaders = outcomes.iter().map(|outcome| outcome.response.current_leader.leader_id);
     let leaders: BTreeSet<i32> = leaders.filter(|id| *id >= 0).collect();
     let endpoints = metadata::leader_endpoints(&cx.image, &context.listener, &leaders);
     let endpoints: Vec<NodeEndpoint> = endpoints
         .map(|LeaderEndpoint { node_id, host, port, rack }| NodeEndpoint { node_id, host, port, rack })
         .collect();
+
     // The quota stage sets the throttle time.
     encoder.finish(0, &endpoints);
     frame.end();

@@ -103,19 +103,19 @@ pub(crate) struct Partition {
     /// The remote segments; `None` unless the topic is tiered.
     remote: Option<Box<RemoteReplica>>,
     log: LogState,
-    /// The standing. Invariant: it is `Serve` if the log is open or busy, and `AwaitOperator` if and only if
-    /// the log is offline.
+    /// The standing of the log, which is the use that the broker may make of it. Invariant: it is `Serve` if
+    /// the log is open or busy, and `AwaitOperator` if and only if the log is offline.
     decision: Decision,
     /// The fence of the job that opens the log or has it.
     log_job: Option<LogFence>,
-    /// The earliest time at which such a job may start.
+    /// The earliest time at which the next log job may start.
     next_log_job: Monotonic,
     /// `true` while a flush job is running.
     is_flush_in_flight: bool,
     /// The offset up to which a flush is required.
     flush_target: Offset,
-    /// Set if recovery has scanned several segments. The next crash would repeat that, until a flush has
-    /// ended and its checkpoint is written.
+    /// Set if recovery has scanned several segments. After another crash, recovery would scan them again,
+    /// unless a flush has ended and its checkpoint has been written.
     has_unflushed_recovery: bool,
     /// The time at which `flush.ms` requires the next flush; `None` if no record waits for one.
     flush_deadline: Option<Monotonic>,
@@ -123,7 +123,8 @@ pub(crate) struct Partition {
     flush_waiters: VecDeque<(Offset, DelayedOperationId)>,
     /// The high watermark at the last check of the delayed fetches.
     fetch_seen: Offset,
-    /// Acks=all writes that wait: the offset that must be acknowledgeable, ascending.
+    /// Writes with acks=all that wait, each with the offset that [`Self::acknowledgeable`] must reach. Sorted
+    /// by that offset.
     produce_waiters: VecDeque<(Offset, DelayedOperationId)>,
     /// DeleteRecords requests that wait until the log start offset is durable on all replicas, with that
     /// offset.
@@ -165,6 +166,7 @@ pub(crate) struct Partition {
 }
 
 impl Partition {
+    /// Creates a replica that does not lead, and knows neither a leader epoch nor other replicas yet.
     pub fn new(
         id: PartitionId,
         topic: Arc<str>,
@@ -309,7 +311,8 @@ impl Partition {
         broker: &BrokerConfig,
         now: Monotonic,
     ) {
-        // A lease covers only the configs that the fetcher has confirmed.
+        // A mirror topic's cleanup lease covers only the configs that its fetcher has confirmed, so a change
+        // of those configs ends the lease.
         let old = &self.topic_config.topic;
         let new = &topic_config.topic;
         if old.mirror_state != new.mirror_state || old.cleanup_rules() != new.cleanup_rules() {
@@ -318,6 +321,7 @@ impl Partition {
 
         let limit = |config: &EffectiveTopicConfig| config.log.retention_bytes.unwrap_or(u64::MAX);
         self.has_lowered_retention |= limit(topic_config) < limit(&self.topic_config);
+
         self.topic_config = Arc::clone(topic_config);
         self.update_tiering();
         if let Some(log) = self.log_if_open() {
@@ -369,7 +373,7 @@ impl Partition {
         self.flush_deadline
     }
 
-    /// Schedules or cancels that flush. Returns the previous deadline.
+    /// Schedules or cancels the flush that `flush.ms` requires. Returns the previous deadline.
     pub fn set_flush_deadline(&mut self, deadline: Option<Monotonic>) -> Option<Monotonic> {
         std::mem::replace(&mut self.flush_deadline, deadline)
     }
@@ -420,25 +424,30 @@ impl Partition {
     pub fn replace_log(&mut self, mut copy: Box<Log>, log_dir: usize, now: Monotonic) -> Option<Box<Log>> {
         assert!(!self.is_flush_in_flight, "a flush of the log is in flight");
         assert!(!self.has_log_job(), "a job has the log");
+
         copy.set_nonblocking(true);
         self.log_dir = log_dir;
         self.copied_up_to = None;
         let end = copy.log_end_offset();
         let original = std::mem::replace(&mut self.log, LogState::Open(copy));
+
         // After a crash the copy may be longer than the original.
         if !matches!(&original, LogState::Open(log) if log.log_end_offset() == end) {
             self.restore_leadership(now);
         }
+
         match original {
             LogState::Open(original) => Some(original),
             LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline(_) => None,
         }
     }
 
-    /// Applies to an open log a deletion that its copy has served before a crash.
+    /// Deletes a prefix of an open log that the log's copy in another log directory had already deleted
+    /// before a crash. Does nothing unless the prefix ends within the log.
     pub fn restore_log_start(&mut self, deleted: DeletedPrefix, now: Monotonic) {
         let offset = deleted.end();
         let Some(log) = self.log_if_open() else { return };
+
         if log.log_start_offset() < offset && offset <= log.log_end_offset() {
             log.delete_prefix(deleted);
             self.high_watermark = self.high_watermark.max(offset);
@@ -452,6 +461,7 @@ impl Partition {
             // Followers whose fetches are rejected appear to lag, and must not leave the ISR for that.
             replicas.resign();
         }
+
         self.log = LogState::Offline(None);
         self.log_job = None;
         self.set_evidence(Evidence::Inaccessible(Reason::DiskFailed));
@@ -462,28 +472,37 @@ impl Partition {
         if error.is_would_block() {
             return ErrorCode::KAFKA_STORAGE_ERROR;
         }
+
         if let Some(log) = self.log_if_open() {
             log.suspect_hole(&error);
         }
 
         let is_corrupt = error.is_corruption();
+
+        // For a while, readers of a known corrupt range retry, if another replica or the remote storage may
+        // have an intact copy with which to repair it.
         if is_corrupt && self.log_if_open().is_some_and(|log| log.tracks_corruption(&error)) {
             let may_have_copy = self.replicas.is_some() || self.remote.is_some();
             let is_retriable = self.corrupt_for(now) < REPAIR_TIME && may_have_copy;
             return if is_retriable { ErrorCode::KAFKA_STORAGE_ERROR } else { ErrorCode::CORRUPT_MESSAGE };
         }
-        let event = is_corrupt.then(|| LogEvent::CorruptLog(self.failed_read(None, &error)));
+
+        let event =
+            if is_corrupt { Some(LogEvent::CorruptLog(self.failed_read(None, &error))) } else { None };
         let event = event.as_ref().map(LogEvent::as_field);
         tracing::error!(event, partition = self.name(), %error, is_corrupt, "read failed");
+
         // Clients retry after a storage error. Corruption is permanent, so they must report it instead.
         if is_corrupt {
             return ErrorCode::CORRUPT_MESSAGE;
         }
+
         let leader = self.replicas.as_ref().and_then(|replicas| replicas.leading());
         if leader.is_some_and(|leader| leader.electable_replicas().next().is_some()) {
             // Other replicas have the records, so one of them should become the leader.
             self.disk_failure = Some(error);
         }
+
         ErrorCode::KAFKA_STORAGE_ERROR
     }
 
@@ -511,6 +530,7 @@ impl Partition {
     /// Makes the replica the leader in `epoch`. Without other replicas, every written record is committed.
     pub fn become_leader(&mut self, epoch: LeaderEpoch, now: Monotonic) {
         assert!(epoch >= self.leader_epoch, "leader epoch decreased: {} -> {epoch}", self.leader_epoch);
+
         // Keep the transaction verification state only if this broker stayed leader and the epoch rose by at
         // most one, as when a reassignment completes. Otherwise another broker may have led in between, and a
         // verified producer may have ended its transaction there.
@@ -518,6 +538,7 @@ impl Partition {
             self.verifications.clear();
             self.forget_key_writes();
         }
+
         self.is_leader = true;
         self.is_log_validated = true;
         self.leader_epoch = epoch;
@@ -550,6 +571,7 @@ impl Partition {
         if !self.is_leader || self.lacks_remote_storage() {
             return;
         }
+
         let epoch = self.leader_epoch;
         let offsets = self.leader_log();
         if let (LogState::Open(log), Some(offsets)) = (&mut self.log, offsets) {
@@ -580,10 +602,11 @@ impl Partition {
         }
     }
 
+    /// Returns the offsets of the log from which the high watermark is computed, if the log is open.
     fn leader_log(&self) -> Option<LeaderLog> {
         let LogState::Open(log) = &self.log else { return None };
-        let synced_end =
-            (self.replicates_only_flushed() || self.commits_only_flushed()).then(|| log.recovery_point());
+        let counts_only_flushed = self.replicates_only_flushed() || self.commits_only_flushed();
+        let synced_end = if counts_only_flushed { Some(log.recovery_point()) } else { None };
         Some(LeaderLog { start: log.deleted_end(), end: log.log_end_offset(), synced_end })
     }
 
@@ -616,12 +639,13 @@ impl Partition {
         self.fetch_paused_until = deadline;
     }
 
-    /// Returns `true` during that pause.
+    /// Returns `true` until the deadline of [`Self::pause_fetching_until`].
     pub fn is_fetch_paused(&self, now: Monotonic) -> bool {
         self.fetch_paused_until > now
     }
 
-    /// Notes whether the fetcher has more to report to the leader once the log is flushed, and returns that.
+    /// Returns `true` if the fetcher has more to report to the leader once the log is flushed: a later log
+    /// end offset, or a deletion that is not durable yet. Stores the result for [`Self::resume_fetcher`].
     pub fn await_flush_for_fetcher(&mut self) -> bool {
         self.is_fetcher_waiting = self.must_flush_before_fetch()
             || self.log_if_open().is_some_and(|log| log.has_unsynced_deletion());
@@ -649,6 +673,7 @@ impl Partition {
             // The checkpointed recovery point may be below the one from before a crash.
             return self.high_watermark >= self.readable_end(ReaderKind::Follower);
         }
+
         let leader = self.replicas.as_ref().and_then(|replicas| replicas.leading());
         leader.is_none_or(|leader| leader.is_high_watermark_current())
     }
@@ -671,15 +696,20 @@ impl Partition {
     /// Returns the offset below which acks=all writes may be acknowledged: they are on all in-sync replicas
     /// and, if the topic's durability requires it, flushed.
     pub fn acknowledgeable(&self) -> Offset {
-        let copied = self.copied_up_to.unwrap_or(Offset(i64::MAX));
-        copied.min(match &self.log {
+        let durable_end = match &self.log {
             LogState::Open(log) if self.waits_for_flush() && !has_bug(Bug::AcknowledgeUnsynced) => {
                 self.high_watermark.min(log.recovery_point())
             }
             LogState::Open(_) => self.high_watermark,
             // The log may have been closed for a repair, with unsynced records.
             LogState::Closed { .. } | LogState::Busy { .. } | LogState::Offline(_) => Offset::ZERO,
-        })
+        };
+
+        // During a move to another log directory, the copy must have the records too.
+        match self.copied_up_to {
+            Some(copied_up_to) => durable_end.min(copied_up_to),
+            None => durable_end,
+        }
     }
 
     /// Returns `true` if acks=all writes wait for a local flush: the topic requires it, or no other replica
@@ -716,6 +746,7 @@ impl Partition {
         if is_exposed && !has_bug(Bug::FetchBeforeSync) {
             self.flush_target = self.flush_target.max(log.log_end_offset());
         }
+
         self.needs_flush()
     }
 
@@ -757,6 +788,7 @@ impl Partition {
     pub fn limit_unflushed(&mut self) {
         let end = self.readable_end(ReaderKind::Follower);
         let LogState::Open(log) = &self.log else { return };
+
         let is_awaited = self.replicates_only_flushed() || self.commits_only_flushed();
         if self.is_flush_due(end) || is_awaited || log.has_unsynced_truncation() {
             self.request_flush(end);
@@ -767,10 +799,17 @@ impl Partition {
     /// covers.
     pub fn required_flush(&self, now: Monotonic) -> Option<Monotonic> {
         let LogState::Open(log) = &self.log else { return None };
-        let ms = self.topic_config.topic.flush_ms;
-        let is_required =
-            ms != i64::MAX && log.log_end_offset() > log.recovery_point().max(self.flush_target);
-        is_required.then(|| now + Duration::from_millis(ms.unsigned_abs()))
+        let flush_ms = self.topic_config.topic.flush_ms;
+        if flush_ms == i64::MAX {
+            return None;
+        }
+
+        let covered_end = log.recovery_point().max(self.flush_target);
+        if log.log_end_offset() <= covered_end {
+            return None;
+        }
+
+        Some(now + Duration::from_millis(flush_ms.unsigned_abs()))
     }
 
     /// Begins a flush of everything that is written.
@@ -788,6 +827,7 @@ impl Partition {
         if let LogState::Open(log) = &mut self.log {
             log.mark_flushed(flushed);
         }
+
         std::mem::take(&mut self.has_unflushed_recovery)
     }
 
@@ -890,8 +930,10 @@ impl ManagedLog for Partition {
     }
 
     fn confirmed_copied_end(&mut self) -> Offset {
-        // Until its barrier, a replica may know copies that were deleted while tiered storage was disabled.
-        let is_loaded = self.remote.as_ref().is_some_and(|it| it.loaded_in == Some(self.leader_epoch));
+        // Until the replica has read `__remote_log_metadata` up to its barrier in this leader epoch, it may
+        // still list copies that were deleted while tiered storage was disabled.
+        let is_loaded =
+            self.remote.as_ref().is_some_and(|remote| remote.loaded_in == Some(self.leader_epoch));
         if is_loaded { self.copied_end() } else { Offset::ZERO }
     }
 
@@ -918,6 +960,7 @@ impl ManagedLog for Partition {
     fn start_commit(&mut self) -> Option<JournalTicket> {
         let LogState::Open(log) = &self.log else { return None };
         let ticket = log.journal_ticket()?;
+
         self.is_flush_in_flight = true;
         Some(ticket)
     }

@@ -41,12 +41,17 @@ pub(super) fn append(
             apis.replicas.mark_changed(id);
             written
         }
+
+        // The log may have refused the append because it needs blocking work first. The batch then waits for
+        // the job that does that work.
         Err(Rejection::Code(ErrorCode::KAFKA_STORAGE_ERROR))
             if apis.replicas.await_deferred_work(apis.cx, id, now) =>
         {
             (PartitionProduceResponse::default(), Pending::Validation)
         }
         Err(rejection) => {
+            // After a rejection for overload, the producer's later batches must not overtake its retry. After
+            // a final rejection, they must not wait for one.
             let retries = &mut apis.state.validation_queue.expected_retries;
             match rejection {
                 Rejection::Batch(
@@ -71,15 +76,19 @@ pub(super) fn append(
 
 /// The reason why a batch was not appended.
 pub(super) enum Rejection {
+    /// A rejection that the error code describes completely.
     Code(ErrorCode),
     /// The partition is not part of the transaction, or the verification failed.
     Unverified(ErrorCode, Operation),
+    /// The batch has failed validation.
     Batch(BatchRejection),
+    /// The log has rejected the batch, for example because of its sequence number.
     Append(AppendError),
     /// The client must refresh its metadata, and then send the batch again (see `refresh_hints`).
     RefreshHint,
 }
 
+/// Does the work of [`append`], and leaves the handling of a rejection to it.
 fn append_to(
     apis: &mut Apis<'_>,
     id: PartitionId,
@@ -94,38 +103,47 @@ fn append_to(
     if let VerificationResult::Rejected(error) = verification_result {
         return Err(Rejection::Unverified(error, operation));
     }
+
     let missing = |cx: &ShardContext| Rejection::Code(cx.missing_partition_error(id));
     let partition = apis.replicas.partition_mut(id).ok_or_else(|| missing(apis.cx))?;
-    // For a mirror topic, the connection's shard has a newer image, in which it is promoted.
+    // A mirror topic is read-only. Its batch gets here only if the connection's shard has a newer image, in
+    // which the topic is promoted. The error is retriable, so the client succeeds once this shard has that
+    // image too.
     let is_writable = partition.is_leader() && !partition.is_mirror();
     let followers = partition.replicas().map(|replicas| replicas as &dyn Followers);
     if !is_writable || !apis.cx.may(Action::Acknowledge(followers), now) {
         return Err(Rejection::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
+
     let topic_config = partition.topic_config();
     let log_dir = partition.log_dir();
     let is_stamped = topic_config.rules.timestamp_type == TimestampType::LogAppendTime;
     if acks == -1 && !partition.has_enough_replicas() {
         return Err(Rejection::Code(ErrorCode::NOT_ENOUGH_REPLICAS));
     }
+
+    // Zstandard was added to the protocol with version 7 of Produce.
     let codec = || BatchHeader::parse(records).ok()?.attributes.compression().ok();
     if version < 7 && codec() == Some(Compression::Zstd) {
         return Err(Rejection::Code(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE));
     }
+
     let wall = apis.cx.identity.clock.for_timestamps(now).wall;
     let inline = || apis.state.validation_queue.try_inline(params, records, topic_config, apis.cx, wall);
     let Some(validated) = validated.or_else(inline) else {
         return Ok((PartitionProduceResponse::default(), Pending::Validation));
     };
     let mut batch = validated.map_err(Rejection::Batch)?;
+
     let header = *batch.header();
-    let adds = header.attributes.is_transactional() && operation == Operation::Add;
+    let adds_partition = header.attributes.is_transactional() && operation == Operation::Add;
     let context = AppendContext {
         origin: AppendOrigin::Client,
         leader_epoch: partition.leader_epoch(),
-        transaction_version: if adds { 2 } else { 0 },
+        transaction_version: if adds_partition { 2 } else { 0 },
         now,
     };
+
     if header.has_producer_id() {
         apis.replicas.count_idempotent_batch(apis.cx, now);
     }
@@ -136,12 +154,14 @@ fn append_to(
     if header.has_producer_id() || header.attributes.is_transactional() {
         check_producer(apis, id, params, &header, verification_result, now)?;
     }
+
     let partition = apis.replicas.partition_mut(id).ok_or_else(|| missing(apis.cx))?;
     let conditions = batch.take_conditions();
     match &conditions {
         Some(conditions) => check_conditions(apis.cx, partition, &mut batch, conditions, acks, now)?,
         None => partition.forget_key_writes(),
     }
+
     let log = partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?;
     let rolled = match log.append_as_leader(std::slice::from_mut(&mut batch), &context) {
         Ok(written) => written.rolled,
@@ -152,22 +172,31 @@ fn append_to(
     };
     let log_start_offset = log.log_start_offset();
     let appended = batch.into_outcome().map_err(Rejection::Append)?;
-    if let Some(conditions) = conditions.filter(|_| !appended.is_duplicate) {
+
+    if let Some(conditions) = conditions
+        && !appended.is_duplicate
+    {
         partition.key_writes(apis.cx, appended.base_offset).record(&conditions, appended.base_offset);
     }
     partition.verifications_mut().appended(&header);
     partition.advance_high_watermark(now.mono);
+
     let end = appended.last_offset.next();
+
     if rolled {
         // A rolled segment is flushed, as in Kafka.
         partition.request_flush(appended.base_offset);
     }
+
     // Kafka syncs inside the append when `flush.messages` is reached, so even acks=1 waits for that sync.
     let is_flushed = acks == 0 || !partition.is_flush_due(end);
     let is_durable = is_flushed && (acks != -1 || partition.acknowledgeable() >= end);
     let pending = if is_durable { Pending::Nothing } else { Pending::Durability(end) };
+
     apis.cx.count_writer(params.usage.as_ref(), id.topic_id, records.len());
-    apis.cx.count_append(id.topic_id, records.len(), Ok((end.0 - appended.base_offset.0).unsigned_abs()));
+    let record_count = (end.0 - appended.base_offset.0).unsigned_abs();
+    apis.cx.count_append(id.topic_id, records.len(), Ok(record_count));
+
     let response = PartitionProduceResponse {
         index: id.partition,
         error_code: ErrorCode::NONE.into(),
@@ -190,37 +219,49 @@ fn check_producer(
 ) -> Result<(), Rejection> {
     let partition = apis.replicas.partition_mut(id);
     let partition = partition.ok_or_else(|| Rejection::Code(apis.cx.missing_partition_error(id)))?;
+
     if header.attributes.is_transactional() {
         partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?;
-        let verifies = apis.cx.config.transactions.is_partition_verification_enabled;
-        check_verified(partition, header, verifies, verification_result)?;
+        let is_verification_enabled = apis.cx.config.transactions.is_partition_verification_enabled;
+        check_verified(partition, header, is_verification_enabled, verification_result)?;
     }
+
     let log = partition.get_or_open_log(apis.cx, now).map_err(Rejection::Code)?;
     let known_epoch = log.producer_epoch(header.producer_id);
     let is_empty = log.log_end_offset().0 == 0;
-    // The log checks the sequence of a producer that it knows, so no later batch can overtake this one.
+
+    // A refresh hint rejects a valid batch. That is safe only if the log knows the producer: it then checks
+    // the sequence, so no later batch can overtake the retry of this one.
     if params.hinted_partition == Some(id) && known_epoch == Some(header.producer_epoch) {
         return Err(Rejection::RefreshHint);
     }
+
     if !header.has_producer_id() {
         return Ok(());
     }
-    // An empty log has forgotten no producer, so an earlier batch is still in flight (KAFKA-15591). Only the
-    // producers of a recreated topic continue their sequences, and librdkafka would treat the error as fatal.
+
+    // An empty log cannot have forgotten a producer, so a first sequence above 0 means that an earlier batch
+    // is still in flight (KAFKA-15591). The exception is a topic that was deleted and created again: its
+    // producers continue their sequences, and librdkafka would treat the error as fatal.
     if is_empty && header.base_sequence != 0 {
         let topic = Arc::clone(partition.topic());
         if !apis.replicas.was_deleted(&topic) {
             return Err(Rejection::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
         }
     }
+
+    // The log accepts any sequence from a producer that it does not know, so the order of that producer's
+    // batches is checked here (see `expected_retries`).
     if known_epoch.is_none()
         && apis.state.validation_queue.expected_retries.would_overtake(id, header, now.mono)
     {
         return Err(Rejection::Code(ErrorCode::REQUEST_TIMED_OUT));
     }
+
     if known_epoch.is_none() && !apis.replicas.admit_producer(apis.cx, id, &params.tenant) {
         return Err(Rejection::Code(ErrorCode::THROTTLING_QUOTA_EXCEEDED));
     }
+
     Ok(())
 }
 
@@ -233,14 +274,15 @@ fn check_conditions(
     acks: i16,
     now: Now,
 ) -> Result<(), Rejection> {
-    // Otherwise a retry would conflict with its own record, or a winner could be lost with its leader.
-    if let Some(batch_index) =
-        conditions.any_index().filter(|_| acks != -1 || !batch.header().has_producer_id())
-    {
+    // A condition needs idempotence, or a retry would conflict with its own record. It needs acks=all, or a
+    // record whose condition has held could be lost with its leader.
+    let is_safe = acks == -1 && batch.header().has_producer_id();
+    if !is_safe && let Some(batch_index) = conditions.any_index() {
         let message =
             "a record with a condition needs a producer with enable.idempotence=true and acks=all".to_owned();
         return Err(Rejection::Batch(BatchRejection::Header(RejectedRecord { batch_index, message })));
     }
+
     let end = partition.get_or_open_log(cx, now).map_err(Rejection::Code)?.log_end_offset();
     if let Some(conflict) = partition.key_writes(cx, end).find_conflict(conditions, end) {
         batch.set_conflict(conflict);
@@ -253,21 +295,28 @@ fn check_conditions(
 fn check_verified(
     partition: &Partition,
     header: &BatchHeader,
-    verifies: bool,
+    is_verification_enabled: bool,
     verification_result: VerificationResult,
 ) -> Result<(), Rejection> {
     let producer_id = header.producer_id;
     let epoch = header.producer_epoch;
-    if partition.has_open_transaction(producer_id, epoch)
-        // The append rejects a stale epoch with its own error.
-        || partition.producer_epoch(producer_id).is_some_and(|known| epoch < known)
-    {
+    if partition.has_open_transaction(producer_id, epoch) {
         return Ok(());
     }
-    let holds = matches!(verification_result, VerificationResult::Verified(guard) if partition.verifications().holds(producer_id, guard));
-    if verifies && !holds {
+
+    // The append rejects a stale epoch with its own error.
+    if partition.producer_epoch(producer_id).is_some_and(|known| epoch < known) {
+        return Ok(());
+    }
+
+    let has_valid_guard = matches!(
+        verification_result,
+        VerificationResult::Verified(guard) if partition.verifications().holds(producer_id, guard)
+    );
+    if is_verification_enabled && !has_valid_guard {
         return Err(Rejection::Code(ErrorCode::INVALID_TXN_STATE));
     }
+
     match partition.verifications().sequence_min(producer_id) {
         Some(min) if header.base_sequence > min => {
             Err(Rejection::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER))
@@ -276,6 +325,7 @@ fn check_verified(
     }
 }
 
+/// Returns the response for the partition `index` that has only an error code.
 pub(super) fn rejected(index: i32, error: ErrorCode) -> PartitionProduceResponse {
     PartitionProduceResponse {
         index,
@@ -299,10 +349,14 @@ impl Rejection {
                 cx.metrics.invalid_crc_batches += 1
             }
             Self::Batch(BatchRejection::Schema(_)) => cx.metrics.schema_rejections += 1,
-            // A conflict is a result of a conditional append, and no fault.
-            Self::Append(AppendError::Conflict(_)) => return cx.metrics.append_conflicts += 1,
+            // A conflict is a regular result of a conditional append, so it does not count as a failure.
+            Self::Append(AppendError::Conflict(_)) => {
+                cx.metrics.append_conflicts += 1;
+                return;
+            }
             Self::Code(_) | Self::Batch(_) | Self::Append(_) => {}
         }
+
         cx.count_append(id.topic_id, size, Err(self.error()));
     }
 
@@ -321,6 +375,7 @@ impl Rejection {
         }
     }
 
+    /// Returns the response for the partition, with the new leader or a message where the code is not enough.
     pub(super) fn response(
         &self,
         cx: &ShardContext,
@@ -409,6 +464,7 @@ fn reject_records(
         batch_index_error_message: Some(text(record)),
     });
     response.record_errors = errors.collect();
+
     let shown = response.record_errors.iter().take(3).map(|error| {
         let index = error.batch_index;
         let message = error.batch_index_error_message.as_deref().unwrap_or_default();

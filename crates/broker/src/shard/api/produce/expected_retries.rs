@@ -23,6 +23,7 @@ const TENANT_COUNT_MAX: usize = COUNT_MAX / 4;
 #[derive(Default)]
 pub(crate) struct ExpectedRetries(VecDeque<Retry>);
 
+/// A rejected batch that its producer is expected to send again.
 struct Retry {
     tenant: Tenant,
     partition: PartitionId,
@@ -31,6 +32,7 @@ struct Retry {
 }
 
 impl Retry {
+    /// Returns `true` if the batch with `header` has the same partition, producer id and epoch as this one.
     fn has_producer_of(&self, partition: PartitionId, header: &BatchHeader) -> bool {
         self.header.producer_id == header.producer_id
             && self.header.producer_epoch == header.producer_epoch
@@ -57,7 +59,7 @@ impl ExpectedRetries {
         self.0.push_back(Retry { tenant: tenant.clone(), partition, header, expires_at: now + RETENTION });
     }
 
-    /// Records that the batch `records` is rejected for good, so no later batch may wait for it.
+    /// Records that the batch `records` is rejected permanently, so no later batch may wait for it.
     pub fn forget(&mut self, partition: PartitionId, records: &[u8]) {
         let Ok(header) = BatchHeader::parse(records) else { return };
         self.0.retain(|retry| {
@@ -67,6 +69,7 @@ impl ExpectedRetries {
 
     /// Returns `true` if an earlier batch of the same producer is expected.
     pub fn would_overtake(&mut self, partition: PartitionId, header: &BatchHeader, now: Monotonic) -> bool {
+        // All retries have the same retention, so the expired ones are at the front.
         while self.0.pop_front_if(|retry| retry.expires_at <= now).is_some() {}
 
         self.0.iter().any(|retry| {

@@ -37,13 +37,17 @@ impl Writer {
     /// Errors: `INVALID_PRODUCER_ID_MAPPING` if there are several.
     pub(super) fn of(request: &ProduceView<'_>, version: i16) -> Result<Option<Self>, ErrorCode> {
         let Some(transactional_id) = request.transactional_id.as_deref() else { return Ok(None) };
+
         let partitions = request.topics().flat_map(|topic| topic.partitions());
         let mut producers =
             partitions.filter_map(|partition| transactional(partition.records.unwrap_or_default()));
-        let Some((producer_id, producer_epoch, _)) = producers.next() else { return Ok(None) };
-        if producers.any(|(id, epoch, _)| (id, epoch) != (producer_id, producer_epoch)) {
+        let Some(TransactionalBatch { producer_id, producer_epoch, .. }) = producers.next() else {
+            return Ok(None);
+        };
+        if producers.any(|other| other.producer_id != producer_id || other.producer_epoch != producer_epoch) {
             return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
         }
+
         let operation = Operation::of_produce(version);
         Ok(Some(Self { transactional_id: transactional_id.into(), producer_id, producer_epoch, operation }))
     }
@@ -54,7 +58,7 @@ impl Writer {
         batches: &[ShardBatch],
         version: i16,
     ) -> Option<Self> {
-        let (producer_id, producer_epoch, _) =
+        let TransactionalBatch { producer_id, producer_epoch, .. } =
             batches.iter().find_map(|batch| transactional(&batch.records))?;
         let operation = Operation::of_produce(version);
         Some(Self { transactional_id, producer_id, producer_epoch, operation })
@@ -77,8 +81,9 @@ impl Writer {
         if batches.batches.is_empty() {
             return;
         }
+
         let targets = batches.batches.iter().map(|batch| {
-            let sequence = transactional(&batch.records).map_or(0, |(_, _, sequence)| sequence);
+            let sequence = transactional(&batch.records).map_or(0, |header| header.base_sequence);
             Target { id: batch.id, sequence }
         });
         let unverified = PendingWrite {
@@ -89,15 +94,30 @@ impl Writer {
             targets: targets.collect(),
             work: Work::Produce(batches),
         };
+
         verification::enqueue(apis, unverified, now);
     }
 }
 
-/// Returns the producer id, epoch and base sequence of a transactional batch.
-fn transactional(records: &[u8]) -> Option<(ProducerId, ProducerEpoch, i32)> {
+/// The fields of a transactional batch's header that verification needs.
+struct TransactionalBatch {
+    producer_id: ProducerId,
+    producer_epoch: ProducerEpoch,
+    base_sequence: i32,
+}
+
+/// Reads the header of the batch `records`. Returns `None` if it is malformed or not transactional.
+fn transactional(records: &[u8]) -> Option<TransactionalBatch> {
     let header = BatchHeader::parse(records).ok()?;
-    let is_transactional = header.attributes.is_transactional() && header.has_producer_id();
-    is_transactional.then_some((header.producer_id, header.producer_epoch, header.base_sequence))
+    if !header.attributes.is_transactional() || !header.has_producer_id() {
+        return None;
+    }
+
+    Some(TransactionalBatch {
+        producer_id: header.producer_id,
+        producer_epoch: header.producer_epoch,
+        base_sequence: header.base_sequence,
+    })
 }
 
 /// Appends the batches that passed verification, and fails the others.
@@ -115,6 +135,7 @@ pub(crate) fn verified(
             outcome => update_outcome(apis, waiter, batch.index, outcome),
         }
     }
+
     validation::enqueue(apis, waiter, &params, queued, now);
     respond_if_done(apis, waiter);
 }

@@ -37,7 +37,8 @@ use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::produce::{AppendParams, ShardBatch};
 
-/// Work that a shard spends on the validation of one request, in compressed bytes.
+/// Maximum work that a shard spends on the validation of one request. The unit of work is the validation of
+/// one compressed byte.
 pub(super) const INLINE_WORK_MAX: usize = 2 << 20;
 /// Highest compression ratio of a batch that is validated on the shard.
 const INLINE_RATIO_MAX: usize = 32;
@@ -65,11 +66,13 @@ pub(crate) struct ValidationQueue {
     ready: VecDeque<ConnectionId>,
     /// The lanes whose job is running.
     running: BTreeSet<Lane>,
+    /// The time at which the connections in `ready` are tried again. See [`RETRY_INTERVAL`].
     next_retry: Monotonic,
     pub(super) expected_retries: ExpectedRetries,
 }
 
 struct QueuedBatch {
+    /// The delayed Produce that waits for the batch.
     waiter: DelayedOperationId,
     params: AppendParams,
     batch: ShardBatch,
@@ -79,6 +82,7 @@ struct QueuedBatch {
     is_large: bool,
     /// The refresh of the schemas for which the batch waits, and the end of that wait.
     refresh: Option<(Refresh, Monotonic)>,
+    /// The batch's share of the budget for queued batches, which is released when this is dropped.
     _reservation: Reservation,
 }
 
@@ -105,32 +109,42 @@ impl ValidationQueue {
     ) -> Option<Validation<'a>> {
         let config = &config_for(params, topic_config);
         let rules = &config.rules;
+
         let codec = BatchHeader::parse(records).ok().and_then(|header| header.attributes.compression().ok());
         let is_recompressed =
             rules.compression.codec().zip(codec).is_some_and(|(target, codec)| target != codec);
+
+        // A batch must not overtake the queued batches of its connection.
         if is_recompressed || self.batches.contains_key(&params.connection) {
             return None;
         }
 
-        // A batch that gets the default delay is compressed again.
+        // A delay topic adds its default delay to records without one, and must then compress the batch
+        // again.
         let is_plain = codec == Some(Compression::None);
         if !is_plain && matches!(rules.headers, HeaderRules::Delay { .. }) {
             return None;
         }
 
-        let work = if is_plain { records.len() / INLINE_RATIO_MAX } else { records.len() };
-        let work = if rules.headers == HeaderRules::None { work } else { work * HEADERS_WORK_FACTOR };
-        let work = match &config.schemas {
-            None => work,
-            Some(rules) if rules.needs_only_ids() => work * SCHEMA_IDS_WORK_FACTOR,
-            Some(_) => return None,
-        };
+        // Estimate the work, and deduct it from the request's allowance.
+        let mut work = if is_plain { records.len() / INLINE_RATIO_MAX } else { records.len() };
+        if rules.headers != HeaderRules::None {
+            work *= HEADERS_WORK_FACTOR;
+        }
+        if let Some(schema_rules) = &config.schemas {
+            if !schema_rules.needs_only_ids() {
+                return None;
+            }
+            work *= SCHEMA_IDS_WORK_FACTOR;
+        }
         params.inline_work_left = params.inline_work_left.checked_sub(work)?;
+
         let result = validate_within(records, rules, records.len() * INLINE_RATIO_MAX, now)?;
         if let Err(BatchRejection::Records(rejected) | BatchRejection::Timestamps(rejected)) = &result {
             let work = rejected.len() * WORK_PER_REJECTED_RECORD;
             params.inline_work_left = params.inline_work_left.saturating_sub(work);
         }
+
         if config.schemas.is_none() {
             return Some(result);
         }
@@ -169,6 +183,7 @@ pub(super) fn enqueue(
     if batches.is_empty() {
         return;
     }
+
     let limit = apis.cx.budgets.process_memory.for_validation();
     let budget = apis.cx.budgets.validation_queue_bytes.of(&params.tenant);
     for (batch, verification_result) in batches {
@@ -189,6 +204,7 @@ pub(super) fn enqueue(
             update_outcome(apis, waiter, batch.index, (response, Pending::Nothing));
             continue;
         };
+
         let queue = &mut apis.state.validation_queue;
         let batches = queue.batches.entry(params.connection).or_insert_with(|| {
             queue.ready.push_back(params.connection);
@@ -205,6 +221,8 @@ pub(super) fn enqueue(
             _reservation,
         });
     }
+
+    // If no batch was queued, the request may have no pending outcome left.
     respond_if_done(apis, waiter);
     start_validation(apis, now);
 }
@@ -214,6 +232,7 @@ pub(crate) fn start_validation(apis: &mut Apis<'_>, now: Now) {
     if apis.cx.is_stopping {
         apis.state.validation_queue = ValidationQueue::default();
     }
+
     apis.state.validation_queue.next_retry = now.mono + RETRY_INTERVAL;
 
     let mut index = 0;
@@ -251,8 +270,8 @@ fn prepare_job(apis: &Apis<'_>, connection: ConnectionId, now: Now) -> Option<Va
     let memory = apis.cx.budgets.process_memory;
     let mut count = PLAIN_BATCHES_MAX;
 
-    // A few threads bound the memory of the plain jobs, but every tenant may have a job that waits for a
-    // worker.
+    // The small number of threads bounds the memory of plain jobs. The other jobs need a reservation, because
+    // each tenant may have one that waits for a schema worker.
     let mut check_reservation = None;
     if lane != Lane::Plain {
         let limit = memory.for_schema_checks();
@@ -263,8 +282,9 @@ fn prepare_job(apis: &Apis<'_>, connection: ConnectionId, now: Now) -> Option<Va
 
     let mut large_reservation = None;
     if first.is_large {
-        // The decoder's window; for recompression or queue headers also the growing buffers of decompressed
-        // and rebuilt records.
+        // Reserve a multiple of the decompressed size. It covers the decoder's window and, if the records are
+        // copied for recompression, headers or schemas, the growing buffers of the decompressed and the
+        // rebuilt records.
         let EffectiveTopicConfig { rules, schemas, .. } = &*first.topic_config;
         let is_copied =
             rules.compression.codec().is_some() || rules.headers != HeaderRules::None || schemas.is_some();
@@ -296,8 +316,12 @@ fn prepare_job(apis: &Apis<'_>, connection: ConnectionId, now: Now) -> Option<Va
 pub(crate) fn validated(apis: &mut Apis<'_>, validated: Validated, now: Now) {
     let Validated { connection, lane, results, obstacle } = validated;
     apis.state.validation_queue.running.remove(&lane);
+
+    // The job has stopped at the first batch without a result. Record the reason on that batch, for the next
+    // job.
     let count = results.len();
-    let next = apis.state.validation_queue.batches.get_mut(&connection).and_then(|it| it.get_mut(count));
+    let next =
+        apis.state.validation_queue.batches.get_mut(&connection).and_then(|queued| queued.get_mut(count));
     match next.zip(obstacle) {
         Some((next, Obstacle::Large)) => next.is_large = true,
         Some((next, Obstacle::UnknownSchema)) => {
@@ -306,6 +330,7 @@ pub(crate) fn validated(apis: &mut Apis<'_>, validated: Validated, now: Now) {
         }
         None => {}
     }
+
     append_queued(apis, connection, results.into_iter().map(Some), &mut 0, now);
     start_validation(apis, now);
 }
@@ -313,8 +338,10 @@ pub(crate) fn validated(apis: &mut Apis<'_>, validated: Validated, now: Now) {
 /// Appends the batches that waited for the log of a partition, and those that are queued after them.
 pub(crate) fn resume_appends(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
     let ValidationQueue { ready, batches, .. } = &mut apis.state.validation_queue;
-    let (resumed, others): (VecDeque<_>, _) = ready.drain(..).partition(|it| batches[it][0].batch.id == id);
+    let (resumed, others): (VecDeque<_>, _) =
+        ready.drain(..).partition(|connection| batches[connection][0].batch.id == id);
     *ready = others;
+
     // Many requests may have queued up, so together they get the inline work of one. Jobs validate the rest.
     let mut work_left = INLINE_WORK_MAX;
     for &connection in &resumed {
@@ -336,22 +363,31 @@ fn append_queued(
     now: Now,
 ) {
     let queued = apis.state.validation_queue.batches.remove(&connection);
-    // The requests of a stopping shard have been completed.
-    let Some(mut queued) = queued.filter(|_| !apis.cx.is_stopping) else { return };
+    let Some(mut queued) = queued else { return };
+    // The requests of a stopping shard have been completed, so their batches are dropped.
+    if apis.cx.is_stopping {
+        return;
+    }
+
     for result in results {
         let Some(QueuedBatch { waiter, params, batch, verification_result, .. }) = queued.front_mut() else {
             break;
         };
+
         params.inline_work_left = *work_left;
-        let outcome = append(apis, batch.id, params, &batch.records, *verification_result, result, now);
+        let (response, pending) =
+            append(apis, batch.id, params, &batch.records, *verification_result, result, now);
         *work_left = params.inline_work_left;
-        if outcome.1 == Pending::Validation {
+        if pending == Pending::Validation {
             break;
         }
-        update_outcome(apis, *waiter, batch.index, outcome);
+
+        update_outcome(apis, *waiter, batch.index, (response, pending));
+
         respond_if_done(apis, *waiter);
         queued.pop_front();
     }
+
     if !queued.is_empty() {
         apis.state.validation_queue.batches.insert(connection, queued);
         apis.state.validation_queue.ready.push_back(connection);
