@@ -138,15 +138,20 @@ pub fn validate<'a>(
 ) -> Result<LeaderBatch<'a>, BatchRejection> {
     let batch = single_batch(bytes, i16::MAX)?;
     let policy = policy(rules);
+
     let codec = batch.header().attributes.compression();
     if codec == Ok(Compression::Lz4) && has_dependent_blocks(batch.records_bytes()) {
         return Err(BatchRejection::DependentBlocks);
     }
+
     let mut valid = validate::validate(batch, &policy, now)?;
     let checked = match rules.headers {
         HeaderRules::None => CheckedHeaders::default(),
         _ => check_headers(&batch, &valid.header, rules, now)?,
     };
+
+    // A rebuild has two causes: another codec, or offset deltas that do not count up from 0. If the codec
+    // stays the same, the cause is the deltas, and Kafka fails on such a batch too.
     if valid.needs_rebuild {
         let keeps_codec = rules.compression.codec().is_none_or(|target| codec == Ok(target));
         if keeps_codec {
@@ -155,7 +160,8 @@ pub fn validate<'a>(
         valid = validate::rebuild(&valid, &policy)?;
     }
 
-    // The record keeps the default of its append, whenever and in whichever cluster it is read.
+    // The default delay is written into the record. A later change of `ottla.delay.default.ms`, or a copy to
+    // another cluster, then does not change the time at which it is due.
     if let Some(delay_ms) = checked.default_delay_ms {
         valid = validate::rebuild_with_delay(&valid, &policy, delay_ms)?;
     }
@@ -181,6 +187,7 @@ fn check_headers(
     now: Timestamp,
 ) -> Result<CheckedHeaders, BatchRejection> {
     let plain = batch.uncompressed_records(rules.decompressed_bytes_max).map_err(ValidationError::from)?;
+
     let mut conditions = ConditionsBuilder::default();
     let mut default_delay_ms = None;
     for (record, batch_index) in records(&plain, stamped.record_count).flatten().zip(0..) {
@@ -205,10 +212,12 @@ fn check_headers(
             }
             HeaderRules::Conditions | HeaderRules::None => conditions.add(batch_index, &record),
         };
+
         checked.map_err(|message| BatchRejection::Header(RejectedRecord { batch_index, message }))?;
     }
 
-    let conditions = (rules.headers == HeaderRules::Conditions).then(|| Box::new(conditions.build()));
+    let conditions =
+        if rules.headers == HeaderRules::Conditions { Some(Box::new(conditions.build())) } else { None };
     Ok(CheckedHeaders { conditions, default_delay_ms })
 }
 
@@ -224,13 +233,14 @@ fn check_delay(
             "the record is due in {delay_ms} ms, but the topic's ottla.delay.max.ms is {max_ms}"
         ));
     }
+
     queue_headers::number(record.headers, EXPIRES_AT).map_err(|error| error.to_string())?;
     let is_condition = |name: &&str| record.headers.into_iter().any(|header| header.key == name.as_bytes());
     if let Some(name) = [EXPECTED_OFFSET, KEY_UNCHANGED_SINCE].into_iter().find(is_condition) {
         return Err(format!("a delayed record cannot have a condition, but this one has the header {name}"));
     }
 
-    // This comes first, because no config raises it.
+    // The fixed limits are checked before `max.message.bytes`, because raising that config would not help.
     if !queue_headers::is_releasable(record.key, record.value, record.headers) {
         return Err(format!(
             "a delayed record has at most {DELAYED_SIZE_MAX} bytes and {HEADER_COUNT_MAX} headers"
@@ -245,6 +255,7 @@ fn check_delay(
              {batch_bytes_max}"
         ));
     }
+
     Ok(())
 }
 
@@ -254,10 +265,12 @@ fn has_dependent_blocks(frame: &[u8]) -> bool {
     frame.get(4).is_some_and(|flags| flags & INDEPENDENT == 0)
 }
 
+/// Converts a topic's rules to the policy of the protocol crate, in which `i64::MAX` means unlimited.
 fn policy(rules: &BatchRules) -> ValidationPolicy {
     let ms = |bound: Option<Duration>| {
         bound.and_then(|bound| i64::try_from(bound.as_millis()).ok()).unwrap_or(i64::MAX)
     };
+
     ValidationPolicy {
         origin: BatchOrigin::Client,
         depth: ValidationDepth::Thorough,

@@ -23,7 +23,7 @@ pub const RECONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// The initial state for a leader epoch.
 #[derive(Clone, Debug)]
 pub struct LeaderSetup {
-    /// This broker.
+    /// The id of this broker, which is the leader.
     pub local: BrokerId,
     /// The partition's registration.
     pub assignment: Assignment,
@@ -42,7 +42,7 @@ pub struct LeaderSetup {
 /// The follower state that a fetch request reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerFetch {
-    /// The follower.
+    /// The broker id of the follower.
     pub broker: BrokerId,
     /// The follower's broker epoch. Older brokers send `UNKNOWN`.
     pub broker_epoch: BrokerEpoch,
@@ -58,9 +58,12 @@ struct Follower {
     id: BrokerId,
     /// The follower's log end offset. `UNKNOWN` until its first fetch in this leader epoch.
     log_end: Offset,
+    /// The follower's log start offset. `UNKNOWN` until its first fetch in this leader epoch.
     log_start: Offset,
-    /// Time of the last fetch, and the leader's log end offset at that time.
-    last_fetch: (Monotonic, Offset),
+    /// Time of the last fetch.
+    last_fetch_at: Monotonic,
+    /// The leader's log end offset at `last_fetch_at`. `UNKNOWN` until the first fetch in this leader epoch.
+    leader_end_at_last_fetch: Offset,
     /// The last time the follower was caught up. `None` if it is out of sync and has not caught up in this
     /// leader epoch.
     caught_up_at: Option<Monotonic>,
@@ -79,7 +82,8 @@ impl Follower {
             id,
             log_end: Offset::UNKNOWN,
             log_start: Offset::UNKNOWN,
-            last_fetch: (Monotonic(0), Offset::UNKNOWN),
+            last_fetch_at: Monotonic(0),
+            leader_end_at_last_fetch: Offset::UNKNOWN,
             caught_up_at,
             fetch_broker_epoch: None,
             active_epoch: None,
@@ -93,6 +97,8 @@ impl Follower {
         self.log_end == log_end || self.caught_up_at.is_some_and(|at| now.since(at) <= lag_max)
     }
 
+    /// Returns `true` if the follower's connection closed at least [`RECONNECT_TIMEOUT`] ago, and it has not
+    /// fetched since.
     fn is_disconnected(&self, now: Monotonic) -> bool {
         self.disconnected_at.is_some_and(|at| now.since(at) >= RECONNECT_TIMEOUT)
     }
@@ -128,7 +134,8 @@ pub struct Leader {
     followers: Vec<Follower>,
     /// See [`Self::set_slow_followers`].
     slow_followers: Vec<BrokerId>,
-    /// The replicas that a reassignment is certainly still adding.
+    /// The replicas that a reassignment is adding. The list is cleared as soon as the reassignment may have
+    /// completed, so that [`Self::effective_min_isr`] is never too low.
     adding: Vec<BrokerId>,
     isr: InSyncReplicas,
 }
@@ -140,9 +147,16 @@ impl Leader {
         let LeaderSetup { local, assignment, isr_size_min, lag_max, log_end, high_watermark, synced_end } =
             setup;
         assert!(high_watermark <= log_end, "high watermark {high_watermark} above log end {log_end}");
+
+        // The members of the ISR count as caught up now, so each has `lag_max` to send its first fetch.
         let others = assignment.replicas.iter().filter(|id| **id != local);
-        let followers =
-            others.map(|id| Follower::new(*id, assignment.isr.contains(id).then_some(now))).collect();
+        let followers = others
+            .map(|id| {
+                let caught_up_at = if assignment.isr.contains(id) { Some(now) } else { None };
+                Follower::new(*id, caught_up_at)
+            })
+            .collect();
+
         let mut leader = Self {
             local,
             leader_epoch: assignment.leader_epoch,
@@ -159,6 +173,7 @@ impl Leader {
             adding: assignment.adding,
             isr: InSyncReplicas::new(assignment.isr),
         };
+
         leader.maybe_advance_high_watermark(now);
         leader
     }
@@ -185,7 +200,8 @@ impl Leader {
 
     /// Returns `min.insync.replicas`, capped at the number of replicas that are not being added.
     ///
-    /// It must never be below the controller's value, which keeps an ELR while the ISR is smaller than that.
+    /// The controller keeps an ELR while the ISR is smaller than its own value, and relies on nothing being
+    /// committed meanwhile. So this value must never be below the controller's.
     fn effective_min_isr(&self) -> usize {
         let replication_factor = (self.followers.len() + 1).saturating_sub(self.adding.len());
         self.isr_size_min.min(replication_factor.max(1))
@@ -215,8 +231,9 @@ impl Leader {
     #[must_use]
     pub fn is_isolated_for(&self, time: Duration, now: Monotonic) -> bool {
         let in_sync = self.followers.iter().filter(|follower| self.isr.committed().contains(&follower.id));
-        let last_contact =
-            in_sync.map(|it| it.last_fetch.0.max(it.caught_up_at.unwrap_or(Monotonic(0)))).max();
+        let last_contact = in_sync
+            .map(|follower| follower.last_fetch_at.max(follower.caught_up_at.unwrap_or(Monotonic(0))))
+            .max();
         last_contact.is_some_and(|at| now.since(at) >= time)
     }
 
@@ -225,8 +242,9 @@ impl Leader {
     /// Source: Kafka `Partition.lowWatermarkIfLeader`.
     #[must_use]
     pub fn low_watermark(&self, log_start: Offset) -> Offset {
-        let counts = |it: &&Follower| it.active_epoch.is_some() || self.isr.may_contain(it.id);
-        let alive = self.followers.iter().filter(counts);
+        let is_live =
+            |follower: &&Follower| follower.active_epoch.is_some() || self.isr.may_contain(follower.id);
+        let alive = self.followers.iter().filter(is_live);
         alive.map(|follower| follower.log_start).min().map_or(log_start, |lowest| lowest.min(log_start))
     }
 
@@ -272,32 +290,45 @@ impl Leader {
         let leader_end = self.log_end;
         let follower = self.followers.iter_mut().find(|follower| follower.id == fetch.broker);
         let follower = follower.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+
         if fetch.broker_epoch != BrokerEpoch::UNKNOWN
             && follower.fetch_broker_epoch.is_some_and(|epoch| epoch > fetch.broker_epoch)
         {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        let (last_at, last_end) = follower.last_fetch;
+
+        // Under constant appends, a follower may never fetch at the current log end. So it also counts as
+        // caught up, as of its previous fetch, if it now has all that the leader had then. For example, if
+        // the log ended at 10 during the previous fetch and ends at 15 now, a fetch at 10 is enough.
+        let previous_end = follower.leader_end_at_last_fetch;
         if fetch.offset >= leader_end {
             follower.caught_up_at = follower.caught_up_at.max(Some(at));
-        } else if last_end != Offset::UNKNOWN && fetch.offset >= last_end {
-            follower.caught_up_at = follower.caught_up_at.max(Some(last_at));
+        } else if previous_end != Offset::UNKNOWN && fetch.offset >= previous_end {
+            follower.caught_up_at = follower.caught_up_at.max(Some(follower.last_fetch_at));
         }
-        follower.last_fetch = (at, leader_end);
+
+        follower.last_fetch_at = at;
+        follower.leader_end_at_last_fetch = leader_end;
         follower.delay.on_fetch(fetch.offset, leader_end, at);
-        // A newer broker epoch than in this leader's metadata shows that its ISR is outdated. The follower
-        // has left it, and perhaps the ELR too, so its new records would not survive an election.
+
+        // If the follower's broker epoch is newer than the one in this leader's metadata, the follower has
+        // restarted, and this leader's ISR is outdated. The follower has left the ISR, and perhaps the ELR
+        // too, so records that it copies now would not survive an election. They must not advance the high
+        // watermark.
         let has_left_isr = self.isr.may_contain(fetch.broker)
             && follower.active_epoch.is_some_and(|epoch| epoch < fetch.broker_epoch);
-        follower.log_end = fetch.offset.min(if has_left_isr { follower.log_end } else { leader_end });
+        let log_end_max = if has_left_isr { follower.log_end } else { leader_end };
+        follower.log_end = fetch.offset.min(log_end_max);
         follower.log_start = fetch.log_start;
         follower.fetch_broker_epoch = Some(fetch.broker_epoch);
         follower.disconnected_at = None;
+
         self.maybe_expand_isr(fetch.broker);
         if self.isr.committed().iter().any(|id| self.is_excluded(*id, self.isr.committed())) {
             self.maybe_shrink_isr(at);
         }
         self.maybe_advance_high_watermark(at);
+
         Ok(())
     }
 
@@ -308,13 +339,21 @@ impl Leader {
         if self.isr.is_changing() || self.isr.committed().contains(&id) {
             return;
         }
+
         let required_offset = self.high_watermark.max(self.epoch_start);
+
         // As the next leader, a follower that has missed a DeleteRecords would serve the deleted records
         // again.
-        let has_deleted = |it: &Follower| it.log_start >= self.log_start || it.log_start == Offset::UNKNOWN;
-        let joins = |it: &Follower| {
-            it.id == id && it.log_end >= required_offset && has_deleted(it) && it.is_eligible()
+        let has_deleted = |follower: &Follower| {
+            follower.log_start >= self.log_start || follower.log_start == Offset::UNKNOWN
         };
+        let joins = |follower: &Follower| {
+            follower.id == id
+                && follower.log_end >= required_offset
+                && has_deleted(follower)
+                && follower.is_eligible()
+        };
+
         if self.followers.iter().any(joins) && !self.is_excluded(id, self.isr.committed()) {
             let mut members = self.isr.committed().to_vec();
             members.push(id);
@@ -337,28 +376,34 @@ impl Leader {
     /// Source: Kafka `Partition.maybeShrinkIsr`.
     pub fn maybe_shrink_isr(&mut self, now: Monotonic) {
         if !self.isr.is_changing() {
-            let lags = |id: &BrokerId| {
-                self.follower(*id).is_some_and(|it| !it.is_caught_up(self.log_end, self.lag_max, now))
-            };
-            let members = |out: &dyn Fn(&BrokerId) -> bool| -> Vec<BrokerId> {
-                self.isr.committed().iter().filter(|id| !out(id)).copied().collect()
-            };
-            let without_lagging = members(&lags);
-            let is_disconnected =
-                |id: &BrokerId| self.follower(*id).is_some_and(|it| it.is_disconnected(now));
-            let mut connected = members(&|id| lags(id) || is_disconnected(id));
-            while let Some(index) = connected.iter().position(|id| self.is_excluded(*id, &connected)) {
-                connected.remove(index);
-            }
-            // A disconnected follower may return soon, so keep it if removing it would make `acks=all` writes
-            // fail.
-            self.propose(if connected.len() >= self.effective_min_isr() {
-                connected
-            } else {
-                without_lagging
-            });
+            let members = self.shrunk_isr(now);
+            self.propose(members);
         }
+
         self.maybe_advance_high_watermark(now);
+    }
+
+    /// Returns the committed ISR without the followers that should leave it.
+    fn shrunk_isr(&self, now: Monotonic) -> Vec<BrokerId> {
+        let is_lagging = |id: BrokerId| {
+            self.follower(id).is_some_and(|follower| !follower.is_caught_up(self.log_end, self.lag_max, now))
+        };
+        let without_lagging: Vec<BrokerId> =
+            self.isr.committed().iter().copied().filter(|id| !is_lagging(*id)).collect();
+
+        let is_disconnected =
+            |id: BrokerId| self.follower(id).is_some_and(|follower| follower.is_disconnected(now));
+        let mut connected: Vec<BrokerId> =
+            without_lagging.iter().copied().filter(|id| !is_disconnected(*id)).collect();
+
+        // Slow followers leave one at a time, because each removal may make the ISR need the next one.
+        while let Some(index) = connected.iter().position(|id| self.is_excluded(*id, &connected)) {
+            connected.remove(index);
+        }
+
+        // A disconnected follower may return soon, so keep it if removing it would make `acks=all` writes
+        // fail.
+        if connected.len() >= self.effective_min_isr() { connected } else { without_lagging }
     }
 
     /// Handles the closing of a follower's connection. Unless it fetches again within [`RECONNECT_TIMEOUT`],
@@ -386,8 +431,9 @@ impl Leader {
 
     /// Returns `true` if `id` is a slow follower, and `isr` is large enough without it.
     fn is_excluded(&self, id: BrokerId, isr: &[BrokerId]) -> bool {
-        // Even if `min.insync.replicas` is 1, the partition must survive the loss of its leader.
-        // An adding replica is no substitute, because its move may be canceled.
+        // At least two other members must remain, so that the partition survives the loss of its leader even
+        // if `min.insync.replicas` is 1. A replica that is being added does not count, because its
+        // reassignment may be canceled.
         let others = isr.iter().filter(|member| **member != id && !self.adding.contains(member));
         self.slow_followers.contains(&id) && others.count() >= self.effective_min_isr().max(2)
     }
@@ -420,9 +466,12 @@ impl Leader {
                 self.followers.push(Follower::new(*id, None));
             }
         }
+
+        // A member of the ISR that has not caught up in this leader epoch gets `lag_max` from now.
         for follower in self.followers.iter_mut().filter(|follower| assignment.isr.contains(&follower.id)) {
-            follower.caught_up_at = follower.caught_up_at.or(Some(now));
+            follower.caught_up_at.get_or_insert(now);
         }
+
         self.isr.commit(assignment.isr);
         self.maybe_advance_high_watermark(now);
     }
@@ -475,6 +524,7 @@ impl Leader {
             | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => self.isr.mark_outdated(),
             _ => self.isr.retry(),
         }
+
         self.maybe_advance_high_watermark(now);
     }
 
@@ -489,21 +539,23 @@ impl Leader {
         if !self.has_enough_replicas() {
             return;
         }
+
         let mut committed = self.synced_end.map_or(self.log_end, |synced| synced.min(self.log_end));
         for follower in &self.followers {
             // Also wait for a caught-up follower outside the ISR. Otherwise it could never reach the high
             // watermark of a busy leader.
-            let counts = || {
+            let is_awaited = || {
                 self.isr.may_contain(follower.id)
                     || (follower.is_eligible()
                         && !self.is_excluded(follower.id, self.isr.committed())
                         && !follower.is_disconnected(now)
                         && follower.is_caught_up(self.log_end, self.lag_max, now))
             };
-            if follower.log_end < committed && counts() {
+            if follower.log_end < committed && is_awaited() {
                 committed = follower.log_end;
             }
         }
+
         planted_bug_hook!(self.faulty_commit(committed));
         self.high_watermark = self.high_watermark.max(committed);
         debug_assert!(self.high_watermark <= self.log_end, "the leader has every committed record");

@@ -22,7 +22,7 @@ use crate::layout::{absent_marker_name, parse_absent_marker};
 /// The absent prefix of a log, and the state of its marker.
 #[derive(Debug, Default)]
 pub(super) struct AbsentPrefix {
-    /// The range is empty once all of it is deleted.
+    /// The absent offsets, if the log has had any. The range is empty once all of them are deleted.
     offsets: Option<Range<Offset>>,
     /// The offsets in the name of the marker.
     stored: Option<Range<Offset>>,
@@ -92,6 +92,7 @@ impl Log {
         }
     }
 
+    /// Returns the absent offsets, unless the log start offset has moved since they were recorded.
     fn absent_offsets(&self) -> Option<Range<Offset>> {
         self.absent.offsets.clone().filter(|offsets| offsets.end == self.log_start_offset)
     }

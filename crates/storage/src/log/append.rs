@@ -32,11 +32,13 @@ const GROUP_BATCHES_MAX: usize = 64;
 /// Validated batches that are waiting to be written to the active segment.
 #[derive(Clone, Copy, Debug, Default)]
 struct Group {
-    /// Index of its first batch.
+    /// Index of its first batch among those of a leader's append.
     first: usize,
+    /// Number of batches. A batch that was rejected or is a duplicate does not count.
     count: u32,
+    /// Total size of the batches in bytes.
     size: u64,
-    /// Timestamp of its first batch.
+    /// Maximum timestamp of its first batch, from which `segment.ms` counts if the segment is still empty.
     first_timestamp: Option<Timestamp>,
 }
 
@@ -55,7 +57,8 @@ impl Log {
     ) -> Result<LeaderAppended, StorageError> {
         self.check_usable()?;
         self.complete_truncation()?;
-        let base_offset = self.log_end_offset;
+
+        // A batch that has no outcome after a failure was not written, and shares the error.
         let result = self.append_batches(batches, context);
         if result.is_err() {
             for batch in batches.iter_mut().filter(|batch| batch.outcome.is_none()) {
@@ -63,19 +66,22 @@ impl Log {
                 batch.outcome = Some(Err(StorageError::new(Operation::Write, &self.dir, error).into()));
             }
         }
-        let (size, rolled) = result?;
-        Ok(LeaderAppended { base_offset, end_offset: self.log_end_offset, size, rolled })
+        result
     }
 
+    /// Admits the batches one by one, and writes them in groups. A group ends before a roll, or when it has
+    /// [`GROUP_BATCHES_MAX`] batches.
     fn append_batches(
         &mut self,
         batches: &mut [LeaderBatch<'_>],
         context: &AppendContext,
-    ) -> Result<(u64, bool), StorageError> {
+    ) -> Result<LeaderAppended, StorageError> {
+        let base_offset = self.log_end_offset;
         let mut written = 0;
         let mut rolled = false;
         let mut group = Group::default();
         let mut next_offset = self.log_end_offset;
+
         for index in 0..batches.len() {
             let header = *batches[index].header();
             if header.size_bytes > self.config.segment_bytes as usize {
@@ -84,6 +90,7 @@ impl Log {
                 batches[index].outcome = Some(Err(AppendError::LargerThanSegment { size, segment_bytes }));
                 continue;
             }
+
             let last_offset = next_offset.plus(i64::from(header.last_offset_delta));
             let must_roll =
                 self.must_roll(&group, header.size_bytes, header.max_timestamp, last_offset, context.now)?;
@@ -92,10 +99,12 @@ impl Log {
                 self.write_leader_group(batches, &group)?;
                 group = Group { first: index, ..Group::default() };
             }
+
             if must_roll {
                 self.roll_at(self.next_base(next_offset, last_offset), context.now.wall)?;
                 rolled = true;
             }
+
             if self.admit(&mut batches[index], next_offset, context) {
                 next_offset = last_offset.next();
                 group.count += 1;
@@ -103,34 +112,41 @@ impl Log {
                 group.first_timestamp.get_or_insert(header.max_timestamp);
             }
         }
+
         written += group.size;
         self.write_leader_group(batches, &group)?;
-        Ok((written, rolled))
+        Ok(LeaderAppended { base_offset, end_offset: self.log_end_offset, size: written, rolled })
     }
 
     /// Stamps and validates a batch. Returns `true` if it must be written; otherwise its outcome is set.
     fn admit(&mut self, batch: &mut LeaderBatch<'_>, base_offset: Offset, context: &AppendContext) -> bool {
+        // The CRC covers neither the base offset nor the leader epoch, so it stays valid.
         batch.header.base_offset = base_offset;
         batch.header.leader_epoch = context.leader_epoch;
         batch.head[BASE_OFFSET_OFFSET..BASE_OFFSET_OFFSET + 8].copy_from_slice(&base_offset.0.to_be_bytes());
         batch.head[LEADER_EPOCH_OFFSET..LEADER_EPOCH_OFFSET + 4]
             .copy_from_slice(&context.leader_epoch.0.to_be_bytes());
+
         if context.origin == AppendOrigin::RaftLeader || !batch.header.has_producer_id() {
             batch.outcome = None;
             return true;
         }
+
         let header = batch.header;
         let marker = if holds_marker(&header) { parse_marker(&header, &batch.records) } else { None };
         if marker.is_none() && holds_marker(&header) {
             batch.outcome = Some(Err(AppendError::InvalidMarker { producer_id: header.producer_id }));
             return false;
         }
+
         let AppendContext { origin, transaction_version, .. } = *context;
         match self.producers.admit(
             &header,
             marker,
             SequenceValidation::Enforce { origin, transaction_version },
         ) {
+            // A conflict counts only after the sequence check. The retry of a batch that was appended
+            // conflicts with its own records, and must be answered as a duplicate instead.
             Ok(Ok(_)) if batch.conflict.is_some() => {
                 self.producers.undo_last();
                 batch.outcome = batch.conflict.take().map(|conflict| Err(AppendError::Conflict(conflict)));
@@ -161,13 +177,17 @@ impl Log {
         if group.count == 0 {
             return Ok(());
         }
+
         let count = group.count as usize;
         let waiting = batches[group.first..].iter().filter(|batch| batch.outcome.is_none()).take(count);
         let mut slices = waiting.map(|batch| [IoSlice::new(&batch.head), IoSlice::new(&batch.records)]);
+
+        // A single batch, the usual case, needs no allocation.
         match count {
             1 => self.write_slices(&slices.next().expect("the group has a batch"))?,
             _ => self.write_slices(slices.collect::<Vec<_>>().as_flattened())?,
         }
+
         let waiting = batches[group.first..].iter_mut().filter(|batch| batch.outcome.is_none()).take(count);
         for batch in waiting {
             let header = batch.header;
@@ -179,6 +199,7 @@ impl Log {
                 max_timestamp: header.max_timestamp,
             }));
         }
+
         self.finish_group();
         Ok(())
     }
@@ -195,30 +216,32 @@ impl Log {
     ) -> Result<FollowerAppended, AppendError> {
         self.check_usable()?;
         self.complete_truncation()?;
+
         let mut appended =
             FollowerAppended { end_offset: self.log_end_offset, size: 0, max_timestamp: Timestamp::NONE };
         let mut rest = records;
-        let mut fault = None;
-        while fault.is_none() && !rest.is_empty() {
+        while !rest.is_empty() {
             let (size, stop) = self.append_follower_group(rest, context, &mut appended)?;
             rest = &rest[size..];
             match stop {
                 Stop::Full => {}
                 Stop::Reset => {
                     self.producers.reset();
-                    // Kafka skips the batch, but starts from the snapshot that the roll writes.
+                    // Kafka does not know the reset batch and skips it. It still forgets the producers, because
+                    // it loads the snapshot that this roll writes.
                     self.roll(context.now.wall)?;
                 }
                 Stop::End => break,
-                Stop::Fault(error) => fault = Some(error),
+                Stop::Fault(error) => return Err(error),
             }
         }
+
         appended.end_offset = self.log_end_offset;
-        fault.map_or(Ok(appended), Err)
+        Ok(appended)
     }
 
     /// Appends the leading batches of `bytes` that fit one segment, rolling first if the first batch requires
-    /// it.
+    /// it. Returns their size in bytes, and the reason why the group has ended.
     fn append_follower_group(
         &mut self,
         bytes: &[u8],
@@ -228,6 +251,7 @@ impl Log {
         let mut group = Group::default();
         let mut next_offset = self.log_end_offset;
         let mut epoch = self.last_appended_epoch();
+
         let stop = loop {
             let rest = &bytes[group.size as usize..];
             let header = match self.check_follower_batch(rest, next_offset, context) {
@@ -235,6 +259,7 @@ impl Log {
                 Ok(None) => break Stop::End,
                 Err(error) => break Stop::Fault(error),
             };
+
             let size = header.size_bytes();
             let last_offset = header.last_offset();
             let base_offset = base_offset_of(&header, next_offset);
@@ -245,12 +270,16 @@ impl Log {
                 }
                 epoch = Some(header.leader_epoch);
             }
+
+            // A gap must be marked, and a roll done, between two writes. So either one ends a group that has
+            // batches, and is then handled at the start of the next group.
             if base_offset > next_offset && !self.may_have_fetched_gap(base_offset) {
                 if group.count > 0 {
                     break Stop::Full;
                 }
                 self.mark_fetched_gaps(base_offset, rest)?;
             }
+
             if base_offset < self.active().base_offset
                 || self.must_roll(&group, size, header.max_timestamp(), last_offset, context.now)?
             {
@@ -259,15 +288,19 @@ impl Log {
                 }
                 self.roll_at(self.next_base(base_offset, last_offset), context.now.wall)?;
             }
+
             if let Err(error) = self.apply_to_producers(&header, rest) {
                 break Stop::Fault(error);
             }
+
             next_offset = last_offset.next();
             group.count += 1;
             group.size += size as u64;
             group.first_timestamp.get_or_insert(header.max_timestamp());
             appended.max_timestamp = appended.max_timestamp.max(header.max_timestamp());
-            if matches!(&header, AnyHeader::Current(it) if resets_producers(it, &rest[RECORD_BATCH_OVERHEAD..size]))
+
+            if let AnyHeader::Current(header) = &header
+                && resets_producers(header, &rest[RECORD_BATCH_OVERHEAD..size])
             {
                 break Stop::Reset;
             }
@@ -285,8 +318,8 @@ impl Log {
 
     /// Keeps the records of the first batch that are below the log start offset deleted across a crash.
     ///
-    /// Until now, the name of the empty segment has recorded that offset. The next flush stores it like a
-    /// DeleteRecords.
+    /// While the segment was empty, its name recorded that offset. Its name is now the batch's lower base
+    /// offset, so the next flush must store the log start offset, as it does after a DeleteRecords.
     #[cold]
     fn on_partly_deleted_batch_written(&mut self) {
         self.epochs.truncate_from_start(self.log_start_offset);
@@ -294,8 +327,8 @@ impl Log {
         self.sync.on_deletion(self.log_start_offset);
     }
 
-    /// Verifies the first batch in `bytes` and returns its header. Returns `None` if it is partial or has a
-    /// higher epoch.
+    /// Verifies the first batch in `bytes` and returns its header. `expected` is the end offset of the
+    /// preceding batch. Returns `None` if the batch is partial, or has a higher leader epoch than `context`.
     fn check_follower_batch(
         &self,
         bytes: &[u8],
@@ -307,22 +340,27 @@ impl Log {
             Ok(_) | Err(BatchError::Incomplete { .. }) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
+
         let crc = match &header {
             AnyHeader::Current(header) if header.leader_epoch > context.leader_epoch => return Ok(None),
             AnyHeader::Current(_) => BatchView::first_of(bytes)?.verify_crc(),
             AnyHeader::Legacy(_) => LegacyView::first_of(bytes)?.verify_crc(),
         };
         crc.map_err(|crc| AppendError::CorruptBatch { stored: crc.stored, computed: crc.computed })?;
+
+        // A batch may follow a gap. It may begin below `expected` only in an empty log whose end lies inside
+        // it.
         let got = header.base_offset().unwrap_or(header.last_offset());
         let is_ordered = got >= expected || (self.has_no_batches() && header.last_offset() >= expected);
         if !is_ordered || got < Offset::ZERO || header.last_offset() < got {
             return Err(AppendError::UnexpectedOffset { expected, got });
         }
+
         Ok(Some(header))
     }
 
-    /// Returns the leader epoch of the last batch, if this process has appended it. An epoch that was read
-    /// from the disk may be the wrong one, and must not keep intact batches out.
+    /// Returns the leader epoch of the last batch, if this process has appended that batch. An epoch that was
+    /// read from the disk may be corrupt, and must not cause intact batches to be rejected.
     fn last_appended_epoch(&self) -> Option<LeaderEpoch> {
         let last_offset = self.log_end_offset.plus(-1);
         self.recent.holder_of(last_offset)?;
@@ -346,17 +384,20 @@ impl Log {
         Ok(())
     }
 
+    /// Writes fetched batches that have been checked, and updates the indexes and offsets for each.
     fn write_follower_group(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
         if bytes.is_empty() {
             return Ok(());
         }
         self.write_slices(&[IoSlice::new(bytes)])?;
+
         let mut rest = bytes;
         while !rest.is_empty() {
             let header = AnyHeader::parse(rest).expect("checked before it was written");
             self.on_batch_written(&header);
             rest = &rest[header.size_bytes()..];
         }
+
         self.finish_group();
         Ok(())
     }
@@ -365,14 +406,17 @@ impl Log {
     fn write_slices(&mut self, slices: &[IoSlice<'_>]) -> Result<(), StorageError> {
         let result = self.active_file().and_then(|file| {
             let position = u64::from(self.active().size);
-            file.write_at(slices, position).inspect_err(|_| {
+            if let Err(error) = file.write_at(slices, position) {
                 // Remove the partial write before the next append.
                 self.has_failed = file.set_len(position).is_err();
-            })?;
+                return Err(error);
+            }
+
             let size: usize = slices.iter().map(|slice| slice.len()).sum();
             self.background_flush.on_write(size);
             Ok(())
         });
+
         if result.is_err() {
             self.producers.rollback();
             self.changes.clear();
@@ -391,6 +435,7 @@ impl Log {
         self.segments.last_mut().file(&*self.disk, &self.dir)
     }
 
+    /// Updates the indexes, the leader epochs and the log end offset for a batch that has been written.
     #[inline]
     fn on_batch_written(&mut self, header: &AnyHeader) {
         let base_offset = header.base_offset().unwrap_or(self.log_end_offset);
@@ -401,6 +446,7 @@ impl Log {
             self.recent.clear();
         }
         self.recent.push(RecentBatch { base_offset, position });
+
         let index_interval_bytes = self.config.index_interval_bytes;
         self.active_mut().on_batch_written(header, index_interval_bytes);
         match header {
@@ -408,6 +454,7 @@ impl Log {
             // Legacy batches have no epoch, so truncation falls back to the high watermark.
             AnyHeader::Legacy(_) => self.epochs.clear(),
         }
+
         self.log_end_offset = header.next_offset();
         self.hole_from = None;
     }
@@ -415,11 +462,13 @@ impl Log {
     /// Commits the in-memory changes of a group that has been written.
     fn finish_group(&mut self) {
         self.producers.commit();
+
         let mut changes = std::mem::take(&mut self.changes);
         for change in changes.drain(..) {
             self.apply_transaction(change);
         }
         self.changes = changes;
+
         if let Err(error) = self.segments.last_mut().maybe_spill(&*self.disk, &self.dir) {
             tracing::warn!(%error, "failed to write index entries; keeping them in memory");
         }
@@ -441,29 +490,36 @@ impl Log {
         now: Now,
     ) -> Result<bool, StorageError> {
         let active = self.active();
+
+        // The indexes store offsets in 31 bits, relative to the base offset of the segment.
         if !is_in_range(active.base_offset, last_offset) {
             return Ok(true);
         }
-        let held = u64::from(active.size) + group.size;
-        if held == 0 {
+
+        let segment_size = u64::from(active.size) + group.size;
+        if segment_size == 0 {
             return Ok(false);
         }
-        if held + size as u64 > u64::from(self.config.segment_bytes)
+        if segment_size + size as u64 > u64::from(self.config.segment_bytes)
             || active.is_index_full(&self.config, group.count)
         {
             return Ok(true);
         }
+
+        // The age of a segment is the difference between the timestamps of its first batch and the new one.
+        // Only if the first has no timestamp is the age measured with the clock.
         let segment_ms = self.config.segment_ms.saturating_sub(active.roll_jitter_ms);
         let created = active.created;
         let first = match active.size {
             0 => group.first_timestamp,
             _ => self.segments.last_mut().first_timestamp(&*self.disk, &self.dir)?,
         };
-        let waited = match first {
+
+        let age_ms = match first {
             Some(first) if first >= Timestamp(0) => max_timestamp.0.saturating_sub(first.0),
             _ => now.wall.0.saturating_sub(created.0),
         };
-        Ok(waited > segment_ms)
+        Ok(age_ms > segment_ms)
     }
 }
 
@@ -481,13 +537,17 @@ fn is_contradicted(
     if epoch < LeaderEpoch::UNKNOWN {
         return true;
     }
+
     let Ok(next) = BatchHeader::parse(later) else { return false };
 
+    // The next batch overlaps this one, but would not if this one began at `expected`. For example, with
+    // `expected` 10, a batch of the offsets 74 to 78 is followed by one that begins at 15.
     let end_without_gap = expected.plus(i64::from(header.last_offset_delta) + 1);
     if (end_without_gap..header.next_offset()).contains(&next.base_offset) {
         return true;
     }
 
+    // Leader epochs never decrease, so the epoch must lie between those of its neighbors.
     let Some(before) = epoch_before.filter(|before| before.0 >= 0) else { return false };
     let possible = before..=next.leader_epoch;
     epoch != LeaderEpoch::UNKNOWN && !possible.is_empty() && !possible.contains(&epoch)

@@ -30,8 +30,9 @@ pub(super) struct SyncState {
     recovery_point: Offset,
     /// All records below this offset are durable in the segments. Invariant: `<= recovery_point`.
     segments_synced_to: Offset,
-    /// Base offset of the recovery point's segment, and the position in it. `None` if the journal cannot
-    /// continue from there, because other changes may not be durable.
+    /// Base offset of the recovery point's segment, and the byte position of the recovery point in it. The
+    /// next commit to the journal continues from there. `None` if the log needs a full flush first, because
+    /// other changes may not be durable.
     durable_position: Option<(Offset, u32)>,
     /// The directory is a link to another file system, which a trim of the journal does not sync.
     is_on_other_device: bool,
@@ -43,15 +44,17 @@ pub(super) struct SyncState {
     generation: Arc<AtomicU32>,
     /// The active segment was truncated, and the truncation may not be durable yet.
     has_unsynced_truncation: bool,
-    /// Number of changes to the directory's entries, and the number of those that are synced.
+    /// Number of changes to the directory's entries since the log was opened.
     dir_changes: u64,
+    /// The value of `dir_changes` that the last sync of the directory covered.
     dir_changes_synced: u64,
     /// The directory's entry in its parent, and its `partition.metadata`, may not be durable yet.
     is_new: bool,
     /// The directory's entry in its parent is durable. A commit to the journal ensures this much.
     is_listed: bool,
-    /// Current version of the leader epochs, and the version in their checkpoint.
+    /// Version of the leader epochs in `epochs`. It rises with each change.
     epochs_version: u64,
+    /// The version that the leader epoch checkpoint is known to have.
     epochs_written: u64,
     /// The entries of the current version, or `None` if the checkpoint's content is unknown.
     epochs: Option<Vec<EpochEntry>>,
@@ -62,11 +65,15 @@ pub(super) struct SyncState {
 
 impl SyncState {
     pub(super) fn new(recovery_point: Offset, is_new: bool) -> Self {
+        // A new log at offset 0 can use the journal at once, because a replay creates a missing first segment
+        // at that offset.
+        let durable_position =
+            if is_new && recovery_point == Offset::ZERO { Some((recovery_point, 0)) } else { None };
+
         Self {
             recovery_point,
             segments_synced_to: recovery_point,
-            // A replay creates a missing first segment at offset 0.
-            durable_position: (is_new && recovery_point == Offset::ZERO).then_some((recovery_point, 0)),
+            durable_position,
             is_on_other_device: false,
             log_start_offset: Offset::ZERO,
             deleted_before: Offset::ZERO,
@@ -97,8 +104,9 @@ impl SyncState {
         self.segments_synced_to = segments_synced_to.min(recovery_point);
     }
 
+    /// Returns the segment and the byte position from which the journal can continue, if it can.
     pub(super) fn durable_position(&self) -> Option<(Offset, u32)> {
-        self.durable_position.filter(|_| !self.is_on_other_device)
+        if self.is_on_other_device { None } else { self.durable_position }
     }
 
     pub(super) const fn set_durable_position(&mut self, position: Option<(Offset, u32)>) {
@@ -138,6 +146,7 @@ impl SyncState {
         Arc::clone(&self.generation)
     }
 
+    /// Invalidates the tickets that are in flight, and requires a full flush before the next commit.
     fn begin_generation(&mut self) {
         self.generation.fetch_add(1, Ordering::SeqCst);
         self.durable_position = None;
@@ -177,8 +186,8 @@ impl SyncState {
         self.log_start_offset = self.log_start_offset.min(offset);
     }
 
-    /// Records that the first segment now begins at `base_offset`, and no longer confirms a higher log start
-    /// offset. Neither does a ticket that is still running.
+    /// Records that the first segment now begins at `base_offset`, so its name no longer confirms a higher
+    /// log start offset. A ticket that is still running would report that higher offset, and is invalidated.
     pub(super) fn on_first_segment_lowered(&mut self, base_offset: Offset) {
         self.begin_generation();
         self.log_start_offset = self.log_start_offset.min(base_offset);
@@ -209,7 +218,7 @@ impl SyncState {
 pub struct FlushTicket {
     disk: Arc<dyn Disk>,
     dir: Arc<Path>,
-    /// The files to sync: those that are open, and the paths of the others.
+    /// The files to sync, newest first: those that are open, and the paths of the others.
     files: Vec<Arc<dyn DiskFile>>,
     paths: Vec<PathBuf>,
     /// Snapshots to delete before the recovery point passes them.
@@ -264,7 +273,7 @@ impl Flushed {
 }
 
 impl FlushTicket {
-    /// The log's directory.
+    /// Returns the directory of the log that the ticket flushes.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
@@ -280,6 +289,7 @@ impl FlushTicket {
     /// sync is never retried.
     pub fn run(self) -> Result<Flushed, StorageError> {
         self.untrusted_snapshots.remove(&*self.disk, &self.dir)?;
+
         // Sync the oldest first, so that a power loss leaves no gap before synced data.
         for path in self.paths.iter().rev() {
             match self.disk.open(path, OpenMode::Existing) {
@@ -295,9 +305,12 @@ impl FlushTicket {
                 synced => synced?,
             }
         }
+
         if let Some(offset) = self.log_start_marker {
             log_start::create_marker(&*self.disk, &self.dir, offset)?;
         }
+
+        // Replacing the checkpoint syncs the directory, so no further sync of it is needed then.
         let mut syncs_dir = self.syncs_dir;
         if let Some(epochs) = &self.epochs {
             let mut written = epochs.writer.lock().unwrap_or_else(PoisonError::into_inner);
@@ -307,6 +320,7 @@ impl FlushTicket {
                 syncs_dir = false;
             }
         }
+
         if syncs_dir && !has_bug(Bug::ForgetDirectorySync) {
             self.disk.sync_dir(&self.dir)?;
         }
@@ -315,6 +329,8 @@ impl FlushTicket {
         {
             self.disk.sync_dir(parent)?;
         }
+
+        // Markers are removed last, once everything that makes them obsolete is durable.
         if let Some(offset) = self.log_start_marker {
             log_start::remove_older_markers(&*self.disk, &self.dir, offset)?;
         }
@@ -329,16 +345,18 @@ impl FlushTicket {
         log_dir: &Path,
         tickets: Vec<Self>,
     ) -> Result<Vec<Flushed>, StorageError> {
-        let syncs = |ticket: &Self| {
+        let sync_count = |ticket: &Self| {
             ticket.files.len()
                 + ticket.paths.len()
                 + 2 * usize::from(ticket.epochs.is_some())
                 + usize::from(ticket.syncs_dir)
                 + usize::from(ticket.syncs_parent)
         };
-        if tickets.iter().map(syncs).sum::<usize>() < FILES_MAX {
+
+        if tickets.iter().map(sync_count).sum::<usize>() < FILES_MAX {
             return tickets.into_iter().map(Self::run).collect();
         }
+
         // New checkpoints must be durable before they replace the old ones.
         let mut renames = Vec::new();
         for ticket in &tickets {
@@ -357,6 +375,7 @@ impl FlushTicket {
                 renames.push((temporary, path));
             }
         }
+
         disk.sync_all(log_dir)?;
         if !renames.is_empty() {
             for (temporary, path) in &renames {
@@ -364,6 +383,7 @@ impl FlushTicket {
             }
             disk.sync_all(log_dir)?;
         }
+
         for ticket in &tickets {
             if let Some(offset) = ticket.log_start_marker {
                 log_start::remove_older_markers(disk, &ticket.dir, offset)?;
@@ -392,10 +412,14 @@ impl Log {
         let Some(before) = next.checked_sub(1).map(|before| &self.segments[before]) else {
             return recovery_point;
         };
+
         let lacks_indexes = match self.segments.get(next) {
             Some(segment) => segment.base_offset == recovery_point,
             None => recovery_point == self.log_end_offset && !before.transactions.is_empty(),
         };
+
+        // The recovery point is at the end of the segment `before`. One offset less makes recovery scan that
+        // segment, and rebuild its indexes.
         if lacks_indexes && !before.is_synced { recovery_point.plus(-1) } else { recovery_point }
     }
 
@@ -422,19 +446,28 @@ impl Log {
         if flushed.generation != self.sync.generation() {
             return;
         }
+
         let sync = &mut self.sync;
         sync.recovery_point = sync.recovery_point.max(flushed.up_to);
         sync.is_listed |= flushed.files.as_ref().is_none_or(|files| files.includes_new);
-        sync.durable_position = (flushed.up_to == sync.recovery_point).then_some(flushed.position);
+        sync.durable_position =
+            if flushed.up_to == sync.recovery_point { Some(flushed.position) } else { None };
+
+        // A commit to the journal has synced none of the log's own files.
         let Some(files) = &flushed.files else { return };
         sync.segments_synced_to = sync.segments_synced_to.max(flushed.up_to);
         sync.log_start_offset = sync.log_start_offset.max(files.log_start_offset);
         sync.dir_changes_synced = sync.dir_changes_synced.max(files.dir_changes);
         sync.epochs_written = sync.epochs_written.max(files.epochs_version);
-        sync.is_new &= !files.includes_new;
+        if files.includes_new {
+            sync.is_new = false;
+        }
         sync.has_unsynced_truncation = false;
+
         self.maybe_unmark_gapless();
-        let closed = self.segments.len() - 1;
+
+        // Mark the closed segments that the ticket has synced, from the newest back to the first synced one.
+        let closed_count = self.segments.len() - 1;
         for index in (0..closed).rev() {
             if self.segments[index].is_synced {
                 break;
@@ -452,12 +485,14 @@ impl Log {
     pub(super) fn write_epochs(&mut self, entries: &[EpochEntry]) -> Result<(), StorageError> {
         self.sync.forget_epochs();
         self.sync.update_epochs(entries);
+
         let mut written = self.sync.epochs_writer.lock().unwrap_or_else(PoisonError::into_inner);
         replace_file(
             &*self.disk,
             &self.dir.join(LEADER_EPOCH_CHECKPOINT),
             format_epochs(entries).as_bytes(),
         )?;
+
         *written = self.sync.epochs_version;
         self.sync.epochs_written = self.sync.epochs_version;
         Ok(())
@@ -476,7 +511,8 @@ impl Log {
         &entries[..count]
     }
 
-    /// Returns the offset from which epoch entries need not be persisted.
+    /// Returns the offset from which epoch entries need not be persisted. That is the log end offset, unless
+    /// an empty log needs the entry at its start to confirm its log start offset.
     pub(super) fn epochs_end(&self) -> Offset {
         if self.log_start_offset > self.implied_log_start() {
             self.log_end_offset.max(self.log_start_offset.next())
@@ -488,13 +524,15 @@ impl Log {
     /// Returns `true` if closing the log would change nothing on disk: it was opened after a clean close and
     /// has not been written since.
     pub(super) fn is_untouched(&mut self) -> bool {
-        let is_complete = self.snapshots.last().copied().unwrap_or(Offset::ZERO) >= self.log_end_offset;
+        let has_final_snapshot =
+            self.snapshots.last().copied().unwrap_or(Offset::ZERO) >= self.log_end_offset;
         let epochs = self.epochs_with_records();
         let has_new_epochs = self.sync.epochs.as_deref().is_none_or(|known| known != epochs);
+
         self.opened_clean_at == Some(self.log_end_offset)
             && self.sync.recovery_point >= self.log_end_offset
             && self.sync.is_as_opened()
-            && is_complete
+            && has_final_snapshot
             && !has_new_epochs
     }
 
@@ -521,6 +559,8 @@ impl Log {
         let dir = Arc::clone(&self.dir);
         let mut files = Vec::new();
         let mut paths = Vec::new();
+
+        // Collect the files of the active segment, and of the closed segments back to the first synced one.
         let last = self.segments.len() - 1;
         for index in (0..=last).rev() {
             let segment = &mut self.segments[index];
@@ -528,41 +568,53 @@ impl Log {
             if segment.is_synced && !is_active {
                 break;
             }
-            // A queued ticket would keep the file open until it runs.
-            match segment.open_file().filter(|_| !disk.files().is_scarce()) {
-                Some(file) => files.push(file),
-                None => paths.push(segment.path(&dir, FileKind::Log)),
+
+            // A queued ticket would keep the file open until it runs, so it takes the path if descriptors are scarce.
+            match segment.open_file() {
+                Some(file) if !disk.files().is_scarce() => files.push(file),
+                _ => paths.push(segment.path(&dir, FileKind::Log)),
             }
+
             if is_active && !is_closing {
                 continue;
             }
+
             segment.spill(&*disk, &dir)?;
             paths.push(segment.path(&dir, FileKind::OffsetIndex));
             paths.push(segment.path(&dir, FileKind::TimeIndex));
             if segment.transactions.has_file() {
                 paths.push(segment.path(&dir, FileKind::TransactionIndex));
             }
+
             let next = if is_active { self.log_end_offset } else { self.segments[index + 1].base_offset };
             if self.snapshots.contains(&next) {
                 paths.push(FileName::live(next, FileKind::ProducerSnapshot).in_dir(&dir));
             }
         }
+
         if self.sync.is_new && self.topic_id.is_some() {
             paths.push(dir.join(PARTITION_METADATA));
         }
+
         // No marker is needed at a segment's base offset, because the segment's name records it.
         let needs_marker = self.has_unsynced_deletion() && self.log_start_offset > self.implied_log_start();
         if !self.untrusted_snapshots.is_empty() || self.has_unsynced_deletion() {
             self.sync.mark_dir_changed();
         }
+
         let with_records = self.epochs_with_records().to_vec();
         self.sync.update_epochs(&with_records);
         let sync = &self.sync;
-        let epochs = (sync.epochs_version > sync.epochs_written).then(|| EpochsWrite {
-            text: format_epochs(self.epochs_with_records()),
-            version: sync.epochs_version,
-            writer: Arc::clone(&sync.epochs_writer),
-        });
+        let epochs = if sync.epochs_version > sync.epochs_written {
+            Some(EpochsWrite {
+                text: format_epochs(self.epochs_with_records()),
+                version: sync.epochs_version,
+                writer: Arc::clone(&sync.epochs_writer),
+            })
+        } else {
+            None
+        };
+
         Ok(FlushTicket {
             disk,
             dir,

@@ -18,7 +18,8 @@ use crate::io::{Disk, DiskFile, OpenMode, read_exact_at};
 use crate::journal::{Entry, JournaledBatches};
 use crate::layout::{FileKind, FileName, ReplicaDirKind};
 
-/// Maximum bytes of one log in one commit. For more, writing them twice costs more than a sync of their own.
+/// Maximum bytes of one log in one commit. The journal writes each byte a second time, and for more bytes
+/// that costs more than a sync of the log's own segment.
 const TICKET_SIZE_MAX: u32 = 48 << 10;
 
 /// A log syncs its segment whenever that has grown by this number of bytes. Otherwise a trim would write all
@@ -34,6 +35,7 @@ pub struct JournalTicket {
     /// The segment's file if it is open, and its base offset.
     file: Option<Arc<dyn DiskFile>>,
     base_offset: Offset,
+    /// The byte range of the unflushed batches in the segment.
     position: u32,
     size: u32,
     entry: Entry,
@@ -60,25 +62,31 @@ impl JournalTicket {
     pub(crate) fn encode(self, out: &mut Vec<u8>) -> Result<Option<Flushed>, StorageError> {
         let start = out.len();
         self.entry.encode(self.name(), self.size, out);
-        let batches = out.len();
-        out.resize(batches + self.size as usize, 0);
-        let read = self.read(&mut out[batches..]);
-        match read {
-            _ if self.generation.load(Ordering::SeqCst) != self.flushed.generation() => {}
-            Ok(()) => return Ok(Some(self.flushed)),
-            Err(error) if error.is_not_found() || error.is_missing_bytes() || error.is_transient() => {}
-            Err(error) => return Err(error),
+        let batches_start = out.len();
+        out.resize(batches_start + self.size as usize, 0);
+        let read = self.read(&mut out[batches_start..]);
+
+        // The generation is checked after the read, because a truncation during the read may replace the bytes.
+        if self.generation.load(Ordering::SeqCst) == self.flushed.generation() {
+            match read {
+                Ok(()) => return Ok(Some(self.flushed)),
+                Err(error) if error.is_not_found() || error.is_missing_bytes() || error.is_transient() => {}
+                Err(error) => return Err(error),
+            }
         }
+
         out.truncate(start);
         Ok(None)
     }
 
     fn read(&self, buffer: &mut [u8]) -> Result<(), StorageError> {
-        let open = || {
-            let path = FileName::live(self.base_offset, FileKind::Log).in_dir(&self.dir);
-            self.disk.open(&path, OpenMode::ReadOnly)
+        let file = match &self.file {
+            Some(file) => Arc::clone(file),
+            None => {
+                let path = FileName::live(self.base_offset, FileKind::Log).in_dir(&self.dir);
+                self.disk.open(&path, OpenMode::ReadOnly)?
+            }
         };
-        let file = self.file.clone().map_or_else(open, Ok)?;
         read_exact_at(&*file, buffer, self.position.into())
     }
 
@@ -103,11 +111,17 @@ impl Log {
         let (position, size) = self.journal_range()?;
         let active = self.active();
         let from = self.recovery_point();
+
+        // A queued ticket would keep the file open until it runs, so it gets none if descriptors are scarce.
+        let file = match active.open_file() {
+            Some(file) if !self.disk.files().is_scarce() => Some(file),
+            _ => None,
+        };
+
         Some(JournalTicket {
             disk: Arc::clone(&self.disk),
             dir: Arc::clone(&self.dir),
-            // A queued ticket would keep the file open until it runs.
-            file: active.open_file().filter(|_| !self.disk.files().is_scarce()),
+            file,
             base_offset: active.base_offset,
             position,
             size,
@@ -136,16 +150,25 @@ impl Log {
         let size = active.size.checked_sub(position)?;
         let fits = base_offset == active.base_offset && (1..=TICKET_SIZE_MAX).contains(&size);
         let is_sync_due = position / SYNC_INTERVAL != active.size / SYNC_INTERVAL;
-        // Entries go by directory name, and that of a future replica is about to change.
+
+        // The journal identifies a log by the name of its directory, and a future replica is about to be
+        // renamed.
         let is_future =
             self.dir.as_os_str().as_encoded_bytes().ends_with(ReplicaDirKind::Future.suffix().as_bytes());
-        (fits && !is_sync_due && !is_future && self.is_log_start_known()).then_some((position, size))
+
+        if fits && !is_sync_due && !is_future && self.is_log_start_known() {
+            Some((position, size))
+        } else {
+            None
+        }
     }
 
     /// Returns the leader epoch of the record before `offset`, or [`LeaderEpoch::UNKNOWN`] if there is none.
     fn epoch_before(&self, offset: Offset) -> LeaderEpoch {
-        let epoch = (offset > self.log_start_offset).then(|| self.epochs.epoch_at(offset.plus(-1)));
-        epoch.flatten().unwrap_or(LeaderEpoch::UNKNOWN)
+        if offset <= self.log_start_offset {
+            return LeaderEpoch::UNKNOWN;
+        }
+        self.epochs.epoch_at(offset.plus(-1)).unwrap_or(LeaderEpoch::UNKNOWN)
     }
 
     /// Appends the journaled batches that continue the recovered log, and returns their size in bytes.
@@ -161,12 +184,14 @@ impl Log {
         now: Now,
     ) -> Result<u64, StorageError> {
         self.rewrite_journaled(journaled)?;
+
         let context = FollowerContext { leader_epoch: LeaderEpoch(i32::MAX), now };
         let mut size = 0;
         for (entry, batches) in journaled.entries() {
             let Some((previous_epoch, batches)) = batches_after(entry, batches, self.log_end_offset) else {
                 continue;
             };
+
             let continues = match (previous_epoch, self.epoch_before(self.log_end_offset)) {
                 (LeaderEpoch::UNKNOWN, _) => true,
                 // Retention may have deleted the segments before. Any other change of the log start offset is
@@ -177,9 +202,11 @@ impl Log {
             if !continues {
                 break;
             }
+
             if marks_loss && size == 0 {
                 self.add_loss_marker()?;
             }
+
             match self.append_as_follower(batches, &context) {
                 Ok(appended) => size += appended.size,
                 Err(AppendError::Storage(error)) => return Err(error),
@@ -194,9 +221,9 @@ impl Log {
         Ok(size)
     }
 
-    /// Writes the bytes again whose only durable copy may be in the journal. If the kernel has failed to
-    /// write them before the process restarted, they are still in the page cache, but no later sync would
-    /// write them.
+    /// Writes to the segment again those bytes whose only durable copy may be in the journal. If the kernel
+    /// failed to write them before the process restarted, they are still in the page cache, but count as
+    /// clean. No later sync would write them.
     fn rewrite_journaled(&mut self, journaled: &JournaledBatches) -> Result<(), StorageError> {
         let Some((from, size)) = journaled.last_run() else { return Ok(()) };
         let index = self.segment_of(from);
@@ -205,12 +232,14 @@ impl Log {
         if !(self.segments[index].base_offset..self.log_end_offset).contains(&from) {
             return Ok(());
         }
+
         let position = match self.find_batch(index, from, Access::Wait).map_err(ReadFault::into_storage) {
             Ok(Some(location)) => location.position,
             Err(error) if !error.is_corruption() => return Err(error),
             // Readers report the corruption.
             Ok(None) | Err(_) => return Ok(()),
         };
+
         let segment = &mut self.segments[index];
         let mut bytes = vec![0; size.min((segment.size - position) as usize)];
         let file = segment.file(&*disk, &dir)?;
@@ -229,6 +258,7 @@ fn batches_after<'a>(
     if entry.end <= offset {
         return None;
     }
+
     let mut end = entry.from;
     let mut epoch = entry.previous_epoch;
     while end < offset {
@@ -237,5 +267,5 @@ fn batches_after<'a>(
         end = header.next_offset();
         epoch = epoch_of(&header);
     }
-    (end == offset).then_some((epoch, batches))
+    if end == offset { Some((epoch, batches)) } else { None }
 }

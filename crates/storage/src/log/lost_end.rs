@@ -23,18 +23,20 @@ impl Log {
     pub(super) fn validated_former_end(&self, context: &OpenContext) -> Result<Option<Offset>, StorageError> {
         let Some(checkpointed) = context.former_end else { return Ok(None) };
 
-        // One of several replicas fetches a lost end again.
+        // A log that has other replicas fetches its lost end from them, and needs no hole.
         if context.on_corruption != OnCorruption::KeepAll {
             return Ok(None);
         }
 
-        // Above the recovery point, an incomplete end is always a torn tail. A tear does not empty a segment.
+        // Above the recovery point, an incomplete end is always a torn tail, so the evidence counts only up
+        // to that point. The exception is an empty segment, because a torn write does not empty one.
         let checkpointed = match self.active().size {
             0 => checkpointed,
             _ => checkpointed.min(context.recovery_point),
         };
 
-        // A commit to the journal directly follows durable batches. Both may be older than a truncation.
+        // A commit to the journal directly follows durable batches, so the log has reached its first offset.
+        // The checkpoint and the journal may both be older than a truncation, whose marker then limits them.
         let reached = checkpointed.max(journaled_from(context).unwrap_or(Offset::ZERO));
         let former_end = self.truncation_markers.first().map_or(reached, |offset| offset.min(reached));
         if former_end <= context.log_start_offset {
@@ -51,10 +53,11 @@ impl Log {
             return Ok(None);
         }
 
-        // The checkpoint may be that of a deleted topic with the same name, unlike the log's own files.
+        // The checkpoint goes by name, so it may be that of a deleted topic with the same name. Only the
+        // log's own files show that this log has ever had records.
         let may_be_new = self.epochs.entries().is_empty()
             && (context.may_have_lost_writes || was_never_written(&*self.disk, &self.dir, context)?);
-        Ok((!may_be_new).then_some(former_end))
+        if may_be_new { Ok(None) } else { Ok(Some(former_end)) }
     }
 
     /// Returns the end of the offsets that a recovered log has lost after its last batch, if there are any.
@@ -71,7 +74,7 @@ impl Log {
         // A former follower may have been truncated to an offset in a gap, which no batch reaches.
         let may_be_gap = self.may_have_fetched_gap(end);
         let fits_segment = is_in_range(self.active().base_offset, end.plus(-1));
-        (fits_segment && !may_be_gap).then_some(end)
+        if fits_segment && !may_be_gap { Some(end) } else { None }
     }
 
     /// Makes the next open find a hole from the log end offset up to `end_offset`. Blocks on disk I/O.

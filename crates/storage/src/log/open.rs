@@ -102,10 +102,12 @@ impl Log {
         seed: u64,
     ) -> Result<Self, StorageError> {
         disk.create_dir_all(dir)?;
+
         let sync = SyncState::new(start_offset, true);
         let mut log = Self::empty(disk, dir, config, sync, seed);
         log.log_start_offset = start_offset;
         log.log_end_offset = start_offset;
+
         let jitter_ms = log.draw_jitter_ms();
         let mut segment = Segment::new(start_offset, now.wall, jitter_ms);
         let path = segment.path(dir, FileKind::Log);
@@ -114,12 +116,15 @@ impl Log {
             let error = std::io::Error::from(std::io::ErrorKind::AlreadyExists);
             return Err(StorageError::new(Operation::Open, dir, error));
         }
+
         // An unused partition holds no file open.
         drop(file);
+
         // Some file systems refuse this. The empty log then counts as emptied after a kill, which is safe.
         let _ = log.disk.set_modified(&path, NEVER_WRITTEN);
         segment.release();
         log.segments.push_back(segment);
+
         if let Some(topic_id) = topic_id {
             log.write_topic_id(topic_id)?;
         }
@@ -145,6 +150,8 @@ impl Log {
         let extent = Extent::of(context);
         let open = || Self::open_reading(Arc::clone(&disk), dir, Arc::clone(&config), context, extent, false);
 
+        // A sole replica that has lost the end of its log seals the loss as a hole, and is then opened again.
+        // See `lost_end`.
         for _ in 0..LOST_ENDS_MAX {
             let (log, report) = open()?;
             let Some(lost_end) = report.lost_end else { return Ok((log, report)) };
@@ -172,13 +179,18 @@ impl Log {
             }
             Err(error) => return Err(error.into()),
         };
+
         crate::trash::remove_markers(&*disk, dir, entries.iter().map(|entry| entry.name.as_str()))?;
         report.may_lack_records = entries.iter().any(|entry| entry.name == LOSS_MARKER);
+
+        // A clean shutdown has synced the whole log, so no truncation needs a marker.
         let mut truncation_markers = TruncationMarkers::load(&entries, context.recovery_point);
         if context.had_clean_shutdown {
             truncation_markers.removal().run(&*disk, dir, context.recovery_point)?;
             truncation_markers = TruncationMarkers::default();
         }
+
+        // Load the files of the directory.
         let mut log = Self::empty(disk, dir, config, SyncState::new(Offset::ZERO, false), context.seed);
         log.recreate_removed_segments(&mut entries, context, &mut report)?;
         let files = clean_up_dir(&*log.disk, dir, &entries)?;
@@ -191,81 +203,143 @@ impl Log {
             log.begin_at(context.log_start_offset, context.now.wall)?;
         }
         log.truncation_markers = truncation_markers;
+
+        // The log start offset comes from the checkpoint, or from the marker of a later DeleteRecords. Each
+        // counts only as far as the stored leader epochs confirm it.
         let checkpointed_start = log.validated_log_start_offset(context.log_start_offset, &mut report);
-        let marked = log_start::marked(&entries).filter(|_| epochs_are_known);
-        let marked_start = marked.min(log.marked_start_max()).unwrap_or(Offset::ZERO);
-        let durable_to =
-            context.recovery_point.min(log.truncation_markers.first().unwrap_or(Offset(i64::MAX)));
-        let journaled = context.journaled.as_deref();
-        let journaled = journaled.filter(|it| log.topic_id.is_none_or(|id| id == it.topic_id()));
-        let context = &OpenContext {
-            // A power loss may have torn the batches that only the journal has made durable.
-            recovery_point: journaled.map_or(durable_to, |it| it.segments_synced_to(durable_to)),
-            log_start_offset: checkpointed_start.max(marked_start),
-            journaled: context.journaled.clone().filter(|_| journaled.is_some()),
-            ..context.clone()
+        let marked_start = match (log_start::marked(&entries), log.marked_start_max()) {
+            (Some(marked), Some(confirmed)) if epochs_are_known => marked.min(confirmed),
+            _ => Offset::ZERO,
         };
-        let context = &OpenContext { former_end: log.validated_former_end(context)?, ..context.clone() };
-        has_lost_indexes |= log.suspect_holes(&entries, context)?;
-        log.load_holes(context)?;
-        log.find_end(context, extent, &mut report)?;
+
+        // After a truncation below the checkpointed recovery point, new records reuse offsets that the
+        // checkpoint still reports as durable. For example, with a checkpoint of 100 and a truncation to 80,
+        // only the records below 80 are known to be durable.
+        let durable_to = match log.truncation_markers.first() {
+            Some(truncated_to) => context.recovery_point.min(truncated_to),
+            None => context.recovery_point,
+        };
+
+        // All further steps use these validated offsets instead of the caller's.
+        let validated = &log.validated_context(context, durable_to, checkpointed_start.max(marked_start))?;
+
+        // Scan the segments.
+        has_lost_indexes |= log.suspect_holes(&entries, validated)?;
+        log.load_holes(validated)?;
+        log.find_end(validated, extent, &mut report)?;
         log.load_corrupt_ranges()?;
-        let recovery_point = if report.segments_scanned == 0 && context.had_clean_shutdown {
+
+        // After a clean shutdown that has needed no scan, the whole log is synced, even if the checkpoint is
+        // lower.
+        let found_synced_to = if report.segments_scanned == 0 && validated.had_clean_shutdown {
             log.log_end_offset
         } else {
-            context.recovery_point.min(log.log_end_offset)
+            validated.recovery_point.min(log.log_end_offset)
         };
-        if log.log_end_offset < context.log_start_offset {
-            log.start_over(context.log_start_offset, context.now.wall, &mut report)?;
+        if log.log_end_offset < validated.log_start_offset {
+            log.start_over(validated.log_start_offset, validated.now.wall, &mut report)?;
         }
-        let recovery_point = recovery_point.min(log.log_end_offset);
-        log.sync.set_recovery_point(recovery_point, recovery_point);
-        log.log_start_offset = context.log_start_offset.max(log.implied_log_start());
+        let segments_synced_to = found_synced_to.min(log.log_end_offset);
+        log.sync.set_recovery_point(segments_synced_to, segments_synced_to);
+
+        log.log_start_offset = validated.log_start_offset.max(log.implied_log_start());
         log.sync.set_log_start_offset(log.log_start_offset);
-        log.load_absent_prefix(&entries, context.log_start_offset);
-        if marked_start > checkpointed_start && !context.had_clean_shutdown {
-            // After a kill, the marker may be in the page cache only.
-            log.sync.set_log_start_offset(checkpointed_start);
-            log.sync.on_deletion(marked_start);
-        }
-        if !context.had_clean_shutdown {
-            // The killed process may have created directory entries that are not durable yet.
-            if context.recovery_point == Offset::ZERO {
+        log.load_absent_prefix(&entries, validated.log_start_offset);
+
+        // What a killed process has written may be in the page cache only: its log start marker, and its
+        // directory entries. The next flush must sync them.
+        if !validated.had_clean_shutdown {
+            if marked_start > checkpointed_start {
+                log.sync.set_log_start_offset(checkpointed_start);
+                log.sync.on_deletion(marked_start);
+            }
+            if validated.recovery_point == Offset::ZERO {
                 log.sync.mark_new();
             } else if report.segments_scanned > 0 {
                 log.sync.mark_dir_changed();
             }
         }
+
         if !epochs_are_known && log.segments.iter().any(|segment| segment.size > 0) {
             log.rebuild_epochs()?;
             report.epochs_rebuilt = true;
         }
         log.complete_derived_state(&report, has_lost_indexes)?;
-        if let Some(journaled) = journaled.filter(|_| !has_bug(Bug::SkipJournalReplay)) {
-            report.bytes_replayed += log.replay(journaled, marks_loss, context.now)?;
-            log.sync.set_recovery_point(durable_to.min(log.log_end_offset), recovery_point);
+
+        // The replay appends like a follower, so it needs the leader epochs and the producer state. It
+        // restores the batches up to `durable_to` that the segments lack.
+        if let Some(journaled) = validated.journaled.as_deref()
+            && !has_bug(Bug::SkipJournalReplay)
+        {
+            report.bytes_replayed += log.replay(journaled, marks_loss, validated.now)?;
+            log.sync.set_recovery_point(durable_to.min(log.log_end_offset), segments_synced_to);
         }
-        log.check_end(durable_to, context, &mut report)?;
+
+        log.check_end(durable_to, validated, &mut report)?;
+        log.finish_opening(validated, extent, &mut report)?;
+        Ok((log, report))
+    }
+
+    /// Returns a copy of `context` that agrees with the files of the log, before the scan. The records below
+    /// `durable_to` are durable in the segments or in the journal, and `log_start_offset` is validated.
+    ///
+    /// In the copy, `recovery_point` covers only the segments, and not the journal.
+    fn validated_context(
+        &self,
+        context: &OpenContext,
+        durable_to: Offset,
+        log_start_offset: Offset,
+    ) -> Result<OpenContext, StorageError> {
+        // The journal lists batches by directory name, so they may be those of an earlier topic of that name.
+        let journaled = context
+            .journaled
+            .clone()
+            .filter(|batches| self.topic_id.is_none_or(|id| id == batches.topic_id()));
+
+        // A power loss may have torn the batches that only the journal has made durable.
+        let recovery_point = match &journaled {
+            Some(batches) => batches.segments_synced_to(durable_to),
+            None => durable_to,
+        };
+
+        let mut validated = OpenContext { recovery_point, log_start_offset, journaled, ..context.clone() };
+        validated.former_end = self.validated_former_end(&validated)?;
+        Ok(validated)
+    }
+
+    /// Prepares a recovered log for appends, and brings its markers and seals up to date.
+    fn finish_opening(
+        &mut self,
+        context: &OpenContext,
+        extent: Extent,
+        report: &mut RecoveryReport,
+    ) -> Result<(), StorageError> {
         if !context.had_clean_shutdown {
             // The killed process may have left an unsynced truncation. If a power loss restored that tail, no
             // later recovery scan would cover it.
-            log.sync.set_unsynced_truncation(log.recovery_point() >= log.log_end_offset);
+            self.sync.set_unsynced_truncation(self.recovery_point() >= self.log_end_offset);
         }
-        log.remove_obsolete_markers()?;
-        report.corrupt_range_count = log.corrupt_ranges().len();
-        log.sync.set_on_other_device(is_on_other_device(&*log.disk, dir)?);
+
+        self.remove_obsolete_markers()?;
+        report.corrupt_range_count = self.corrupt_ranges().len();
+
+        // The journal can continue only a log that is completely durable. Any other needs a flush first.
+        self.sync.set_on_other_device(is_on_other_device(&*self.disk, &self.dir)?);
         if context.had_clean_shutdown && report.is_clean() {
-            log.sync.set_durable_position(Some((log.active().base_offset, log.active().size)));
+            self.sync.set_durable_position(Some((self.active().base_offset, self.active().size)));
         }
-        if extent != Extent::Whole && report == RecoveryReport::default() {
-            log.opened_clean_at = Some(log.log_end_offset);
+
+        if extent != Extent::Whole && *report == RecoveryReport::default() {
+            self.opened_clean_at = Some(self.log_end_offset);
         }
-        debug_assert!(log.log_start_offset <= log.log_end_offset, "a log ends at or after its start");
-        debug_assert!(log.recovery_point() <= log.log_end_offset, "only existing records are synced");
-        log.maybe_unmark_gapless();
-        log.seal_closed_segments();
-        log.release_files();
-        Ok((log, report))
+
+        debug_assert!(self.log_start_offset <= self.log_end_offset, "a log ends at or after its start");
+        debug_assert!(self.recovery_point() <= self.log_end_offset, "only existing records are synced");
+
+        self.maybe_unmark_gapless();
+        self.seal_closed_segments();
+        self.release_files();
+        Ok(())
     }
 
     /// Reports the records that the recovered log lacks at its end. It was synced up to `durable_to`.
@@ -304,16 +378,26 @@ impl Log {
             self.epochs.reconcile(entry.epoch, entry.start_offset);
             self.epochs.insert(entry.epoch, entry.start_offset);
         }
+
         self.epochs.truncate_from_end(self.epochs_end());
         self.complete_epochs()?;
         self.epochs.truncate_from_start(self.log_start_offset);
+
+        // A scan has already rebuilt the producer state.
         if report.segments_scanned == 0 {
             self.rebuild_producers()?;
         }
+
         if has_lost_indexes {
-            // The first lookup would replace the missing files, the only sign of lost transaction indexes.
-            self.restore_transaction_indexes().or_else(|it| it.is_corruption().then_some(()).ok_or(it))?;
+            // Missing index files are the only sign that transaction indexes were lost too. The first lookup would
+            // replace those files, so the transaction indexes are restored now.
+            if let Err(error) = self.restore_transaction_indexes()
+                && !error.is_corruption()
+            {
+                return Err(error);
+            }
         }
+
         self.producers.forget_replicated(self.log_start_offset);
         Ok(())
     }
@@ -324,6 +408,7 @@ impl Log {
         self.truncation_markers.remove_up_to(&*self.disk, &self.dir, self.log_end_offset)
     }
 
+    /// Returns a log without segments. The caller must add one before the log is used.
     fn empty(disk: Arc<dyn Disk>, dir: &Path, config: Arc<LogConfig>, sync: SyncState, seed: u64) -> Self {
         let fence = Arc::new(FencedDisk::new(disk));
         Self {
@@ -376,6 +461,9 @@ impl Log {
         Ok(())
     }
 
+    /// Reads the topic id from `partition.metadata`, or writes `expected` there if the file has none.
+    ///
+    /// Errors: the file has another id than `expected`, or the disk failed.
     fn load_topic_id(&mut self, expected: Option<TopicId>) -> Result<(), OpenError> {
         match (partition_metadata::read(&*self.disk, &self.dir)?, expected) {
             (PartitionMetadata::Known(found), Some(expected)) if found != expected => {
@@ -391,7 +479,8 @@ impl Log {
         Ok(())
     }
 
-    /// Returns `true` if a segment that has or had batches lacks an index.
+    /// Adds the segments of `files` to the log, without reading them. Returns `true` if a segment that has or
+    /// had batches lacks an index.
     fn load_segments(&mut self, files: SegmentFiles, now: Timestamp) -> Result<bool, StorageError> {
         self.snapshots = files.snapshots;
         let mut has_lost_indexes = false;
@@ -401,6 +490,7 @@ impl Log {
             let has_lost_some =
                 !kinds.contains(&FileKind::OffsetIndex) || !kinds.contains(&FileKind::TimeIndex);
             let has_transactions = kinds.contains(&FileKind::TransactionIndex) || has_lost_some;
+
             let mut segment = Segment::on_disk(base_offset, 0, has_transactions, now);
             let path = segment.path(&self.dir, FileKind::Log);
             let size = self.disk.stat(&path)?.map_or(0, |stat| stat.size);
@@ -410,6 +500,7 @@ impl Log {
                     format!("file size {size} exceeds the maximum size of a segment"),
                 ));
             }
+
             segment.size = size as u32;
             segment.written_from = size as u32;
             segment.roll_jitter_ms = self.draw_jitter_ms();
@@ -447,6 +538,7 @@ impl Log {
             // A truncation below the log start offset may leave no epochs, and the checkpoint may predate it.
             return self.truncation_markers.first().map_or(checkpoint, |offset| offset.min(checkpoint));
         };
+
         let confirmed = first.start_offset.max(self.implied_log_start());
         if checkpoint > confirmed {
             report.unverified_log_start = Some(checkpoint);
@@ -460,7 +552,10 @@ impl Log {
     /// must not hide local records, but it still shows that a tiered log's remote records are deleted.
     fn marked_start_max(&self) -> Option<Offset> {
         let first_epoch = self.epochs.entries().first().map(|entry| entry.start_offset);
-        first_epoch.or_else(|| self.is_tiered().then(|| self.segments[0].base_offset))
+        if first_epoch.is_none() && self.is_tiered() {
+            return Some(self.segments[0].base_offset);
+        }
+        first_epoch
     }
 
     /// Creates an empty first segment.

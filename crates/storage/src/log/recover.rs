@@ -25,7 +25,9 @@ use crate::segment::is_in_range;
 
 /// The invalid batch at which a scan stopped.
 pub(super) struct BadBatch {
+    /// Byte position of the batch in its segment.
     pub position: u32,
+    /// The offset at which the batch should begin: the end of the preceding batch.
     pub expected: Offset,
     /// Leader epoch of the preceding batch.
     pub epoch_before: Option<LeaderEpoch>,
@@ -100,19 +102,20 @@ impl Previous {
         epoch_of(&self.header)
     }
 
-    /// Returns whether the batch has the epoch that `known` has for it, if any.
+    /// Returns whether `known` has the batch's epoch at its offset, or `None` if it has no epoch there.
     pub fn agrees_with(&self, known: &LeaderEpochs) -> Option<bool> {
         known.epoch_at(self.header.last_offset()).map(|epoch| epoch == self.epoch())
     }
 
-    /// Blames this batch, and those up to `bad`, for a raised epoch. `next_epoch` is that of `bad`.
+    /// Returns this batch as the invalid one, because its leader epoch, and that of the batches up to `bad`,
+    /// is too high. `next_epoch` and `next` are the leader epoch and the base offset of `bad`.
     pub fn with_raised_epoch(&self, bad: &BadBatch, next_epoch: i32, next: Offset) -> BadBatch {
         let fault =
             BatchFault::EpochAhead { got: self.epoch().0, next_epoch, next: next.0, position: bad.position };
         self.with_fault(fault)
     }
 
-    /// Blames this batch for `fault`.
+    /// Returns this batch as the invalid one, with `fault` as the reason.
     pub const fn with_fault(&self, fault: BatchFault) -> BadBatch {
         BadBatch { position: self.position, expected: self.expected, epoch_before: self.epoch_before, fault }
     }
@@ -128,10 +131,15 @@ impl Log {
         report: &mut RecoveryReport,
     ) -> Result<(), OpenError> {
         let last = self.segments.len() - 1;
-        if let Some(segment) = self.corrupt.first_unreplayed().filter(|_| extent != Extent::Whole) {
+
+        // A segment that is marked as unreplayed must be scanned, even if it is synced.
+        if let Some(segment) = self.corrupt.first_unreplayed()
+            && extent != Extent::Whole
+        {
             let synced_to = if extent == Extent::End { segment } else { context.recovery_point.plus(-1) };
             return self.scan_from(self.segment_of(segment.min(synced_to)), context, report);
         }
+
         if extent == Extent::End {
             if self.find_clean_end(report)? && !self.ends_after_close(context) {
                 return Ok(());
@@ -139,13 +147,18 @@ impl Log {
             // The last segment is invalid despite the clean shutdown marker.
             return self.scan_from(last, context, report);
         }
+
         if extent == Extent::Whole {
             return self.scan_from(0, context, report);
         }
+
         let recovery_point = context.recovery_point;
         if self.is_as_closed_at(recovery_point)? && !self.lacks_epoch_before(recovery_point)? {
             return Ok(());
         }
+
+        // Scan from the segment of the recovery point. If that point is the segment's base offset, the
+        // previous segment is scanned too when the checkpoint lacks its last epoch.
         let mut first = self.segment_of(recovery_point);
         if self.segments[first].base_offset == recovery_point && self.lacks_epoch_before(recovery_point)? {
             first = first.saturating_sub(1);
@@ -169,10 +182,13 @@ impl Log {
     /// segment.
     fn lacks_epoch_before(&mut self, offset: Offset) -> Result<bool, StorageError> {
         let last = offset.plus(-1);
-        // Without an entry the record is deleted, or the epochs are completed or rebuilt later.
-        let Some(known) = self.epochs.epoch_at(last).filter(|_| last >= self.segments[0].base_offset) else {
+        // If the record is deleted, or the checkpoint has no entry for it, there is nothing to compare. Missing
+        // entries are completed or rebuilt later.
+        let Some(known) = self.epochs.epoch_at(last) else { return Ok(false) };
+        if last < self.segments[0].base_offset {
             return Ok(false);
-        };
+        }
+
         Ok(self.epoch_of_batch(last)?.is_some_and(|found| found.epoch != known))
     }
 
@@ -184,6 +200,7 @@ impl Log {
         if self.snapshots.last().copied().unwrap_or(Offset::ZERO) != recovery_point {
             return Ok(false);
         }
+
         if self.segments[last].size == 0 {
             self.segments[last].reset_sparse_indexes();
             self.log_end_offset = base_offset;
@@ -191,15 +208,18 @@ impl Log {
             let transactions = self.segments[last].path(&self.dir, FileKind::TransactionIndex);
             return Ok(last == 0 && base_offset == recovery_point && !self.disk.exists(&transactions)?);
         }
+
         // The end offset is still unknown, so accept any index entry.
         self.log_end_offset = Offset(i64::MAX);
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let config = Arc::clone(&self.config);
+
         let is_as_closed = self.segments[last].open_indexes(&*disk, &dir, Offset(i64::MAX), &config)?
             && self.scan_tail(last)? == Some(recovery_point)
             && self.is_time_index_valid(last)?
             && self.has_transactions_up_to(last, recovery_point)?;
+
         self.log_end_offset = recovery_point;
         Ok(is_as_closed)
     }
@@ -220,15 +240,19 @@ impl Log {
         let last = self.segments.len() - 1;
         let base_offset = self.segments[last].base_offset;
         self.log_end_offset = base_offset;
+
         if self.segments[last].size == 0 {
             self.segments[last].reset_sparse_indexes();
             return Ok(true);
         }
+
         // The end offset is still unknown, so accept any index entry.
         self.log_end_offset = Offset(i64::MAX);
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let config = Arc::clone(&self.config);
+
+        // Try the stored indexes first. If they do not match the batches, rebuild them and try once more.
         let mut is_usable = self.segments[last].open_indexes(&*disk, &dir, Offset(i64::MAX), &config)?;
         loop {
             if !is_usable {
@@ -260,6 +284,7 @@ impl Log {
         let indexes = segment.indexes().expect("the indexes are open");
         let entry = indexes.offsets.last();
         let time_entry = indexes.times.last();
+
         let mut buffer = [0; 1024];
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
         let mut position = entry.map_or(0, |entry| entry.position);
@@ -267,17 +292,22 @@ impl Log {
         let mut max = segment.max_timestamp().map_or(Timestamp::NONE, |max| max.timestamp);
         let mut bytes_since_entry = 0;
         let mut last = None;
+
         while position < size {
             let Ok(header) = reader.at(position).map_err(ReadFault::into_storage)? else { return Ok(None) };
+
             let is_indexed = entry.is_some_and(|entry| entry.position == position);
-            let expected =
-                entry.filter(|_| is_indexed).map(|entry| base_offset.plus(i64::from(entry.relative_offset)));
+            let expected = match entry {
+                Some(entry) if is_indexed => Some(base_offset.plus(i64::from(entry.relative_offset))),
+                _ => None,
+            };
             let first_offset = header.base_offset().unwrap_or(header.last_offset());
             let is_in_order = (end..=header.last_offset()).contains(&first_offset)
                 && is_in_range(base_offset, header.last_offset());
             if !is_in_order || expected.is_some_and(|expected| expected != header.last_offset()) {
                 return Ok(None);
             }
+
             if header.max_timestamp() > max {
                 max = header.max_timestamp();
                 segment.set_max_timestamp(crate::segment::MaxTimestamp {
@@ -285,6 +315,7 @@ impl Log {
                     offset: header.last_offset(),
                 });
             }
+
             end = header.next_offset();
             last = Some((position, header));
             position += header.size_bytes() as u32;
@@ -297,8 +328,14 @@ impl Log {
         {
             return Ok(None);
         }
+
+        // The time index must not refer to an offset that the segment lacks.
         let is_beyond = |relative: u32| base_offset.plus(i64::from(relative)) >= end;
-        Ok((!time_entry.is_some_and(|entry| is_beyond(entry.relative_offset))).then_some(end))
+        if time_entry.is_some_and(|entry| is_beyond(entry.relative_offset)) {
+            return Ok(None);
+        }
+
+        Ok(Some(end))
     }
 
     /// Scans the segments from `first` on, and truncates the log at the first invalid batch that is not kept.
@@ -320,14 +357,20 @@ impl Log {
             self.untrusted_snapshots.remove(&*self.disk, &self.dir)?;
             self.disk.sync_dir(&self.dir)?;
         }
+
         self.load_producers(start)?;
         self.log_end_offset = start;
         self.corrupt.epochs_before_scan = self.epochs.clone();
         self.corrupt.unsynced_from =
-            (!context.on_corruption.is_redundant()).then_some(context.recovery_point);
+            if context.on_corruption.is_redundant() { None } else { Some(context.recovery_point) };
+
         for index in first..self.segments.len() {
-            report.segments_scanned += usize::from(self.segments[index].size > 0);
+            if self.segments[index].size > 0 {
+                report.segments_scanned += 1;
+            }
+
             let base_offset = self.segments[index].base_offset;
+
             if let Some((offset, entries)) = &fallback
                 && *offset == base_offset
             {
@@ -336,20 +379,28 @@ impl Log {
             if index > first {
                 self.write_snapshot(base_offset);
             }
+
+            // A gap that is kept as a hole is no longer a gap, so the check is repeated.
             if self.check_gap(index, first, context).is_some() {
                 self.maybe_keep_gap_as_hole(index - 1, context)?;
             }
-            let mut bad = self
-                .check_gap(index, first, context)
-                .map_or_else(|| self.scan(index, context), |bad| Ok(Some(bad)))?;
+            let mut bad = match self.check_gap(index, first, context) {
+                Some(gap) => Some(gap),
+                None => self.scan(index, context)?,
+            };
+
+            // Continue after each corrupt range that is kept. A batch with a valid CRC has already been
+            // applied to the derived state, so its segment is scanned again from the start.
             while let Some(found) = &bad
                 && self.maybe_keep(index, found, context, report)?
             {
-                bad = match found.has_valid_crc() {
-                    true => self.scan_again(index, context)?,
-                    false => self.scan_batches(index, found.position, context)?,
+                bad = if found.has_valid_crc() {
+                    self.scan_again(index, context)?
+                } else {
+                    self.scan_batches(index, found.position, context)?
                 };
             }
+
             if let Some(bad) = bad {
                 self.truncate_at_bad_batch(index, &bad, context, report)?;
                 if bad.has_valid_crc() {
@@ -358,6 +409,7 @@ impl Log {
                 }
                 break;
             }
+
             let disk = Arc::clone(&self.disk);
             let dir = Arc::clone(&self.dir);
             if index + 1 < self.segments.len() {
@@ -379,10 +431,14 @@ impl Log {
             && (!may_be_intact || self.is_marked_gapless(self.segments[index - 1].base_offset))
             && self.segments[index].base_offset > self.log_end_offset
             && self.log_end_offset >= context.recovery_point;
+        if !is_gap {
+            return None;
+        }
+
         let expected = self.log_end_offset;
         let got = self.segments[index].base_offset;
         let fault = BatchFault::Gap { end: expected.0, base: got.0 };
-        is_gap.then_some(BadBatch { position: 0, expected, epoch_before: None, fault })
+        Some(BadBatch { position: 0, expected, epoch_before: None, fault })
     }
 
     /// Discards the state derived from the segment at `index`, and scans it again.
@@ -418,6 +474,7 @@ impl Log {
         if size == 0 {
             return Ok(None);
         }
+
         let file = self.segments[index].file(&*disk, &dir)?;
         let mut headers = vec![0; SCAN_SIZE.min(size as usize).max(64)];
         let mut bytes = vec![0; CHUNK_SIZE.min(size as usize).max(64)];
@@ -426,27 +483,36 @@ impl Log {
         let mut previous = None::<Previous>;
         let mut unsynced_from = self.corrupt.unsynced_from;
         let check = self.epoch_check_of_scan(index, &file, context);
+
         while position < size {
-            // A sync of the previous process may have failed. The next one would succeed without these bytes.
+            // If a sync of the previous process has failed, the page cache may hold bytes that the disk
+            // lacks, and the next sync would succeed without writing them. So the unsynced part is read from
+            // the disk.
             if unsynced_from.take_if(|from| *from <= self.log_end_offset).is_some() {
                 file.evict_clean_pages(position.into());
                 reader = HeaderReader::new(&file, size, Access::Wait, &mut headers);
             }
-            if let Some(end) = self.pass_corrupt_range(base_offset, position)? {
-                (position, self.log_end_offset) = end;
+
+            if let Some((next_position, next_offset)) = self.pass_corrupt_range(base_offset, position)? {
+                position = next_position;
+                self.log_end_offset = next_offset;
                 previous = None;
                 continue;
             }
+
             let expected = self.log_end_offset;
             let epoch = previous.as_ref().map(Previous::epoch);
-            let range = BatchBounds { base_offset, expected, end, epoch, checks_crc: true };
-            let header = match check.check_batch(&mut reader, position, &range, &mut bytes)? {
+            let bounds = BatchBounds { base_offset, expected, end, epoch, checks_crc: true };
+            let header = match check.check_batch(&mut reader, position, &bounds, &mut bytes)? {
                 Ok(header) => header,
                 Err(fault) => {
                     let bad = BadBatch { position, expected, epoch_before: epoch, fault };
                     return Ok(Some(locate_corruption(previous.as_ref(), bad)));
                 }
             };
+
+            // The CRC does not cover the base offset. If the batch follows a gap, and no valid header follows
+            // it that could contradict that offset, other evidence decides whether the gap is real.
             let next_position = position + header.size_bytes() as u32;
             if let Some(got) = header.base_offset().filter(|got| *got > expected)
                 && context.on_corruption.keeps_ranges()
@@ -462,6 +528,7 @@ impl Log {
                     return Ok(Some(bad(BatchFault::Gap { end: expected.0, base: got.0 })));
                 }
             }
+
             self.apply_scanned_batch(index, position, &header, &file)?;
             self.segments[index].index_batch(position, &header, index_interval_bytes);
             self.segments[index].maybe_spill(&*disk, &dir)?;
@@ -576,11 +643,11 @@ impl Log {
             && matches!(bad.fault, BatchFault::Framing(BatchError::Incomplete { .. }));
         let is_lost = (is_short && context.may_have_lost_writes)
             || search.is_lost_write(&damage, end, context.may_have_lost_writes)?;
-        Ok((!is_lost).then_some(damage))
+        if is_lost { Ok(None) } else { Ok(Some(damage)) }
     }
 
     /// Keeps the corrupt range that starts with `bad`, or restores it from the journal. Returns `false` if
-    /// `bad` starts a torn tail, or the policy is another.
+    /// `bad` starts a torn tail, or if the policy does not keep corrupt ranges.
     fn maybe_keep(
         &mut self,
         index: usize,
@@ -595,6 +662,8 @@ impl Log {
         let file = self.segments[index].file(&*self.disk, &self.dir)?;
         let search = self.search_after(index, &file, bad, context);
         let Some(damage) = self.find_damage(index, bad, &search, context)? else { return Ok(false) };
+
+        // The range ends at the byte position `to`, and at the offset `end`.
         let (to, end) = match damage.next_valid {
             Some(NextValidBatch { position: 0, .. }) => (self.segments[index].size, self.segment_end(index)),
             Some(next_valid) => (next_valid.position, next_valid.base_offset),
@@ -603,13 +672,17 @@ impl Log {
                 None => return Ok(false),
             },
         };
+
         let epoch = bad.epoch_of_range(&damage, to);
 
-        let journaled = context.journaled.iter().flat_map(|it| it.batches_in(&(bad.expected..end), &[]));
+        // Overwrite the range if the journal has batches for its offsets that fill it exactly.
+        let journaled =
+            context.journaled.iter().flat_map(|batches| batches.batches_in(&(bad.expected..end), &[]));
         let has_epoch =
             |header: BatchHeader| epoch.or(self.epoch_at(header.base_offset)) == Some(header.leader_epoch);
         let intact: Vec<u8> =
-            journaled.filter(|it| BatchHeader::parse(it).is_ok_and(has_epoch)).flatten().collect();
+            journaled.filter(|batch| BatchHeader::parse(batch).is_ok_and(has_epoch)).flatten().collect();
+
         if intact.len() == (to - bad.position) as usize
             && intact != read_batch(&file, bad.position, intact.len())?
         {
@@ -617,14 +690,19 @@ impl Log {
             report.bytes_replayed += intact.len() as u64;
             return Ok(true);
         }
+
         if damage.next_valid.is_none() && !intact.is_empty() {
-            // The replay of the journal appends them after the truncation.
+            // The range is the end of the log, so it is truncated, and the replay appends the journal's
+            // batches.
             return Ok(false);
         }
 
-        self.corrupt.range_epochs.extend(epoch.map(|epoch| EpochEntry { epoch, start_offset: bad.expected }));
+        if let Some(epoch) = epoch {
+            self.corrupt.range_epochs.push(EpochEntry { epoch, start_offset: bad.expected });
+        }
         let range = bad.range_to(&*file, to, Some(end));
-        self.keep_range(index, range, None).map(|()| true)
+        self.keep_range(index, range, None)?;
+        Ok(true)
     }
 
     /// Truncates the log at an invalid batch: at a torn write, or at corruption if that is allowed.
@@ -637,10 +715,13 @@ impl Log {
     ) -> Result<(), OpenError> {
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
+
         let below_recovery_point = bad.expected < context.recovery_point;
         let path = self.segments[index].path(&dir, FileKind::Log);
         let file = self.segments[index].file(&*disk, &dir)?;
         let search = self.search_after(index, &file, bad, context);
+
+        // If valid batches follow, and no lost write explains that, this is corruption and not a torn tail.
         if let Some(next_valid) =
             self.find_damage(index, bad, &search, context)?.and_then(|damage| damage.next_valid)
         {
@@ -656,12 +737,14 @@ impl Log {
             }
             report.corruption = Some(corruption);
         }
+
         // The refetched records will be unsynced but below the checkpointed recovery point, as after a
         // truncation.
         let is_fetched_again = below_recovery_point && context.on_corruption.is_redundant();
         if is_fetched_again {
             self.truncation_markers.add(&*disk, &dir, bad.expected, context.recovery_point)?;
         }
+
         let is_incomplete_batch = index + 1 == self.segments.len()
             && matches!(bad.fault, BatchFault::Framing(BatchError::Incomplete { .. }));
         let mut size = u64::from(self.segments[index].size - bad.position);
@@ -670,12 +753,15 @@ impl Log {
             size += u64::from(later.size);
             report.files_removed += self.remove_segment_files(later.base_offset)?;
         }
+
         let torn_segment = self.segments[index].base_offset;
         if torn_segment > bad.expected {
             // The log now ends with the previous segment.
             self.segments.pop_back();
             report.files_removed += self.remove_segment_files(torn_segment)?;
         } else {
+            // The removal of the later segments must be durable first. A crash must not restore them after a
+            // truncated one.
             self.disk.sync_dir(&dir)?;
             let segment = &mut self.segments[index];
             segment.file(&*disk, &dir)?.set_len(u64::from(bad.position))?;
@@ -685,6 +771,7 @@ impl Log {
                 segment.file(&*disk, &dir)?.sync_data()?;
             }
         }
+
         self.sync.mark_dir_changed();
         report.torn_tail = Some(TornTail {
             segment: torn_segment,
@@ -697,6 +784,7 @@ impl Log {
         Ok(())
     }
 
+    /// Removes the files of a segment and the producer snapshot at its base offset. Returns their number.
     pub(super) fn remove_segment_files(&mut self, base_offset: Offset) -> Result<usize, StorageError> {
         self.unseal_before_truncation(base_offset)?;
         self.drop_corrupt_ranges(base_offset)?;
@@ -706,6 +794,7 @@ impl Log {
             removed +=
                 usize::from(self.disk.remove_file(&FileName::live(base_offset, kind).in_dir(&self.dir))?);
         }
+
         if self.snapshots.remove(&base_offset) {
             let path = FileName::live(base_offset, FileKind::ProducerSnapshot).in_dir(&self.dir);
             removed += usize::from(self.disk.remove_file(&path)?);
@@ -729,15 +818,16 @@ impl Log {
             if size == 0 {
                 continue;
             }
+
             let file = segment.file(&*disk, &dir)?;
             let mut headers = [0; 64];
             let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut headers);
             let expected = bad.expected.max(base_offset);
-            let range =
+            let bounds =
                 BatchBounds { base_offset, expected, end: Offset(i64::MAX), epoch: None, checks_crc: true };
             let search =
                 Search { file: &file, segment: base_offset, size, from: 0, expected, may_be_torn: true };
-            if check_batch(&mut reader, 0, &range, &mut bytes)?.is_ok() || search.run()?.next_valid.is_some()
+            if check_batch(&mut reader, 0, &bounds, &mut bytes)?.is_ok() || search.run()?.next_valid.is_some()
             {
                 return Ok(Some(NextValidBatch { position: 0, base_offset }));
             }
@@ -771,11 +861,13 @@ pub(crate) fn check_batch(
         Ok(header) => header,
         Err(error) => return Ok(Err(error.into())),
     };
+
     if range.checks_crc
         && let Err(fault) = check_crc(reader, position, &header, bytes)?
     {
         return Ok(Err(fault));
     }
+
     let last_offset = header.last_offset();
     let epoch = epoch_of(&header);
     let got = header.base_offset().unwrap_or(last_offset);
@@ -801,6 +893,9 @@ pub(crate) fn epoch_of(header: &AnyHeader) -> LeaderEpoch {
 
 /// Decides which of two overlapping batches is corrupt, since the CRC does not cover the base offset. The
 /// previous batch is blamed if it follows a gap, and would fit before the current one without that gap.
+///
+/// For example, after a batch that ends before 10 come one with the offsets 74 to 78, and one that begins at
+/// 15. The batch at 74 is corrupt: it belongs at 10.
 pub(super) fn locate_corruption(previous: Option<&Previous>, bad: BadBatch) -> BadBatch {
     let Some(&Previous { position, expected, epoch_before, header }) = previous else { return bad };
     let BatchFault::Order { got, .. } = bad.fault else { return bad };
@@ -809,6 +904,7 @@ pub(super) fn locate_corruption(previous: Option<&Previous>, bad: BadBatch) -> B
     if gap == 0 || got < header.next_offset().0 - gap {
         return bad;
     }
+
     let fault = BatchFault::Misplaced { next: got, position: bad.position };
     BadBatch { position, expected, epoch_before, fault }
 }

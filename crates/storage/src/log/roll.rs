@@ -17,9 +17,11 @@ impl Log {
     pub fn roll(&mut self, now: Timestamp) -> Result<(), StorageError> {
         self.check_usable()?;
         self.complete_truncation()?;
+
         if self.active().size == 0 {
             return Ok(());
         }
+
         self.roll_at(self.next_base(self.log_end_offset, self.log_end_offset), now)
     }
 
@@ -40,18 +42,26 @@ impl Log {
         // A crash must not restore the truncated tail in front of the new segment.
         self.sync_truncation()?;
         self.mark_roll(base_offset)?;
+
         let jitter_ms = self.draw_jitter_ms();
         let mut segment = Segment::new(base_offset, now, jitter_ms);
         let path = segment.path(&self.dir, FileKind::Log);
         let mode =
             if self.active().base_offset == base_offset { OpenMode::Existing } else { OpenMode::Truncate };
         segment.set_file(&*self.disk, self.disk.open(&path, mode)?);
-        if self.active().size == 0 && self.active().base_offset < base_offset {
-            self.extend_last_seal(base_offset).inspect_err(|_| drop(self.disk.remove_file(&path)))?;
+
+        if self.active().size == 0
+            && self.active().base_offset < base_offset
+            && let Err(error) = self.extend_last_seal(base_offset)
+        {
+            let _ = self.disk.remove_file(&path);
+            return Err(error);
         }
+
         self.sync.mark_dir_changed();
         self.write_snapshot(base_offset);
         self.recent.clear();
+
         if self.active().size == 0 {
             let empty = self.segments.pop_back().expect("a log has a segment");
             if empty.base_offset != base_offset {
@@ -63,13 +73,14 @@ impl Log {
         } else {
             let disk = Arc::clone(&self.disk);
             let dir = Arc::clone(&self.dir);
-            let sealed = self.active_mut();
-            sealed.index_max_timestamp();
-            if let Err(error) = sealed.spill(&*disk, &dir) {
+            let closing = self.active_mut();
+            closing.index_max_timestamp();
+            if let Err(error) = closing.spill(&*disk, &dir) {
                 // The entries stay in memory. The flush that marks the segment as synced retries the write.
                 tracing::warn!(%error, "failed to write the indexes of a closed segment; retrying at the next flush");
             }
         }
+
         self.segments.push_back(segment);
         if let Some(closed) = self.segments.len().checked_sub(2) {
             self.seal(closed);
@@ -86,6 +97,7 @@ impl Log {
         if offset <= newest {
             return;
         }
+
         let path = FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir);
         let bytes = self.encode_snapshot(&self.producers);
         self.untrusted_snapshots.forget(offset);
@@ -93,6 +105,7 @@ impl Log {
             .disk
             .open(&path, OpenMode::Truncate)
             .and_then(|file| file.write_at(&[IoSlice::new(&bytes)], 0));
+
         match written {
             Ok(()) => {
                 self.snapshots.insert(offset);
@@ -108,10 +121,12 @@ impl Log {
     /// Removes the snapshots of earlier closes: those that are neither at a segment's base offset nor at
     /// `newest`.
     fn remove_stray_snapshots(&mut self, newest: Offset) {
-        // Strays in older segments were removed when those were rolled, or when the log was opened.
+        // Stray snapshots in older segments were removed when those were rolled, or when the log was opened.
         let from = self.segments[self.segments.len().saturating_sub(2)].base_offset.min(newest);
         let is_base = |offset: &Offset| self.segments.index_of(*offset).is_some();
-        let strays: Vec<_> = self.snapshots.range(from..newest).copied().filter(|it| !is_base(it)).collect();
+        let strays: Vec<_> =
+            self.snapshots.range(from..newest).copied().filter(|offset| !is_base(offset)).collect();
+
         for offset in strays {
             // On failure, the next open removes the file.
             let _ =

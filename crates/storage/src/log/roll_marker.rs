@@ -22,9 +22,11 @@ impl Log {
 
     /// Updates the marker before a roll to `next_base`.
     pub(super) fn mark_roll(&mut self, next_base: Offset) -> Result<(), StorageError> {
+        // The roll itself leaves a gap, so the log has no gapless part to mark.
         if next_base != self.hole_from.unwrap_or(self.log_end_offset) {
             return self.set_gapless_from(None);
         }
+
         let closing = self.active().base_offset;
         let may_have_gaps = self.marks_rolls();
         if may_have_gaps && self.sync.segments_synced_to() < next_base && !self.is_marked_gapless(closing) {
@@ -33,8 +35,8 @@ impl Log {
         Ok(())
     }
 
-    /// Updates the marker before the log fetches a gap. The earlier rolls may have needed no marker, because
-    /// any gap would have shown a lost tail.
+    /// Updates the marker before the log fetches a gap. So far, recovery would have taken any gap between
+    /// segments for a lost tail, so the earlier rolls may have no marker. They need one from now on.
     pub(super) fn mark_earlier_rolls(&mut self) -> Result<(), StorageError> {
         let synced_to = self.sync.segments_synced_to();
         if !self.marks_rolls() && synced_to < self.active().base_offset {
@@ -63,6 +65,7 @@ impl Log {
         }
     }
 
+    /// Creates, renames or removes the marker file, so that it names the offset `from`.
     fn set_gapless_from(&mut self, from: Option<Offset>) -> Result<(), StorageError> {
         let path = |offset| self.dir.join(roll_marker_name(offset));
         match (self.gapless_from, from) {
@@ -71,6 +74,7 @@ impl Log {
             (Some(old), None) => _ = self.disk.remove_file(&path(old))?,
             _ => {}
         }
+
         self.gapless_from = from;
         Ok(())
     }

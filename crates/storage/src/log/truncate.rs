@@ -24,6 +24,7 @@ impl Log {
     pub(crate) fn truncate_to(&mut self, offset: Offset, now: Timestamp) -> Result<Unlink, StorageError> {
         self.check_usable()?;
         self.complete_truncation()?;
+
         if offset >= self.log_end_offset {
             if let Some(first) = self.epochs.entries().first() {
                 self.former_first_epoch = Some(*first);
@@ -31,24 +32,28 @@ impl Log {
             self.epochs.truncate_from_end(self.log_end_offset);
             return Ok(Unlink::default());
         }
+
         self.check_blocking()?;
         if offset < self.segments[0].base_offset {
             // Restarting a tiered log at `offset` would raise its log start offset, which deletes remote
             // records.
             let start = if self.is_tiered() { Offset::ZERO } else { offset };
             let truncated = self.truncate_fully_and_start_at(start, None, now);
-            // It may have failed after it emptied the log.
+            // The call may have failed after it emptied the log, so the flag is set whatever its result.
             self.is_start_lowered = self.log_end_offset == start;
             return truncated.and_then(|unlink| self.complete_truncation().map(|()| unlink));
         }
+
         let offset = self.batch_boundary_at(offset)?;
         debug_assert!(offset < self.log_end_offset, "a batch boundary is within the log");
         let epoch_at_start = self.epoch_of_emptied_log(offset)?;
+
         if offset < self.active().base_offset && self.may_be_compacted() && !self.may_have_fetched_gap(offset)
         {
             // A compacted segment becomes the last one, where recovery expects each gap to have a marker.
             self.mark_fetched_gaps(offset, &[])?;
         }
+
         self.begin_truncation(offset)?;
         let mut unlink = Unlink::default();
         while self.active().base_offset > offset {
@@ -59,12 +64,16 @@ impl Log {
             // A crash must not restore later segments after a truncated one.
             self.disk.sync_dir(&self.dir)?;
         }
+
         let end = self.truncate_active(offset, now)?;
-        self.hole_from = (end < offset).then_some(end);
+        self.hole_from = if end < offset { Some(end) } else { None };
+
+        // `drop_snapshot` removes each offset from the set, so it is put back first.
         for snapshot in self.snapshots.split_off(&offset.next()) {
             self.snapshots.insert(snapshot);
             self.drop_snapshot(snapshot, &mut unlink)?;
         }
+
         self.log_end_offset = offset;
         self.is_start_lowered = offset < self.log_start_offset;
         self.log_start_offset = self.log_start_offset.min(offset);
@@ -72,6 +81,7 @@ impl Log {
         if let Some(epoch) = epoch_at_start {
             self.epochs.assign(epoch, offset);
         }
+
         self.lacks_producers = true;
         self.complete_truncation().map(|()| unlink)
     }
@@ -131,19 +141,23 @@ impl Log {
         let last = self.segments.len() - 1;
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
+
         let position = match self.find_batch(last, offset, Access::Wait).map_err(ReadFault::into_storage)? {
             Some(location) => location.position,
             None => self.segments[last].size,
         };
+
         self.ensure_indexes(last)?;
         if self.segments[last].transactions.known().is_none() {
             // This rebuilds the index if its file is corrupt or missing.
             self.transaction_entries(last)?;
         }
+
         let segment = &mut self.segments[last];
         let path = segment.path(&dir, FileKind::TransactionIndex);
         segment.transactions.truncate(&*disk, &path, offset)?;
         segment.file(&*disk, &dir)?.set_len(u64::from(position))?;
+
         self.sync.set_unsynced_truncation(true);
         self.corrupt.truncate(segment.base_offset, position);
         segment.size = position;
@@ -154,6 +168,7 @@ impl Log {
         if position == 0 {
             segment.created = now;
         }
+
         // Rebuilding the indexes from the remaining batches is simpler than truncating them, and truncation
         // is rare.
         self.rebuild_indexes(last)
@@ -171,6 +186,7 @@ impl Log {
     ) -> Result<Unlink, StorageError> {
         self.check_usable()?;
         self.check_blocking()?;
+
         self.begin_truncation(offset)?;
         self.hole_from = None;
         let jitter_ms = self.draw_jitter_ms();
@@ -183,15 +199,19 @@ impl Log {
                 return Err(error);
             }
         }
+
         for snapshot in std::mem::take(&mut self.snapshots) {
             self.snapshots.insert(snapshot);
             self.drop_snapshot(snapshot, &mut unlink)?;
         }
+
+        // A log must always have a segment, so the state is updated even if the file cannot be created.
         let mut segment = Segment::new(offset, now, jitter_ms);
-        let made = self.disk.open(&segment.path(&self.dir, FileKind::Log), OpenMode::Truncate);
-        let error = made.map(|file| segment.set_file(&*self.disk, file)).err();
+        let created = self.disk.open(&segment.path(&self.dir, FileKind::Log), OpenMode::Truncate);
+        let error = created.map(|file| segment.set_file(&*self.disk, file)).err();
         self.segments.push_back(segment);
         self.sync.mark_dir_changed();
+
         self.epochs.clear();
         self.producers.clear();
         self.lacks_producers = false;
@@ -200,6 +220,7 @@ impl Log {
         if self.is_tiered() {
             self.sync.on_deletion(self.log_start_offset);
         }
+
         match error {
             None => self.disk.sync_dir(&self.dir).map(|()| unlink),
             Some(error) => {
@@ -222,14 +243,17 @@ impl Log {
         if !self.has_unsynced_truncation() {
             return Ok(());
         }
+
         self.check_usable()?;
         self.defer_if_nonblocking(DeferredWork::SyncTruncation)?;
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
+
         let synced = self.active_mut().file(&*disk, &dir)?.sync_data();
         // Never retry a failed sync: the retry would succeed even though the data was lost.
         self.has_failed |= synced.is_err();
         synced?;
+
         self.sync.set_unsynced_truncation(false);
         Ok(())
     }
@@ -241,6 +265,7 @@ impl Log {
         if offset < recovery_point {
             self.truncation_markers.add(&*self.disk, &self.dir, offset, recovery_point)?;
         }
+
         self.sync.on_truncation(offset);
         self.former_first_epoch = None;
         self.cleaned_up_to = self.cleaned_up_to.map(|cleaned| cleaned.min(offset));

@@ -44,8 +44,12 @@ impl TruncationMarkers {
     pub(super) fn load(entries: &[Entry], recovery_point: Offset) -> Self {
         let offsets: BTreeSet<Offset> =
             entries.iter().filter_map(|entry| parse_truncation_marker(&entry.name)).collect_set();
+        if offsets.is_empty() {
+            return Self(None);
+        }
+
         let markers = Markers { offsets, checkpoint_max: recovery_point, generation: 0 };
-        Self((!markers.offsets.is_empty()).then(|| Arc::new(Mutex::new(markers))))
+        Self(Some(Arc::new(Mutex::new(markers))))
     }
 
     /// Returns the lowest truncation offset.
@@ -65,6 +69,7 @@ impl TruncationMarkers {
         let mut markers = lock(self.0.get_or_insert_default());
         markers.generation += 1;
         markers.checkpoint_max = markers.checkpoint_max.max(recovery_point);
+
         disk.open(&dir.join(truncation_marker_name(offset)), OpenMode::Create)?;
         disk.sync_dir(dir)?;
         markers.offsets.insert(offset);
@@ -100,6 +105,7 @@ impl MarkerRemoval {
         if synced_to < markers.checkpoint_max || self.generation != markers.generation {
             return Ok(());
         }
+
         while let Some(offset) = markers.offsets.first().copied() {
             disk.remove_file(&dir.join(truncation_marker_name(offset)))?;
             markers.offsets.remove(&offset);
