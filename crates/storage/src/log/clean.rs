@@ -41,12 +41,13 @@ impl Log {
         if !is_base {
             tracing::info!(dir = %self.dir.display(), %offset, "cleaner checkpoint is not at a segment base offset; treating the whole log as dirty");
         }
+
         let is_valid = is_base && self.corrupt.dirty_markers.is_empty();
         self.cleaned_up_to = Some(if is_valid { offset } else { self.segments[0].base_offset });
     }
 
-    /// Voids the cleaner checkpoint, before a repair adds batches below `end` that may not be compacted. A
-    /// tombstone in the clean section would expire without being applied to them.
+    /// Invalidates the cleaner checkpoint, before a repair adds batches below `end` that may not be
+    /// compacted. Otherwise a tombstone in the clean section would expire without being applied to them.
     pub(super) fn mark_dirty_until(&mut self, end: Offset) -> Result<(), StorageError> {
         self.disk.open(&self.dir.join(dirty_marker_name(end)), OpenMode::Create)?;
         self.corrupt.dirty_markers.insert(end);
@@ -80,20 +81,26 @@ impl Log {
         if !self.config.cleanup_policy.compact || !self.corrupt.ranges.is_empty() {
             return Ok(None);
         }
+
+        // A recopy of the log is in progress, and holds the other reference.
         if Arc::strong_count(&self.corrupt.recopy_token) > 1 {
             return Ok(None);
         }
+
         let now: CheckedTime = now.into();
         let first_dirty = self.first_dirty();
         let first_uncleanable = self.first_uncleanable(first_dirty, high_watermark, now)?;
+
         let end = self.segments.partition_point(|segment| segment.base_offset < first_uncleanable);
         let begin = self.segment_of(first_dirty.min(first_uncleanable)).min(end);
         let clean = self.segments.partition_point(|segment| segment.base_offset < first_dirty);
         let clean_bytes = self.segments.size_of(0..clean);
         let dirty_bytes = self.segments.size_of(begin..end);
+
         if clean_bytes + dirty_bytes == 0 {
             return Ok(None);
         }
+
         let overdue_ms = self.overdue_ms(first_dirty, now.unchecked())?;
         Ok(Some(CleanableStats { first_dirty, first_uncleanable, clean_bytes, dirty_bytes, overdue_ms }))
     }
@@ -105,6 +112,7 @@ impl Log {
         if due <= 0 || self.active().size == 0 {
             return Ok(false);
         }
+
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let first = self.active_mut().first_timestamp(&*disk, &dir)?;
@@ -123,6 +131,7 @@ impl Log {
         now: impl Into<CheckedTime>,
     ) -> Result<Box<Cleaning>, StorageError> {
         self.check_usable()?;
+
         let end = self.segments.partition_point(|segment| segment.base_offset < cleanable.first_uncleanable);
         assert!(end < self.segments.len(), "the active segment is not compacted");
         let sources = (0..end).map(|index| Source {
@@ -130,6 +139,7 @@ impl Log {
             end_offset: self.segment_end(index),
             size: self.segments[index].size,
         });
+
         Ok(Box::new(Cleaning::new(Plan {
             disk: Arc::clone(&self.disk),
             dir: Arc::clone(&self.dir),
@@ -148,9 +158,11 @@ impl Log {
     /// Rebuilds the transaction index of the segment at `base_offset`, after a round has found it incomplete.
     /// Blocks on disk I/O.
     pub fn recover_transaction_index(&mut self, base_offset: Offset) -> Result<(), StorageError> {
-        self.segments.index_of(base_offset).map_or(Ok(()), |index| self.rebuild_transactions(index))
+        let Some(index) = self.segments.index_of(base_offset) else { return Ok(()) };
+        self.rebuild_transactions(index)
     }
 
+    /// Returns the offset from which the log has not been compacted. It is at least the log start offset.
     fn first_dirty(&self) -> Offset {
         let start = self.log_start_offset;
         match self.cleaned_up_to {
@@ -174,6 +186,7 @@ impl Log {
     ) -> Result<Offset, StorageError> {
         let active = self.segments.len() - 1;
         let mut bound = self.last_stable_offset(high_watermark).min(self.active().base_offset);
+
         let lag_ms = self.config.compaction.min_compaction_lag_ms;
         if lag_ms > 0 && first_dirty <= self.active().base_offset {
             for index in self.segment_of(first_dirty)..active {
@@ -187,6 +200,7 @@ impl Log {
                 }
             }
         }
+
         Ok(self.segments[self.segment_of(first_dirty.max(bound)).min(active)].base_offset)
     }
 
@@ -198,6 +212,7 @@ impl Log {
         if due <= 0 || first_dirty > self.active().base_offset {
             return Ok(0);
         }
+
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let mut overdue_ms = 0;
@@ -214,10 +229,12 @@ impl Log {
     fn indexed_aborts(&mut self) -> Result<AbortedTransactions, StorageError> {
         let active = self.segments.len() - 1;
         let mut indexes = BTreeMap::new();
+
         if self.segments[active].transactions.known().is_none() {
             // Load it now, because the active segment's file may grow while the round reads it.
             self.transaction_entries(active)?;
         }
+
         for index in 0..=active {
             let base_offset = self.segments[index].base_offset;
             let transactions = &self.segments[index].transactions;

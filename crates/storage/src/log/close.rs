@@ -22,13 +22,18 @@ impl Log {
         self.check_usable()?;
         self.restore_open_files();
         self.restore_transaction_indexes()?;
+
         if self.is_untouched() {
             return Ok(self.idle_ticket());
         }
+
         let last = self.segments.len() - 1;
         self.ensure_indexes(last)?;
         self.active_mut().index_max_timestamp();
+
+        // The snapshot at the log end offset marks the log as closed cleanly, so this sync comes first.
         self.sync_transaction_index()?;
+
         self.write_snapshot(self.log_end_offset);
         self.sync.mark_dir_changed();
         self.ticket(true)
@@ -43,6 +48,7 @@ impl Log {
         if segment.transactions.loaded().is_empty() {
             return Ok(());
         }
+
         let path = segment.path(&dir, FileKind::TransactionIndex);
         segment.transactions.spill(&*disk, &path)?;
         disk.open(&path, OpenMode::Existing)?.sync_data()?;

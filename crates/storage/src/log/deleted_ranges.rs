@@ -39,7 +39,7 @@ impl Log {
         }
         self.remove_snapshots_below(first_kept.next())?;
         if first_kept == self.log_end_offset {
-            // The close writes that snapshot again.
+            // Closing the log writes a snapshot at this offset again, which must not have the old state.
             self.producers.clear();
         }
 

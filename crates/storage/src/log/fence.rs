@@ -78,9 +78,12 @@ impl FencedDisk {
         vacate: impl FnOnce(&dyn Disk) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
         let mut is_fenced = self.is_fenced.write().unwrap_or_else(PoisonError::into_inner);
-        vacate(&*self.disk).inspect(|_| *is_fenced = true)
+        let result = vacate(&*self.disk)?;
+        *is_fenced = true;
+        Ok(result)
     }
 
+    /// Runs `run` unless the disk is fenced. `operation` and `path` describe it in the error.
     fn guarded<T>(
         &self,
         operation: Operation,

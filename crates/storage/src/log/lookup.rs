@@ -45,6 +45,7 @@ impl Log {
         if let Some(location) = self.find_recent(index, offset) {
             return Ok(Some(location));
         }
+
         match self.find_by_index(index, offset, access)? {
             Ok(location) => Ok(location),
             // The index points to a position without the expected batch, so it is corrupt.
@@ -55,10 +56,12 @@ impl Log {
         }
     }
 
+    /// Like [`Self::find_batch`], but only among the [recent batches](super::recent_batches).
     fn find_recent(&self, index: usize, offset: Offset) -> Option<BatchLocation> {
         if index + 1 != self.segments.len() || offset >= self.log_end_offset {
             return None;
         }
+
         let (batch, next) = self.recent.holder_of(offset)?;
         let end = next.map_or(self.active().size, |next| next.position);
         Some(BatchLocation {
@@ -86,10 +89,14 @@ impl Log {
                 found => return found,
             }
         }
+
+        // After too many misses, read without tracking them, and treat the whole segment as unverified.
         self.segments[index].invalidate_from(0);
         self.follow_index(index, offset, Access::Wait)
     }
 
+    /// Finds the batch for [`Self::find_batch`] with the offset index and the headers after its entry. The
+    /// inner error means that an index entry does not match the segment.
     fn follow_index(
         &mut self,
         index: usize,
@@ -100,11 +107,13 @@ impl Log {
         if size == 0 {
             return Ok(Ok(None));
         }
+
         self.ensure_indexes(index)?;
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let segment = &mut self.segments[index];
         let base_offset = segment.base_offset;
+
         let holds = |range: &&KeptRange| range.offsets.contains(&offset.max(base_offset));
         if let Some(range) = self.corrupt.of(base_offset).find(holds) {
             let position = range.start();
@@ -112,12 +121,15 @@ impl Log {
             let size = range.end() - position;
             return Ok(Ok(Some(BatchLocation { position, size, base_offset: start, expected: start })));
         }
-        // The search stays between the corrupt ranges around `offset`.
+
+        // The search stays between the corrupt ranges around `offset`. `position` is the next batch to read,
+        // and `expected` is the end offset of the batch before it.
         let before = self.corrupt.of(base_offset).rfind(|range| range.offsets.end <= offset.max(base_offset));
-        let (mut position, mut least) =
+        let (mut position, mut expected) =
             before.map_or((0, base_offset), |range| (range.end(), range.offsets.end));
         let after = self.corrupt.of(base_offset).find(|range| range.offsets.start > offset.max(base_offset));
         let intact_to = after.map_or(u32::MAX, KeptRange::start);
+
         let target = u32::try_from(offset.0.saturating_sub(base_offset.0).max(0)).unwrap_or(u32::MAX);
         let file = segment.file(&*disk, &dir)?;
         let offsets = &segment.indexes().expect("opened above").offsets;
@@ -128,6 +140,7 @@ impl Log {
             (&*disk, &*dir, base_offset),
             access,
         )?;
+
         let mut buffer = [0; LOOKUP_CHUNK_SIZE];
         let mut reader = HeaderReader::new(&file, size, access, &mut buffer);
         if let Some(next) = found.next.filter(|next| (position..intact_to).contains(&next.position)) {
@@ -139,6 +152,7 @@ impl Log {
                 return Ok(Ok(Some(locate(next.position, &header, offset))));
             }
         }
+
         let mut passed = None;
         if let Some(floor) = found.floor.filter(|floor| (position..intact_to).contains(&floor.position)) {
             let Some(header) = entry_header(&mut reader, floor, base_offset, size)? else {
@@ -149,20 +163,22 @@ impl Log {
             }
             passed = Some((floor.position, header));
             position = floor.position + header.size_bytes() as u32;
-            least = header.next_offset();
+            expected = header.next_offset();
         }
+
+        // Read the headers in order. `passed` is the last batch that ends before `offset`.
         while position < size {
             let header = reader.at(position)?;
-            let is_ordered = |header: &AnyHeader| header.base_offset().is_none_or(|base| base >= least);
+            let is_ordered = |header: &AnyHeader| header.base_offset().is_none_or(|base| base >= expected);
             let header = match header {
-                Ok(header) if is_ordered(&header) && header.last_offset() >= least => header,
+                Ok(header) if is_ordered(&header) && header.last_offset() >= expected => header,
                 other => {
                     let path = segment.path(&dir, FileKind::Log);
                     let reason = other.map_or_else(
                         |error| format!("no batch at position {position}: {error}"),
                         |header| {
                             format!(
-                                "offset {} at position {position}, expected at least {least}",
+                                "offset {} at position {position}, expected at least {expected}",
                                 header.last_offset()
                             )
                         },
@@ -170,17 +186,21 @@ impl Log {
                     return Err(StorageError::invalid_data(&path, reason).into());
                 }
             };
+
             if header.last_offset() >= offset {
                 let found = locate(position, &header, offset);
                 if found.base_offset > offset {
                     self.check_before_gap(&file, passed)?;
                 }
-                return Ok(Ok(Some(BatchLocation { expected: least, ..found })));
+                return Ok(Ok(Some(BatchLocation { expected, ..found })));
             }
+
             passed = Some((position, header));
-            least = header.next_offset();
+            expected = header.next_offset();
             position += header.size_bytes() as u32;
         }
+
+        // The segment has no batch from `offset` on. If its range includes `offset`, it ends with a gap.
         if offset < self.segment_end(index) {
             self.check_before_gap(&file, passed)?;
         }
@@ -194,9 +214,11 @@ impl Log {
         file: &Arc<dyn DiskFile>,
         passed: Option<(u32, AnyHeader)>,
     ) -> Result<(), StorageError> {
-        let Some((position, header)) = passed.filter(|_| !self.config.cleanup_policy.compact) else {
+        let Some((position, header)) = passed else { return Ok(()) };
+        if self.config.cleanup_policy.compact {
             return Ok(());
-        };
+        }
+
         let mut buffer = [0; LOOKUP_CHUNK_SIZE];
         let end = position + header.size_bytes() as u32;
         let mut reader = HeaderReader::new(file, end, Access::Wait, &mut buffer);
@@ -227,11 +249,13 @@ impl Log {
         if self.segments[index].indexes().is_some() {
             return Ok(());
         }
+
         let end = self.segment_end(index);
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let config = Arc::clone(&self.config);
         let is_usable = self.segments[index].open_indexes(&*disk, &dir, end, &config)?;
+
         if !is_usable || !self.is_time_index_valid(index)? {
             // Retention must not use the rejected timestamp if the rebuild is deferred.
             self.segments[index].close_indexes();
@@ -246,12 +270,14 @@ impl Log {
         let segment = &self.segments[index];
         let Some(last) = segment.indexes().and_then(|open| open.times.last()) else { return Ok(true) };
         let offset = segment.base_offset.plus(i64::from(last.relative_offset));
+
         let found = match self.find_by_index(index, offset, Access::Wait).map_err(ReadFault::into_storage) {
             // A corrupt batch lies between the index entry and the wanted batch. A rebuilt index skips it.
             Err(error) if error.is_corruption() => return Ok(false),
             found => found?,
         };
         let Ok(Some(location)) = found else { return Ok(false) };
+
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let segment = &mut self.segments[index];
@@ -270,6 +296,7 @@ impl Log {
         if self.segments[index].size > 0 {
             self.defer_if_nonblocking(DeferredWork::RebuildIndexes(self.segments[index].base_offset))?;
         }
+
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let index_interval_bytes = self.config.index_interval_bytes;
@@ -277,36 +304,41 @@ impl Log {
         self.sync.mark_dir_changed();
         self.segments.forget_max_timestamp(index);
         let end = self.segment_end(index);
+
         let segment = &mut self.segments[index];
         let file = segment.file(&*disk, &dir)?;
         if file.len()? < u64::from(segment.size) {
             return Err(StorageError::missing_bytes(file.path()));
         }
         tracing::info!(path = %file.path().display(), "rebuilding segment indexes");
+
         segment.reset_sparse_indexes();
         segment.invalidate_from(0);
         let base_offset = segment.base_offset;
         let size = segment.size;
+
         let mut buffer = vec![0; CHUNK_SIZE];
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
         let mut position = 0;
         let mut expected = base_offset;
         // A batch is indexed only after the next one has confirmed its offsets.
-        let mut last: Option<(u32, AnyHeader, Previous)> = None;
+        let mut last: Option<UnindexedBatch> = None;
         while position < size {
-            if let Some(end) = self.corrupt.end_of(base_offset, position) {
-                if let Some((position, header, _)) = last.take() {
-                    segment.index_batch(position, &header, index_interval_bytes);
+            if let Some((next_position, next_offset)) = self.corrupt.end_of(base_offset, position) {
+                if let Some(batch) = last.take() {
+                    segment.index_batch(batch.position, &batch.header, index_interval_bytes);
                 }
-                (position, expected) = end;
+                position = next_position;
+                expected = next_offset;
                 continue;
             }
-            let range = BatchBounds { base_offset, expected, end, epoch: None, checks_crc: false };
-            let fault = match check_batch(&mut reader, position, &range, &mut [])? {
+
+            let bounds = BatchBounds { base_offset, expected, end, epoch: None, checks_crc: false };
+            let fault = match check_batch(&mut reader, position, &bounds, &mut [])? {
                 Ok(header) => {
                     let previous = Previous::new(position, expected, None, header);
-                    if let Some((position, header, _)) = last.replace((position, header, previous)) {
-                        segment.index_batch(position, &header, index_interval_bytes);
+                    if let Some(batch) = last.replace(UnindexedBatch { position, header, previous }) {
+                        segment.index_batch(batch.position, &batch.header, index_interval_bytes);
                     }
                     expected = header.next_offset();
                     position += header.size_bytes() as u32;
@@ -314,26 +346,31 @@ impl Log {
                 }
                 Err(fault) => fault,
             };
+
             let mut before = last.take();
             let mut bad = BadBatch { position, expected, epoch_before: None, fault };
 
-            // A wrong length or last offset shows only at the next batch.
-            if let Some((start, header, previous)) = before
-                && let Err(fault) = check_crc(&mut reader, start, &header, &mut vec![0; CHUNK_SIZE])?
+            // A wrong length or last offset of a batch is noticed only at the next one. So the CRC of the
+            // previous batch decides which of the two is corrupt.
+            if let Some(batch) = before
+                && let Err(fault) =
+                    check_crc(&mut reader, batch.position, &batch.header, &mut vec![0; CHUNK_SIZE])?
             {
-                bad = previous.with_fault(fault);
+                bad = batch.previous.with_fault(fault);
                 before = None;
             }
-            let entry = before.as_ref().map(|(position, header, _)| (*position, *header));
-            let bad = locate_corruption(before.as_ref().map(|(.., previous)| previous), bad);
+
+            let bad = locate_corruption(before.as_ref().map(|batch| &batch.previous), bad);
             expected = bad.expected;
             if bad.has_valid_crc() {
                 // The previous batch was the corrupt one, so check the current one again.
                 continue;
             }
-            if let Some((position, header)) = entry {
-                segment.index_batch(position, &header, index_interval_bytes);
+            if let Some(batch) = before {
+                segment.index_batch(batch.position, &batch.header, index_interval_bytes);
             }
+
+            // Continue at the next valid batch.
             let search = Search {
                 file: &file,
                 segment: base_offset,
@@ -346,18 +383,30 @@ impl Log {
             position = next_valid.position;
             expected = next_valid.base_offset;
         }
-        if let Some((position, header, _)) = last {
-            segment.index_batch(position, &header, index_interval_bytes);
+
+        if let Some(batch) = last {
+            segment.index_batch(batch.position, &batch.header, index_interval_bytes);
         }
+
         segment.index_max_timestamp();
         segment.spill(&*disk, &dir)?;
         Ok(expected)
     }
 }
 
+/// A batch that a rebuild has read, and indexes once the next batch has confirmed its offsets.
+#[derive(Clone, Copy)]
+struct UnindexedBatch {
+    position: u32,
+    header: AnyHeader,
+    /// The same batch, in the form in which it can be blamed for a fault of the next one.
+    previous: Previous,
+}
+
 /// An index entry does not match the segment.
 struct BadIndex;
 
+/// Returns the location of the batch with `header` at `position`, which a lookup of `offset` has found.
 fn locate(position: u32, header: &AnyHeader, offset: Offset) -> BatchLocation {
     // The header of a compressed legacy message set has no first offset, but the set contains `offset`.
     let base_offset = header.base_offset().unwrap_or(offset);
@@ -375,6 +424,7 @@ fn entry_header(
     if entry.position >= size {
         return Ok(None);
     }
+
     let header = reader.at(entry.position)?.ok();
     let expected = base_offset.plus(i64::from(entry.relative_offset));
     Ok(header.filter(|header| header.last_offset() == expected))

@@ -33,18 +33,25 @@ impl Log {
         context: &OpenContext,
         end_min: Offset,
     ) -> Result<(Self, RecoveryReport), OpenError> {
-        // After a kill the checkpoints are seconds old, and may know of no record in the log.
+        // After a kill, the checkpoints are seconds old, and may cover none of the log's records. An empty
+        // log is then suspect, unless its segment has never been written.
         let may_be_empty = context.had_clean_shutdown || was_never_written(&*disk, dir, context)?;
         let (log, mut report) = Self::open_reading(disk, dir, config, context, Extent::of(context), true)?;
+
         let is_empty = log.log_end_offset <= context.log_start_offset || report.started_over;
         // If the journal had to restore synced records, the unsynced ones after them may be gone.
         let is_incomplete =
             report.lacks_newest_segments || report.corrupt_range_count > 0 || report.bytes_replayed > 0;
         // Whole batches may have been committed after the last checkpoint of the high watermark.
         let has_lost_batches = report.torn_tail.as_ref().is_some_and(|tail| !tail.is_incomplete_batch);
+
         if is_incomplete || has_lost_batches || log.log_end_offset < end_min || (is_empty && !may_be_empty) {
-            // On a full disk too, the caller must learn of the loss.
-            log.add_loss_marker().or_else(|error| error.is_transient().then_some(()).ok_or(error))?;
+            // The caller must learn of the loss even if a full disk prevents the marker.
+            if let Err(error) = log.add_loss_marker()
+                && !error.is_transient()
+            {
+                return Err(error);
+            }
             report.may_lack_records = true;
         }
         Ok((log, report))
@@ -70,7 +77,9 @@ pub(super) fn was_never_written(
     if disk.stat(&segment)?.is_none_or(|stat| stat.modified != NEVER_WRITTEN) {
         return Ok(false);
     }
-    // This file is written just after the segment. A restore preserves modification times, not change times.
+
+    // `partition.metadata` is written just after the segment is created. A segment that was restored from a
+    // backup keeps its modification time, but its change time is later than that of this write.
     let metadata = disk.stat(&dir.join(PARTITION_METADATA))?;
     let changed = disk.origin(&segment).map(|origin| Timestamp(origin.changed_ns / 1_000_000));
     Ok(changed.zip(metadata).is_some_and(|(changed, metadata)| changed <= metadata.modified))

@@ -13,6 +13,7 @@ use crate::error::StorageError;
 /// Work that a nonblocking log has refused to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DeferredWork {
+    /// The sync of the active segment after a truncation, which a roll needs.
     SyncTruncation,
     /// The offset index and the time index of the segment with this base offset.
     RebuildIndexes(Offset),
@@ -20,6 +21,7 @@ pub(super) enum DeferredWork {
     RebuildTransactions(Offset),
     /// Every transaction index whose file has disappeared.
     RestoreTransactionIndexes,
+    /// The last steps of a truncation, after they have failed once.
     CompleteTruncation,
     /// The producer snapshot at this offset.
     RebuildSnapshot(Offset),
@@ -68,7 +70,8 @@ impl Log {
             Some(DeferredWork::FindCorruptRanges(base_offset)) => self.check_segment(base_offset, now),
         };
 
-        // The work would fail again and again on a file that was removed or cut short.
+        // If the segment's file was removed or cut short, the work would fail again on every attempt. The
+        // segment is checked instead.
         match result.as_ref().err().and_then(shortened_segment) {
             Some(base_offset) => self.check_segment(base_offset, now),
             None => result,
@@ -77,7 +80,11 @@ impl Log {
 
     /// Records `work` and fails if the log is nonblocking. Call it before the work changes anything.
     pub(super) fn defer_if_nonblocking(&mut self, work: DeferredWork) -> Result<(), StorageError> {
-        self.check_blocking().inspect_err(|_| self.deferred = Some(work))
+        let result = self.check_blocking();
+        if result.is_err() {
+            self.deferred = Some(work);
+        }
+        result
     }
 
     /// Fails if the log is nonblocking.

@@ -111,6 +111,7 @@ impl ColdRead {
     }
 }
 
+/// Reads `size` bytes at `position` and discards them, so that they are in the page cache.
 fn warm(file: &dyn DiskFile, position: u64, size: usize) -> Result<(), StorageError> {
     let mut buffer = vec![0; size.min(READ_AT_ONCE)];
     let mut done = 0;
@@ -168,7 +169,7 @@ pub enum ReadError {
 /// An aborted transaction whose records a reader must skip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// The producer.
+    /// The producer that has written the transaction.
     pub producer_id: ProducerId,
     /// First offset of the transaction in this partition.
     pub first_offset: Offset,
@@ -187,6 +188,9 @@ impl Log {
 
     fn read_region(&mut self, request: &ReadRequest) -> Result<Option<Region>, ReadError> {
         self.check_in_range(request.offset)?;
+
+        // Try the page cache first, even though this read may block. A miss shows that the data is loaded
+        // from the disk again, and must then be verified again.
         let region = match self.find_region(request, Access::Cached) {
             Err(ReadFault::Cold(cold)) => {
                 self.invalidate_cold(&cold);
@@ -194,6 +198,7 @@ impl Log {
             }
             region => region.map_err(ReadFault::into_storage)?,
         };
+
         match region {
             Some(region) if !self.was_just_written(&region) && !self.is_verified(&region) => {
                 let region = self.verify_now(region)?;
@@ -210,6 +215,7 @@ impl Log {
         self.read_cached_region(request).inspect_err(|error| self.on_read_error(error))
     }
 
+    /// Schedules a check of the segment in which a read has found corruption.
     #[cold]
     fn on_read_error(&mut self, error: &ReadError) {
         if let ReadError::Storage(error) = error
@@ -226,9 +232,11 @@ impl Log {
         match self.find_region(request, Access::Cached) {
             Ok(Some(region)) if self.was_just_written(&region) => Ok(CachedRead::Region(self.unpin(region)?)),
             Ok(Some(region)) => {
+                // Data that has left the page cache is loaded from the disk again, so its verification ends.
                 if !region.is_cached()? {
                     self.invalidate_region(&region);
                 }
+
                 let region = if self.is_verified(&region) {
                     region
                 } else if self.can_verify_inline(&region)? {
@@ -259,6 +267,7 @@ impl Log {
         to: Offset,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
         self.check_decided(from..to)?;
+
         let mut found = Vec::new();
         let mut next = self.segment_of(from);
         while let Some(index) = self.segments.next_with_aborts(next) {
@@ -287,11 +296,13 @@ impl Log {
         let segment = &mut self.segments[index];
         let base_offset = segment.base_offset;
         let path = segment.path(&dir, FileKind::TransactionIndex);
+
         let loaded = segment.transactions.load(&*disk, &path, base_offset)?;
         // The file exists only if it had an entry, so an empty one is corrupt.
         if loaded.is_ok_and(|entries| !entries.is_empty()) {
             return Ok(self.segments[index].transactions.loaded());
         }
+
         // If the rebuild fails or is deferred, the next reader must not take the index for an empty one.
         segment.transactions.release();
         self.rebuild_transactions(index)?;
@@ -304,10 +315,12 @@ impl Log {
         if !self.disk.files().is_scarce() || region.first_batch_is_partial {
             return Ok(region);
         }
+
         let copy = CopiedRange::read(&*region.file, region.position, region.size as usize)?;
         Ok(Region { file: Arc::new(copy), ..region })
     }
 
+    /// Fails with [`ReadError::OffsetOutOfRange`] unless `offset` is in the local log, or is its end.
     fn check_in_range(&self, offset: Offset) -> Result<(), ReadError> {
         let log_start_offset = self.local_log_start_offset();
         let log_end_offset = self.log_end_offset;
@@ -323,11 +336,14 @@ impl Log {
         region.segment_base_offset == self.active().base_offset && self.recent.first_from(position).is_some()
     }
 
+    /// Returns the region for `request`, without verifying its batches. A region lies in one segment, and
+    /// ends before the next corrupt range.
     fn find_region(&mut self, request: &ReadRequest, access: Access) -> Result<Option<Region>, ReadFault> {
         let upper_bound = request.upper_bound.min(self.log_end_offset);
         if request.offset >= upper_bound {
             return Ok(None);
         }
+
         self.check_readable(request.offset)?;
         let mut index = self.segment_of(request.offset);
         let first = loop {
@@ -340,31 +356,39 @@ impl Log {
                 return Ok(None);
             }
         };
+
+        // The region may extend to the byte position `limit`: the start of the next corrupt range, or else
+        // that of the batch at the upper bound.
         let corrupt =
-            self.corrupt.of(self.segments[index].base_offset).find(|it| it.start() >= first.position);
+            self.corrupt.of(self.segments[index].base_offset).find(|range| range.start() >= first.position);
         let (upper_bound, limit) = match corrupt.map(|range| (range.offsets.start, range.start())) {
             Some((offset, position)) if offset < upper_bound => {
-                // The range may be the first thing after a gap.
+                // If the offset lies in a gap that the corrupt range directly follows, the read reaches the
+                // range although the requested offset is readable.
                 self.check_readable(if position == first.position { offset } else { request.offset })?;
                 (offset, position)
             }
             _ => (upper_bound, self.bound_position(index, upper_bound, first, access)?),
         };
+
         if limit <= first.position {
             return Ok(None);
         }
+
         let wanted =
             if request.min_one_batch { request.max_bytes.max(first.size) } else { request.max_bytes };
         let size = wanted.min(limit - first.position);
         if size == 0 {
             return Ok(None);
         }
+
         let end = first.position + size;
         let end_offset = if end == limit {
             upper_bound.min(self.segment_end(index))
         } else {
             self.end_offset_at(index, end, upper_bound, access)?
         };
+
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let segment = &mut self.segments[index];
@@ -392,15 +416,19 @@ impl Log {
         if bound >= self.segment_end(index) {
             return Ok(self.segments[index].size);
         }
+
         let segment = self.segments[index].base_offset;
-        if let Some((offset, of_segment, position)) = self.bound
-            && (offset, of_segment) == (bound, segment)
+        if let Some((cached_bound, cached_segment, position)) = self.bound
+            && cached_bound == bound
+            && cached_segment == segment
         {
             return Ok(position);
         }
+
         if bound <= first.base_offset {
             return Ok(first.position);
         }
+
         let found = self.find_batch(index, bound, access)?;
         let position = found.map_or(self.segments[index].size, |location| location.position);
         self.bound = Some((bound, segment, position));
@@ -417,14 +445,17 @@ impl Log {
         access: Access,
     ) -> Result<Offset, ReadFault> {
         let highest = upper_bound.min(self.segment_end(index));
+
         if index + 1 == self.segments.len()
             && let Some(batch) = self.recent.first_from(end)
         {
             return Ok(batch.base_offset.min(highest));
         }
+
         if self.segments.next_with_aborts(index).is_none() {
             return Ok(highest);
         }
+
         let indexed = self.indexed_offset_from(index, end, access)?;
         Ok(indexed.map_or(highest, |offset| offset.min(highest)))
     }

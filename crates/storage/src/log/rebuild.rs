@@ -28,6 +28,7 @@ impl Log {
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let entries = if self.segments[index].size > 0 { self.scan_aborts(index)? } else { Vec::new() };
+
         self.sync.mark_dir_changed();
         self.segments.mark_aborts(index);
         let segment = &mut self.segments[index];
@@ -35,6 +36,7 @@ impl Log {
         segment.transactions.reset(&*disk, &path)?;
         segment.transactions.replace(entries);
         segment.transactions.spill(&*disk, &path)?;
+
         if segment.transactions.has_file() {
             // Sync here, because flushes skip segments that are already synced.
             disk.open(&path, OpenMode::Existing)?.sync_data()?;
@@ -48,17 +50,21 @@ impl Log {
         let end = self.segment_end(index);
         self.defer_if_nonblocking(DeferredWork::RebuildTransactions(base_offset))?;
         tracing::info!(dir = %self.dir.display(), %base_offset, "rebuilding transaction index");
+
         // Set the current producer state aside, and load the state as of the segment's base offset.
         let current = std::mem::take(&mut self.producers);
         let mut entries = Vec::new();
-        let walked = self.load_producers(base_offset).and_then(|()| {
+        let scanned = self.load_producers(base_offset).and_then(|()| {
             self.scan_headers(base_offset, end, |log, position, header, file| {
-                entries.extend(log.replay_header(position, header, file)?);
+                if let Some(entry) = log.replay_header(position, header, file)? {
+                    entries.push(entry);
+                }
                 Ok(())
             })
         });
         self.producers = current;
-        walked.map(|()| entries)
+
+        scanned.map(|()| entries)
     }
 
     /// Checks that the next few transaction indexes still have their files, and if one does not, rebuilds all
@@ -74,6 +80,7 @@ impl Log {
             }
             next = self.segments.next_with_aborts(index + 1);
         }
+
         self.transaction_check_from = next.map_or(Offset::ZERO, |index| self.segments[index].base_offset);
         Ok(())
     }
@@ -106,6 +113,8 @@ impl Log {
     pub(super) fn load_producers(&mut self, end: Offset) -> Result<(), StorageError> {
         self.producers.clear();
         let mut from = self.segments[0].base_offset;
+
+        // Begin with the newest valid snapshot at or below `end`, and replay the batches after it.
         while let Some(offset) = self.snapshots.range(..=end).next_back().copied() {
             let path = FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir);
             let bytes = read_file(&*self.disk, &path, snapshot::SNAPSHOT_SIZE_MAX)?.unwrap_or_default();
@@ -122,6 +131,7 @@ impl Log {
                 }
             }
         }
+
         self.scan_headers(from, end, |log, position, header, file| {
             log.replay_header(position, header, file).map(|_| ())
         })
@@ -139,7 +149,8 @@ impl Log {
     }
 
     /// Returns the offset and the entries of the oldest snapshot, if the segment at `index` of a tiered log
-    /// was lost with all snapshots up to it. Only a later one then knows the producers of the remote records.
+    /// was lost with all snapshots up to it. The producers of the remote records cannot be rebuilt from local
+    /// batches, so only a later snapshot still has them.
     pub(super) fn read_fallback_snapshot(
         &self,
         index: usize,
@@ -179,15 +190,18 @@ impl Log {
         if start >= first || self.epoch_of_batch(start)?.is_none() {
             return Ok(());
         }
+
         let known = std::mem::take(&mut self.epochs);
         self.scan_headers(start, first, |log, _, header, _| {
             log.track_epoch(header);
             Ok(())
         })?;
+
         // A partly deleted batch starts before the first known epoch.
         if let Some(spanning) = self.epoch_of_batch(first)? {
             self.epochs.assign(spanning.epoch, spanning.start_offset);
         }
+
         for entry in known.entries() {
             self.epochs.assign(entry.epoch, entry.start_offset);
         }
@@ -204,6 +218,7 @@ impl Log {
             found => found?,
         };
         let Some(location) = found.filter(|location| location.base_offset <= offset) else { return Ok(None) };
+
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let segment = &mut self.segments[index];
@@ -212,6 +227,7 @@ impl Log {
         let mut buffer = [0; 64];
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
         let header = reader.at(location.position).map_err(ReadFault::into_storage)?;
+
         let epoch = header.ok().map(|header| epoch_of(&header)).filter(|epoch| *epoch >= LeaderEpoch(0));
         Ok(epoch.map(|epoch| EpochEntry { epoch, start_offset: location.base_offset }))
     }
@@ -227,6 +243,7 @@ impl Log {
         if from >= end {
             return Ok(());
         }
+
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let mut buffer = vec![0; CHUNK_SIZE];
@@ -240,6 +257,7 @@ impl Log {
             if size == 0 {
                 continue;
             }
+
             segment.invalidate_from(0);
             let file = segment.file(&*disk, &dir)?;
             let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
@@ -255,6 +273,7 @@ impl Log {
                     position = to;
                     continue;
                 }
+
                 let Ok(header) = reader.at(position).map_err(ReadFault::into_storage)? else { break };
                 if header.last_offset() >= end {
                     break;
@@ -289,10 +308,12 @@ impl Log {
             }
             return Ok(None);
         }
+
         let marker = read_marker(file, position, header)?;
         let admitted =
             self.producers.admit(header, marker, SequenceValidation::Skip).ok().and_then(Result::ok);
         self.producers.commit();
+
         let aborted = admitted.flatten().and_then(|change| self.producers.apply(change));
         Ok(aborted.map(|(done, last_stable_offset)| done.entry(last_stable_offset)))
     }
@@ -302,6 +323,7 @@ impl Log {
     pub(super) fn track_epoch(&mut self, header: &AnyHeader) {
         let AnyHeader::Current(header) = header else { return };
         self.epochs.reconcile(header.leader_epoch, header.base_offset);
+
         let latest = self.epochs.latest().map_or(LeaderEpoch::UNKNOWN, |latest| latest.epoch);
         if header.leader_epoch > latest {
             self.epochs.assign(header.leader_epoch, header.base_offset);

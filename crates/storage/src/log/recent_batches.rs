@@ -49,6 +49,7 @@ impl RecentBatches {
         if self.batches.front()?.position > position {
             return None;
         }
+
         let at = self.batches.partition_point(|batch| batch.position < position);
         self.batches.get(at).copied()
     }

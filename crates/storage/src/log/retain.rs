@@ -61,6 +61,7 @@ impl Unlink {
     /// Removes the paths. May block on disk I/O.
     pub fn run(mut self, disk: &dyn Disk) -> Result<(), StorageError> {
         self.rename_future_dir(disk)?;
+
         for file in &self.files {
             disk.remove_file(file)?;
         }
@@ -145,30 +146,40 @@ impl Log {
         let rules = Rules {
             log_start_offset: self.log_start_offset,
             high_watermark,
-            retention_ms: tiering.map_or(self.config.retention_ms, |it| it.local_retention_ms),
-            retention_bytes: tiering.map_or(self.config.retention_bytes, |it| it.local_retention_bytes),
+            retention_ms: tiering.map_or(self.config.retention_ms, |tiering| tiering.local_retention_ms),
+            retention_bytes: tiering
+                .map_or(self.config.retention_bytes, |tiering| tiering.local_retention_bytes),
             deletes_by_age_and_size: self.config.cleanup_policy.delete || tiering.is_some(),
             now: now.trusted(),
         };
         let mut reasons = self.select_expired(&rules, tiering.map(|_| copied_end), count_max)?;
+
         let mut awaited_copy_end = None;
+
+        // An expired segment of a tiered log is deleted only if it has a remote copy, and only up to a
+        // producer snapshot. An expired active segment is rolled, so that it can be copied.
         if tiering.is_some() {
             awaited_copy_end = self.awaited_copy_end(reasons.len(), copied_end);
             let is_active_expired = reasons.len() == self.segments.len();
-            reasons
-                .truncate((0..reasons.len()).take_while(|it| self.is_replaceable(*it, copied_end)).count());
+            let replaceable_count =
+                (0..reasons.len()).take_while(|index| self.is_replaceable(*index, copied_end)).count();
+            reasons.truncate(replaceable_count);
             reasons.truncate(self.count_before_snapshot(reasons.len())?);
             if is_active_expired && reasons.len() + 1 == self.segments.len() {
                 self.roll(now.unchecked())?;
             }
         }
+
         let mut dropped = Vec::with_capacity(reasons.len());
         if reasons.is_empty() {
             return Ok(Retained { dropped, unlink: Unlink::default(), awaited_copy_end });
         }
+
+        // A log always has a segment, so a new one is started before the last is deleted.
         if reasons.len() == self.segments.len() {
             self.roll_at(self.log_end_offset, now.unchecked())?;
         }
+
         let mut unlink = Unlink::default();
         for reason in reasons {
             let base_offset = self.segments[0].base_offset;
@@ -182,8 +193,9 @@ impl Log {
                 "a deleted segment has expired, or has a remote copy"
             );
 
-            // The transaction would stay open without a trace. The repair deletes this segment instead,
-            // together with the state that lacks its marker.
+            // A corrupt range of this segment may hide the marker of a transaction, which would stay open
+            // forever if the segment were deleted here. The repair deletes the segment instead, together with
+            // the producer state that lacks the marker (see `deleted_ranges`).
             if self.corrupt.of(base_offset).any(KeptRange::may_hide_outcome) {
                 break;
             }
@@ -198,25 +210,32 @@ impl Log {
         if self.log_start_offset == self.log_end_offset { self.roll(now) } else { Ok(()) }
     }
 
-    /// Deletes the records of the oldest segment if `retention.bytes` is below a hundredth of the log, which
-    /// is an order to empty it. Retention would wait until later segments have that size. Returns `false` if
-    /// it must be tried again, because the segment is not committed yet.
+    /// Deletes the records of the oldest segment if `retention.bytes` is below a hundredth of the log's size.
+    /// Such a value means that the operator wants to empty the log, but retention would keep the segment
+    /// until the later ones have that size.
+    ///
+    /// Returns `false` if it must be called again, because the segment is not committed yet.
     pub fn enforce_retention_bytes(&mut self, high_watermark: Offset) -> bool {
-        let limit =
-            self.config.retention_bytes.filter(|_| self.config.cleanup_policy.delete && !self.is_tiered());
-        if limit.is_none_or(|limit| self.size() / 100 <= limit) {
+        if !self.config.cleanup_policy.delete || self.is_tiered() {
             return true;
         }
-        let end = self.segment_end(0);
-        if end <= high_watermark {
-            self.delete_records_before(end);
+        if self.config.retention_bytes.is_none_or(|limit| self.size() / 100 <= limit) {
+            return true;
         }
-        end <= high_watermark
+
+        let end = self.segment_end(0);
+        if end > high_watermark {
+            return false;
+        }
+
+        self.delete_records_before(end);
+        true
     }
 
-    /// Returns `true` if a tiered log does not need the local segment at `index`. Its flush has made the
-    /// leader epochs and the next producer snapshot durable, which could not be rebuilt without it. That
-    /// snapshot may be wrong until an unreplayed range has been repaired.
+    /// Returns `true` if a tiered log does not need the local segment at `index`. The segment must be copied
+    /// or deleted, and also synced: its flush makes the leader epochs and the next producer snapshot durable,
+    /// which could not be rebuilt without the segment. No unreplayed range may precede its end, because that
+    /// snapshot may be wrong until the range has been repaired.
     fn is_replaceable(&self, index: usize, copied_end: Offset) -> bool {
         let is_closed = index + 1 < self.segments.len();
         is_closed
@@ -244,6 +263,7 @@ impl Log {
             let start = self.segments[*count].base_offset;
             start <= self.log_start_offset || self.snapshots.contains(&start)
         };
+
         match (1..=count).rfind(is_covered) {
             None if count > 0 => self.rebuild_snapshot(self.segments[count].base_offset).map(|()| count),
             covered => Ok(covered.unwrap_or(0)),
@@ -267,12 +287,14 @@ impl Log {
                 size: self.segments[index].size,
                 later_size: self.segments.size_of(index + 1..count),
             };
+
             let time = || match self.retention_timestamp(index)? {
-                // The record would keep its segment and all later ones on the disk, although they have
-                // remote copies. Source: KAFKA-20609.
+                // A record with a timestamp in the future would keep its segment and all later ones on the
+                // disk, although they have remote copies. Source: KAFKA-20609.
                 largest if Some(largest) > rules.now && copied_end.is_some() => self.modified_at(index),
                 largest => Ok(largest),
             };
+
             let Some(reason) = rules.reason(&candidate, time)? else { break };
             reasons.push(reason);
             if copied_end.is_some_and(|copied_end| !self.is_replaceable(index, copied_end)) {
@@ -319,6 +341,7 @@ impl Log {
         let segment = self.segments.remove(index);
         self.index_block = None;
         self.bound = None;
+
         for kind in FileKind::OF_SEGMENT {
             self.mark_deleted(segment.base_offset, kind, unlink)?;
         }
@@ -326,6 +349,7 @@ impl Log {
         self.drop_snapshot(segment.base_offset, unlink)
     }
 
+    /// Removes the producer snapshot at `offset` from the log, if there is one, and renames its file.
     pub(super) fn drop_snapshot(&mut self, offset: Offset, unlink: &mut Unlink) -> Result<(), StorageError> {
         if self.snapshots.remove(&offset) {
             self.mark_deleted(offset, FileKind::ProducerSnapshot, unlink)?;
@@ -333,6 +357,7 @@ impl Log {
         Ok(())
     }
 
+    /// Renames a file of the segment at `offset` to its `.deleted` name, and adds it to `unlink`.
     fn mark_deleted(
         &mut self,
         offset: Offset,

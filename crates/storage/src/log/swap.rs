@@ -84,8 +84,11 @@ impl Log {
     fn ready_group_index(&self, cleaning: &Cleaning) -> Result<Option<usize>, SwapError> {
         let plan = cleaning.plan();
         let Some(ready) = cleaning.ready() else { return Ok(None) };
+
         let sources = &plan.sources[ready.sources.clone()];
         let first = self.segment_of(ready.segment.base_offset);
+
+        // A source must not be the active segment, so at least one segment follows the group.
         let is_same = plan.generation == self.sync.generation()
             && !self.has_failed
             && first + sources.len() < self.segments.len()
@@ -96,6 +99,7 @@ impl Log {
         if is_same { Ok(Some(first)) } else { Err(SwapError::Stale) }
     }
 
+    /// Performs the renames of a swap for the group that begins with the segment at index `first`.
     fn replace(&mut self, first: usize, ready: ReadyGroup) -> Result<Unlink, StorageError> {
         let ReadyGroup { sources, mut segment } = ready;
         self.mark_swap(self.segments[first + sources.len()].base_offset)?;
@@ -111,16 +115,21 @@ impl Log {
         for kind in segment.file_kinds() {
             disk.rename(&cleaned(segment.base_offset, kind).in_dir(&dir), &swap(kind).in_dir(&dir))?;
         }
+
         let mut unlink = Unlink::default();
         // Keep the producer snapshot at the group's base offset, which now belongs to the new segment.
         let snapshot = self.snapshots.take(&segment.base_offset);
         for _ in sources {
             self.drop_segment(first, &mut unlink)?;
         }
-        self.snapshots.extend(snapshot);
+        if let Some(offset) = snapshot {
+            self.snapshots.insert(offset);
+        }
+
         for kind in segment.file_kinds() {
             disk.rename(&swap(kind).in_dir(&dir), &segment.path(&dir, kind))?;
         }
+
         segment.roll_jitter_ms = self.draw_jitter_ms();
         self.segments.insert(first, segment);
         self.seal(first);

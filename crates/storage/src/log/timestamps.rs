@@ -43,7 +43,7 @@ const MANY_UNREAD: usize = 64;
 pub struct TimestampedOffset {
     /// The record's timestamp.
     pub timestamp: Timestamp,
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
     /// Leader epoch of its batch, or `None` if the batch has none.
     pub leader_epoch: Option<LeaderEpoch>,
@@ -66,10 +66,18 @@ pub struct TimestampLookup {
     lookups: Arc<MaxTimestampCache>,
 }
 
-/// Largest timestamps that lookups have read, with the base offset and size of each segment. The log moves
-/// them into its segments, so that later lookups need not read them again.
+/// Largest timestamps that lookups have read. The log moves them into its segments, so that later lookups
+/// need not read them again.
 #[derive(Debug, Default)]
-pub(super) struct MaxTimestampCache(Mutex<Vec<(Offset, u32, MaxTimestamp)>>);
+pub(super) struct MaxTimestampCache(Mutex<Vec<CachedMaxTimestamp>>);
+
+/// The largest timestamp of the segment that had this base offset and size when a lookup read it.
+#[derive(Debug)]
+struct CachedMaxTimestamp {
+    base_offset: Offset,
+    size: u32,
+    max: MaxTimestamp,
+}
 
 /// A snapshot of a segment's state when the lookup was created.
 #[derive(Debug)]
@@ -101,11 +109,14 @@ impl Log {
     pub fn read_timestamps_ahead(&mut self) -> Option<TimestampLookup> {
         self.apply_cached_timestamps();
         let unread = self.segments.iter().filter(|segment| segment.known_max_timestamp().is_none()).count();
-        (unread >= MANY_UNREAD).then(|| self.timestamp_lookup(None))
+        if unread >= MANY_UNREAD { Some(self.timestamp_lookup(None)) } else { None }
     }
 
+    /// Creates a lookup of `target`, or of the largest timestamp if that is `None`. It gets a view of each
+    /// segment that may hold the result.
     fn timestamp_lookup(&mut self, target: Option<Timestamp>) -> TimestampLookup {
         self.apply_cached_timestamps();
+
         let view = |segment: &Segment| SegmentView {
             base_offset: segment.base_offset,
             size: segment.size,
@@ -113,6 +124,7 @@ impl Log {
             offsets_tail: segment.indexes().map_or_else(Vec::new, |open| open.offsets.tail().to_vec()),
             times_tail: segment.indexes().map_or_else(Vec::new, |open| open.times.tail().to_vec()),
         };
+
         let mut segments = Vec::new();
         let candidates = self.candidates_for(target).map(|index| &self.segments[index]);
         for segment in candidates.filter(|segment| segment.size > 0) {
@@ -122,12 +134,14 @@ impl Log {
             };
             if max.timestamp >= target {
                 segments.push(view(segment));
-                // That record is not deleted, so later segments are not needed.
+                // The record with the segment's largest timestamp matches and is not deleted, so the result
+                // is in this segment at the latest.
                 if max.offset >= self.log_start_offset {
                     break;
                 }
             }
         }
+
         let holes = self.corrupt.ranges.iter().filter(|range| range.is_hole);
         TimestampLookup {
             disk: Arc::clone(&self.disk),
@@ -162,11 +176,11 @@ impl Log {
     /// Stores the largest timestamps that earlier lookups have read.
     fn apply_cached_timestamps(&mut self) {
         let cached = std::mem::take(&mut *self.lookups.0.lock().unwrap_or_else(PoisonError::into_inner));
-        for (base_offset, size, max) in cached {
+        for CachedMaxTimestamp { base_offset, size, max } in cached {
             let index = self.segment_of(base_offset);
             let segment = &mut self.segments[index];
             // Skip segments that truncation or compaction has changed since.
-            if (segment.base_offset, segment.size) == (base_offset, size) {
+            if segment.base_offset == base_offset && segment.size == size {
                 segment.cached_max_timestamp = Some(max);
             }
         }
@@ -174,7 +188,7 @@ impl Log {
 }
 
 impl TimestampLookup {
-    /// The log's directory.
+    /// Returns the directory of the log that the lookup reads.
     #[must_use]
     pub fn dir(&self) -> &std::path::Path {
         &self.dir
@@ -196,12 +210,14 @@ impl TimestampLookup {
         Ok(found)
     }
 
+    /// Returns the first record that is not deleted and has a timestamp of at least `target`.
     fn find_first(&self, target: Timestamp) -> Result<Option<TimestampedOffset>, StorageError> {
         for segment in &self.segments {
             let max = self.max_timestamp(segment)?;
             if max.is_some_and(|max| max.timestamp < target) {
                 continue;
             }
+
             let Some(file) = self.open(segment, FileKind::Log)? else { continue };
             let from = self.time_floor(segment, target)?.unwrap_or(segment.base_offset);
             let position = self.position_of(segment, &file, from.max(self.log_start_offset))?;
@@ -212,6 +228,7 @@ impl TimestampLookup {
         Ok(None)
     }
 
+    /// Returns the first record that has the largest timestamp among those that are not deleted.
     fn find_largest(&self) -> Result<Option<TimestampedOffset>, StorageError> {
         let mut largest: Option<(MaxTimestamp, &SegmentView)> = None;
         for (index, segment) in self.segments.iter().enumerate() {
@@ -228,6 +245,7 @@ impl TimestampLookup {
                 largest = Some((max, segment));
             }
         }
+
         let Some((max, segment)) = largest.filter(|(max, _)| max.timestamp > Timestamp::NONE) else {
             return Ok(None);
         };
@@ -246,6 +264,7 @@ impl TimestampLookup {
         let Some(file) = self.open(segment, FileKind::Log)? else { return Ok(None) };
         let of_segment = self.max_timestamp(segment)?;
         let mut position = self.position_of(segment, &file, self.log_start_offset)?;
+
         let mut buffer = vec![0; CHUNK_SIZE];
         let mut reader = HeaderReader::new(&file, segment.size, Access::Wait, &mut buffer);
         let mut largest: Option<MaxTimestamp> = None;
@@ -255,7 +274,7 @@ impl TimestampLookup {
             if offset >= self.log_start_offset {
                 let timestamp = Cell::new(header.max_timestamp());
                 if largest.is_none() {
-                    // Only the first batch can be partly deleted.
+                    // Only the first batch can be partly deleted, so its records are read one by one.
                     timestamp.set(Timestamp::NONE);
                     first_record(
                         &self.dir,
@@ -324,6 +343,7 @@ impl TimestampLookup {
         let is_at_or_below = |entry: &OffsetEntry| i64::from(entry.relative_offset) <= target;
         let floor = self.floor(segment, FileKind::OffsetIndex, &segment.offsets_tail, is_at_or_below)?;
         let Some(entry) = floor.filter(|entry| entry.position < segment.size) else { return Ok(0) };
+
         // Verify the entry, and scan from the start if the index is corrupt.
         let mut head = [0; 64];
         let read = file.read_at(&mut head, u64::from(entry.position))?;
@@ -339,10 +359,13 @@ impl TimestampLookup {
         Ok(floor.map(|entry| segment.base_offset.plus(i64::from(entry.relative_offset))))
     }
 
+    /// Returns the largest timestamp of a segment, from the view or else from the last entry of its time
+    /// index. Returns `None` if that entry is missing or does not match its batch.
     fn max_timestamp(&self, segment: &SegmentView) -> Result<Option<MaxTimestamp>, StorageError> {
         if segment.max_timestamp.is_some() {
             return Ok(segment.max_timestamp);
         }
+
         let last = self.floor(segment, FileKind::TimeIndex, &segment.times_tail, |_: &TimeEntry| true)?;
         let max = last.map(|last| MaxTimestamp {
             timestamp: last.timestamp,
@@ -353,8 +376,9 @@ impl TimestampLookup {
         if !self.has_timestamp(segment, max)? {
             return Ok(None);
         }
+
         let mut cached = self.lookups.0.lock().unwrap_or_else(PoisonError::into_inner);
-        cached.push((segment.base_offset, segment.size, max));
+        cached.push(CachedMaxTimestamp { base_offset: segment.base_offset, size: segment.size, max });
         Ok(Some(max))
     }
 
@@ -385,12 +409,14 @@ impl TimestampLookup {
         if let Some(at) = tail.partition_point(&is_at_or_below).checked_sub(1) {
             return Ok(Some(tail[at]));
         }
+
         let Some(file) = self.open(segment, kind)? else { return Ok(None) };
         let mut bytes = [0; 16];
         let mut entry = |index: u64| {
             read_exact_at(&*file, &mut bytes[..E::SIZE], index * E::SIZE as u64)?;
             Ok::<_, StorageError>(E::decode(&bytes[..E::SIZE]))
         };
+
         let count = file.len()? / E::SIZE as u64;
         let Some(last) = count.checked_sub(1) else { return Ok(None) };
         // Check the last entry first, because most segments are skipped entirely.
@@ -398,6 +424,8 @@ impl TimestampLookup {
         if is_at_or_below(&newest) {
             return Ok(Some(newest));
         }
+
+        // Search for the first entry that fails the predicate. The floor is the one before it.
         let mut low = 0;
         let mut high = last;
         while low < high {
@@ -440,6 +468,7 @@ pub(crate) fn first_record(
             found = Some((timestamp, offset));
         }
     };
+
     let mut scan = |size_max: usize| match header {
         AnyHeader::Current(header) => {
             let batch = BatchView::first_of(bytes).map_err(|_| None)?;
@@ -451,10 +480,15 @@ pub(crate) fn first_record(
         AnyHeader::Legacy(_) => {
             let message = LegacyView::first_of(bytes).map_err(|_| None)?;
             let records = message.records(size_max.min(LEGACY_DECOMPRESSED_SIZE_MAX)).map_err(|_| None)?;
-            records.iter().for_each(|record| visit(record.timestamp, record.offset));
+            for record in records.iter() {
+                visit(record.timestamp, record.offset);
+            }
             Ok(())
         }
     };
+
+    // A batch that fails within the small limit is scanned again with the large one, but only by one thread
+    // at a time.
     if scan(SMALL_BATCH_SIZE_MAX).is_err() {
         let _exclusive = LARGE_BATCH.lock().unwrap_or_else(PoisonError::into_inner);
         if let Err(Some(RecordError::Compression(error @ CompressionError::Unsupported { .. }))) =
