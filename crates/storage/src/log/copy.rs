@@ -39,6 +39,7 @@ impl Log {
             // Legacy records have no epoch.
             return self.log_end_offset.min(other.log_end_offset);
         }
+
         let shared = ours.iter().rev().find_map(|entry| {
             let theirs = other.end_offset_for_epoch(entry.epoch).filter(|end| end.epoch == entry.epoch)?;
             let own = self.end_offset_for_epoch(entry.epoch)?;
@@ -64,10 +65,12 @@ impl Log {
         let end = self.log_end_offset;
         let original_end = original.log_end_offset;
         assert!(end <= original_end, "the copy ends at {end}, its original at {original_end}");
+
         if end < original_end {
             self.hole_from.get_or_insert(end);
             self.log_end_offset = original_end;
         }
+
         self.producers = original.producers.clone();
         self.epochs = original.epochs.clone();
         self.cleaned_up_to = original.cleaned_up_to;
@@ -76,6 +79,7 @@ impl Log {
             self.set_absent_from(original.deleted_end());
         }
 
+        // A roll writes the producer snapshot, but an empty segment is not rolled.
         if self.active().size == 0 {
             self.write_snapshot(self.log_end_offset);
         }

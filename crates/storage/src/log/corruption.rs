@@ -61,10 +61,12 @@ pub struct KeptRange {
 }
 
 impl KeptRange {
+    /// Returns the byte position in the segment at which the range starts.
     pub(super) const fn start(&self) -> u32 {
         self.bytes.from as u32
     }
 
+    /// Returns the byte position in the segment at which the range ends (exclusive).
     pub(super) const fn end(&self) -> u32 {
         self.bytes.to as u32
     }
@@ -77,12 +79,13 @@ impl KeptRange {
 /// The corrupt ranges of one log.
 #[derive(Debug, Default)]
 pub(super) struct KeptRanges {
-    /// Base offset of the last segment that may be compacted, and follows a hole of unknown size.
+    /// Base offset of the last segment that may be compacted and that follows a hole of unknown size.
     pub(super) last_sparse_segment: Option<Offset>,
-    /// In log order.
+    /// The ranges, in log order.
     pub(super) ranges: Vec<KeptRange>,
     /// The markers in the directory.
     markers: BTreeSet<CorruptionMarker>,
+    /// Number of consecutive verifications that have found nothing new. See [`FUTILE_CHECKS_MAX`].
     pub(super) futile_checks: u8,
     /// The offsets of the dirty markers in the directory.
     pub(super) dirty_markers: BTreeSet<Offset>,
@@ -92,10 +95,11 @@ pub(super) struct KeptRanges {
     pub(super) epochs_before_scan: LeaderEpochs,
     /// The offset of the newest producer snapshot before that scan.
     pub(super) newest_snapshot: Option<Offset>,
-    /// The leader epoch and the first offset of each range of that scan whose epoch is still evident.
+    /// The leader epoch and the first offset of each range that the scan of recovery has found, if its epoch
+    /// is still evident.
     pub(super) range_epochs: Vec<EpochEntry>,
-    /// The offset from which that scan does not trust the page cache, unless other replicas can repair the
-    /// log.
+    /// The offset from which the scan of recovery reads from the disk instead of the page cache. `None` if
+    /// other replicas can repair the log.
     pub(super) unsynced_from: Option<Offset>,
 }
 
@@ -135,8 +139,9 @@ impl Log {
         &self.corrupt.ranges
     }
 
-    /// Returns `true` if a log that ends at `offset` cannot be compared with this one, because the epoch that
-    /// seems to begin at `end` may begin earlier, in an unreplayed range.
+    /// Returns `true` if a follower whose log ends at `offset` cannot be compared with this log. That is so
+    /// if a leader epoch seems to begin at `end`, directly after an unreplayed range whose epoch is unknown,
+    /// and the follower's log reaches into or past that range: the epoch may really begin in the range.
     #[must_use]
     pub fn may_hide_divergence(&self, end: Offset, offset: Offset) -> bool {
         let mut unreplayed = self.corrupt.ranges.iter().filter(|range| range.undecided_from.is_some());
@@ -168,7 +173,10 @@ impl Log {
     pub fn suspect_segment(&mut self, path: &Path) {
         let name = path.file_name().and_then(|name| FileName::parse(name.to_str()?));
         let may_check = self.is_nonblocking && self.corrupt.futile_checks < FUTILE_CHECKS_MAX;
-        if let Some(name) = name.filter(|name| name.kind == FileKind::Log && may_check) {
+        if may_check
+            && let Some(name) = name
+            && name.kind == FileKind::Log
+        {
             self.deferred = Some(DeferredWork::FindCorruptRanges(name.offset));
         }
     }
@@ -180,20 +188,36 @@ impl Log {
         let size = self.segments[index].size;
         let file = self.segments[index].file(&*Arc::clone(&self.disk), &Arc::clone(&self.dir))?;
         let check = self.epoch_check(index, &file);
+
         // This also forgets that a verification has failed.
         self.segments[index].verified = None;
+
+        // Replace the segment's known ranges with those that the verification finds.
         let before = self.corrupt.ranges.clone();
         self.corrupt.truncate(base_offset, 0);
-        for range in
-            find_corrupt_ranges_in_segment(&file, (base_offset, size), Some(end), (&mut None, &check))
-                .inspect_err(|_| self.corrupt.ranges.clone_from(&before))?
-        {
-            let overlaps = |it: &&KeptRange| {
-                it.segment == base_offset && it.bytes.from < range.to && range.from < it.bytes.to
+        let found = match find_corrupt_ranges_in_segment(
+            &file,
+            (base_offset, size),
+            Some(end),
+            (&mut None, &check),
+        ) {
+            Ok(found) => found,
+            Err(error) => {
+                self.corrupt.ranges = before;
+                return Err(error);
+            }
+        };
+
+        for range in found {
+            // A range that overlaps an unreplayed one is unreplayed too.
+            let overlaps = |known: &&KeptRange| {
+                known.segment == base_offset && known.bytes.from < range.to && range.from < known.bytes.to
             };
-            let undecided_from = before.iter().filter(overlaps).filter_map(|it| it.undecided_from).min();
+            let undecided_from =
+                before.iter().filter(overlaps).filter_map(|known| known.undecided_from).min();
             self.keep_range(index, range, undecided_from)?;
         }
+
         let is_futile = self.corrupt.ranges == before;
         self.corrupt.futile_checks = if is_futile { self.corrupt.futile_checks.saturating_add(1) } else { 0 };
         self.write_corruption_markers()
@@ -208,9 +232,11 @@ impl Log {
     ) -> Result<(), StorageError> {
         let offsets = bytes.offset..bytes.resumes_at.unwrap_or(bytes.offset);
         let size = bytes.to - bytes.from;
+
         let mut header = [0; RECORD_BATCH_OVERHEAD];
         let file = self.segments[index].file(&*Arc::clone(&self.disk), &Arc::clone(&self.dir))?;
         file.read_at(&mut header, bytes.from)?;
+
         let is_one_batch = offsets.end.0 - offsets.start.0 <= 1
             || BatchHeader::parse(&header).is_ok_and(|header| header.size_bytes as u64 == size);
         bytes.is_epoch_only &= is_one_batch;
@@ -226,10 +252,13 @@ impl Log {
             reason.clone_into(&mut bytes.reason);
         }
 
+        // A batch with a transaction marker has a fixed size, so a smaller range has none, and neither has a
+        // single larger batch.
         let may_hold_marker = is_hole || size == MARKER_SIZE || (size > MARKER_SIZE && !is_one_batch);
         let stored_crc = header[CRC].to_vec();
+
         let ranges = &mut self.corrupt.ranges;
-        let at = ranges.partition_point(|it| (it.segment, it.bytes.from) < (segment, bytes.from));
+        let at = ranges.partition_point(|other| (other.segment, other.bytes.from) < (segment, bytes.from));
         ranges.insert(
             at,
             KeptRange {
@@ -248,29 +277,45 @@ impl Log {
         Ok(())
     }
 
-    /// Lets a replay pass the range that starts at `position` of a segment, if there is one, which makes it
-    /// unreplayed. Returns its end position and end offset. Blocks on disk I/O.
+    /// Records that a scan derives state without the range that starts at `position` of a segment, which
+    /// makes the range unreplayed. Returns its end position and end offset, or `None` if no range starts
+    /// there. Blocks on disk I/O.
     pub(super) fn pass_corrupt_range(
         &mut self,
         segment: Offset,
         position: u32,
     ) -> Result<Option<(u32, Offset)>, StorageError> {
         let mut ranges = self.corrupt.ranges.iter_mut();
-        let Some(range) = ranges.find(|it| it.segment == segment && it.start() == position) else {
+        let Some(range) = ranges.find(|range| range.segment == segment && range.start() == position) else {
             return Ok(None);
         };
-        let oldest = self.producers.oldest_open_transaction().and_then(|it| it.transaction_first_offset);
-        let candidates = oldest.filter(|_| range.may_hold_marker).into_iter().chain(range.undecided_from);
-        range.undecided_from = candidates.chain([range.offsets.start]).min();
+
+        // If the range may hold a marker, the outcome of every transaction that is open here is unknown.
+        let mut undecided_from = range.offsets.start;
+        let oldest_open =
+            self.producers.oldest_open_transaction().and_then(|producer| producer.transaction_first_offset);
+        if range.may_hold_marker
+            && let Some(first_offset) = oldest_open
+        {
+            undecided_from = undecided_from.min(first_offset);
+        }
+        if let Some(earlier) = range.undecided_from {
+            undecided_from = undecided_from.min(earlier);
+        }
+        range.undecided_from = Some(undecided_from);
+
         let end = (range.end(), range.offsets.end);
-        self.write_corruption_markers().map(|()| Some(end))
+        self.write_corruption_markers()?;
+        Ok(Some(end))
     }
 
     /// Fails if `offset` is in a corrupt range.
     #[inline]
     pub(super) fn check_readable(&self, offset: Offset) -> Result<(), StorageError> {
-        let range = self.corrupt.ranges.iter().find(|range| range.offsets.contains(&offset));
-        range.map_or(Ok(()), |range| Err(self.error_of(range)))
+        match self.corrupt.ranges.iter().find(|range| range.offsets.contains(&offset)) {
+            Some(range) => Err(self.error_of(range)),
+            None => Ok(()),
+        }
     }
 
     /// Fails if a transaction of one of `offsets` may have been aborted by a marker that was not replayed.
@@ -280,7 +325,11 @@ impl Log {
                 .undecided_from
                 .is_some_and(|from| from.max(offsets.start) < range.offsets.start.min(offsets.end))
         };
-        self.corrupt.ranges.iter().find(overlaps).map_or(Ok(()), |range| Err(self.error_of(range)))
+
+        match self.corrupt.ranges.iter().find(overlaps) {
+            Some(range) => Err(self.error_of(range)),
+            None => Ok(()),
+        }
     }
 
     fn error_of(&self, range: &KeptRange) -> StorageError {
@@ -306,19 +355,27 @@ impl Log {
     pub(super) fn remove_obsolete_markers(&mut self) -> Result<(), StorageError> {
         let needed = self.corrupt.ranges.iter().map(KeptRange::marker).collect_set();
         let obsolete: Vec<_> = self.corrupt.markers.difference(&needed).copied().collect();
+
         if obsolete.iter().any(|marker| marker.is_unreplayed) {
-            // No later recovery would derive the state again.
+            // Without the marker, no later recovery would derive the state again. So the state that this one
+            // has derived must be durable first.
             let flushed = self.ticket(true)?.run()?;
             self.mark_flushed(&flushed);
         }
-        obsolete.into_iter().try_for_each(|marker| self.remove_corruption_marker(marker))
+
+        for marker in obsolete {
+            self.remove_corruption_marker(marker)?;
+        }
+        Ok(())
     }
 
     /// Forgets the ranges of a segment that is deleted.
     pub(super) fn drop_corrupt_ranges(&mut self, segment: Offset) -> Result<(), StorageError> {
         self.corrupt.truncate(segment, 0);
-        let markers = [false, true].map(|is_unreplayed| CorruptionMarker { segment, is_unreplayed });
-        markers.into_iter().try_for_each(|marker| self.remove_corruption_marker(marker))
+        for is_unreplayed in [false, true] {
+            self.remove_corruption_marker(CorruptionMarker { segment, is_unreplayed })?;
+        }
+        Ok(())
     }
 
     /// Makes the next open derive all state from this segment on again. Blocks on disk I/O.
@@ -336,6 +393,7 @@ impl Log {
         Ok(())
     }
 
+    /// Durably creates the marker of each range that has none yet. Blocks on disk I/O.
     fn write_corruption_markers(&mut self) -> Result<(), StorageError> {
         for marker in self.corrupt.ranges.iter().map(KeptRange::marker) {
             if !self.corrupt.markers.contains(&marker) {

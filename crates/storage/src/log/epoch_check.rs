@@ -150,16 +150,16 @@ impl EpochCheck {
         self.epochs.epoch_at(header.last_offset())
     }
 
-    /// Returns the epoch that a batch most likely had, or `None` if its own may be right although it is not
-    /// the listed one.
+    /// Returns the epoch that a batch most likely had, or `None` if the epoch in its header may be right,
+    /// although the checkpoint lists another.
     fn true_epoch(&self, header: &BatchHeader, neighbors: Neighbors) -> Option<LeaderEpoch> {
         let epoch = header.leader_epoch;
         if neighbors.have(epoch) {
             return None;
         }
 
-        // After a restore of older metadata, intact batches are above the current epoch. So that bound counts
-        // only where no later batch gives one.
+        // The partition's current epoch is a weak bound: after a restore of older metadata, intact batches
+        // have higher ones. So it counts only if no later batch gives a bound.
         let epoch_max = neighbors.after.or(self.epoch_max);
         let is_possible =
             |epoch: &LeaderEpoch| neighbors.allow(*epoch) && epoch_max.is_none_or(|max| *epoch <= max);
@@ -169,14 +169,17 @@ impl EpochCheck {
             && header.next_offset() <= self.complete_to
         {
             let is_wrong = !is_possible(&epoch) || self.is_flip_of_listed(epoch, listed, neighbors);
-            return is_wrong.then_some(listed);
+            return if is_wrong { Some(listed) } else { None };
         }
 
-        // In the sequence 0, 2, 0, 2, the third batch is more likely to be wrong than the second.
+        // A batch is not blamed if the second batch after it has the same epoch. For example, among batches
+        // with the epochs 0, 2, 0, 2, the third is more likely to be wrong than the second.
         if is_possible(&epoch) || neighbors.second_after == Some(epoch) {
             return None;
         }
 
+        // Choose the first possible epoch, in order of likelihood: a known one that is one bit away, any that
+        // is one bit away, and then any known one.
         let known = [listed, neighbors.before, neighbors.after].into_iter().flatten();
         let flips = (0..i32::BITS).map(|bit| LeaderEpoch(epoch.0 ^ (1 << bit)));
         let known_flips = known.clone().filter(|other| is_one_bit_apart(epoch, *other));
@@ -245,7 +248,7 @@ impl EpochCheck {
         while let Some(header) = header_at(file, position)? {
             position += header.size_bytes as u64;
             if position >= end {
-                return Ok((position == end).then_some(header));
+                return Ok(if position == end { Some(header) } else { None });
             }
         }
         Ok(None)
@@ -277,7 +280,7 @@ fn push_headers(
 
 fn header_at(file: &dyn DiskFile, position: u64) -> Result<Option<BatchHeader>, StorageError> {
     let mut head = [0; RECORD_BATCH_OVERHEAD];
-    let held = file.read_at(&mut head, position)?;
+    let read = file.read_at(&mut head, position)?;
     Ok(BatchHeader::parse(&head[..held]).ok())
 }
 
@@ -290,7 +293,7 @@ fn is_one_digit_apart(one: LeaderEpoch, other: LeaderEpoch) -> bool {
     let one = one.0.to_string();
     let other = other.0.to_string();
 
-    // A first digit that has become 0 leaves a shorter number.
+    // If the first digit has become 0, the number is shorter: 12 is read as 02, which is 2.
     let other = format!("{other:0>width$}", width = one.len());
     one.len() == other.len()
         && one.bytes().zip(other.bytes()).filter(|(left, right)| left != right).count() == 1

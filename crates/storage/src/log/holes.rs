@@ -69,8 +69,8 @@ impl Log {
         Ok(())
     }
 
-    /// Returns the number of bytes that the segment with this base offset had from `position` on, if its seal
-    /// has that.
+    /// Returns the number of bytes that the segment with this base offset had from `position` on, or `None`
+    /// unless its seal records its size.
     pub(super) fn sealed_size_from(&self, segment: Offset, position: u64) -> Option<u64> {
         let seal = self.seals.of(segment).filter(|seal| seal.size != UNKNOWN_SIZE)?;
         u64::from(seal.size).checked_sub(position)
@@ -102,8 +102,9 @@ impl Log {
         let Some(last_seal) = self.seals.last() else { return Ok(()) };
         let mut removed = Vec::new();
 
-        // A sealed segment is never the last one. A replica fetches a lost end again like any records, but a
-        // sole replica must not use the offsets twice.
+        // A sealed segment is never the last one, so the segments after it were removed. One of several
+        // replicas fetches those records again. A sole replica cannot, and must not assign their offsets a
+        // second time, so it continues at the end of the last seal.
         let newest = existing.last().copied().unwrap_or(Offset::ZERO);
         report.lacks_newest_segments = newest <= last_seal.base_offset;
         if report.lacks_newest_segments {
@@ -172,7 +173,8 @@ impl Log {
                 continue;
             }
 
-            // Without a compaction, only a flipped bit can have raised that end.
+            // The segment reaches into the offsets of the missing ones. That shows a merge only if the log is
+            // compacted. Otherwise a flipped bit has raised its end, and the seals stay.
             if self.disk.exists(&self.dir.join(COMPACTION_MARKER))? || self.config.cleanup_policy.compact {
                 for merged in self.seals.segments_in(base_offset..end) {
                     self.unseal(merged)?;
@@ -230,7 +232,7 @@ impl Log {
         let base_offset = self.segments[index].base_offset;
         let end_offset = self.segment_end(index);
 
-        // A flush covers all earlier segments.
+        // A flush covers all earlier segments, so if the next segment is synced, this one was too.
         let excludes_lost_write = !context.may_have_lost_writes || self.seals.is_synced(end_offset);
         let fits_segment = is_in_range(base_offset, end_offset.plus(-1));
         if context.on_corruption != OnCorruption::KeepAll || !excludes_lost_write || !fits_segment {
@@ -257,7 +259,7 @@ impl Log {
             return self.find_corrupt_ranges(base_offset);
         }
 
-        // A hole is the end of a closed segment.
+        // A hole is always the end of a closed segment, so an active segment is rolled first.
         if index + 1 == self.segments.len() {
             self.roll(now)?;
         }
@@ -266,8 +268,11 @@ impl Log {
         let former_size = self.segments[index].size;
         self.resize_segment(index, size as u32);
 
-        // After a failure, the former size makes the next read fail too, instead of passing the hole.
-        self.keep_hole(index, seal).inspect_err(|_| self.resize_segment(index, former_size))?;
+        if let Err(error) = self.keep_hole(index, seal) {
+            // With the former size, the next read fails too, instead of skipping the missing offsets.
+            self.resize_segment(index, former_size);
+            return Err(error);
+        }
         self.rebuild_indexes(index).map(drop)
     }
 
@@ -312,7 +317,10 @@ impl Log {
         let mut copy = Copy::begin(&*self.disk, &temporary)?;
 
         let copied = copy.copy_from(source, 0, source.len()?).and_then(|()| copy.sync());
-        copied.inspect_err(|_| drop(self.disk.remove_file(&temporary)))?;
+        if let Err(error) = copied {
+            let _ = self.disk.remove_file(&temporary);
+            return Err(error);
+        }
         self.disk.rename(&temporary, path)
     }
 
@@ -332,7 +340,8 @@ impl Log {
             return self.unseal(base_offset);
         }
 
-        // Unlike a write, an extension needs no block, so it succeeds on a full disk.
+        // Extend the file by one byte, which becomes the corrupt range. Unlike a write, an extension needs no
+        // block, so it succeeds on a full disk.
         self.set_file_size(index, size + 1)?;
         self.find_corrupt_ranges(base_offset)?;
         if self.hole_of(index).is_some_and(|hole| !hole.offsets.is_empty()) {
@@ -345,6 +354,7 @@ impl Log {
         self.unseal(base_offset)
     }
 
+    /// Durably sets the size in bytes of the closed segment at `index`. Blocks on disk I/O.
     pub(super) fn set_file_size(&mut self, index: usize, size: u32) -> Result<(), StorageError> {
         let file = self.segments[index].file(&*self.disk, &self.dir)?;
         file.set_len(size.into())?;

@@ -59,7 +59,7 @@ pub struct CorruptRange {
 /// A derived file that disagrees with the batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaleFile {
-    /// The file.
+    /// Path of the derived file, such as a transaction index.
     pub path: PathBuf,
     /// Description of the disagreement.
     pub reason: String,
@@ -97,6 +97,7 @@ impl Log {
     ) -> Result<LogInspection, StorageError> {
         let files = segment_files(&**disk, dir)?;
         let size = files.iter().map(|file| file.size).sum();
+
         let try_open = |extent| {
             let disk = OverlayDisk::new(Arc::clone(disk)).shared();
             if extent == Extent::Whole {
@@ -105,6 +106,7 @@ impl Log {
             }
             Self::open_reading(disk, dir, Arc::clone(config), context, extent, false)
         };
+
         let startup_extent = if context.had_clean_shutdown { Extent::End } else { Extent::Unsynced };
         let mut found = LogInspection {
             size,
@@ -115,6 +117,7 @@ impl Log {
             holes: Vec::new(),
             stale: Vec::new(),
         };
+
         let mut opened = match try_open(startup_extent) {
             Ok((log, report)) => {
                 found.offsets = Some((log.log_start_offset, log.log_end_offset));
@@ -126,12 +129,14 @@ impl Log {
                 None
             }
         };
+
         let mut is_corrupt = match &found.open_result {
             Ok(report) => report.corrupt_range_count > 0,
             Err(error) => matches!(error, OpenError::Corrupt(_)),
         };
         if depth == ScanDepth::Thorough {
-            // Only this open has compared the last batch with the leader epoch checkpoint.
+            // Only the first open has compared the last batch with the leader epoch checkpoint, because the
+            // second runs without that file. So the results of both count.
             let torn_tail = found.open_result.as_ref().ok().and_then(|report| report.torn_tail.as_ref());
             is_corrupt |= torn_tail.is_some_and(|tail| tail.below_recovery_point);
             match try_open(Extent::Whole) {
@@ -146,11 +151,10 @@ impl Log {
                 Err(_) => is_corrupt = true,
             }
         }
-        if is_corrupt {
-            found.corruption = find_corrupt_ranges(disk, dir, &files, context)?;
-        }
 
         if is_corrupt {
+            found.corruption = find_corrupt_ranges(disk, dir, &files, context)?;
+
             found.holes = Self::find_holes(disk, dir, config, context);
             for hole in &found.holes {
                 found.corruption.retain(|range| range.path != hole.path || range.from < hole.from);
@@ -192,6 +196,7 @@ impl Log {
         let unknown = whole.leader_epochs().iter().find(|entry| !is_known(entry));
         let mut reason =
             unknown.map(|entry| format!("epoch {} begins at offset {}", entry.epoch, entry.start_offset));
+
         let local = whole.local_log_start_offset()..whole.log_end_offset;
         for entry in self.leader_epochs().iter().filter(|entry| local.contains(&entry.start_offset)) {
             // Compaction may have removed the epoch's first batch.
@@ -203,9 +208,11 @@ impl Log {
                 reason.get_or_insert(format!("epoch {} begins after offset {offset}", entry.epoch));
             }
         }
+
         if let Some(reason) = reason {
             stale.push(StaleFile { path: self.dir.join(LEADER_EPOCH_CHECKPOINT), reason });
         }
+
         for index in 0..whole.segments.len().min(self.segments.len()) {
             let base_offset = whole.segments[index].base_offset;
             let known = whole.segments[index].transactions.known().map(<[_]>::to_vec);
@@ -218,6 +225,7 @@ impl Log {
             } else {
                 self.transaction_entries(index)?.to_vec()
             };
+
             let is_missing = |entry: &&AbortedTransactionEntry| {
                 !found.iter().any(|known| known.last_offset == entry.last_offset)
             };
@@ -266,12 +274,14 @@ fn find_corrupt_ranges(
     context: &OpenContext,
 ) -> Result<Vec<CorruptRange>, StorageError> {
     let journaled = context.journaled.as_ref();
-    let recovery_point =
-        journaled.map_or(context.recovery_point, |it| it.segments_synced_to(context.recovery_point));
+    let recovery_point = journaled
+        .map_or(context.recovery_point, |batches| batches.segments_synced_to(context.recovery_point));
+
     let mut corruption = Vec::new();
     let mut epoch = None;
     let entries = read_epochs(&**disk, &dir.join(LEADER_EPOCH_CHECKPOINT)).ok().flatten();
     let checkpoint = LeaderEpochs::new(entries.unwrap_or_default());
+
     for (index, segment) in files.iter().enumerate() {
         let next = files.get(index + 1).map(|next| next.base_offset);
         let file = disk.open(&segment.path, OpenMode::ReadOnly)?;
@@ -286,6 +296,7 @@ fn find_corrupt_ranges(
             complete_to: checkpoint_complete_to(&checkpoint, recovery_point, context),
             epoch_max: context.leader_epoch_max,
         };
+
         for range in
             find_corrupt_ranges_in_segment(&file, (segment.base_offset, size), next, (&mut epoch, &check))?
         {
@@ -309,6 +320,7 @@ fn find_corrupt_ranges(
             corruption.push(range);
         }
     }
+
     let is_tail = |range: &CorruptRange| range.resumes_at.is_none() && range.offset >= recovery_point;
     corruption.retain(|range| !is_tail(range));
     Ok(corruption)
@@ -333,20 +345,26 @@ pub(super) fn find_corrupt_ranges_in_segment(
     // The first of the consecutive batches whose epochs differ from `epochs`.
     let mut first_wrong: Option<Previous> = None;
     let mut corruption = Vec::new();
+
     while position < size {
-        let range = BatchBounds { base_offset, expected, end, epoch: *epoch, checks_crc: true };
-        let fault = match check.check_batch(&mut reader, position, &range, &mut bytes)? {
+        let bounds = BatchBounds { base_offset, expected, end, epoch: *epoch, checks_crc: true };
+        let fault = match check.check_batch(&mut reader, position, &bounds, &mut bytes)? {
             Ok(header) => {
-                let now = Previous::new(position, expected, *epoch, header);
-                *epoch = Some(now.epoch());
-                first_wrong = (now.agrees_with(epochs) == Some(false)).then(|| first_wrong.unwrap_or(now));
-                previous = Some(now);
+                let current = Previous::new(position, expected, *epoch, header);
+                *epoch = Some(current.epoch());
+                first_wrong = if current.agrees_with(epochs) == Some(false) {
+                    first_wrong.or(Some(current))
+                } else {
+                    None
+                };
+                previous = Some(current);
                 expected = header.next_offset();
                 position += header.size_bytes() as u32;
                 continue;
             }
             Err(fault) => fault,
         };
+
         let before = previous.take();
         let bad = BadBatch { position, expected, epoch_before: *epoch, fault };
         let bad = match (first_wrong.take(), &bad.fault) {
@@ -357,6 +375,7 @@ pub(super) fn find_corrupt_ranges_in_segment(
             }
             _ => locate_corruption(before.as_ref(), bad),
         };
+
         let search = Search {
             file,
             segment: base_offset,
@@ -371,6 +390,7 @@ pub(super) fn find_corrupt_ranges_in_segment(
             }
             _ => search.run()?.next_valid.map(|next_valid| (next_valid.position, next_valid.base_offset)),
         };
+
         let to = next_valid.map_or(size, |(position, _)| position);
         let resumes_at = next_valid.map(|(_, offset)| offset).or(next);
         corruption.push(bad.range_to(&**file, to, resumes_at));

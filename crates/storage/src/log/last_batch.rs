@@ -38,11 +38,12 @@ impl Log {
         if self.snapshots.last() == Some(&header.next_offset()) {
             return Ok(true);
         }
+
         Ok(check_crc(reader, position, header, &mut vec![0; CHUNK_SIZE])?.is_ok())
     }
 
-    /// Returns `true` if the gap before the offsets `base_offset..end`, those of the last batch of the
-    /// segment at `index`, is due to a raised base offset.
+    /// Returns `true` if the last batch of the segment at `index` follows a gap only because its base offset
+    /// is corrupt and too high. The batch claims the offsets `base_offset..end`.
     pub(super) fn is_base_offset_raised(
         &self,
         index: usize,
@@ -61,12 +62,14 @@ impl Log {
             return false;
         }
 
+        // The log is known to have reached the batch's end, which confirms its offsets.
         let snapshot = self.corrupt.newest_snapshot.unwrap_or(Offset::ZERO);
         if end <= snapshot.max(context.recovery_point) {
             return false;
         }
 
-        // A close leaves a snapshot at the end, which gives the base offset even after a real gap.
+        // A clean close leaves a snapshot at the log end offset. The batch's true base offset is that offset
+        // less `count`, even after a real gap.
         let is_one_bit_from = |other: Offset| (base_offset.0 ^ other.0).cast_unsigned().is_power_of_two();
         if context.had_clean_shutdown && snapshot >= end_without_gap {
             return snapshot == end_without_gap || is_one_bit_from(snapshot.plus(-count));
@@ -126,7 +129,7 @@ impl Log {
             // On some file systems, a lost write leaves other bytes than zeros.
             !search.is_lost_write(damage, batch.end(), true)? && batch.is_within_one_bit()
         } else {
-            // If invalid bytes follow the batch, they may as well have begun inside an incomplete one.
+            // If invalid bytes follow the batch, they may have begun inside it, and it is then a torn write.
             let ends_file = batch.end() == search.size;
             (ends_file && !search.has_hole_before(batch.end())?) || batch.is_within_one_bit()
         };
@@ -144,6 +147,7 @@ impl Log {
         if let Some(next) = self.segments.get(index + 1) {
             end = end.min(next.base_offset);
         }
-        Ok((end > bad.expected).then_some((batch.end(), end)))
+
+        if end > bad.expected { Ok(Some((batch.end(), end))) } else { Ok(None) }
     }
 }

@@ -26,6 +26,7 @@ impl Log {
         if offset < self.local_log_start_offset() {
             return Ok(None);
         }
+
         let index = self.segment_of(offset);
         let found = self.find_batch(index, offset, Access::Wait).map_err(ReadFault::into_storage)?;
         let Some(location) = found else { return Ok(None) };
@@ -39,12 +40,10 @@ impl Log {
         let dir = Arc::clone(&self.dir);
         let file = self.segments[index].file(&*disk, &dir)?;
         let bytes = read_batch(&file, location.position, RESET_SIZE_MAX.min(location.size as usize))?;
-        Ok(BatchHeader::parse(&bytes).ok().map(|header| {
-            (
-                header,
-                may_reset_producers(&header) && resets_producers(&header, &bytes[RECORD_BATCH_OVERHEAD..]),
-            )
-        }))
+        let Ok(header) = BatchHeader::parse(&bytes) else { return Ok(None) };
+        let is_reset =
+            may_reset_producers(&header) && resets_producers(&header, &bytes[RECORD_BATCH_OVERHEAD..]);
+        Ok(Some((header, is_reset)))
     }
 
     /// Returns the number of open transactions.
@@ -86,13 +85,17 @@ impl Log {
         if is_lost && self.open_transaction_count() > 0 {
             return self.abort_markers(first.base_offset, epoch, now);
         }
-        // Followers start an epoch at its first batch. All replicas must agree on that offset, or they
-        // disagree about which remote segments belong to their log.
-        let starts_epoch = self.epochs.latest().is_none_or(|it| it.epoch != epoch || it.start_offset == end);
-        match starts_epoch && first.base_offset > end {
-            true => placed(BatchHeader::placeholder(end, first.max_timestamp).to_bytes().into(), end, epoch),
-            false => Vec::new(),
+
+        // Followers start an epoch at its first batch, so a gap before that batch gets a placeholder. All
+        // replicas must agree on the epoch's first offset, or they disagree about which remote segments
+        // belong to their log.
+        let starts_epoch =
+            self.epochs.latest().is_none_or(|latest| latest.epoch != epoch || latest.start_offset == end);
+        if !starts_epoch || first.base_offset <= end {
+            return Vec::new();
         }
+
+        placed(BatchHeader::placeholder(end, first.max_timestamp).to_bytes().into(), end, epoch)
     }
 
     /// Builds the batches that end a mirror: abort markers for the open transactions, and the reset batch.
@@ -107,6 +110,7 @@ impl Log {
     }
 }
 
+/// Sets the base offset and the leader epoch of the batch in `bytes`, and returns it.
 fn placed(mut bytes: Vec<u8>, offset: Offset, leader_epoch: LeaderEpoch) -> Vec<u8> {
     let mut batch = BatchMut::first_of(&mut bytes).expect("the batch was just built");
     batch.set_base_offset(offset);

@@ -19,9 +19,10 @@ use crate::repair::{Copy, backup_path, splice};
 /// The position of a batch's CRC.
 pub(super) const CRC: Range<usize> = ATTRIBUTES_OFFSET - size_of::<u32>()..ATTRIBUTES_OFFSET;
 
-/// Size in bytes of the batches in memory from which a patch must be staged.
+/// Size in bytes of a patch's batches in memory from which they must be moved to a file.
 const MEMORY_SIZE_MAX: u64 = 2 << 20;
-/// Size in bytes of the batches from which a hole of unknown size is split.
+/// Size in bytes (1.25 GiB) of a patch's batches from which a hole of unknown size is split in two, because
+/// all its batches may not fit one segment.
 const SPLIT_SIZE: u64 = 5 << 28;
 
 /// The change that a patch makes to its range.
@@ -54,7 +55,7 @@ pub struct Patch {
 }
 
 impl Patch {
-    /// Returns the range.
+    /// Returns the corrupt range that the patch replaces.
     #[must_use]
     pub const fn range(&self) -> &KeptRange {
         &self.range
@@ -63,7 +64,7 @@ impl Patch {
     /// Returns the first offset that the patch lacks, or `None` if it is complete.
     #[must_use]
     pub fn missing_from(&self) -> Option<Offset> {
-        Some(self.next_offset).filter(|next| *next < self.range.offsets.end)
+        if self.next_offset < self.range.offsets.end { Some(self.next_offset) } else { None }
     }
 
     /// Gives up the offsets from [`Self::missing_from`] up to `end`, and at least one.
@@ -84,7 +85,8 @@ impl Patch {
         self.memory_size() >= MEMORY_SIZE_MAX
     }
 
-    /// Returns `true` if the patch is so large that a later attempt should continue it.
+    /// Returns `true` if the patch is so large that a later attempt should continue it, instead of fetching
+    /// its batches again.
     #[must_use]
     pub fn is_worth_resuming(&self) -> bool {
         self.size() >= MEMORY_SIZE_MAX && !self.has_gap
@@ -164,17 +166,22 @@ impl Log {
             if needs_all_records && !has_all_records(header) {
                 return false;
             }
+
             let may_follow_gap =
                 !needs_all_records && (may_have_gaps || self.may_have_fetched_gap(header.base_offset));
             if header.base_offset > patch.next_offset.max(self.log_start_offset) && !may_follow_gap {
                 patch.rejected_gap = Some(patch.next_offset);
                 return false;
             }
+
             if header.base_offset >= end {
                 patch.next_offset = end;
                 break;
             }
-            // Recovery cannot have learned of an epoch that begins in an unreplayed range.
+
+            // The batch must have the leader epoch that this log has at its offset. For an unreplayed range,
+            // it may have any epoch up to the one after the range, because recovery cannot have learned of an
+            // epoch that begins in it.
             let lowest = self.epoch_at(header.base_offset.max(self.log_start_offset));
             let highest = if patch.range.undecided_from.is_some() { self.epoch_at(end) } else { lowest };
             let has_epoch = (lowest..=highest).contains(&Some(header.leader_epoch));
@@ -182,12 +189,14 @@ impl Log {
             if !has_epoch || !fits || batch.verify_crc().is_err() {
                 return false;
             }
+
             patch.batches.push(batch.bytes().to_vec());
             patch.next_offset = header.next_offset();
             if patch.next_offset == end {
                 break;
             }
         }
+
         patch.next_offset > before
     }
 
@@ -231,7 +240,8 @@ impl Log {
             return true;
         }
 
-        // Recovery has seen only the neighbors of an unreplayed range.
+        // Recovery has seen only the neighbors of an unreplayed range. Epochs never decrease, so the range's
+        // epoch is certain if both neighbors have the same.
         let Range { start, end } = range.offsets;
         let has_successor = end < self.log_end_offset && self.check_readable(end).is_ok();
         has_successor && self.epoch_at(start.plus(-1)) == self.epoch_at(end)
@@ -263,7 +273,8 @@ impl Log {
             return false;
         }
 
-        // No size shows whether the patch adds a value, whose tombstone a later segment may have lost.
+        // The size of the hole is unknown, so nothing shows whether the patch adds a value that this log had
+        // compacted away. A later segment is compacted, and may no longer have that value's tombstone.
         if patch.may_span_segments && self.corrupt.last_sparse_segment > Some(range.segment) {
             return true;
         }
@@ -273,8 +284,9 @@ impl Log {
         let staged_count = patch.staged.as_ref().map_or(0, |staged| staged.record_count);
         let source_has_all = staged_count + record_count == patch.next_offset.0 - range.offsets.start.0;
 
-        // Any topic may once have been compacted, and on some replicas only. But most were not, and a tiered
-        // log has no recopy. So these patches are rejected only if they differ from the lost batches.
+        // Any topic may once have been compacted, and on some replicas only. But a log that shows no
+        // compaction probably never was, and a tiered log cannot be recopied. So for these logs, a patch is
+        // rejected only if its size shows that it differs from the lost batches.
         if self.is_tiered() || !self.shows_compaction_of(range) {
             let former_size = self.former_size(patch);
             let may_add_value = former_size.is_some_and(|former| patch.size() > former);
@@ -311,7 +323,7 @@ impl Log {
             || patch.staged.is_some()
             || patch.batches.first().is_some_and(|first| first[CRC] == range.stored_crc[..]);
         let may_be_cut_short = is_at_end && may_start_alike && patch.size() > size;
-        (!may_be_cut_short).then_some(size)
+        if may_be_cut_short { None } else { Some(size) }
     }
 
     /// Makes the log forget what precedes the last of `patches` that may lack a deleted marker; see
@@ -355,7 +367,10 @@ impl Log {
         if self.cleaned_up_to.is_some() && patches.iter().any(|patch| self.may_undo_deletion(patch)) {
             self.mark_dirty_until(self.active().base_offset)?;
         }
+
         self.forget_deleted_markers(&mut patches)?;
+
+        // The leader epochs get those of the new batches before the close stores them.
         for patch in &mut patches {
             for entry in patch.staged.iter().flat_map(|staged| &staged.epochs) {
                 self.epochs.insert(entry.epoch, entry.start_offset.max(self.log_start_offset));
@@ -366,59 +381,82 @@ impl Log {
             let offset = patch.range.offsets.start.max(self.log_start_offset);
             patch.range.bytes.epoch = self.epoch_at(offset).unwrap_or(patch.range.bytes.epoch);
         }
+
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let ranges = self.corrupt.ranges.clone();
         self.close()?.run()?;
+
         for of_segment in patches.chunk_by(|one, other| one.range.segment == other.range.segment) {
             let segment = of_segment[0].range.segment;
-            let path = FileName::live(segment, FileKind::Log).in_dir(&dir);
-            let file = disk.open(&path, OpenMode::Existing)?;
-            let mut resized = Vec::new();
-            for patch @ Patch { range, batches, .. } in of_segment {
-                let size = (range.end() - range.start()) as usize;
-                let mut head = [0; ATTRIBUTES_OFFSET];
-                file.read_at(&mut head, range.bytes.from)?;
-                // Compaction may have removed the neighbors here, and not yet on the other replica.
-                // The CRC counts most, because a flipped bit may have turned the offset into a neighbor's.
-                let likeness =
-                    |it: &[u8]| (it[CRC] == head[CRC], it[..LENGTH_OFFSET] == head[..LENGTH_OFFSET]);
-                let alike = batches.iter().filter(|it| it.len() == size && likeness(it) != (false, false));
-                let lost_batch = alike.max_by_key(|it| likeness(it));
+            patch_segment(&*disk, &dir, segment, of_segment)?;
 
-                let bytes = lost_batch.map_or_else(|| batches.concat(), Vec::clone);
-                let is_whole = patch.staged.is_none() || lost_batch.is_some();
-                if bytes.len() == size && is_whole && !range.is_hole {
-                    file.write_at(&[IoSlice::new(&bytes)], range.bytes.from)?;
-                    continue;
-                }
-                let is_skipped = patch.is_skip();
-                if is_skipped {
-                    let name = FileName::live(range.offsets.start, FileKind::Log);
-                    let mut copy = Copy::begin(&*disk, &backup_path(&name.in_dir(&dir)))?;
-                    copy.copy_from(&file, range.bytes.from, range.bytes.to)?;
-                    copy.sync()?;
-                }
-                let is_epoch_only = is_skipped && range.bytes.is_epoch_only;
-                resized.push(CorruptRange {
-                    intact_batches: batches.clone(),
-                    is_epoch_only,
-                    ..range.bytes.clone()
-                });
-            }
-            file.sync_data()?;
-            if !resized.is_empty() {
-                let staged: Vec<_> = of_segment.iter().filter_map(|patch| patch.staged.as_ref()).collect();
-
-                // The transaction index may know of an abort whose marker is lost.
-                splice(&*disk, &path, &resized, &staged, &[FileKind::OffsetIndex, FileKind::TimeIndex])?;
-            }
-            if ranges.iter().filter(|range| range.segment == segment).count() == of_segment.len() {
+            let range_count = ranges.iter().filter(|range| range.segment == segment).count();
+            if range_count == of_segment.len() {
                 remove_marker(&*disk, &dir, segment)?;
             }
         }
+
         Ok(())
     }
+}
+
+/// Applies `patches`, in order of position, to the segment with the base offset `segment` of the closed log
+/// in `dir`. A patch of the same size as its range is written in place. Any other makes the segment be
+/// rewritten. Blocks on disk I/O.
+fn patch_segment(
+    disk: &dyn Disk,
+    dir: &std::path::Path,
+    segment: Offset,
+    patches: &[Patch],
+) -> Result<(), StorageError> {
+    let path = FileName::live(segment, FileKind::Log).in_dir(dir);
+    let file = disk.open(&path, OpenMode::Existing)?;
+
+    let mut resized = Vec::new();
+    for patch @ Patch { range, batches, .. } in patches {
+        let size = (range.end() - range.start()) as usize;
+        let mut head = [0; ATTRIBUTES_OFFSET];
+        file.read_at(&mut head, range.bytes.from)?;
+
+        // The patch may have more batches than the range had, if compaction has removed the neighbors of the
+        // lost batch here, but not yet on the other replica. So look for the one batch that has the size of
+        // the range, and its CRC or its base offset. The CRC counts more, because a flipped bit may have
+        // turned the offset into a neighbor's.
+        let likeness =
+            |batch: &[u8]| (batch[CRC] == head[CRC], batch[..LENGTH_OFFSET] == head[..LENGTH_OFFSET]);
+        let alike = batches.iter().filter(|batch| batch.len() == size && likeness(batch) != (false, false));
+        let lost_batch = alike.max_by_key(|batch| likeness(batch));
+
+        let bytes = lost_batch.map_or_else(|| batches.concat(), Vec::clone);
+        let is_whole = patch.staged.is_none() || lost_batch.is_some();
+        if bytes.len() == size && is_whole && !range.is_hole {
+            file.write_at(&[IoSlice::new(&bytes)], range.bytes.from)?;
+            continue;
+        }
+
+        // A skip may lose records, so its bytes are kept in a file beside the segment.
+        let is_skipped = patch.is_skip();
+        if is_skipped {
+            let name = FileName::live(range.offsets.start, FileKind::Log);
+            let mut copy = Copy::begin(disk, &backup_path(&name.in_dir(dir)))?;
+            copy.copy_from(&file, range.bytes.from, range.bytes.to)?;
+            copy.sync()?;
+        }
+
+        let is_epoch_only = is_skipped && range.bytes.is_epoch_only;
+        resized.push(CorruptRange { intact_batches: batches.clone(), is_epoch_only, ..range.bytes.clone() });
+    }
+    file.sync_data()?;
+
+    if !resized.is_empty() {
+        let staged: Vec<_> = patches.iter().filter_map(|patch| patch.staged.as_ref()).collect();
+
+        // The transaction index is not among the files to rebuild, because it may record an abort whose
+        // marker is lost.
+        splice(disk, &path, &resized, &staged, &[FileKind::OffsetIndex, FileKind::TimeIndex])?;
+    }
+    Ok(())
 }
 
 /// Spares the next open the verification of a segment without corrupt ranges.

@@ -27,14 +27,19 @@ impl Log {
         if begins_here || !self.producers.has_batches() {
             return Ok(());
         }
+
+        // Find the segments that hold the last `LOOKBACK_SIZE` bytes, each with the position at which to
+        // begin.
         let mut index = self.segment_of(end.plus(-1));
         let mut starts = vec![self.scan_start(index, LOOKBACK_SIZE)?];
-        let mut left = LOOKBACK_SIZE.saturating_sub(self.segments[index].size);
-        while left > 0 && index > 0 {
+        let mut remaining_size = LOOKBACK_SIZE.saturating_sub(self.segments[index].size);
+        while remaining_size > 0 && index > 0 {
             index -= 1;
-            starts.push(self.scan_start(index, left)?);
-            left = left.saturating_sub(self.segments[index].size);
+            starts.push(self.scan_start(index, remaining_size)?);
+            remaining_size = remaining_size.saturating_sub(self.segments[index].size);
         }
+
+        // Scan their headers, oldest first.
         let mut scanned: BTreeMap<ProducerId, ProducerEntry> = BTreeMap::new();
         let mut buffer = vec![0; CHUNK_SIZE];
         for (index, mut position) in starts.into_iter().rev() {
@@ -45,23 +50,28 @@ impl Log {
             if size == 0 {
                 continue;
             }
+
             segment.invalidate_from(position);
             let file = segment.file(&*disk, &dir)?;
             let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
             let mut was_past_end = false;
             while position < size {
                 let Ok(header) = reader.at(position).map_err(ReadFault::into_storage)? else { break };
-                // The headers are not verified, so a single one past the end may have a corrupt offset.
+                // The headers are not verified, so a single one past the end may have a corrupt offset. The
+                // scan therefore stops only at two in a row.
                 let is_past_end = header.last_offset() >= end;
-                if std::mem::replace(&mut was_past_end, is_past_end) && is_past_end {
+                if was_past_end && is_past_end {
                     break;
                 }
+                was_past_end = is_past_end;
+
                 position += header.size_bytes() as u32;
                 if !is_past_end && let AnyHeader::Current(header) = header {
                     ProducerEntry::push_scanned(&mut scanned, &header);
                 }
             }
         }
+
         self.producers.complete_batches(&scanned);
         Ok(())
     }
@@ -72,6 +82,7 @@ impl Log {
         if size <= bytes {
             return Ok((index, 0));
         }
+
         self.ensure_indexes(index)?;
         let found = self.indexed_offset_from(index, size - bytes, Access::Wait);
         let Some(offset) = found.map_err(ReadFault::into_storage)? else { return Ok((index, 0)) };

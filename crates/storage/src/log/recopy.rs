@@ -79,7 +79,7 @@ impl Recopy {
     /// Returns the first offset that the recopy lacks, or `None` if it is complete.
     #[must_use]
     pub fn missing_from(&self) -> Option<Offset> {
-        (self.next_offset < self.end).then_some(self.next_offset)
+        if self.next_offset < self.end { Some(self.next_offset) } else { None }
     }
 
     /// Durably adds `records`, the source's committed batches from [`Self::missing_from`] on. Blocks on disk
@@ -106,7 +106,11 @@ impl Recopy {
             let reason = format!("the source has no valid batch of this log at offset {before}");
             return Err(StorageError::invalid_data(&self.dir, reason));
         }
-        self.file.as_ref().map_or(Ok(()), |file| file.sync_data())
+
+        match &self.file {
+            Some(file) => file.sync_data(),
+            None => Ok(()),
+        }
     }
 
     /// Removes the new segments. Blocks on disk I/O. Errors: the disk fails; the next open removes them.
@@ -160,6 +164,7 @@ impl Recopy {
         Ok(false)
     }
 
+    /// Returns `true` if the batch can follow those that are copied, by its offsets and its leader epoch.
     fn is_next(&self, header: &BatchHeader) -> bool {
         let fits = header.base_offset >= self.next_offset && header.next_offset() <= self.end;
 
@@ -174,8 +179,9 @@ impl Recopy {
         self.own_epochs.epoch_at(offset).max(self.epochs.epoch_at(offset)).unwrap_or(LeaderEpoch::UNKNOWN)
     }
 
-    /// Adds an empty batch if the source has removed the last one. A swap replaces only the segments up to
-    /// its last batch. Without a `timestamp`, another replica's recopy would take the batch for a skip.
+    /// Adds an empty batch at the last offset if the source has compacted that offset away. A swap replaces
+    /// only the segments up to its last batch, so the copy must reach `end`. The batch has a `timestamp`,
+    /// because another replica's recopy would take one without for skipped records.
     fn fill_end(&mut self, timestamp: Timestamp) -> Result<(), StorageError> {
         if self.missing_from().is_none() {
             return Ok(());
@@ -187,6 +193,8 @@ impl Recopy {
         self.write(&header, &header.to_bytes())
     }
 
+    /// Appends one batch to the new segments, and begins another segment if it does not fit. Does not sync
+    /// the batch.
     fn write(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<(), StorageError> {
         let base_offset = self.segments[self.segments.len() - 1];
         let mut file = match self.file.take() {

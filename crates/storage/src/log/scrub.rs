@@ -45,6 +45,8 @@ pub struct ScrubCursor {
 
 #[derive(Debug)]
 struct SegmentCursor {
+    /// The segment's verified ranges when its first step began. Any change other than an append replaces that
+    /// object.
     identity: Weak<VerifiedRanges>,
     /// Exclusive upper bound of the segment's offsets, when its first step began.
     end: Offset,
@@ -109,6 +111,7 @@ impl ScrubCursor {
         self.offset
     }
 
+    /// Moves the cursor to `end`, the end offset of the current segment.
     fn leave_segment(&mut self, end: Offset) {
         assert!(end > self.offset, "the scrubber does not advance: {} -> {end}", self.offset);
         self.offset = end;
@@ -296,7 +299,8 @@ impl Log {
         base_offset: Offset,
         now: Timestamp,
     ) -> Result<(), StorageError> {
-        // The check finds nothing if the page cache is intact. That must not use up the checks of readers.
+        // The check finds nothing if the page cache is intact. That must not count as a futile check, because
+        // after a few of those, failed reads no longer start one.
         let futile_checks = self.corrupt.futile_checks;
         self.check_segment(base_offset, now)?;
         self.corrupt.futile_checks = self.corrupt.futile_checks.min(futile_checks);
@@ -364,7 +368,8 @@ impl Log {
             return;
         };
 
-        // The cleaner may replace a segment faster than the scrubber reads it. It verifies the batches too.
+        // The cleaner may replace a segment faster than the scrubber reads it. Such a segment can be left
+        // out, because the cleaner verifies its batches too.
         cursor.change_count += 1;
         if cursor.change_count == ATTEMPTS_MAX {
             cursor.leave_segment(changed.end);

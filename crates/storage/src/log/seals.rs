@@ -26,7 +26,7 @@ use crate::layout::{CLUSTER_METADATA_DIR, SEAL_GUARD, Seal, SealState, Suspicion
 /// The seals in the directory of one log.
 #[derive(Debug, Default)]
 pub(super) struct Seals {
-    /// By the base offset of the segment.
+    /// The seals, by the base offset of their segments.
     by_segment: BTreeMap<Offset, Seal>,
     /// `true` if the directory has the [`SEAL_GUARD`].
     has_guard: bool,
@@ -118,7 +118,8 @@ impl Log {
     pub(super) fn seal_of(&self, index: usize) -> Seal {
         let segment = &self.segments[index];
 
-        // A scan of recovery makes the indexes unsynced again, but not the batches.
+        // A segment that recovery has scanned counts as unsynced, because its indexes were rebuilt. Its
+        // batches are still durable, so a synced seal stays synced.
         let was_synced = self.seals.is_synced(segment.base_offset);
 
         Seal {
@@ -147,8 +148,9 @@ impl Log {
         Ok(())
     }
 
-    /// Prepares the replacement of the empty active segment by one at `base_offset`. A seal that still ended
-    /// at the empty one would show its removal as a loss.
+    /// Prepares the replacement of the empty active segment by one at `base_offset`: the last seal is
+    /// extended up to that offset. If it still ended at the empty segment, the next open would take the
+    /// removal of that segment for a loss.
     pub(super) fn extend_last_seal(&mut self, base_offset: Offset) -> Result<(), StorageError> {
         match self.seals.last() {
             Some(last) if last.end_offset == self.active().base_offset => {

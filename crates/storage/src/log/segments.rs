@@ -45,7 +45,7 @@ impl Segments {
     }
 
     pub(super) fn get(&self, index: usize) -> Option<&Segment> {
-        (index < self.len()).then(|| &self[index])
+        if index < self.len() { Some(&self[index]) } else { None }
     }
 
     /// Returns the active segment. Panics if there is none.
@@ -78,7 +78,7 @@ impl Segments {
     /// Returns the index of the segment that starts at `base_offset`, if there is one.
     pub(super) fn index_of(&self, base_offset: Offset) -> Option<usize> {
         let index = self.partition_point(|segment| segment.base_offset < base_offset);
-        (self.get(index)?.base_offset == base_offset).then_some(index)
+        if self.get(index)?.base_offset == base_offset { Some(index) } else { None }
     }
 
     /// Returns the total size in bytes of the segments at `indexes`. O(1).
@@ -111,7 +111,9 @@ impl Segments {
         }
         self.starts.insert(index, self.starts[index]);
         self.count_visits(self.len() - index);
-        self.starts.range_mut(index + 1..).for_each(|start| *start += u64::from(segment.size));
+        for start in self.starts.range_mut(index + 1..) {
+            *start += u64::from(segment.size);
+        }
         self.list.insert(index, segment);
         self.forget_max_timestamp(index);
     }
@@ -121,14 +123,18 @@ impl Segments {
         let segment = self.list.remove(index).expect("the segment index is in range");
         self.with_aborts.remove(&segment.base_offset);
         self.starts.remove(index);
+
         if index > 0 {
             self.count_visits(self.len() - index);
-            self.starts.range_mut(index..).for_each(|start| *start -= u64::from(segment.size));
+            for start in self.starts.range_mut(index..) {
+                *start -= u64::from(segment.size);
+            }
             // The segment before it may have become the active one.
             self.forget_max_timestamp(index - 1);
         } else if let Some(removed) = self.max_timestamps.pop_front()
             && self.get(0).and_then(largest_timestamp).is_none_or(|next| next < removed)
         {
+            // The removed segment may have had the largest timestamp, which the later entries include.
             self.forget_max_timestamp(0);
         }
         segment
@@ -140,7 +146,10 @@ impl Segments {
         loop {
             let count = self.max_timestamps.len();
             let so_far = self.max_timestamps.back().copied().unwrap_or(Timestamp(i64::MIN));
-            let closed = self.get(count).filter(|_| count + 1 < self.len());
+            let closed = match self.get(count) {
+                Some(segment) if count + 1 < self.len() => Some(segment),
+                _ => None,
+            };
             let Some(largest) = closed.and_then(largest_timestamp) else { return (count, so_far) };
             self.max_timestamps.push_back(so_far.max(largest));
         }
@@ -167,10 +176,14 @@ impl Segments {
         let closed = self.with_aborts.range(self.get(index)?.base_offset..);
         let mut candidates = closed.filter_map(|offset| self.index_of(*offset)).chain([self.len() - 1]);
         let found = candidates.find(|candidate| !self[*candidate].transactions.is_empty());
+
         // Skipping a segment would expose its aborted records to `read_committed` consumers. The check is
         // bounded, so that builds with assertions have no cost that grows with the log either.
         debug_assert!(
-            self.list.range(index..found.unwrap_or(self.len())).take(64).all(|it| it.transactions.is_empty()),
+            self.list
+                .range(index..found.unwrap_or(self.len()))
+                .take(64)
+                .all(|segment| segment.transactions.is_empty()),
             "a segment with aborted transactions is not marked"
         );
         found
@@ -207,7 +220,8 @@ impl IndexMut<usize> for Segments {
     }
 }
 
-/// A file that a truncation has emptied counts too: it is no longer known to be empty once it is released.
+/// Returns `true` if the segment may have aborted transactions. An index file that a truncation has emptied
+/// counts too: once the index is released from memory, it is no longer known to be empty.
 fn may_have_aborts(segment: &Segment) -> bool {
     segment.transactions.has_file() || !segment.transactions.is_empty()
 }

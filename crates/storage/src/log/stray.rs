@@ -46,8 +46,10 @@ impl Log {
         }
 
         let path = suffixed(&self.dir, ReplicaDirKind::Stray, unique_id);
-        let copied = self.copy_parts(&parts, &path);
-        copied.inspect_err(|_| drop(self.disk.remove_dir_all(&path)))?;
+        if let Err(error) = self.copy_parts(&parts, &path) {
+            let _ = self.disk.remove_dir_all(&path);
+            return Err(error);
+        }
         Ok(Some(StrayCopy { path, end }))
     }
 
@@ -76,7 +78,8 @@ impl Log {
         (parts, self.log_end_offset)
     }
 
-    /// Returns the base offset and the position of a segment's last batch that starts by `position_max`.
+    /// Returns the base offset and the position of a segment's last batch that starts at or before
+    /// `position_max`. It is a binary search over the segment's offsets.
     fn last_batch_start(&mut self, index: usize, position_max: u64) -> (Offset, u32) {
         let mut low = self.segments[index].base_offset;
         let mut high = self.segment_end(index);
@@ -100,6 +103,7 @@ impl Log {
         Some((batch.base_offset, batch.position))
     }
 
+    /// Durably creates the directory `to`, with one segment file for each of `parts`.
     fn copy_parts(&mut self, parts: &[Part], to: &Path) -> Result<(), StorageError> {
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);

@@ -29,7 +29,8 @@ use crate::segment::{Segment, is_in_range};
 /// The reason that is reported for a suspected hole.
 pub(super) const REASON: &str =
     "a segment file seems to be missing, and is requested from the other replicas";
-/// Number of offsets by which the batch that has the log start offset is assumed to begin earlier at most.
+/// Maximum number of offsets by which the batch that contains the log start offset is assumed to begin before
+/// that offset.
 const BATCH_OFFSETS_MAX: i64 = 1 << 24;
 
 /// The result of reading the headers of a segment.
@@ -65,16 +66,21 @@ impl Log {
 
         let mut holes = Vec::new();
         if matches!(context.on_corruption, OnCorruption::Keep { .. }) {
-            // Ottla's cleaner keeps the base offset of the first segment.
+            // Apache Kafka's cleaner may remove a whole first segment, but Ottla's keeps its base offset. So
+            // a compacted log that begins late is suspect only if no other program has opened it.
             if self.seals.has_guard() || !self.may_have_gaps(context) {
-                let late_start = self.find_late_start(entries, context);
-                holes.extend(late_start.map(|offsets| (offsets, SealState::Suspected(Suspicion::LateStart))));
+                if let Some(offsets) = self.find_late_start(entries, context) {
+                    holes.push((offsets, SealState::Suspected(Suspicion::LateStart)));
+                }
             }
 
-            let gaps = self.find_unexplained_gaps(context)?;
-            holes.extend(gaps.into_iter().map(|offsets| (offsets, SealState::Suspected(Suspicion::Gap))));
-        } else if context.on_corruption == OnCorruption::KeepAll {
-            holes.extend(self.find_lost_start(entries, context).map(|offsets| (offsets, SealState::Broken)));
+            for offsets in self.find_unexplained_gaps(context)? {
+                holes.push((offsets, SealState::Suspected(Suspicion::Gap)));
+            }
+        } else if context.on_corruption == OnCorruption::KeepAll
+            && let Some(offsets) = self.find_lost_start(entries, context)
+        {
+            holes.push((offsets, SealState::Broken));
         }
 
         for (offsets, state) in &holes {
@@ -93,6 +99,7 @@ impl Log {
                 self.segments.insert(index, segment);
             }
         }
+
         Ok(!holes.is_empty())
     }
 
@@ -125,11 +132,13 @@ impl Log {
             names.filter(|name| name.kind == kind && name.state == state).map(|name| name.offset).min()
         };
 
-        // Retention renames a segment long before it unlinks it, and stores the new offset in between.
+        // Retention renames a segment long before it unlinks it, and stores the new log start offset in
+        // between. So a `.deleted` file shows that the late start is a deletion, and not a loss.
         let has_deleted_segment = first_file(FileKind::Log, FileState::Deleted).is_some()
             || entries.iter().any(|entry| is_numbered_deleted_name(&entry.name));
         if has_deleted_segment {
-            // This open has removed that file. Without the marker, a second crash costs a needless request.
+            // This open has removed that file, so a marker must keep the evidence. If the marker cannot be
+            // created, a second crash only causes a needless request to the other replicas.
             if !self.is_tiered() {
                 let _ = log_start::create_marker(&*self.disk, &self.dir, end);
             }
@@ -145,7 +154,8 @@ impl Log {
         } else {
             log_start
         };
-        is_in_range(start, end.plus(-1)).then_some(start..end)
+
+        if is_in_range(start, end.plus(-1)) { Some(start..end) } else { None }
     }
 
     /// Returns the gaps after the segments, the newest first, unless the log may have been compacted.
@@ -214,7 +224,7 @@ impl Log {
     /// Returns the base offset of the last segment that lacks a record, and follows a certain hole of unknown
     /// size. Kafka's cleaner may have left no other sign. Reads nothing if there is no such hole.
     pub(super) fn find_sparse_segment_after_hole(&self) -> Result<Option<Offset>, StorageError> {
-        // The result calls for a recopy, which a tiered log does not have.
+        // The result is only used to request a recopy, and a tiered log is never recopied.
         if self.is_tiered() {
             return Ok(None);
         }
@@ -239,6 +249,7 @@ impl Log {
         Ok(None)
     }
 
+    /// Returns `true` if the seal of the segment at `index` already shows that bytes are missing.
     fn has_sealed_hole(&self, index: usize) -> bool {
         let segment = &self.segments[index];
         self.seals
@@ -278,6 +289,7 @@ impl Log {
             if follows_gap || !is_in_range(end, header.base_offset) || !has_all_records(&header) {
                 return Ok(Headers::Sparse);
             }
+
             end = header.next_offset();
             position += header.size_bytes as u32;
         }
@@ -289,12 +301,17 @@ impl Log {
         if is_gap(hole) {
             // The log may have been compacted after all, so no other gap may be filled either.
             let gaps: Vec<_> = self.corrupt.ranges.iter().filter(|range| is_gap(range)).cloned().collect();
-            return gaps.iter().try_for_each(|gap| self.turn_into_gap(gap));
+            for gap in &gaps {
+                self.turn_into_gap(gap)?;
+            }
+            return Ok(());
         }
+
         if hole.segment > self.segments[0].base_offset || hole.start() > 0 {
             return self.turn_into_gap(hole);
         }
 
+        // The hole is the whole first segment, so the log simply begins after it.
         if !self.is_tiered() {
             self.delete_records_before(hole.offsets.end);
         }
@@ -304,6 +321,7 @@ impl Log {
         self.drop_segment(0, &mut Unlink::default())
     }
 
+    /// Removes the corrupt range and the seal of `hole`, and marks its offsets as a fetched gap.
     fn turn_into_gap(&mut self, hole: &KeptRange) -> Result<(), StorageError> {
         if !self.may_have_fetched_gap(hole.offsets.end) {
             self.mark_fetched_gaps(hole.offsets.end, &[])?;
@@ -313,8 +331,8 @@ impl Log {
         self.set_file_size(index, hole.start())?;
         self.corrupt.truncate(hole.segment, hole.start());
 
-        // An empty segment expires by its modification time, and must not delay the next one. Some file
-        // systems refuse this.
+        // An empty segment expires by its modification time. It gets the time of the next segment, so that it
+        // does not delay the deletion of that one. Some file systems refuse this.
         if let Some(next) = self.disk.stat(&self.segments[index + 1].path(&self.dir, FileKind::Log))? {
             let _ =
                 self.disk.set_modified(&self.segments[index].path(&self.dir, FileKind::Log), next.modified);

@@ -77,9 +77,10 @@ impl Log {
             let within = i128::from(self.segments[index].size) * i128::from(part) / i128::from(all);
             (self.segments.size_of(0..index) + within as u64, index)
         };
-        let from = position(from);
-        let to = position(to);
-        (to.0.saturating_sub(from.0), to.1.saturating_sub(from.1))
+
+        let (size_before_from, from_index) = position(from);
+        let (size_before_to, to_index) = position(to);
+        (size_before_to.saturating_sub(size_before_from), to_index.saturating_sub(from_index))
     }
 
     /// Returns the largest timestamp of the active segment's first batch, or `None` if it is empty.
@@ -92,7 +93,12 @@ impl Log {
     /// Returns `true` if a closed segment of a tiered log waits for a flush, without which it is not copied.
     #[must_use]
     pub fn has_unsynced_segment(&self) -> bool {
-        self.is_tiered() && self.segments.len().checked_sub(2).is_some_and(|it| !self.segments[it].is_synced)
+        self.is_tiered()
+            && self
+                .segments
+                .len()
+                .checked_sub(2)
+                .is_some_and(|last_closed| !self.segments[last_closed].is_synced)
     }
 
     /// Describes the copy of the segment that contains `offset`, or of the next one that has batches. Returns
@@ -107,10 +113,12 @@ impl Log {
         end_max: Offset,
     ) -> Result<Option<RemoteSegment>, StorageError> {
         let Some(index) = self.closed_with_batches(offset) else { return Ok(None) };
+
         let first = self.segments[self.segment_of(offset)].base_offset;
         let end_offset = self.segment_end(index);
         let start_offset =
             if is_in_range(first, end_offset.plus(-1)) { first } else { self.segments[index].base_offset };
+
         let mut epochs = LeaderEpochs::new(self.epochs_below(end_offset));
         epochs.truncate_from_start(start_offset);
         // Records from before Kafka 0.11 have no leader epoch, by which a reader could find them.
@@ -119,10 +127,12 @@ impl Log {
         if end_offset > end_max || !self.segments[index].is_synced || !has_epochs {
             return Ok(None);
         }
+
         // The copy would make a wrong producer snapshot or transaction index permanent.
         if self.has_unreplayed_range_before(start_offset) {
             return Ok(None);
         }
+
         let has_aborts = !self.segments[index].transactions.is_empty();
         Ok(Some(RemoteSegment {
             partition: partition.clone(),
@@ -147,17 +157,25 @@ impl Log {
         let is_current =
             end > self.log_start_offset && self.epoch_at(end.plus(-1)) == Some(segment.last_epoch());
         let index = self.closed_with_batches(segment.start_offset).filter(is_same);
-        let Some(index) = index.filter(|_| is_current) else { return Ok(None) };
+        let Some(index) = index else { return Ok(None) };
+        if !is_current {
+            return Ok(None);
+        }
+
         let mut transactions = Vec::new();
         if segment.may_have_aborts {
-            self.transaction_entries(index)?.iter().for_each(|entry| entry.encode(&mut transactions));
+            for entry in self.transaction_entries(index)? {
+                entry.encode(&mut transactions);
+            }
         }
+
         let disk = Arc::clone(&self.disk);
         let dir = Arc::clone(&self.dir);
         let path = FileName::live(end, FileKind::ProducerSnapshot).in_dir(&dir);
         if !self.snapshots.contains(&end) || !disk.exists(&path)? {
             self.rebuild_snapshot(end)?;
         }
+
         // The job may load corrupt records into the page cache, where other readers would trust them.
         self.segments[index].invalidate_from(0);
         Ok(Some(SegmentUpload {
@@ -181,9 +199,11 @@ impl Log {
         if self.segments.index_of(offset).is_none() {
             return Ok(());
         }
+
         self.defer_if_nonblocking(DeferredWork::RebuildSnapshot(offset))?;
         tracing::info!(dir = %self.dir.display(), %offset, "rebuilding producer snapshot");
         self.snapshots.remove(&offset);
+
         let current = std::mem::take(&mut self.producers);
         let loaded = self.load_producers(offset);
         let producers = std::mem::replace(&mut self.producers, current);
@@ -207,9 +227,9 @@ impl Log {
         Ok(())
     }
 
-    /// Adds the leader epochs of a remote segment that end the log's epochs' gap: a lost checkpoint is
-    /// rebuilt only from the local batches. Returns `false` if the segment does not lead up to the first
-    /// known epoch.
+    /// Adds the leader epochs of a remote segment that precede the first known epoch. Such epochs are missing
+    /// after the checkpoint was lost, because it is rebuilt only from the local batches. Returns `false`, and
+    /// adds none, if the segment does not reach the first known epoch.
     pub fn prepend_epochs(&mut self, segment: &RemoteSegment) -> bool {
         let first = self.epochs.entries().first().copied();
         let start = first.map_or(self.segments[0].base_offset, |first| first.start_offset);
@@ -217,13 +237,19 @@ impl Log {
         let leads_up = earlier.last().is_some_and(|(epoch, offsets)| {
             offsets.end >= start && first.is_none_or(|first| *epoch <= first.epoch)
         });
-        if leads_up {
-            let known = std::mem::take(&mut self.epochs);
-            earlier.iter().for_each(|(epoch, offsets)| self.epochs.assign(*epoch, offsets.start));
-            known.entries().iter().for_each(|entry| self.epochs.assign(entry.epoch, entry.start_offset));
-            self.epochs.truncate_from_start(self.log_start_offset);
+        if !leads_up {
+            return false;
         }
-        leads_up
+
+        let known = std::mem::take(&mut self.epochs);
+        for (epoch, offsets) in &earlier {
+            self.epochs.assign(*epoch, offsets.start);
+        }
+        for entry in known.entries() {
+            self.epochs.assign(entry.epoch, entry.start_offset);
+        }
+        self.epochs.truncate_from_start(self.log_start_offset);
+        true
     }
 
     /// Returns the state at the first local segment, or `None` if no record is only in remote storage.
@@ -232,6 +258,7 @@ impl Log {
         if self.log_start_offset >= offset {
             return Ok(None);
         }
+
         let path = FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir);
         let producer_snapshot = read_file(&*self.disk, &path, snapshot::SNAPSHOT_SIZE_MAX)?;
         Ok(Some(LocalStart {
@@ -250,30 +277,35 @@ impl Log {
     /// Source: Kafka `TierStateMachine.buildRemoteLogAuxState`.
     pub(crate) fn restart_at(&mut self, start: &LocalStart, now: Timestamp) -> Result<Unlink, StorageError> {
         let unlink = self.truncate_fully_and_start_at(Offset::ZERO, None, now)?;
+
         let offset = start.offset;
         let log_start_offset = start.log_start_offset.min(start.offset);
         let mut epochs = LeaderEpochs::new(start.epochs.clone());
         epochs.truncate_from_start(log_start_offset);
         self.write_epochs(epochs.entries())?;
         log_start::create_marker(&*self.disk, &self.dir, log_start_offset)?;
+
         let segment = Segment::new(offset, now, self.draw_jitter_ms());
-        // The rename makes the files above take effect.
+        // The epochs, the marker and the snapshot take effect together, when the empty segment is renamed.
         let renamed = self.replace_snapshot(offset, &start.producer_snapshot).and_then(|()| {
             self.disk.rename(
                 &self.active().path(&self.dir, FileKind::Log),
                 &segment.path(&self.dir, FileKind::Log),
             )
         });
-        renamed.inspect_err(|_| {
+        if let Err(error) = renamed {
             self.snapshots.clear();
             self.untrusted_snapshots.add([offset].into());
-        })?;
+            return Err(error);
+        }
+
         self.segments.pop_back();
         self.segments.push_back(segment);
         self.log_start_offset = log_start_offset;
         self.log_end_offset = offset;
         self.epochs = epochs;
         self.lacks_producers = true;
+
         self.sync.mark_dir_changed();
         self.disk.sync_dir(&self.dir)?;
         self.sync.set_log_start_offset(log_start_offset);

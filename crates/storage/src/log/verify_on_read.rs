@@ -90,6 +90,7 @@ impl VerifiedRanges {
         if range.from >= range.to {
             return;
         }
+
         let mut known = self.ranges();
         known.retain(|other| {
             let is_apart = other.to < range.from || range.to < other.from;
@@ -102,6 +103,7 @@ impl VerifiedRanges {
             }
             is_apart
         });
+
         known.push(range);
         if known.len() > RANGES_MAX {
             // Never evict the new range, because a reader is waiting for it.
@@ -148,16 +150,19 @@ impl BatchVerification {
         let mut headers = vec![0; SCAN_SIZE];
         let mut bytes = vec![0; CHUNK_SIZE];
         let mut reader = HeaderReader::new(&self.file, self.size, Access::Wait, &mut headers);
+
         let mut position = self.from;
         let mut expected = self.expected;
         let mut epoch = self.epoch;
         let mut previous: Option<Previous> = None;
         let to = self.to.max(self.from.saturating_add(VERIFY_SIZE_MIN));
+
         // A batch counts as verified only once the next one is, because the next header reveals errors in the
         // fields outside the CRC.
         let good_to =
             |to, offset, epoch| VerifiedRange { from: self.from, to, next: Some(Next { offset, epoch }) };
         let mut good = good_to(self.from, expected, epoch);
+
         while position < self.size && good.to < to {
             let base_offset = self.base_offset;
             let end = self.end;
@@ -165,9 +170,9 @@ impl BatchVerification {
             match self.check.check_batch(&mut reader, position, &bounds, &mut bytes)? {
                 Ok(header) => {
                     good = good_to(position, expected, epoch);
-                    let now = Previous::new(position, expected, epoch, header);
-                    epoch = Some(now.epoch());
-                    previous = Some(now);
+                    let current = Previous::new(position, expected, epoch, header);
+                    epoch = Some(current.epoch());
+                    previous = Some(current);
                     expected = header.next_offset();
                     position += header.size_bytes() as u32;
                 }
@@ -186,6 +191,7 @@ impl BatchVerification {
                 }
             }
         }
+
         if position >= self.size {
             good = good_to(position, expected, epoch);
         }
@@ -216,18 +222,30 @@ impl Segment {
     }
 }
 
+/// The byte positions `from..to` in the segment at `index`.
+struct SegmentRange {
+    index: usize,
+    from: u32,
+    to: u32,
+}
+
 impl Log {
     /// Returns `true` if the region was written by this process, or verified since it was loaded from disk.
     pub(super) fn is_verified(&self, region: &Region) -> bool {
-        let Some((index, from, to)) = self.range_of(region) else { return false };
+        let Some(SegmentRange { index, from, to }) = self.range_of(region) else { return false };
         let segment = &self.segments[index];
-        let good_to = || segment.verified.as_ref()?.range_at(from).map(|range| range.to);
-        from >= segment.written_from || good_to().is_some_and(|end| to <= end || segment.written_from <= end)
+        if from >= segment.written_from {
+            return true;
+        }
+
+        // The verified range must cover the region, or reach the part that this process has written.
+        let known = segment.verified.as_ref().and_then(|verified| verified.range_at(from));
+        known.is_some_and(|range| to <= range.to || segment.written_from <= range.to)
     }
 
     /// Marks a region as unverified because part of it is missing from the page cache.
     pub(super) fn invalidate_region(&mut self, region: &Region) {
-        if let Some((index, from, to)) = self.range_of(region) {
+        if let Some(SegmentRange { index, from, to }) = self.range_of(region) {
             self.segments[index].invalidate_around(from, to);
         }
     }
@@ -246,11 +264,12 @@ impl Log {
     /// Returns `true` if the region's segment is cached and so small that verifying it inline is cheaper than
     /// a job.
     pub(super) fn can_verify_inline(&self, region: &Region) -> Result<bool, StorageError> {
-        let Some((index, ..)) = self.range_of(region) else { return Ok(false) };
+        let Some(SegmentRange { index, .. }) = self.range_of(region) else { return Ok(false) };
         let size = self.segments[index].size;
         if size > INLINE_SIZE_MAX {
             return Ok(false);
         }
+
         let mut is_cached = true;
         for position in [0, size / 2, size.saturating_sub(1)] {
             is_cached &= region.file.read_cached_at(&mut [0], u64::from(position))?.is_some();
@@ -260,29 +279,37 @@ impl Log {
 
     /// Returns the job that verifies the unverified part of a region.
     pub(super) fn verification_job(&mut self, region: &Region) -> ColdRead {
-        let Some((index, from, to)) = self.range_of(region) else {
+        let Some(SegmentRange { index, from, to }) = self.range_of(region) else {
             return ColdRead::new(Arc::clone(&region.file), region.position, region.size as usize);
         };
+
         let end = self.segment_end(index);
         let segment = &mut self.segments[index];
         let verified = Arc::clone(segment.verified.get_or_insert_default());
         let base_offset = segment.base_offset;
-        // The header of a known corrupt batch must not put the blame on the batch before it.
+
+        // Stop before a known corrupt range. Otherwise its header could make the intact batch before it seem
+        // corrupt.
         let size = self
             .corrupt
             .of(base_offset)
             .map(KeptRange::start)
             .find(|start| *start >= to)
             .unwrap_or(segment.size);
-        // The caller of an earlier job may have done nothing but retry.
+
+        // An earlier job has found corruption, but its caller may only have retried the read, without
+        // reporting the error to the log.
         if verified.has_failed.swap(false, Ordering::Relaxed) {
             self.suspect_segment(region.file.path());
         }
+
+        // If the region begins in a verified range, continue at the end of that range.
         let known = verified.range_at(from).filter(|known| known.to <= to);
         let (from, expected, epoch) = match known {
             Some(VerifiedRange { to, next: Some(next), .. }) => (to, next.offset, next.epoch),
             _ => (from, region.expected, None),
         };
+
         ColdRead::verifying(BatchVerification {
             file: Arc::clone(&region.file),
             verified,
@@ -305,7 +332,8 @@ impl Log {
         if result.is_ok() || self.is_verified(&region) {
             return Ok(region);
         }
-        let verified = self.range_of(&region).and_then(|(index, from, _)| {
+
+        let verified = self.range_of(&region).and_then(|SegmentRange { index, from, .. }| {
             self.segments[index].verified.as_ref()?.range_at(from).map(|known| known.to - from)
         });
         match (verified, result) {
@@ -318,9 +346,9 @@ impl Log {
     }
 
     /// Returns the index of the region's segment, and the region's start and end position.
-    fn range_of(&self, region: &Region) -> Option<(usize, u32, u32)> {
+    fn range_of(&self, region: &Region) -> Option<SegmentRange> {
         let index = self.segments.index_of(region.segment_base_offset)?;
         let from = u32::try_from(region.position).ok()?;
-        Some((index, from, from.checked_add(region.size)?))
+        Some(SegmentRange { index, from, to: from.checked_add(region.size)? })
     }
 }

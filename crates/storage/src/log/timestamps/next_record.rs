@@ -62,8 +62,10 @@ impl Log {
                 times_tail: Vec::new(),
             }
         };
+
         let following = self.segments.range(self.segment_of(offset)..);
-        let mut in_range = following.take_while(|it| it.base_offset < end).filter(|it| it.size > 0);
+        let mut in_range =
+            following.take_while(|segment| segment.base_offset < end).filter(|segment| segment.size > 0);
         let files = TimestampLookup {
             log_end_offset: self.log_end_offset,
             hole_ends: Vec::new(),
@@ -84,12 +86,14 @@ impl NextRecordLookup {
     /// Errors: the disk fails.
     pub fn run(self) -> Result<NextRecord, StorageError> {
         let offset = self.files.log_start_offset;
-        // The first record of each unaborted batch, with its producer while the transaction is open.
-        let mut candidates = VecDeque::<(Option<ProducerId>, NextRecord)>::new();
+
+        // The first record of each batch that is not known to be aborted, in log order.
+        let mut candidates = VecDeque::<Candidate>::new();
         let first_or =
-            |candidates: &VecDeque<(_, NextRecord)>, other| candidates.front().map_or(other, |it| it.1);
+            |candidates: &VecDeque<Candidate>, other| candidates.front().map_or(other, |first| first.record);
         let mut buffer = vec![0; BUFFER_SIZE];
         let mut batch_count = 0;
+
         for segment in &self.files.segments {
             let Some(file) = self.files.open(segment, FileKind::Log)? else { return Ok(NextRecord::Unknown) };
             let is_first = segment.base_offset < offset;
@@ -102,31 +106,50 @@ impl NextRecordLookup {
                 if header.last_offset() >= self.end {
                     return Ok(first_or(&candidates, NextRecord::None));
                 }
+
                 match &header {
                     _ if header.last_offset() < offset => {}
                     AnyHeader::Current(batch) if batch.attributes.is_control() => {
                         let producer = Some(batch.producer_id);
                         let marker = read_marker(&file, position, batch)?;
                         if marker.is_some_and(|marker| marker.result == TransactionResult::Abort) {
-                            candidates.retain(|(open, _)| *open != producer);
+                            candidates.retain(|candidate| candidate.open_producer != producer);
                         }
-                        candidates.iter_mut().filter(|it| it.0 == producer).for_each(|it| it.0 = None);
+                        for candidate in &mut candidates {
+                            if candidate.open_producer == producer {
+                                candidate.open_producer = None;
+                            }
+                        }
                     }
                     AnyHeader::Current(batch) if batch.record_count == 0 => {}
                     AnyHeader::Current(batch) if batch.attributes.is_transactional() => {
-                        candidates.push_back((Some(batch.producer_id), first_record(&header, offset)));
+                        let record = first_record(&header, offset);
+                        candidates.push_back(Candidate { open_producer: Some(batch.producer_id), record });
                     }
-                    _ => candidates.push_back((None, first_record(&header, offset))),
+                    _ => candidates
+                        .push_back(Candidate { open_producer: None, record: first_record(&header, offset) }),
                 }
-                batch_count += usize::from(header.last_offset() >= offset);
-                if matches!(candidates.front(), Some((None, _))) || batch_count > BATCHES_MAX {
+
+                if header.last_offset() >= offset {
+                    batch_count += 1;
+                }
+                let is_decided = candidates.front().is_some_and(|first| first.open_producer.is_none());
+                if is_decided || batch_count > BATCHES_MAX {
                     return Ok(first_or(&candidates, first_record(&header, offset)));
                 }
                 position = position.saturating_add(u32::try_from(header.size_bytes()).unwrap_or(u32::MAX));
             }
         }
+
         Ok(first_or(&candidates, if self.is_complete { NextRecord::None } else { NextRecord::Unknown }))
     }
+}
+
+/// The first record of a batch, which a consumer receives unless its transaction is aborted.
+struct Candidate {
+    /// The batch's producer, until its transaction has ended. `None` if it has no transaction.
+    open_producer: Option<ProducerId>,
+    record: NextRecord,
 }
 
 /// Returns the first record of a batch that is at or after `offset`.
@@ -138,6 +161,7 @@ fn first_record(header: &AnyHeader, offset: Offset) -> NextRecord {
     if batch.log_append_time().is_some() || batch.attributes.has_delete_horizon() || first < 0 {
         return NextRecord::At(offset, batch.max_timestamp);
     }
+
     let share = (offset.0 - batch.base_offset.0) as f64 / f64::from(batch.last_offset_delta.max(1));
     NextRecord::At(
         offset,
