@@ -58,9 +58,9 @@ impl Log {
         self.check_usable()?;
         self.complete_truncation()?;
 
-        // A batch that has no outcome after a failure was not written, and shares the error.
         let result = self.append_batches(batches, context);
         if result.is_err() {
+            // A batch that has no outcome yet was not written, and shares the error.
             for batch in batches.iter_mut().filter(|batch| batch.outcome.is_none()) {
                 let error = std::io::Error::other("the append that the batch was part of failed");
                 batch.outcome = Some(Err(StorageError::new(Operation::Write, &self.dir, error).into()));

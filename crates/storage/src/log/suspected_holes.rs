@@ -66,8 +66,8 @@ impl Log {
 
         let mut holes = Vec::new();
         if matches!(context.on_corruption, OnCorruption::Keep { .. }) {
-            // Apache Kafka's cleaner may remove a whole first segment, but Ottla's keeps its base offset. So
-            // a compacted log that begins late is suspect only if no other program has opened it.
+            // Ottla's cleaner keeps the base offset of the first segment. So a late start is suspect even in
+            // a compacted log, provided that no other program has opened it.
             if self.seals.has_guard() || !self.may_have_gaps(context) {
                 if let Some(offsets) = self.find_late_start(entries, context) {
                     holes.push((offsets, SealState::Suspected(Suspicion::LateStart)));

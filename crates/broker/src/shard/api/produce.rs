@@ -701,12 +701,8 @@ pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: DelayedOperationId, now: Now) 
     for outcome in &mut delayed.outcomes {
         if let Pending::Durability(end) = outcome.pending
             && apis.replicas.partition(outcome.id).is_some_and(|partition| partition.high_watermark() < end)
-            && apis
-                .cx
-                .image
-                .topics
-                .partition(outcome.id)
-                .is_some_and(|registration| registration.isr.len() > 1)
+            && let Some(registration) = apis.cx.image.topics.partition(outcome.id)
+            && registration.isr.len() > 1
         {
             outcome.fail(ErrorCode::REQUEST_TIMED_OUT);
             outcome.pending = Pending::Nothing;
