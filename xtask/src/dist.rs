@@ -1,8 +1,9 @@
-//! `cargo xtask dist`: the release archive.
+//! `cargo xtask dist`: the release archive, and the packages for Python and Node.js.
 //!
 //! The archive has the layout of an installation prefix, so unpacking it into `/usr/local` installs it.
 
 pub mod licenses;
+mod packages;
 
 use std::env;
 use std::fs;
@@ -40,6 +41,7 @@ const DOCUMENTS: &[&str] = &[
     "bench/instructions.tsv",
     "compat/README.md",
     "examples",
+    "packages",
 ];
 /// The directories that running an example leaves in the checkout.
 const BUILD_OUTPUTS: &[&str] = &["target", "__pycache__", "node_modules", ".pytest_cache", ".venv"];
@@ -58,14 +60,19 @@ pub struct Options {
     /// Pack this binary, which must run on this machine (default: the release build).
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
-    /// Directory for the archive and its checksum (default: target/dist).
+    /// Directory for the archive, its checksum and the packages (default: target/dist).
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
+    /// Build neither the npm package nor the wheel, which needs Python and downloads its build tools.
+    #[arg(long)]
+    archive_only: bool,
 }
 
-/// Writes `ottla-VERSION-ARCH-linux.tar.gz` and its `.sha256` file, and prints the archive's path.
+/// Writes `ottla-VERSION-ARCH-linux.tar.gz` with its `.sha256` file, the npm package and the wheel. Prints
+/// the paths of the archive and the packages, one per line.
 ///
-/// Errors: the build failed, the binary does not run, or `strip`, `tar` or `sha256sum` is missing.
+/// Errors: the build failed, the binary does not run, or `strip`, `readelf`, `tar`, `sha256sum` or Python is
+/// missing.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let binary = match &options.binary {
         Some(path) => path::absolute(path).context("invalid --binary")?,
@@ -73,21 +80,45 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     };
     let version = output_of(Command::new(&binary).arg("--version"))?;
     let version = version.trim().strip_prefix("ottla ").context("the binary is not Ottla")?;
+
     let name = format!("ottla-{version}-{}-linux", env::consts::ARCH);
     let staging = tempfile::tempdir()?;
-    stage(&binary, &staging.path().join(&name))?;
+    let prefix = staging.path().join(&name);
+    stage(&binary, &prefix)?;
 
     let output = options.output.clone().unwrap_or_else(|| optimized::target_dir().join("dist"));
+    let output = path::absolute(output).context("invalid --output")?;
     fs::create_dir_all(&output).with_context(|| format!("cannot create {}", output.display()))?;
+
     let file_name = format!("{name}.tar.gz");
-    let archive = path::absolute(output.join(&file_name))?;
-    // The owners and modes must not depend on the builder, because `tar` restores them for root.
-    let mut tar = Command::new("tar");
-    tar.args(["--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
-    output_of(tar.args(["--mode=u=rwX,go=rX", "--file"]).arg(&archive).arg(&name).current_dir(&staging))?;
+    let archive = output.join(&file_name);
+    create_tarball(staging.path(), &name, &archive)?;
     let checksum = output_of(Command::new("sha256sum").arg(&file_name).current_dir(&output))?;
     write(&output.join(format!("{file_name}.sha256")), checksum)?;
     println!("{}", archive.display());
+
+    if options.archive_only {
+        return Ok(());
+    }
+
+    let npm_package = packages::build_npm(&prefix, version, &output)?;
+    println!("{}", npm_package.display());
+
+    let wheel = packages::build_wheel(&prefix, version, &output)
+        .context("cannot build the wheel (--archive-only leaves it out)")?;
+    println!("{}", wheel.display());
+    Ok(())
+}
+
+/// Packs the directory `name` of `parent` into `tarball`, which is an absolute path.
+fn create_tarball(parent: &Path, name: &str, tarball: &Path) -> anyhow::Result<()> {
+    let mut tar = Command::new("tar");
+    tar.args(["--create", "--gzip", "--sort=name"]);
+    // The owners and modes must not depend on the builder, because `tar` restores them for root.
+    tar.args(["--owner=0", "--group=0", "--numeric-owner", "--mode=u=rwX,go=rX"]);
+    tar.arg("--file").arg(tarball).arg(name).current_dir(parent);
+
+    output_of(&mut tar)?;
     Ok(())
 }
 

@@ -1,1 +1,1 @@
-"""The release archive and its contents: completions, man pages, licenses and the systemd unit."""
+"""The release archive with its contents, the packages for Python and Node.js, and the steps of a release."""

@@ -7,7 +7,7 @@ from ottla_compat.lib import paths
 
 def build(directory, *options):
     """Runs `cargo xtask dist` with `options`. Returns the path of the archive in `directory`."""
-    command = [paths.need("cargo"), "xtask", "dist", "--output", directory, *options]
+    command = [paths.need("cargo"), "xtask", "dist", "--archive-only", "--output", directory, *options]
     return subprocess.check_output(command, cwd=paths.ROOT, text=True).strip()
 
 
