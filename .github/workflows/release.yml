@@ -1,7 +1,7 @@
 # Publishes a tagged version (HACKING.md, "Releasing"). The steps are in `.ci/release`.
 #
-# Only the last two jobs have write permissions. They start after all others have passed, compile nothing, and
-# use only GitHub's own actions.
+# Only the jobs whose names start with `publish` have write permissions. They start after all others have passed,
+# compile nothing, and use only the actions of GitHub and, for PyPI, of the Python Packaging Authority.
 name: release
 
 on:
@@ -42,6 +42,8 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install
+      # The wheel is built in a virtual environment.
+      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends python3-venv
       - run: .ci/release archive
       - uses: actions/upload-artifact@v4
         with:
@@ -69,6 +71,36 @@ jobs:
         with:
           name: release-image-${{ matrix.runner }}
           path: target/publish/image-*.tar
+          if-no-files-found: error
+
+  packages:
+    needs: archive
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: release-archive-*
+          merge-multiple: true
+          path: target/publish
+      - run: .ci/release packages
+      # Both runners have made and tried the same packages, so one of them uploads them.
+      - if: matrix.runner == 'ubuntu-24.04'
+        uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: |
+            target/publish/pypi
+            target/publish/npm
           if-no-files-found: error
 
   chart:
@@ -105,7 +137,7 @@ jobs:
           path: target/site
 
   publish:
-    needs: [test, archive, image, chart, site]
+    needs: [test, archive, image, packages, chart, site]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
@@ -129,6 +161,50 @@ jobs:
       - run: .ci/release publish
         env:
           GH_TOKEN: ${{ github.token }}
+
+  # PyPI and npm trust this workflow's identity, and need no secret (packages/README.md).
+  publish-pypi:
+    needs: publish
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      id-token: write
+    environment: pypi
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+          path: target/publish
+      - uses: pypa/gh-action-pypi-publish@release/v1
+        with:
+          packages-dir: target/publish/pypi
+          # The job can then be repeated after it has uploaded only one of the wheels.
+          skip-existing: true
+
+  publish-npm:
+    needs: publish
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      contents: read
+      id-token: write
+    environment: npm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          # The tags show whether a higher version exists.
+          fetch-depth: 0
+      # Trusted publishing needs npm 11.5.1 or newer, which comes with Node.js 24.
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+          registry-url: https://registry.npmjs.org
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+          path: target/publish
+      - run: .ci/release publish-npm
 
   publish-site:
     needs: publish

@@ -1,9 +1,11 @@
 """The steps of `.ci/release` that need neither GitHub nor a container engine."""
 
+import json
 import os
 import pathlib
 import shutil
 import subprocess
+import tarfile
 import tomllib
 
 import pytest
@@ -72,8 +74,28 @@ def test_packaged_chart_uses_the_published_image(tmp_path):
     assert "No image is published" not in values
 
 
-def test_archive_step_tries_the_binary(tmp_path):
+def test_archive_and_packages_steps_try_the_binary(tmp_path):
     done = release("archive", "--binary", paths.ottla_binary(), OTTLA_RELEASE_DIR=tmp_path)
     assert done.returncode == 0, done.stdout + done.stderr
-    name = f"ottla-{VERSION}-{os.uname().machine}-linux.tar.gz"
-    assert sorted(os.listdir(tmp_path)) == [name, f"{name}.sha256"]
+
+    machine = os.uname().machine
+    name = f"ottla-{VERSION}-{machine}-linux.tar.gz"
+    npm_package = tmp_path / f"ottla-npm-{VERSION}-{machine}.tgz"
+    (wheel,) = tmp_path.glob("*.whl")
+    assert set(os.listdir(tmp_path)) == {name, f"{name}.sha256", npm_package.name, wheel.name}
+
+    # The packages of the other architecture are missing at first, and then replaced by stand-ins.
+    done = release("packages", OTTLA_RELEASE_DIR=tmp_path, GITHUB_REPOSITORY="Owner/Name")
+    assert done.returncode != 0
+    other = "aarch64" if machine == "x86_64" else "x86_64"
+    (tmp_path / wheel.name.replace(machine, other)).touch()
+    with tarfile.open(tmp_path / npm_package.name.replace(machine, other), "w:gz") as tar:
+        tar.add(ROOT / "LICENSE", f"package/bin/{other}/ottla")
+
+    done = release("packages", OTTLA_RELEASE_DIR=tmp_path, GITHUB_REPOSITORY="Owner/Name")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert len(os.listdir(tmp_path / "pypi")) == 2
+    with tarfile.open(tmp_path / f"npm/ottla-{VERSION}.tgz") as tar:
+        assert {"package/bin/x86_64/ottla", "package/bin/aarch64/ottla"} <= set(tar.getnames())
+        manifest = json.load(tar.extractfile("package/package.json"))
+    assert manifest["repository"]["url"].endswith("/Owner/Name.git")
