@@ -38,6 +38,7 @@ const DOCUMENTS: &[&str] = &[
     "bench/README.md",
     "bench/RESULTS.md",
     "bench/chart.svg",
+    "bench/sustained.svg",
     "bench/instructions.tsv",
     "compat/README.md",
     "examples",
