@@ -227,8 +227,8 @@ impl Log {
                 Stop::Full => {}
                 Stop::Reset => {
                     self.producers.reset();
-                    // Kafka does not know the reset batch and skips it. It still forgets the producers, because
-                    // it loads the snapshot that this roll writes.
+                    // Kafka does not know the reset batch and skips it. It still forgets the producers,
+                    // because it loads the snapshot that this roll writes.
                     self.roll(context.now.wall)?;
                 }
                 Stop::End => break,

@@ -569,7 +569,8 @@ impl Log {
                 break;
             }
 
-            // A queued ticket would keep the file open until it runs, so it takes the path if descriptors are scarce.
+            // A queued ticket would keep the file open until it runs, so it takes the path if descriptors are
+            // scarce.
             match segment.open_file() {
                 Some(file) if !disk.files().is_scarce() => files.push(file),
                 _ => paths.push(segment.path(&dir, FileKind::Log)),

@@ -66,7 +66,8 @@ impl JournalTicket {
         out.resize(batches_start + self.size as usize, 0);
         let read = self.read(&mut out[batches_start..]);
 
-        // The generation is checked after the read, because a truncation during the read may replace the bytes.
+        // The generation is checked after the read, because a truncation during the read may replace the
+        // bytes.
         if self.generation.load(Ordering::SeqCst) == self.flushed.generation() {
             match read {
                 Ok(()) => return Ok(Some(self.flushed)),

@@ -389,8 +389,8 @@ impl Log {
         }
 
         if has_lost_indexes {
-            // Missing index files are the only sign that transaction indexes were lost too. The first lookup would
-            // replace those files, so the transaction indexes are restored now.
+            // Missing index files are the only sign that transaction indexes were lost too. The first lookup
+            // would replace those files, so the transaction indexes are restored now.
             if let Err(error) = self.restore_transaction_indexes()
                 && !error.is_corruption()
             {

@@ -182,8 +182,8 @@ impl Log {
     /// segment.
     fn lacks_epoch_before(&mut self, offset: Offset) -> Result<bool, StorageError> {
         let last = offset.plus(-1);
-        // If the record is deleted, or the checkpoint has no entry for it, there is nothing to compare. Missing
-        // entries are completed or rebuilt later.
+        // If the record is deleted, or the checkpoint has no entry for it, there is nothing to compare.
+        // Missing entries are completed or rebuilt later.
         let Some(known) = self.epochs.epoch_at(last) else { return Ok(false) };
         if last < self.segments[0].base_offset {
             return Ok(false);
