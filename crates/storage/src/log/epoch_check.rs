@@ -281,7 +281,7 @@ fn push_headers(
 fn header_at(file: &dyn DiskFile, position: u64) -> Result<Option<BatchHeader>, StorageError> {
     let mut head = [0; RECORD_BATCH_OVERHEAD];
     let read = file.read_at(&mut head, position)?;
-    Ok(BatchHeader::parse(&head[..held]).ok())
+    Ok(BatchHeader::parse(&head[..read]).ok())
 }
 
 const fn is_one_bit_apart(one: LeaderEpoch, other: LeaderEpoch) -> bool {

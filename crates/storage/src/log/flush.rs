@@ -468,7 +468,7 @@ impl Log {
 
         // Mark the closed segments that the ticket has synced, from the newest back to the first synced one.
         let closed_count = self.segments.len() - 1;
-        for index in (0..closed).rev() {
+        for index in (0..closed_count).rev() {
             if self.segments[index].is_synced {
                 break;
             }

@@ -50,7 +50,7 @@ impl Log {
             if let Err(error) = log.add_loss_marker()
                 && !error.is_transient()
             {
-                return Err(error);
+                return Err(error.into());
             }
             report.may_lack_records = true;
         }
