@@ -34,7 +34,9 @@ use crate::{Obstacle, Progress, Reason, Requests, Status};
 
 /// Time between two steps while a plan is executed.
 const STEP_INTERVAL: Duration = Duration::from_millis(250);
-/// Number of partitions for each of which the intervals pass once more.
+/// Number of partitions that lengthen the balancer's intervals by their base value. A step visits every
+/// partition, so a larger cluster has fewer steps. For example, [`STEP_INTERVAL`] and the configured interval
+/// apply as they are to 4,000 partitions, and are tripled for 12,000.
 const PARTITIONS_PER_INTERVAL: usize = 5000;
 /// Maximum number of leaderships that move in one step.
 const ELECTIONS_MAX: usize = 100;
@@ -46,18 +48,31 @@ const CANCEL_DELAY: Duration = Duration::from_secs(60);
 const STALL_TIME_MAX: Duration = Duration::from_secs(900);
 /// Time without progress after which other moves no longer wait for a move or for a lagging broker.
 const STALL_TIME_MIN: Duration = Duration::from_secs(30);
-/// Time after shedding in which the brokers delete the files, so that the disk still appears full.
+/// Time for which a broker that has shed replicas does not shed again. The files of those replicas are
+/// deleted only after a delay, and until then its disk still appears full.
 const SHED_DELAY: Duration = Duration::from_secs(120);
 
 /// The moves of one plan that have not started, or whose start the metadata does not show yet.
 #[derive(Debug)]
 struct Plan {
     reason: Reason,
+    /// The moves in the order in which they start.
     queue: Vec<Move>,
     /// The partitions for which a reassignment was requested.
     started: BTreeSet<TopicPartition>,
-    /// The start, and the bytes that remained then.
-    began: (Monotonic, u64),
+    /// The time at which the plan was made.
+    created_at: Monotonic,
+    /// Bytes that all its moves had to copy at that time.
+    initial_size: u64,
+}
+
+/// The distance of a broker from being in sync. Lags compare by `replica_count` first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Lag {
+    /// Number of its replicas that are out of sync.
+    replica_count: usize,
+    /// Bytes that those replicas lack.
+    missing_size: u64,
 }
 
 /// The balancer of one controller epoch.
@@ -68,19 +83,24 @@ pub struct Balancer {
     usage: Usage,
     /// The brokers that accepted replicas at the last step.
     accepting: BTreeSet<BrokerId>,
+    /// The time at which this balancer first saw each broker down.
     down_since: BTreeMap<BrokerId, Monotonic>,
     plan: Option<Plan>,
-    /// The goals of the last planning, unless the brokers have changed since.
+    /// The goals for which the last planning looked for moves. It is cleared when `accepting` changes.
     planned_for: Vec<Reason>,
     /// The cause for which the last planning rebuilt nothing.
     rebuild_obstacle: Option<Obstacle>,
-    /// The smallest lag of each lagging broker, as replicas and their missing bytes, and its time.
-    least_lag: BTreeMap<BrokerId, ((usize, u64), Monotonic)>,
+    /// The smallest lag that each lagging broker has had, and the time at which it first had it. That is the
+    /// time of its last progress.
+    least_lag: BTreeMap<BrokerId, (Lag, Monotonic)>,
     /// The brokers that each partition has left, and when.
     history: BTreeMap<TopicPartition, Vec<(BrokerId, Monotonic)>>,
-    /// The smallest rest of each reassignment in progress, and its time.
+    /// The fewest bytes that each reassignment in progress has had left to copy, and the time at which it
+    /// first had so few. That is the time of its last progress.
     least_remaining: BTreeMap<TopicPartition, (u64, Monotonic)>,
+    /// The earliest time at which the log directories are described again.
     next_measurement: Monotonic,
+    /// The earliest time of the next planning, for any goal.
     next_plan: Monotonic,
     /// The earliest time of a plan for even loads, which needs a measurement of a cluster at rest.
     next_balancing: Monotonic,
@@ -95,6 +115,7 @@ struct Step<'a> {
     image: &'a MetadataImage,
     config: &'a BalancerConfig,
     survey: Survey<'a>,
+    /// The time between measurements: the configured interval, scaled by [`PARTITIONS_PER_INTERVAL`].
     interval: Duration,
     now: Monotonic,
 }
@@ -102,7 +123,7 @@ struct Step<'a> {
 impl Step<'_> {
     /// Returns `true` if something that last made progress at `since` is not worth waiting for.
     fn is_stalled(&self, since: Monotonic) -> bool {
-        // Only measurements show progress.
+        // Only measurements show progress, so wait for at least three of them.
         self.now.since(since) >= STALL_TIME_MIN.max(self.interval.saturating_mul(3))
     }
 }
@@ -152,12 +173,10 @@ impl Balancer {
         now: Monotonic,
     ) {
         if response.error_code == 0 {
-            self.usage.record(
-                broker,
-                response,
-                |it| find(image, it).is_some_and(|it| it.leader == broker),
-                now,
-            );
+            let is_leader = |partition: &TopicPartition| {
+                find(image, partition).is_some_and(|state| state.leader == broker)
+            };
+            self.usage.record(broker, response, is_leader, now);
         }
     }
 
@@ -165,13 +184,16 @@ impl Balancer {
     pub fn step(&mut self, image: &MetadataImage, config: &BalancerConfig, now: Monotonic) -> Requests {
         let survey = Survey::new(image);
         let scale = u32::try_from(survey.partition_count / PARTITIONS_PER_INTERVAL + 1).unwrap_or(u32::MAX);
-        let step =
-            Step { image, config, survey, interval: millis(config.interval_ms).saturating_mul(scale), now };
+        let interval = millis(config.interval_ms).saturating_mul(scale);
+        let step = Step { image, config, survey, interval, now };
+
         let mut requests = Requests::default();
-        self.track_brokers(&step, &mut requests);
+        self.track_brokers(&step);
+        self.maybe_measure(&step, &mut requests);
         self.track_lag(&step);
         self.cancel_stuck_moves(&step, &mut requests);
         self.prune_plan(&step);
+
         self.status.obstacle = match self.goals(&step) {
             Ok(goals) => self.pursue(&goals, &step, &mut requests),
             Err(obstacle) => {
@@ -180,23 +202,28 @@ impl Balancer {
             }
         };
         self.update_status(&step);
+
         let is_busy = self.plan.is_some() || requests.elect.is_some();
         let wait = if is_busy { STEP_INTERVAL.saturating_mul(scale) } else { step.interval / 5 };
         self.next_step = now + wait.min(step.interval);
         requests
     }
 
-    fn track_brokers(&mut self, step: &Step<'_>, requests: &mut Requests) {
+    /// Notes which brokers are down and which accept replicas, and drops the plan if the latter have changed.
+    fn track_brokers(&mut self, step: &Step<'_>) {
         let cluster = &step.image.cluster;
         let now = step.now;
+
         self.down_since.retain(|id, _| {
             !cluster.is_active(*id) && (cluster.broker(*id).is_some() || step.survey.down.contains_key(id))
         });
         for id in step.survey.down.keys() {
             self.down_since.entry(*id).or_insert(now);
         }
+
         self.next_shed.retain(|_, at| *at > now);
         self.usage.brokers.retain(|id, _| cluster.is_active(*id));
+
         let open =
             cluster.brokers.values().filter(|broker| broker.is_active() && broker.has_uncordoned_dir());
         let cordoned = NumberSet::parse(&step.config.cordoned_brokers);
@@ -209,16 +236,28 @@ impl Balancer {
             self.history.clear();
             self.planned_for.clear();
         }
+    }
+
+    /// Requests a measurement if one is due. On that occasion it also forgets expired history, and updates
+    /// the list of full brokers from the previous measurement.
+    fn maybe_measure(&mut self, step: &Step<'_>, requests: &mut Requests) {
+        let cluster = &step.image.cluster;
+        let now = step.now;
         if self.next_measurement > now {
             return;
         }
+
         self.next_measurement = now + step.interval;
         requests.measure = cluster.brokers.keys().copied().filter(|id| cluster.is_active(*id)).collect();
+
         self.usage.retain(|partition| find(step.image, partition).is_some());
         self.history.retain(|_, left| {
             left.retain(|(_, at)| now.since(*at) < HISTORY_TIME);
             !left.is_empty()
         });
+
+        // A broker is listed when all its disks are above `DISK_FULL_RATIO`, and stays listed until one of
+        // them is down to `DISK_SHED_RATIO`. Without a measurement, its entry stays as it is.
         let listed = NumberSet::parse(&step.config.full_brokers);
         let is_full = |id: &&BrokerId| match self.usage.brokers.get(id) {
             None => listed.contains(id.0),
@@ -233,11 +272,17 @@ impl Balancer {
         }
     }
 
+    /// Notes the progress of the brokers that are catching up.
     fn track_lag(&mut self, step: &Step<'_>) {
         self.least_lag.retain(|id, _| step.survey.lagging.contains_key(id));
+
         for (id, replicas) in &step.survey.lagging {
-            let missing = replicas.iter().map(|(it, state)| self.usage.missing(*id, &state.replicas, it));
-            let current = ((replicas.len(), missing.sum::<u64>()), step.now);
+            let missing =
+                replicas.iter().map(|(partition, state)| self.usage.missing(*id, &state.replicas, partition));
+            let lag = Lag { replica_count: replicas.len(), missing_size: missing.sum() };
+
+            // An equal lag is no progress: the minimum then keeps the earlier time.
+            let current = (lag, step.now);
             let least = self.least_lag.entry(*id).or_insert(current);
             *least = current.min(*least);
         }
@@ -246,21 +291,20 @@ impl Balancer {
     /// Returns the partitions whose reassignments make progress.
     fn progressing(&self, step: &Step<'_>) -> BTreeSet<TopicPartition> {
         let all = step.survey.reassigning.iter().map(|(partition, _)| partition);
-        all.filter(|it| self.least_remaining.get(*it).is_none_or(|(_, since)| !step.is_stalled(*since)))
-            .cloned()
-            .collect_set()
+        let is_progressing = |partition: &&TopicPartition| {
+            self.least_remaining.get(*partition).is_none_or(|(_, since)| !step.is_stalled(*since))
+        };
+        all.filter(is_progressing).cloned().collect_set()
     }
 
     /// Cancels the moves that make no progress, no longer fit, or go to brokers that stay down, unless an
     /// operator has placed them.
     fn cancel_stuck_moves(&mut self, step: &Step<'_>, requests: &mut Requests) {
-        let delay = replace_after(step.config).map_or(CANCEL_DELAY, |it| it.min(CANCEL_DELAY));
+        let delay = replace_after(step.config).map_or(CANCEL_DELAY, |delay| delay.min(CANCEL_DELAY));
         for (partition, state) in &step.survey.reassigning {
             let is_lost =
                 |id: &BrokerId| self.down_since.get(id).is_some_and(|at| step.now.since(*at) >= delay);
-            // Without an original replica in the ISR, a cancellation could elect uncleanly.
-            let is_safe =
-                state.has_leader() && state.isr.iter().any(|id| !state.adding_replicas.contains(id));
+
             let is_stalled = self
                 .least_remaining
                 .get(partition)
@@ -268,10 +312,16 @@ impl Balancer {
             let is_stuck = is_stalled
                 || self.is_out_of_space(partition, state)
                 || state.adding_replicas.iter().any(is_lost);
+
+            // Without an original replica in the ISR, a cancellation could elect uncleanly.
+            let is_safe =
+                state.has_leader() && state.isr.iter().any(|id| !state.adding_replicas.contains(id));
             if is_stuck && is_safe && !is_pinned(step.image, partition) {
-                // The next plan must not repeat the move.
-                let left = state.adding_replicas.iter().map(|id| (*id, step.now));
-                self.history.entry(partition.clone()).or_default().extend(left.filter(|_| is_stalled));
+                let left = self.history.entry(partition.clone()).or_default();
+                if is_stalled {
+                    // The next plan must not repeat the move.
+                    left.extend(state.adding_replicas.iter().map(|id| (*id, step.now)));
+                }
                 requests.reassign(partition, state.partition_epoch, None);
             }
         }
@@ -281,11 +331,15 @@ impl Balancer {
     fn prune_plan(&mut self, step: &Step<'_>) {
         let progressing = self.progressing(step);
         let Some(plan) = &mut self.plan else { return };
+
         plan.queue.retain(|planned| {
-            let state = find(step.image, &planned.partition);
-            state.is_some_and(|it| it.replicas == planned.from && !it.is_reassigning() && it.has_leader())
+            let Some(state) = find(step.image, &planned.partition) else { return false };
+            state.replicas == planned.from
+                && !state.is_reassigning()
+                && state.has_leader()
                 && !is_pinned(step.image, &planned.partition)
         });
+
         if let Reason::FullDisk(id) = plan.reason {
             self.next_shed.insert(id, step.now + SHED_DELAY);
         }
@@ -306,6 +360,7 @@ impl Balancer {
         if let Some(broker) = cluster.unfenced_brokers().find(|broker| !broker.is_ottla()) {
             return Err(Obstacle::Kafka(broker.id));
         }
+
         let maintenance = NumberSet::parse(&step.config.maintenance_brokers);
         let dead = self.dead_brokers(step, &maintenance)?;
         let in_maintenance = cluster.brokers.keys().find(|id| maintenance.contains(id.0));
@@ -314,6 +369,7 @@ impl Balancer {
         {
             return Err(Obstacle::Maintenance(*id));
         }
+
         let is_measured = |id: &BrokerId| {
             let usage = self.usage.brokers.get(id);
             usage.is_some_and(|usage| usage.has_traffic && step.now.since(usage.at) <= 5 * step.interval)
@@ -322,6 +378,7 @@ impl Balancer {
             return Err(Obstacle::Measuring);
         }
 
+        // While a broker is in maintenance, or down but not yet dead, the only possible goal is a rebuild.
         let is_broker_expected_back = in_maintenance.is_some() || dead.len() < step.survey.down.len();
         let mut goals = Vec::new();
         if !dead.is_empty() {
@@ -342,9 +399,11 @@ impl Balancer {
         Ok(goals)
     }
 
-    /// Returns the condition for whose end even loads can wait. A rebuild or a full disk cannot.
+    /// Returns a temporary condition that postpones the balancing of loads. It does not postpone a rebuild or
+    /// the relief of a full disk.
     fn obstacle_to_balancing(&self, step: &Step<'_>) -> Option<Obstacle> {
-        // Such a broker looks idle, but the controller would not give it the planned leaderships.
+        // A broker with a suspect clock looks idle, but the controller would not give it the planned
+        // leaderships.
         let suspects = step.image.configs.listed_brokers(SUSPECT_CLOCK_BROKERS);
         if let Some(id) = step.image.cluster.brokers.keys().find(|id| suspects.contains(id.0)) {
             return Some(Obstacle::SuspectClock(*id));
@@ -364,23 +423,34 @@ impl Balancer {
     fn dead_brokers(&self, step: &Step<'_>, maintenance: &NumberSet) -> Result<Vec<BrokerId>, Obstacle> {
         let down: Vec<BrokerId> = step.survey.down.keys().copied().collect();
         let Some(first) = down.first().copied() else { return Ok(down) };
+
+        // Several brokers are replaced only if they are all in the same rack.
         let rack = |id: &BrokerId| step.image.cluster.broker(*id).and_then(|broker| broker.rack.clone());
         if down.len() > 1 && (rack(&first).is_none() || down.iter().any(|id| rack(id) != rack(&first))) {
             return Err(Obstacle::SeveralDown(down));
         }
-        let left = |id: &BrokerId| {
-            Some(replace_after(step.config)?.saturating_sub(step.now.since(*self.down_since.get(id)?)))
+
+        // The time until a broker counts as dead, or `None` if brokers are never replaced.
+        let time_left = |id: &BrokerId| {
+            let delay = replace_after(step.config)?;
+            let down_for = step.now.since(*self.down_since.get(id)?);
+            Some(delay.saturating_sub(down_for))
         };
         let replaceable = || down.iter().filter(|id| !maintenance.contains(id.0));
-        let dead: Vec<_> = replaceable().filter(|id| left(id) == Some(Duration::ZERO)).copied().collect();
+        let dead: Vec<_> =
+            replaceable().filter(|id| time_left(id) == Some(Duration::ZERO)).copied().collect();
+        if !dead.is_empty() {
+            return Ok(dead);
+        }
+
         match replaceable().next() {
-            _ if !dead.is_empty() => Ok(dead),
-            Some(id) => Err(Obstacle::Down(*id, left(id))),
+            Some(id) => Err(Obstacle::Down(*id, time_left(id))),
             None => Err(Obstacle::Maintenance(first)),
         }
     }
 
-    /// Plans for `goals` if that is due, and starts the next moves.
+    /// Plans for `goals` if that is due, and starts the next moves and elections. Returns the obstacle to
+    /// report in the status, if there is one.
     fn pursue(&mut self, goals: &[Reason], step: &Step<'_>, requests: &mut Requests) -> Option<Obstacle> {
         self.plan.take_if(|plan| !goals.contains(&plan.reason));
         if !matches!(goals.first(), Some(Reason::Dead(_))) {
@@ -398,7 +468,7 @@ impl Balancer {
 
         let reason = self.plan.as_ref().map(|plan| &plan.reason);
         let is_rebuild = matches!(reason, Some(Reason::Dead(_)));
-        let is_urgent = reason.is_some_and(|it| *it != Reason::Uneven);
+        let is_urgent = matches!(reason, Some(Reason::Dead(_) | Reason::FullDisk(_)));
         if obstacle.is_some() && !is_urgent {
             return self.rebuild_obstacle.clone().or(obstacle);
         }
@@ -406,7 +476,8 @@ impl Balancer {
         self.drop_moves_without_room(step);
         self.start_moves(step, requests);
         if obstacle.is_none() && !is_rebuild && goals.contains(&Reason::Uneven) {
-            let is_wanted = |it: &&TopicPartition| self.elects_all || self.history.contains_key(it);
+            let is_wanted =
+                |partition: &&TopicPartition| self.elects_all || self.history.contains_key(partition);
             requests.elect(step.survey.misled.iter().filter(is_wanted).take(ELECTIONS_MAX));
         }
 
@@ -419,7 +490,7 @@ impl Balancer {
         self.planned_for.clear();
         for goal in goals {
             let is_pursued =
-                self.plan.as_ref().is_some_and(|it| discriminant(&it.reason) == discriminant(goal));
+                self.plan.as_ref().is_some_and(|plan| discriminant(&plan.reason) == discriminant(goal));
             if is_pursued || (*goal == Reason::Uneven && self.next_balancing > step.now) {
                 return;
             }
@@ -437,6 +508,7 @@ impl Balancer {
         }
     }
 
+    /// Returns a plan for one goal, or `None` if the planner finds no move.
     fn make_plan(&self, reason: Reason, step: &Step<'_>) -> Option<Plan> {
         let brokers = self.brokers(step);
         let mut queue = match &reason {
@@ -452,11 +524,16 @@ impl Balancer {
             }
             Reason::FullDisk(id) => self.shed(*id, &brokers, step)?,
         };
+
+        if queue.is_empty() {
+            return None;
+        }
+
         // Partitions with the fewest intact copies are rebuilt first, and small ones do not wait for large
         // ones.
         queue.sort_by_key(|planned| (planned.isr.len(), planned.size));
-        let size = queue.iter().map(|planned| planned.size * planned.copies() as u64).sum();
-        (!queue.is_empty()).then(|| Plan { reason, queue, started: BTreeSet::new(), began: (step.now, size) })
+        let initial_size = queue.iter().map(|planned| planned.size * planned.copies() as u64).sum();
+        Some(Plan { reason, queue, started: BTreeSet::new(), created_at: step.now, initial_size })
     }
 
     /// Returns all partitions for the planner. One that is being reassigned counts as pinned, with its
@@ -473,31 +550,33 @@ impl Balancer {
                     .copied()
                     .filter(|id| !state.removing_replicas.contains(id))
                     .collect();
+                let leader = state.has_leader().then_some(state.leader);
+
                 Move {
                     size: self.usage.size(&state.replicas, &partition),
                     traffic: self.usage.traffic(&partition),
                     is_pinned: pinned.contains(*index) || state.is_reassigning(),
                     left: self.history.get(&partition).into_iter().flatten().map(|(id, _)| *id).collect(),
-                    ..Move::unchanged(
-                        partition,
-                        state.has_leader().then_some(state.leader),
-                        &state.isr,
-                        &target,
-                    )
+                    ..Move::unchanged(partition, leader, &state.isr, &target)
                 }
             }));
         }
         all
     }
 
+    /// Requests the queued moves that the limits on concurrent moves, bandwidth and elections allow. A move
+    /// stays in the queue, and is requested again, until the metadata shows it.
     fn start_moves(&mut self, step: &Step<'_>, requests: &mut Requests) {
         let progressing = self.progressing(step);
         let Some(plan) = &mut self.plan else { return };
 
-        // Only one round of stalled moves gives way, so that a common cause does not start them all.
+        // Up to `moves_max` stalled moves do not count against the limit, so that other moves can pass them.
+        // Further stalled moves do count. Otherwise a cause that stalls every move would start the whole
+        // plan.
         let moves_max = step.config.moves_max.unsigned_abs() as usize;
-        let own = step.survey.reassigning.iter().filter(|(it, _)| self.history.contains_key(it));
-        let stalled_count = own.filter(|(it, _)| !progressing.contains(it)).count();
+        let own =
+            step.survey.reassigning.iter().filter(|(partition, _)| self.history.contains_key(partition));
+        let stalled_count = own.filter(|(partition, _)| !progressing.contains(partition)).count();
         let copying = progressing.intersection(&plan.started);
         let mut count = copying.clone().count() + stalled_count.saturating_sub(moves_max);
         let mut traffic: u64 = copying.map(|partition| self.usage.traffic(partition)).sum();
@@ -519,13 +598,16 @@ impl Balancer {
                 count += 1;
                 traffic += planned.traffic;
             }
+
             let Some(state) = find(step.image, &planned.partition) else { continue };
             assert_eq!(planned.from.len(), planned.to.len(), "the balancer keeps the replication factor");
             requests.reassign(&planned.partition, state.partition_epoch, Some(&planned.to));
             if plan.started.insert(planned.partition.clone()) {
                 self.status.started_count += 1;
-                let has_left = |(at, id): &(usize, &BrokerId)| {
-                    !planned.to.contains(id) || (*at == 0 && planned.to[0] != **id)
+
+                // A broker has left if it loses its replica, or its place as the preferred leader.
+                let has_left = |(position, id): &(usize, &BrokerId)| {
+                    !planned.to.contains(id) || (*position == 0 && planned.to[0] != **id)
                 };
                 let left = planned.from.iter().enumerate().filter(has_left).map(|(_, id)| (*id, step.now));
                 self.history.entry(planned.partition.clone()).or_default().extend(left);
@@ -533,11 +615,13 @@ impl Balancer {
         }
     }
 
+    /// Notes the progress of the reassignments, and estimates the bytes and the time that remain.
     fn update_status(&mut self, step: &Step<'_>) {
         let mut least_remaining = BTreeMap::new();
         let mut remaining = BTreeMap::<BrokerId, u64>::new();
         let status = &mut self.status;
         status.moves.clear();
+
         for (partition, state) in &step.survey.reassigning {
             let size = self.usage.size(&state.replicas, partition);
             let adding = state.adding_replicas.clone();
@@ -547,9 +631,11 @@ impl Balancer {
                 *remaining.entry(*id).or_default() += missing;
                 rest += missing;
             }
+
             let least = self.least_remaining.get(partition).copied().filter(|(least, _)| *least <= rest);
             let (least, since) = least.unwrap_or((rest, step.now));
             least_remaining.insert(partition.clone(), (least, since));
+
             let size = size * adding.len() as u64;
             status.moves.push(Progress {
                 partition: partition.clone(),
@@ -561,24 +647,34 @@ impl Balancer {
             });
         }
         self.least_remaining = least_remaining;
+
         let queue = self.plan.as_ref().map_or(&[][..], |plan| &plan.queue);
         for planned in queue {
-            planned.added().for_each(|id| *remaining.entry(id).or_default() += planned.size);
+            for id in planned.added() {
+                *remaining.entry(id).or_default() += planned.size;
+            }
         }
         status.reason = self.plan.as_ref().map(|plan| plan.reason.clone());
         status.queued_count = queue.len();
         status.remaining_size = remaining.values().sum();
-        let throttled =
-            remaining.values().max().copied().unwrap_or(0) as f64 / step.config.bytes_per_second_max as f64;
-        // The disks or the network may be slower than the throttle.
-        let measured = self.plan.as_ref().map_or(0.0, |Plan { began: (at, size), .. }| {
-            let elapsed = step.now.since(*at);
-            let copied = size.saturating_sub(status.remaining_size);
+
+        // The remaining time is the longest of three estimates, in seconds. The first is the time that the
+        // broker with the most bytes to receive needs at the throttled rate.
+        let largest_size = remaining.values().max().copied().unwrap_or(0);
+        let throttled = largest_size as f64 / step.config.bytes_per_second_max as f64;
+
+        // The second continues the rate so far, as the disks or the network may be slower than the throttle.
+        let measured = self.plan.as_ref().map_or(0.0, |plan| {
+            let elapsed = step.now.since(plan.created_at);
+            let copied = plan.initial_size.saturating_sub(status.remaining_size);
             let is_known = elapsed >= 3 * step.interval && copied > 0;
             if is_known { elapsed.as_secs_f64() * status.remaining_size as f64 / copied as f64 } else { 0.0 }
         });
+
+        // The third allows two steps for each round of `moves_max` moves, however small they are.
         let rounds = queue.iter().filter(|planned| planned.copies() > 0).count() as f64
             / f64::from(step.config.moves_max);
+
         let seconds = throttled.max(measured).max(rounds * 2.0 * STEP_INTERVAL.as_secs_f64());
         status.remaining_time = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
     }
@@ -588,6 +684,8 @@ fn is_pinned(image: &MetadataImage, partition: &TopicPartition) -> bool {
     image.configs.pinned_partitions(&partition.topic).contains(partition.partition)
 }
 
+/// Returns the time for which a broker must be down to count as dead, or `None` if brokers are never
+/// replaced.
 fn replace_after(config: &BalancerConfig) -> Option<Duration> {
     (config.replace_after_ms >= 0).then(|| millis(config.replace_after_ms))
 }

@@ -24,16 +24,17 @@ use self::weights::{Role, Weights};
 pub const DISK_FULL_RATIO: f64 = 0.85;
 /// Part of a disk down to which it sheds replicas.
 pub const DISK_SHED_RATIO: f64 = 0.80;
-/// Part of a disk up to which balancing fills it. The distance to the others keeps shed replicas from
-/// returning.
+/// Part of a disk up to which balancing fills it. It is below [`DISK_SHED_RATIO`], so that balancing does not
+/// move replicas back to a disk that has just shed them.
 const DISK_ACCEPT_RATIO: f64 = 0.75;
-/// Difference between a broker's count and the mean, as a part of that, which [`Tolerance::Steady`] accepts.
+/// Difference between a broker's count and the mean, as a part of the mean, that [`Tolerance::Steady`]
+/// accepts. For example, with a mean of 100 replicas, counts from 90 to 110 are even enough.
 const COUNT_TOLERANCE: f64 = 0.1;
 
 /// The size and the usage of the disk of one log directory, in bytes. The size is 0 if it is unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Disk {
-    /// The size.
+    /// The capacity in bytes, or 0 if it is unknown.
     pub total: u64,
     /// The bytes that are not available.
     pub used: u64,
@@ -43,8 +44,10 @@ impl Disk {
     /// Creates a disk from the numbers of DescribeLogDirs, which are negative if they are unknown.
     #[must_use]
     pub fn described(total: i64, usable: i64) -> Self {
-        let known = u64::try_from(total).ok().zip(u64::try_from(usable).ok());
-        known.map_or_else(Self::default, |(total, usable)| Self { total, used: total.saturating_sub(usable) })
+        match (u64::try_from(total), u64::try_from(usable)) {
+            (Ok(total), Ok(usable)) => Self { total, used: total.saturating_sub(usable) },
+            _ => Self::default(),
+        }
     }
 
     /// Returns the used part, with `added` more bytes.
@@ -65,7 +68,8 @@ impl Disk {
         disks.filter(|disk| disk.total > 0).max_by_key(|disk| disk.room()).unwrap_or_default()
     }
 
-    /// Returns `true` if a broker with any reserve copies `size` more bytes to this disk.
+    /// Returns `true` if a broker would copy `size` more bytes to this disk, even if it keeps the largest
+    /// possible reserve of free space. A disk of unknown size has space.
     pub(crate) fn has_space_for_copy(self, size: u64) -> bool {
         self.total == 0
             || disk_space::has_space_for_copy(disk_space::reserve_max(self.total), self.usable(), size)
@@ -79,7 +83,7 @@ impl Disk {
 /// The unevenness of the counts that a plan accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tolerance {
-    /// None that a move can remove.
+    /// No unevenness: the plan makes every move that evens out the counts.
     None,
     /// As much as new topics cause by chance, unless the plan has other moves anyway.
     Steady,
@@ -88,7 +92,7 @@ pub enum Tolerance {
 /// A registered broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerInfo {
-    /// The broker id.
+    /// The broker's `node.id`.
     pub id: BrokerId,
     /// The rack (`broker.rack`).
     pub rack: Option<String>,
@@ -101,7 +105,7 @@ pub struct BrokerInfo {
 /// The reassignment of one partition. If `from` equals `to`, only the leadership moves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// The partition.
+    /// The partition whose replicas move.
     pub partition: TopicPartition,
     /// The current leader, or `None` if the partition is offline.
     pub leader: Option<BrokerId>,
@@ -184,15 +188,18 @@ pub fn rebalance(
     tolerance: Tolerance,
 ) -> Result<Vec<Move>, TooFewBrokers> {
     let mut planner = Planner::new(brokers, partitions);
+
     for index in 0..planner.partitions.len() {
         planner.grow(index, replicas)?;
         while planner.add_rack(index) {}
     }
+
     planner.even_out(Role::Replica);
     if planner.needs_even_counts(&planner.load, tolerance) {
         while planner.move_one_replica() {}
         while planner.move_chain_of_replicas() {}
     }
+
     planner.balance_leaders(tolerance);
     Ok(planner.finish())
 }
@@ -201,6 +208,7 @@ pub fn rebalance(
 #[must_use]
 pub fn rebuild(dead: &BTreeSet<BrokerId>, brokers: &[BrokerInfo], partitions: Vec<Move>) -> Vec<Move> {
     let mut planner = Planner::new(brokers, partitions);
+
     for index in planner.largest_first() {
         for from in dead.iter().copied() {
             let Move { leader, isr, to, is_pinned, .. } = &planner.partitions[index];
@@ -226,6 +234,7 @@ pub fn shed(
     partitions: Vec<Move>,
 ) -> Vec<Move> {
     let mut planner = Planner::new(brokers, partitions);
+
     let mut candidates = planner.largest_first();
     candidates.retain(|index| {
         let step = &planner.partitions[*index];
@@ -233,23 +242,29 @@ pub fn shed(
         let can_complete = step.is_in_sync() || (step.leader.is_some() && !step.isr.contains(&from));
         step.size > 0 && can_complete && is_on_disk(&step.partition)
     });
-    // A replica that is much larger than needed moves only if the smaller ones do not suffice.
-    let fitting = candidates.iter().map(|index| (*index, 2));
-    for (index, factor) in fitting.chain(candidates.iter().rev().map(|index| (*index, u64::MAX))) {
-        let own = planner.partitions[index].size;
+
+    // A replica that is much larger than needed moves only if the smaller ones do not suffice. So the first
+    // pass goes from heavy to light, and takes only replicas of at most twice the bytes that remain to be
+    // shed. The second goes from light to heavy, and takes any replica while bytes remain.
+    let first_pass = candidates.iter().map(|index| (*index, 2));
+    let second_pass = candidates.iter().rev().map(|index| (*index, u64::MAX));
+    for (index, factor) in first_pass.chain(second_pass) {
+        let replica_size = planner.partitions[index].size;
+        if replica_size > size.saturating_mul(factor) {
+            continue;
+        }
+
+        let ratio = |broker: BrokerId| planner.disk_ratio(broker, index);
         let fits = |to: &BrokerId| {
-            planner.may_transfer(Transfer { index, from, to: *to })
-                && planner.disk_ratio(*to, index) <= DISK_SHED_RATIO
+            planner.may_transfer(Transfer { index, from, to: *to }) && ratio(*to) <= DISK_SHED_RATIO
         };
-        let targets =
-            planner.load.keys().copied().filter(|_| own <= size.saturating_mul(factor)).filter(fits);
-        if let Some(to) =
-            targets.min_by(|a, b| planner.disk_ratio(*a, index).total_cmp(&planner.disk_ratio(*b, index)))
-        {
+        let targets = planner.load.keys().copied().filter(fits);
+        if let Some(to) = targets.min_by(|a, b| ratio(*a).total_cmp(&ratio(*b))) {
             planner.transfer(Transfer { index, from, to });
-            size = size.saturating_sub(own);
+            size = size.saturating_sub(replica_size);
         }
     }
+
     planner.finish()
 }
 
@@ -263,6 +278,7 @@ pub fn drain(
 ) -> Result<Vec<Move>, TooFewBrokers> {
     let mut planner = Planner::new(brokers, partitions);
     planner.load.remove(&node);
+
     let mut errors = Vec::new();
     for index in planner.largest_first() {
         let Move { partition, to, .. } = &planner.partitions[index];
@@ -281,7 +297,11 @@ pub fn drain(
             None => errors.push(TooFewBrokers { partition: partition.clone(), needed, possible }),
         }
     }
-    errors.into_iter().min_by_key(|error| error.possible).map_or_else(|| Ok(planner.finish()), Err)
+
+    match errors.into_iter().min_by_key(|error| error.possible) {
+        Some(error) => Err(error),
+        None => Ok(planner.finish()),
+    }
 }
 
 /// Gives each partition of `topic` exactly `factor` replicas. The other topics only count as load.
@@ -293,6 +313,7 @@ pub fn resize(
 ) -> Result<Vec<Move>, TooFewBrokers> {
     let mut planner = Planner::new(brokers, partitions);
     planner.partitions.retain(|step| &*step.partition.topic == topic);
+
     for index in 0..planner.partitions.len() {
         planner.grow(index, factor)?;
         planner.shrink(index, factor);
@@ -300,15 +321,19 @@ pub fn resize(
     Ok(planner.finish())
 }
 
+/// A plan under construction. The loads and the disks are those that the moves so far would leave.
 struct Planner {
+    /// The rack of each broker that has one.
     racks: BTreeMap<BrokerId, String>,
     /// Replica count of each broker that accepts new replicas.
     load: BTreeMap<BrokerId, usize>,
+    /// The disk that gets each broker's new replicas.
     disks: BTreeMap<BrokerId, Disk>,
     /// Bytes that each broker can still take. A replica that leaves adds none, as it is deleted only later.
     room: BTreeMap<BrokerId, u64>,
     /// The bytes and the traffic of the replicas, and later of the leaderships.
     weights: Weights,
+    /// The partitions, including the unchanged ones. An `index` in this file refers to this list.
     partitions: Vec<Move>,
 }
 
@@ -317,15 +342,21 @@ impl Planner {
         // The planner moves the first partition that fits. With the topics interleaved, a new broker gets its
         // share of each, and not only partitions of the first, which is the mostly idle `__consumer_offsets`.
         let mut counts = BTreeMap::new();
-        partitions.iter().for_each(|step| *counts.entry(step.partition.topic.clone()).or_insert(0_i64) += 1);
+        for step in &partitions {
+            *counts.entry(step.partition.topic.clone()).or_insert(0_i64) += 1;
+        }
         partitions.sort_by_cached_key(|step| {
+            // The key is the partition's relative position in its topic, `(index + 1/2) / count`, in fixed
+            // point. For example, a topic with two partitions has them at 1/4 and 3/4.
             ((2 * i64::from(step.partition.partition) + 1) << 30) / counts[&step.partition.topic]
         });
+
         let eligible = brokers.iter().filter(|info| info.accepts_replicas);
         let mut load: BTreeMap<BrokerId, usize> = eligible.map(|info| (info.id, 0)).collect_map();
         for broker in partitions.iter().flat_map(|partition| &partition.to) {
             load.entry(*broker).and_modify(|load| *load += 1);
         }
+
         let racks = brokers.iter().filter_map(|info| Some((info.id, info.rack.clone()?))).collect_map();
         let disks = brokers.iter().map(|info| (info.id, info.disk)).collect_map();
         let weights = Weights::new(Role::Replica, load.keys().copied(), &partitions);
@@ -365,25 +396,32 @@ impl Planner {
             || self.partitions.iter().any(|step| step.from != step.to)
     }
 
-    /// Evens out the weights, with the heaviest partitions first. One clear improvement is needed to begin.
+    /// Evens out the weights, with the heaviest partitions first. Nothing moves unless some transfer reduces
+    /// a gap of at least `GAP_TO_BEGIN`. If one does, smaller gaps are reduced too.
     fn even_out(&mut self, role: Role) {
         let order = self.largest_first();
-        let mut gap_min = weights::GAP_TO_BEGIN;
-        let mut passes = 0;
-        while passes < weights::PASSES_MAX {
+        let is_worth_beginning =
+            order.iter().any(|index| self.best_transfer(role, *index, weights::GAP_TO_BEGIN).is_some());
+        if !is_worth_beginning {
+            return;
+        }
+
+        // The search above counts as the first pass.
+        for _ in 1..weights::PASSES_MAX {
             let mut has_moved = false;
             for index in order.iter().copied() {
-                let Some(transfer) = self.best_transfer(role, index, gap_min) else { continue };
+                let Some(transfer) = self.best_transfer(role, index, weights::GAP_TO_CONTINUE) else {
+                    continue;
+                };
                 has_moved = true;
-                if std::mem::replace(&mut gap_min, weights::GAP_TO_CONTINUE) == weights::GAP_TO_BEGIN {
-                    break;
-                }
                 match role {
                     Role::Replica => self.transfer(transfer),
                     Role::Leader => self.transfer_leadership(transfer),
                 }
             }
-            passes += if has_moved { 1 } else { weights::PASSES_MAX };
+            if !has_moved {
+                break;
+            }
         }
     }
 
@@ -393,10 +431,16 @@ impl Planner {
         let step = &self.partitions[index];
         let holders = role.holders(step).iter().filter(|id| self.load.contains_key(id));
         let pairs = holders.flat_map(|&from| self.load.keys().map(move |&to| Transfer { index, from, to }));
-        let gaps = pairs.filter_map(|it| Some((self.weights.reducible_gap(step, it.from, it.to)?, it)));
-        let possible = gaps.filter(|(gap, it)| {
-            *gap >= gap_min && if role == Role::Replica { self.can_transfer(*it) } else { self.can_lead(*it) }
+        let gaps = pairs.filter_map(|transfer| {
+            let gap = self.weights.reducible_gap(step, transfer.from, transfer.to)?;
+            Some((gap, transfer))
         });
+
+        let is_allowed = |transfer: Transfer| match role {
+            Role::Replica => self.can_transfer(transfer),
+            Role::Leader => self.can_lead(transfer),
+        };
+        let possible = gaps.filter(|(gap, transfer)| *gap >= gap_min && is_allowed(*transfer));
         possible.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, transfer)| transfer)
     }
 
@@ -430,9 +474,11 @@ impl Planner {
             && self.rack_count(index, Some(from), Some(to)) >= self.rack_count(index, None, None)
     }
 
-    /// Like [`Self::may_transfer`], for a move that only balances.
+    /// Like [`Self::may_transfer`], for a move that only balances. Such a move must also not return to a
+    /// broker that the partition has recently left, or fill a disk above [`DISK_ACCEPT_RATIO`].
     fn can_transfer(&self, transfer @ Transfer { index, from, to }: Transfer) -> bool {
-        // Brokers may share a file system, whose usage a move does not change.
+        // Brokers may share a file system, whose usage a move does not change. So a disk above the limit
+        // still qualifies if it is at most one percentage point fuller than that of `from`.
         let has_space = || {
             let shared = self.disk_ratio(from, index) + 0.01;
             self.disk_ratio(to, index) <= DISK_ACCEPT_RATIO.max(shared)
@@ -456,10 +502,16 @@ impl Planner {
     }
 
     fn transfer(&mut self, Transfer { index, from, to }: Transfer) {
-        self.partitions[index].to.iter_mut().filter(|id| **id == from).for_each(|id| *id = to);
+        for id in &mut self.partitions[index].to {
+            if *id == from {
+                *id = to;
+            }
+        }
+
         self.load.entry(from).and_modify(|load| *load -= 1);
         self.take_room(to, index);
         self.load.entry(to).and_modify(|load| *load += 1);
+
         let step = &self.partitions[index];
         self.weights.transfer(step, Some(from), to);
         self.disks.entry(from).and_modify(|disk| disk.used = disk.used.saturating_sub(step.size));
@@ -482,6 +534,7 @@ impl Planner {
                     possible: to.len(),
                 });
             };
+
             self.partitions[index].to.push(target);
             self.take_room(target, index);
             self.load.entry(target).and_modify(|load| *load += 1);
@@ -510,17 +563,23 @@ impl Planner {
     fn add_rack(&mut self, index: usize) -> bool {
         let replicas = &self.partitions[index].to;
         let racks = self.rack_count(index, None, None);
-        let movable = replicas.iter().filter(|id| racks < replicas.len() && self.load.contains_key(id));
+        if racks >= replicas.len() {
+            return false;
+        }
+
+        let has_space = |Transfer { from, to, .. }: Transfer| {
+            self.disk_ratio(to, index) <= DISK_SHED_RATIO.max(self.disk_ratio(from, index) + 0.01)
+        };
+        let movable = replicas.iter().filter(|id| self.load.contains_key(id));
         let best = movable
             .filter_map(|&from| Some(Transfer { index, from, to: self.best_target(index, Some(from))? }))
-            .filter(|it| self.rack_count(index, Some(it.from), Some(it.to)) > racks)
-            .filter(|it| {
-                self.may_transfer(*it)
-                    && self.disk_ratio(it.to, index)
-                        <= DISK_SHED_RATIO.max(self.disk_ratio(it.from, index) + 0.01)
-            })
-            .max_by_key(|it| self.load[&it.from]);
-        best.map(|transfer| self.transfer(transfer)).is_some()
+            .filter(|transfer| self.rack_count(index, Some(transfer.from), Some(transfer.to)) > racks)
+            .filter(|transfer| self.may_transfer(*transfer) && has_space(*transfer))
+            .max_by_key(|transfer| self.load[&transfer.from]);
+        let Some(transfer) = best else { return false };
+
+        self.transfer(transfer);
+        true
     }
 
     /// Moves one replica to a broker that has at least two fewer, and returns `true` if there was such a
@@ -528,29 +587,47 @@ impl Planner {
     fn move_one_replica(&mut self) -> bool {
         let mut by_load: Vec<(usize, BrokerId)> = self.load.iter().map(|(id, load)| (*load, *id)).collect();
         by_load.sort_unstable();
-        let mut pairs = by_load.iter().rev().flat_map(|&(load, from)| {
-            by_load.iter().take_while(move |(lower, _)| lower + 2 <= load).map(move |&(_, to)| (from, to))
-        });
-        let found =
-            pairs.find_map(|(from, to)| Some(Transfer { index: self.find_movable(from, to)?, from, to }));
-        found.map(|transfer| self.transfer(transfer)).is_some()
+
+        // Try the most loaded source first, and for each source the least loaded target first.
+        for &(from_load, from) in by_load.iter().rev() {
+            for &(to_load, to) in &by_load {
+                if to_load + 2 > from_load {
+                    break;
+                }
+                if let Some(index) = self.find_movable(from, to) {
+                    self.transfer(Transfer { index, from, to });
+                    return true;
+                }
+            }
+        }
+        false
     }
 
     /// Like [`Self::move_one_replica`], but by way of other brokers, which costs a copy for each.
     fn move_chain_of_replicas(&mut self) -> bool {
-        let chain = find_chain(&self.load, |from, to| self.find_movable(from, to));
-        chain.map(|chain| chain.into_iter().for_each(|transfer| self.transfer(transfer))).is_some()
+        let Some(chain) = find_chain(&self.load, |from, to| self.find_movable(from, to)) else {
+            return false;
+        };
+        for transfer in chain {
+            self.transfer(transfer);
+        }
+        true
     }
 
+    /// Returns the index of a partition whose replica can move from `from` to `to` and leave the weights
+    /// even.
     fn find_movable(&self, from: BrokerId, to: BrokerId) -> Option<usize> {
         let mut transfers = (0..self.partitions.len()).map(|index| Transfer { index, from, to });
-        transfers.find(|it| self.can_transfer(*it) && self.is_harmless(*it)).map(|it| it.index)
+        transfers
+            .find(|transfer| self.can_transfer(*transfer) && self.is_harmless(*transfer))
+            .map(|transfer| transfer.index)
     }
 
     /// Reorders replicas to balance the preferred leaderships.
     fn balance_leaders(&mut self, tolerance: Tolerance) {
         self.weights = Weights::new(Role::Leader, self.load.keys().copied(), &self.partitions);
         self.even_out(Role::Leader);
+
         let mut leaders: BTreeMap<BrokerId, usize> = self.load.keys().map(|id| (*id, 0)).collect_map();
         for first in self.partitions.iter().filter_map(|partition| partition.to.first()) {
             *leaders.entry(*first).or_default() += 1;
@@ -558,11 +635,13 @@ impl Planner {
         if !self.needs_even_counts(&leaders, tolerance) {
             return;
         }
+
         let apply = |planner: &mut Self, leaders: &mut BTreeMap<BrokerId, usize>, transfer: Transfer| {
             planner.transfer_leadership(transfer);
             leaders.entry(transfer.from).and_modify(|count| *count -= 1);
             leaders.entry(transfer.to).and_modify(|count| *count += 1);
         };
+
         // One pass of direct transfers does most of the work, at a fraction of the cost of the search.
         for index in 0..self.partitions.len() {
             let replicas = &self.partitions[index].to;
@@ -576,22 +655,29 @@ impl Planner {
                 apply(self, &mut leaders, transfer);
             }
         }
+
         while let Some(chain) = find_chain(&leaders, |from, to| self.find_shared(from, to)) {
-            chain.into_iter().for_each(|transfer| apply(self, &mut leaders, transfer));
+            for transfer in chain {
+                apply(self, &mut leaders, transfer);
+            }
         }
     }
 
     /// Returns a partition whose preferred leader is `from`, and could be `to`.
     fn find_shared(&self, from: BrokerId, to: BrokerId) -> Option<usize> {
         let mut transfers = (0..self.partitions.len()).map(|index| Transfer { index, from, to });
-        transfers.find(|it| self.can_lead(*it) && self.is_harmless(*it)).map(|it| it.index)
+        transfers
+            .find(|transfer| self.can_lead(*transfer) && self.is_harmless(*transfer))
+            .map(|transfer| transfer.index)
     }
 
     fn transfer_leadership(&mut self, Transfer { index, from, to }: Transfer) {
+        // The sort is stable, so `to` moves to the front and the other replicas keep their order.
         self.partitions[index].to.sort_by_key(|id| *id != to);
         self.weights.transfer(&self.partitions[index], Some(from), to);
     }
 
+    /// Returns the moves that change something, sorted by partition.
     fn finish(mut self) -> Vec<Move> {
         self.partitions.retain(|partition| partition.from != partition.to);
         self.partitions.sort_by(|a, b| a.partition.cmp(&b.partition));

@@ -31,7 +31,8 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Adds the reassignment of a partition in `partition_epoch` to `replicas`, or its cancellation.
+    /// Adds the reassignment of a partition to `replicas`, or its cancellation if `replicas` is `None`. The
+    /// request applies only while the partition is in `partition_epoch`.
     pub(crate) fn reassign(
         &mut self,
         partition: &TopicPartition,
@@ -44,11 +45,13 @@ impl Requests {
             ottla_is_planned: true,
             topics: Vec::new(),
         });
+
         let target = ReassignablePartition {
             partition_index: partition.partition,
             replicas: replicas.map(|replicas| replicas.iter().map(|id| id.0).collect()),
             ottla_partition_epoch: partition_epoch,
         };
+
         match request.topics.iter_mut().find(|topic| topic.name == *partition.topic) {
             Some(topic) => topic.partitions.push(target),
             None => request
@@ -57,27 +60,36 @@ impl Requests {
         }
     }
 
+    /// Sets the request that elects the preferred leaders of `partitions`, or no request if there are none.
     pub(crate) fn elect<'a>(&mut self, partitions: impl Iterator<Item = &'a TopicPartition>) {
         let mut topics = BTreeMap::<&str, Vec<i32>>::new();
-        partitions.for_each(|it| topics.entry(&it.topic).or_default().push(it.partition));
+        for partition in partitions {
+            topics.entry(&partition.topic).or_default().push(partition.partition);
+        }
+        if topics.is_empty() {
+            self.elect = None;
+            return;
+        }
+
         let topics = topics
             .into_iter()
             .map(|(topic, partitions)| TopicPartitions { topic: topic.to_owned(), partitions });
-        let topic_partitions = Some(topics.collect::<Vec<_>>()).filter(|topics| !topics.is_empty());
-        self.elect = topic_partitions.is_some().then_some(ElectLeadersRequest {
+        self.elect = Some(ElectLeadersRequest {
             election_type: 0,
-            topic_partitions,
+            topic_partitions: Some(topics.collect()),
             timeout_ms: TIMEOUT_MS,
         });
     }
 
+    /// Sets the request that stores `brokers` in the cluster's config, or deletes it if there are none.
     pub(crate) fn set_full_brokers(&mut self, brokers: &NumberSet) {
         let config = AlterableConfig {
             name: "ottla.balancer.full.brokers".to_owned(),
-            // The operations are SET and DELETE.
+            // The operation is SET (0) or DELETE (1).
             config_operation: brokers.is_empty().into(),
             value: (!brokers.is_empty()).then(|| brokers.to_string()),
         };
+
         let resource_type = ConfigResource::cluster_default().kind.id();
         let resources =
             vec![AlterConfigsResource { resource_type, resource_name: String::new(), configs: vec![config] }];

@@ -44,17 +44,17 @@ pub enum Obstacle {
 /// One reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// The partition.
+    /// The partition that is being reassigned.
     pub partition: TopicPartition,
     /// The brokers that lose their replicas.
     pub removing: Vec<BrokerId>,
     /// The brokers that get replicas.
     pub adding: Vec<BrokerId>,
-    /// Bytes that the new replicas need.
+    /// Bytes that the new replicas need, all together.
     pub size: u64,
-    /// Bytes that they had at the last measurement.
+    /// Bytes that the new replicas had at the last measurement.
     pub copied: u64,
-    /// The time since the rest was smallest.
+    /// The time without progress: since `size - copied` last reached a new minimum.
     pub stalled_for: Duration,
 }
 
@@ -69,7 +69,7 @@ pub struct Status {
     pub moves: Vec<Progress>,
     /// Number of planned moves that have not started.
     pub queued_count: usize,
-    /// Bytes that those and `moves` have yet to copy.
+    /// Bytes that the queued moves and the reassignments in progress have yet to copy.
     pub remaining_size: u64,
     /// The estimated time until the plan is complete.
     pub remaining_time: Duration,

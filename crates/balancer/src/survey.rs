@@ -6,14 +6,16 @@ use std::sync::Arc;
 use ottla_metadata::image::{MetadataImage, PartitionRegistration};
 use ottla_protocol::types::{BrokerId, TopicPartition};
 
-/// The result of a pass.
+/// The partitions and brokers that need the balancer's attention in one metadata image.
 #[derive(Default)]
 pub struct Survey<'a> {
+    /// Number of partitions of all topics.
     pub partition_count: usize,
     /// The brokers that have replicas and are not active, with the number of those. They may be unregistered.
     pub down: BTreeMap<BrokerId, usize>,
     /// The replicas of each active broker that are behind a leader, and are not being added.
     pub lagging: BTreeMap<BrokerId, Vec<(TopicPartition, &'a PartitionRegistration)>>,
+    /// The partitions with a reassignment in progress, including those of an operator.
     pub reassigning: Vec<(TopicPartition, &'a PartitionRegistration)>,
     /// The partitions whose preferred replica could lead, and does not.
     pub misled: Vec<TopicPartition>,
@@ -26,17 +28,18 @@ impl<'a> Survey<'a> {
             for (index, partition) in &topic.partitions {
                 let name = || TopicPartition::new(Arc::clone(&topic.name), *index);
                 survey.partition_count += 1;
-                for id in partition
-                    .replicas
-                    .iter()
-                    .filter(|id| !partition.isr.contains(id) || !partition.has_leader())
-                {
+
+                for id in &partition.replicas {
+                    if partition.has_leader() && partition.isr.contains(id) {
+                        continue;
+                    }
                     if !image.cluster.is_active(*id) {
                         *survey.down.entry(*id).or_default() += 1;
                     } else if partition.has_leader() && !partition.adding_replicas.contains(id) {
                         survey.lagging.entry(*id).or_default().push((name(), partition));
                     }
                 }
+
                 let preferred = partition.preferred_leader();
                 if partition.is_reassigning() {
                     survey.reassigning.push((name(), partition));

@@ -25,13 +25,15 @@ pub struct Replica {
 /// The last measurement of one broker.
 #[derive(Debug, Default)]
 pub struct BrokerUsage {
+    /// The time at which the response was recorded.
     pub at: Monotonic,
     /// `true` if an earlier measurement has made its traffic known.
     pub has_traffic: bool,
     /// The disks of its online log directories.
     pub disks: Vec<Disk>,
-    /// The one of them on which it creates a moved replica.
+    /// The disk on which the broker creates a moved replica: the one with the most room that is not cordoned.
     pub destination: Disk,
+    /// The replicas in its online log directories, without future replicas.
     pub replicas: BTreeMap<TopicPartition, Replica>,
 }
 
@@ -61,14 +63,17 @@ impl Usage {
     ) {
         let before = self.brokers.remove(&broker);
         let mut usage = BrokerUsage { at: now, has_traffic: before.is_some(), ..BrokerUsage::default() };
+
         for dir in response.results.iter().filter(|dir| dir.error_code == 0) {
             for topic in &dir.topics {
                 let name: Arc<str> = topic.name.as_str().into();
-                usage.replicas.extend(topic.partitions.iter().filter(|it| !it.is_future_key).map(|it| {
-                    let replica =
-                        Replica { size: it.partition_size.max(0).unsigned_abs(), disk: usage.disks.len() };
-                    (TopicPartition::new(Arc::clone(&name), it.partition_index), replica)
-                }));
+                for partition in topic.partitions.iter().filter(|partition| !partition.is_future_key) {
+                    let size = partition.partition_size.max(0).unsigned_abs();
+                    let replica = Replica { size, disk: usage.disks.len() };
+                    usage
+                        .replicas
+                        .insert(TopicPartition::new(Arc::clone(&name), partition.partition_index), replica);
+                }
             }
             usage.disks.push(Disk::described(dir.total_bytes, dir.usable_bytes));
         }
@@ -80,10 +85,12 @@ impl Usage {
         if let Some(before) = before.filter(|before| before.at < now) {
             let elapsed = now.since(before.at);
             for (partition, replica) in usage.replicas.iter().filter(|(partition, _)| is_leader(partition)) {
-                // After retention or compaction, the growth is unknown.
+                // A replica that has shrunk, by retention or compaction, does not show how much was appended.
                 let growth =
                     before.replicas.get(partition).and_then(|before| replica.size.checked_sub(before.size));
                 if let Some(growth) = growth {
+                    // The new rate counts with its share of the window. The window starts empty, so the first
+                    // rate becomes the average, instead of being averaged with 0.
                     let traffic = self.traffic.entry(partition.clone()).or_default();
                     traffic.window = (traffic.window + elapsed).min(TRAFFIC_WINDOW.max(elapsed));
                     let rate = growth as f64 / elapsed.as_secs_f64();
@@ -91,6 +98,7 @@ impl Usage {
                 }
             }
         }
+
         self.brokers.insert(broker, usage);
     }
 
@@ -101,7 +109,10 @@ impl Usage {
 
     /// Returns the size of a broker's replica in bytes, or 0 if it is unknown.
     pub fn size_on(&self, broker: BrokerId, partition: &TopicPartition) -> u64 {
-        self.brokers.get(&broker).and_then(|usage| usage.replicas.get(partition)).map_or(0, |it| it.size)
+        self.brokers
+            .get(&broker)
+            .and_then(|usage| usage.replicas.get(partition))
+            .map_or(0, |replica| replica.size)
     }
 
     /// Returns the size in bytes of the largest of these replicas.
@@ -109,7 +120,7 @@ impl Usage {
         replicas.iter().map(|id| self.size_on(*id, partition)).max().unwrap_or(0)
     }
 
-    /// Returns the bytes that the replica on `broker` has less than the largest of `replicas`.
+    /// Returns the bytes by which the replica on `broker` is smaller than the largest of `replicas`.
     pub fn missing(&self, broker: BrokerId, replicas: &[BrokerId], partition: &TopicPartition) -> u64 {
         self.size(replicas, partition).saturating_sub(self.size_on(broker, partition))
     }

@@ -17,7 +17,8 @@ impl Balancer {
     pub(super) fn brokers(&self, step: &Step<'_>) -> Vec<BrokerInfo> {
         let in_flight = if has_bug(Bug::FillDisks) { BTreeMap::new() } else { self.bytes_in_flight(step) };
         let brokers = step.image.cluster.brokers.values().map(|broker| {
-            let mut disk = self.usage.brokers.get(&broker.id).map_or_else(Disk::default, |it| it.destination);
+            let usage = self.usage.brokers.get(&broker.id);
+            let mut disk = usage.map_or_else(Disk::default, |usage| usage.destination);
             disk.used = disk.used.saturating_add(in_flight.get(&broker.id).copied().unwrap_or(0));
             BrokerInfo {
                 id: broker.id,
@@ -29,16 +30,19 @@ impl Balancer {
         brokers.collect()
     }
 
-    /// Returns the bytes that each broker gets beyond its last measurement.
+    /// Returns the bytes that each broker has received since its last measurement, or has yet to receive, for
+    /// the replicas that it is copying.
     fn bytes_in_flight(&self, step: &Step<'_>) -> BTreeMap<BrokerId, u64> {
         let survey = &step.survey;
-        let copying = survey.reassigning.iter().chain(survey.lagging.values().flatten()).map(|(it, _)| it);
+        let lagging = survey.lagging.values().flatten();
+        let copying = survey.reassigning.iter().chain(lagging).map(|(partition, _)| partition);
         // A move of this plan may have completed since the measurement.
         let started = self.plan.iter().flat_map(|plan| &plan.started);
 
         let mut bytes = BTreeMap::<BrokerId, u64>::new();
         for partition in copying.chain(started).collect_set() {
             let Some(state) = find(step.image, partition) else { continue };
+
             // The replica that had the records at the measurement may have been removed since.
             let left = self.history.get(partition).into_iter().flatten().map(|(id, _)| *id);
             let sources: Vec<_> = left.chain(state.replicas.iter().copied()).collect();
@@ -51,8 +55,9 @@ impl Balancer {
 
     /// Removes the queued moves that no longer fit, because partitions have grown or disks have filled.
     pub(super) fn drop_moves_without_room(&mut self, step: &Step<'_>) {
-        let mut room = self.brokers(step).iter().map(|it| (it.id, it.disk.room())).collect_map();
+        let mut room = self.brokers(step).iter().map(|broker| (broker.id, broker.disk.room())).collect_map();
         let Some(plan) = &mut self.plan else { return };
+
         plan.queue.retain(|planned| {
             let size = self.usage.size(&planned.from, &planned.partition);
             let fits = planned.added().all(|id| room.get(&id).is_some_and(|room| size < *room));
@@ -77,22 +82,29 @@ impl Balancer {
 
     /// Returns the moves that relieve one full disk of the broker `id`, if there are any.
     pub(super) fn shed(&self, id: BrokerId, brokers: &[BrokerInfo], step: &Step<'_>) -> Option<Vec<Move>> {
-        // This saves a pass over all partitions for each broker of a full cluster.
-        if !brokers.iter().any(|it| it.accepts_replicas && it.disk.ratio(0) <= DISK_SHED_RATIO) {
+        // If no disk can take replicas, return early. Otherwise a full cluster would cost a pass over all
+        // partitions for each of its brokers.
+        if !brokers.iter().any(|broker| broker.accepts_replicas && broker.disk.ratio(0) <= DISK_SHED_RATIO) {
             return None;
         }
 
         let usage = self.usage.brokers.get(&id)?;
         let mut full = usage.disks.iter().enumerate().filter(|(_, disk)| disk.ratio(0) > DISK_FULL_RATIO);
         full.find_map(|(index, disk)| {
-            let is_on_disk = |it: &TopicPartition| usage.replicas.get(it).is_some_and(|it| it.disk == index);
-            let is_leaving = |it: &&TopicPartition| {
-                is_on_disk(it)
-                    && find(step.image, it).is_some_and(|state| state.removing_replicas.contains(&id))
+            let is_on_disk = |partition: &TopicPartition| {
+                usage.replicas.get(partition).is_some_and(|replica| replica.disk == index)
             };
-            let leaving: u64 =
-                self.progressing(step).iter().filter(is_leaving).map(|it| self.usage.size_on(id, it)).sum();
-            let excess = disk.used.saturating_sub(leaving + (disk.total as f64 * DISK_SHED_RATIO) as u64);
+
+            // The replicas that are already moving away need not be shed again.
+            let is_leaving = |partition: &&TopicPartition| {
+                is_on_disk(partition)
+                    && find(step.image, partition).is_some_and(|state| state.removing_replicas.contains(&id))
+            };
+            let progressing = self.progressing(step);
+            let leaving = progressing.iter().filter(is_leaving);
+            let leaving_size: u64 = leaving.map(|partition| self.usage.size_on(id, partition)).sum();
+            let used_max = (disk.total as f64 * DISK_SHED_RATIO) as u64;
+            let excess = disk.used.saturating_sub(leaving_size + used_max);
 
             let moves = planner::shed(id, excess, is_on_disk, brokers, self.partitions(step));
             (!moves.is_empty()).then_some(moves)
@@ -103,7 +115,7 @@ impl Balancer {
     /// being rebuilt.
     pub(super) fn obstacle_to_rebuild(&self, dead: &[BrokerId], step: &Step<'_>) -> Option<Obstacle> {
         let progressing = self.progressing(step);
-        let states = progressing.iter().filter_map(|it| find(step.image, it));
+        let states = progressing.iter().filter_map(|partition| find(step.image, partition));
         if states.flat_map(|state| &state.removing_replicas).any(|id| dead.contains(id)) {
             return None;
         }

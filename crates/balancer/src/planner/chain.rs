@@ -30,20 +30,32 @@ pub fn find_chain(
     let least = *counts.values().min()?;
     let mut sources: Vec<BrokerId> = counts.keys().copied().filter(|id| counts[id] >= least + 2).collect();
     sources.sort_by_key(|id| std::cmp::Reverse(counts[id]));
+
     // A broker that was of no use to one source is of no use to a source with a lower count either.
     let mut visited = BTreeSet::new();
     let mut reached_by: BTreeMap<BrokerId, Transfer> = BTreeMap::new();
+
     for source in sources {
-        let mut queue = VecDeque::from_iter(visited.insert(source).then_some(source));
+        if !visited.insert(source) {
+            continue;
+        }
+
+        // Search breadth-first for a broker whose count is at least two below that of the source.
+        let mut queue = VecDeque::from([source]);
         while let Some(from) = queue.pop_front() {
             for (&to, count) in counts {
-                let index = if visited.contains(&to) { None } else { find(from, to) };
-                let Some(index) = index else { continue };
+                if visited.contains(&to) {
+                    continue;
+                }
+                let Some(index) = find(from, to) else { continue };
+
                 let transfer = Transfer { index, from, to };
                 if count + 2 <= counts[&source] {
+                    // Follow the transfers back to the source, so the chain lists its last transfer first.
                     let earlier = |transfer: &Transfer| reached_by.get(&transfer.from).copied();
                     return Some(std::iter::successors(Some(transfer), earlier).collect());
                 }
+
                 visited.insert(to);
                 reached_by.insert(to, transfer);
                 queue.push_back(to);
