@@ -27,7 +27,8 @@ pub(crate) const OFFSET_MAX: Offset = Offset(1 << 62);
 /// Maximum decompressed size in bytes of a batch that any number of jobs may validate concurrently.
 const SMALL_BATCH_SIZE_MAX: usize = 8 << 20;
 
-/// The turn to validate a larger batch, whose decoder can take a window of 128 MiB.
+/// The lock that lets only one job at a time validate a larger batch, whose decoder can take a window of 128
+/// MiB.
 static LARGE_BATCH: Mutex<()> = Mutex::new(());
 
 /// Consecutive batches of one source epoch.
@@ -83,6 +84,7 @@ pub(crate) fn take_chunk(bytes: &mut Bytes, expected: Offset) -> Result<Option<C
             first.base_offset
         ));
     }
+
     let mut last = first;
     let mut size = first.size_bytes;
     let mut count = 1;
@@ -98,6 +100,7 @@ pub(crate) fn take_chunk(bytes: &mut Bytes, expected: Offset) -> Result<Option<C
         size += next.size_bytes;
         count += 1;
     }
+
     Ok(Some(Chunk {
         bytes: bytes.split_to(size),
         start: first.base_offset,
@@ -114,6 +117,7 @@ pub(crate) fn filler(end: Offset, now: Timestamp) -> Chunk {
     Chunk { bytes, start: last.base_offset, last, is_compacted: false, skips_gap: true }
 }
 
+/// Returns `true` if the batch has a record at each of its offsets, so compaction has removed none.
 fn is_intact(header: &BatchHeader) -> bool {
     i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1
 }
@@ -121,10 +125,18 @@ fn is_intact(header: &BatchHeader) -> bool {
 /// Returns `true` if two headers can belong to the same batch, of which compaction may have rewritten either
 /// copy.
 pub(crate) fn is_same_batch(one: &BatchHeader, other: &BatchHeader) -> bool {
-    let identity = |it: &BatchHeader| {
-        (it.base_offset, it.last_offset_delta, it.producer_id, it.producer_epoch, it.base_sequence)
+    let identity = |header: &BatchHeader| {
+        (
+            header.base_offset,
+            header.last_offset_delta,
+            header.producer_id,
+            header.producer_epoch,
+            header.base_sequence,
+        )
     };
-    let is_original = |it: &BatchHeader| is_intact(it) && !it.attributes.has_delete_horizon();
+    let is_original = |header: &BatchHeader| is_intact(header) && !header.attributes.has_delete_horizon();
+
+    // The checksums must agree too, unless the cleaner has rewritten one of the batches.
     identity(one) == identity(other) && (one.crc == other.crc || !is_original(one) || !is_original(other))
 }
 
@@ -156,7 +168,7 @@ impl Operation {
     pub fn is_compressed(&self) -> bool {
         ottla_protocol::record::batches(&self.batches)
             .flatten()
-            .any(|it| it.header().attributes.is_compressed())
+            .any(|batch| batch.header().attributes.is_compressed())
     }
 
     /// Validates the batches as a producer's, apart from gaps and markers, and stamps them with the local
@@ -180,7 +192,7 @@ impl Operation {
     }
 }
 
-/// The log verifies the checksum when it appends the batch.
+/// Validates the records of a batch, but not its checksum, which the log verifies when it appends the batch.
 fn validate(batch: BatchView<'_>) -> Result<(), String> {
     let header = batch.header();
     let scan = |size_max| scan_records(header, batch.records_bytes(), size_max, |_, _| {});

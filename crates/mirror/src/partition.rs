@@ -40,8 +40,10 @@ const BACKOFF_MAX: Duration = Duration::from_secs(3);
 const ERROR_TIME_MIN: Duration = Duration::from_secs(3);
 /// Maximum age in milliseconds of the saved [`PartitionState::complete_at`].
 const COMPLETE_AT_AGE_MAX_MS: i64 = 300_000;
-/// Minimum time in milliseconds between two of the remembered high watermarks, and their maximum number.
+/// Minimum time in milliseconds between two marks. A *mark* is a high watermark of the source with the time
+/// at which it was seen. Once the log reaches that offset, the copy is complete up to that time.
 const MARK_INTERVAL_MS: i64 = 1_000;
+/// Maximum number of marks that a partition keeps.
 const MARKS_MAX: usize = 64;
 
 /// The progress of one partition.
@@ -49,9 +51,9 @@ const MARKS_MAX: usize = 64;
 pub struct PartitionStatus {
     /// The local partition.
     pub id: PartitionId,
-    /// The topic's name.
+    /// The name of the mirror topic.
     pub topic: Arc<str>,
-    /// The topic's state.
+    /// The state in the topic's configs, which all its partitions share.
     pub state: MirrorState,
     /// The end of the records that are copied and committed, if it is known.
     pub committed_end: Option<Offset>,
@@ -82,17 +84,31 @@ struct Stored {
     state: PartitionState,
     /// The version of the last load or save.
     version: i64,
-    /// The number of changes, of those that are saved, and of those that must be before the next append.
+    /// Number of changes of `state` since it was loaded.
     change_count: u64,
+    /// The `change_count` that the last successful save included. It is at most `change_count`.
     saved_count: u64,
+    /// The value that `saved_count` must reach before the next append. It is at most `change_count`.
     awaited_count: u64,
 }
 
+/// The errors since a partition last made progress.
+#[derive(Debug)]
+struct ErrorSeries {
+    /// Number of errors, which determines the next pause.
+    count: u32,
+    /// The time of the first error.
+    since: Monotonic,
+    last_reason: String,
+}
+
+/// The state machine of one mirrored partition on its local leader.
 #[derive(Debug)]
 pub(crate) struct Partition {
     assignment: Assignment,
-    /// Distinguishes it from the earlier ones of the same id.
+    /// A number that distinguishes this value from earlier ones for the same partition.
     instance: u64,
+    /// Number of passes that have ended, modulo 2^24.
     pass_count: u32,
     /// `None` until it is loaded.
     stored: Option<Stored>,
@@ -100,15 +116,19 @@ pub(crate) struct Partition {
     storing: Option<u64>,
     /// `None` until the shard has described the log.
     position: Option<MirrorPosition>,
+    /// The header of the log's last batch, if it is known. Each pass compares it with the source's.
     last_batch: Option<BatchHeader>,
     /// Set if `last_batch` is needed, and only in remote storage. The next append clears it.
     reads_remote_batch: bool,
+    /// The operation that the shard is performing.
     running: Option<Running>,
     /// The time of the last result from the shard.
     described_at: Monotonic,
-    /// The chunks that wait for their append, their size, and the time since which the first has waited.
+    /// The fetched chunks that wait for their append.
     pending: VecDeque<Chunk>,
+    /// The sum of the sizes of `pending`, in bytes.
     pending_size: usize,
+    /// The time since which the first of `pending` has waited.
     waiting_since: Monotonic,
     /// The end offset and the size of each append that is not committed.
     uncommitted: VecDeque<(Offset, usize)>,
@@ -119,9 +139,11 @@ pub(crate) struct Partition {
     missing_since: Option<Monotonic>,
     /// The source's log start offset in this pass.
     source_start: Offset,
-    /// The source's last high watermark with its time, and some earlier ones that the log has not reached.
+    /// The source's last high watermark, and the time at which it was seen.
     source_end: Option<(Offset, Timestamp)>,
+    /// Earlier values of `source_end` that the log has not reached, oldest first.
     marks: VecDeque<(Offset, Timestamp)>,
+    /// The last time at which the source had no record that the copy lacks. The saved value may be older.
     complete_at: Option<Timestamp>,
     /// The last reading of the source's configs since the topic was resumed.
     reading: Option<Reading>,
@@ -130,9 +152,10 @@ pub(crate) struct Partition {
     /// The markers for the gaps of the `audited_epoch`.
     aborts: Aborts,
     audit_errors: Option<AuditErrors>,
-    /// The number of errors since the last progress, the time of the first, and the last one.
-    errors: Option<(u32, Monotonic, String)>,
+    errors: Option<ErrorSeries>,
+    /// The end of the current pause. Before it, no pass, operation, load or save begins.
     retry_at: Monotonic,
+    /// The time that [`Self::take_timer`] last returned.
     timer_at: Monotonic,
 }
 
@@ -187,7 +210,7 @@ impl Partition {
         self.pending_size
     }
 
-    /// Applies changed configs.
+    /// Applies changed configs. A new state or attempt discards the fetched chunks and the past errors.
     pub fn reassign(&mut self, assignment: Assignment) {
         if (assignment.state, assignment.attempt) != (self.assignment.state, self.assignment.attempt) {
             self.drop_pending();
@@ -203,36 +226,45 @@ impl Partition {
     }
 
     pub fn status(&self, now: Now) -> PartitionStatus {
-        let error = self.errors.as_ref().filter(|(_, since, _)| now.mono.since(*since) >= ERROR_TIME_MIN);
+        let lasting = self.errors.as_ref().filter(|errors| now.mono.since(errors.since) >= ERROR_TIME_MIN);
         let source_end = self.source_end.map(|(end, _)| end);
+        let has_fetched = matches!(&self.step, Step::Fetching(fetching) if fetching.has_fetched);
+        let has_reached_end =
+            self.position.zip(source_end).is_some_and(|(position, end)| position.log_end >= end);
+
         PartitionStatus {
             id: self.assignment.id,
             topic: Arc::clone(&self.assignment.topic),
             state: self.assignment.state,
-            committed_end: self.position.map(|it| it.committed_end),
+            committed_end: self.position.map(|position| position.committed_end),
             source_end,
             complete_at: self.complete_at,
-            is_caught_up: matches!(&self.step, Step::Fetching(it) if it.has_fetched)
-                && !self.has_unaudited_gap()
-                && self.position.zip(source_end).is_some_and(|(position, end)| position.log_end >= end),
-            has_open_transaction: self.position.is_some_and(|it| it.first_open_offset.is_some()),
+            is_caught_up: has_fetched && has_reached_end && !self.has_unaudited_gap(),
+            has_open_transaction: self.position.is_some_and(|position| position.first_open_offset.is_some()),
             failure: self.failure().cloned(),
-            error: error.map(|(.., reason)| reason.clone()).or_else(|| self.lasting_audit_error()),
+            error: lasting.map(|errors| errors.last_reason.clone()).or_else(|| self.lasting_audit_error()),
         }
     }
 
     /// Returns the time at which the partition needs a visit, unless an earlier one is scheduled.
     pub fn take_timer(&mut self, now: Monotonic) -> Option<Monotonic> {
         let at = if self.retry_at > now { self.retry_at } else { self.next_describe()? };
-        (self.timer_at <= now || at < self.timer_at).then(|| {
-            self.timer_at = at;
-            at
-        })
+        let is_scheduled = now < self.timer_at && self.timer_at <= at;
+        if is_scheduled {
+            return None;
+        }
+
+        self.timer_at = at;
+        Some(at)
     }
 
+    /// Returns the request to send to the coordinator, unless one is in flight or the partition pauses.
     pub fn store_need(&self, now: Monotonic) -> Option<StoreNeed> {
+        if self.storing.is_some() || self.retry_at > now {
+            return None;
+        }
+
         match &self.stored {
-            _ if self.storing.is_some() || self.retry_at > now => None,
             None => Some(StoreNeed::Load),
             Some(stored) => (stored.saved_count < stored.change_count).then_some(StoreNeed::Save),
         }
@@ -242,7 +274,9 @@ impl Partition {
     pub fn begin_store(&mut self) -> Option<OffsetCommitRequestPartition> {
         self.storing = Some(self.stored.as_ref().map_or(0, |stored| stored.change_count));
         let stored = self.stored.as_mut()?;
-        // A request that has timed out may still arrive, and must then be the older one.
+
+        // Every request gets a new version, even a retry. A request that has timed out may still arrive, and
+        // the coordinator must then reject it as the older one.
         stored.version = stored.version.saturating_add(1);
         Some(state::entry(
             self.assignment.id.partition,
@@ -268,11 +302,13 @@ impl Partition {
     pub fn on_saved(&mut self, code: ErrorCode, now: Now) {
         match (code, self.stored.as_mut().zip(self.storing)) {
             (ErrorCode::NONE, Some((stored, count))) => {
+                debug_assert!(count <= stored.change_count, "a save includes only past changes");
                 stored.saved_count = count;
                 self.storing = None;
                 self.clear_errors_if_idle();
             }
             (ErrorCode::FENCED_LEADER_EPOCH, _) => {
+                // The coordinator has a later leader epoch or version, so the state must be loaded again.
                 self.stored = None;
                 self.drop_pending();
                 self.on_store_failed(code.name(), now);
@@ -288,13 +324,14 @@ impl Partition {
 
     /// Returns the failure that stops the current attempt.
     fn failure(&self) -> Option<&Failure> {
-        self.stored.as_ref()?.state.failure.as_ref().filter(|it| it.attempt >= self.assignment.attempt)
+        let failure = self.stored.as_ref()?.state.failure.as_ref();
+        failure.filter(|failure| failure.attempt >= self.assignment.attempt)
     }
 
     /// Returns the failure after which the operator has allowed to continue with a loss.
     fn waived_failure(&self) -> Option<&Failure> {
         let failure = self.stored.as_ref()?.state.failure.as_ref();
-        failure.filter(|it| self.assignment.skips_gap && it.kind.is_skippable())
+        failure.filter(|failure| self.assignment.skips_gap && failure.kind.is_skippable())
     }
 
     /// Records a waived failure for the promotion. The next append waits until that is saved.
@@ -324,7 +361,7 @@ impl Partition {
     }
 
     fn log_end(&self) -> Offset {
-        self.position.map_or(Offset::ZERO, |it| it.log_end)
+        self.position.map_or(Offset::ZERO, |position| position.log_end)
     }
 
     /// Returns the source's epoch of the log's last record, if the state has it.
@@ -332,6 +369,7 @@ impl Partition {
         self.stored.as_ref()?.state.epoch_at(self.log_end().plus(-1))
     }
 
+    /// Changes the state, if it is loaded, and makes a save due. It also stores the current `complete_at`.
     fn change_state(&mut self, change: impl FnOnce(&mut PartitionState)) {
         if let Some(stored) = &mut self.stored {
             change(&mut stored.state);
@@ -350,13 +388,16 @@ impl Partition {
 
     /// Makes the next append wait until the state is saved.
     fn await_save(&mut self) {
-        self.stored.iter_mut().for_each(|stored| stored.awaited_count = stored.change_count);
+        if let Some(stored) = &mut self.stored {
+            stored.awaited_count = stored.change_count;
+        }
     }
 
     fn first_offset(&self) -> Offset {
         Offset(self.stored.as_ref().map_or(0, |stored| stored.state.first_offset))
     }
 
+    /// Stops mirroring until the operator begins another attempt, and records the reason in the state.
     fn fail(&mut self, kind: FailureKind, detail: &str) {
         let offset = self.log_end().0;
         let attempt = self.assignment.attempt;
@@ -386,6 +427,7 @@ impl Partition {
         }
     }
 
+    /// Discards the chunks that are not appended, withdraws the confirmation, and starts a new pass.
     fn drop_pending(&mut self) {
         self.set_confirmed_epoch(None);
         self.pending = VecDeque::new();
@@ -393,13 +435,17 @@ impl Partition {
         self.start_over();
     }
 
+    /// Adds an error to the current series, and pauses for a time that grows with the series.
     fn back_off(&mut self, reason: &str, now: Now) {
-        let (count, since) = self.errors.take().map_or((0, now.mono), |(count, since, _)| (count, since));
+        let count = self.errors.as_ref().map_or(0, |errors| errors.count);
+        let since = self.errors.as_ref().map_or(now.mono, |errors| errors.since);
         self.retry_at = now.mono + ExponentialBackoff::new(BACKOFF_MIN, BACKOFF_MAX).delay(count);
-        self.errors = Some((count.saturating_add(1), since, state::bounded(reason)));
+        self.errors =
+            Some(ErrorSeries { count: count.saturating_add(1), since, last_reason: state::bounded(reason) });
     }
 
-    /// Ends a series of errors for a partition that has no fetch to do so.
+    /// Ends the series of errors after a successful load or save, unless the partition is active and has yet
+    /// to reach the fetches of its pass. In that case, a later fetch or append ends the series.
     fn clear_errors_if_idle(&mut self) {
         if !self.is_active() || matches!(self.step, Step::Fetching(_)) {
             self.errors = None;
@@ -411,7 +457,8 @@ impl Partition {
         self.source_end = Some((end, now));
         if self.marks.back().is_none_or(|(_, at)| now.0 - at.0 >= MARK_INTERVAL_MS) {
             if self.marks.len() == MARKS_MAX {
-                // The marks get coarser with the lag, and the oldest stays.
+                // Drop every second mark, but keep the oldest. So the marks cover any lag, at a coarser
+                // resolution.
                 self.marks = self.marks.iter().copied().step_by(2).collect();
             }
             self.marks.push_back((end, now));
@@ -424,18 +471,24 @@ impl Partition {
         while let Some((_, at)) = self.marks.pop_front_if(|(mark, _)| *mark <= end) {
             self.complete_at = Some(at);
         }
+
         let Some(state) = self.stored.as_ref().map(|stored| &stored.state) else { return };
         let caught_up_at = self.source_end.filter(|(mark, _)| *mark <= end).map(|(_, at)| at);
         self.complete_at = caught_up_at.or(self.complete_at);
-        // The next leader fails a compacted partition if the saved time is too old.
+
+        // The next leader fails a compacted partition if the saved time is older than the source's
+        // `delete.retention.ms`. So the time is saved once it is a quarter of that behind.
         let age_max = self.tombstone_retention_ms().map_or(i64::MAX, |ms| ms / 4);
         let age = self.complete_at.map_or(0, |at| at.0.saturating_sub(state.complete_at.unwrap_or(0)));
-        // An unverifiable log stays so until it has a new batch.
-        let is_over = |it: &Failure| it.kind != FailureKind::Unverifiable || it.offset < end.0;
+
+        // The failure of an earlier attempt is forgotten once the copy is complete. But a log that was
+        // unverifiable stays so until it has a new batch.
+        let is_over = |failure: &Failure| failure.kind != FailureKind::Unverifiable || failure.offset < end.0;
         let is_complete = caught_up_at.is_some() && !state.has_unaudited_gap;
         if is_complete && self.is_active() && state.failure.as_ref().is_some_and(is_over) {
             self.change_state(|state| state.failure = None);
         } else if age > age_max.clamp(MARK_INTERVAL_MS, COMPLETE_AT_AGE_MAX_MS) {
+            // Any change saves `complete_at`.
             self.change_state(|_| {});
         }
     }

@@ -1,7 +1,8 @@
 //! The durable state of a mirrored partition, and the requests that load and save it.
 //!
 //! It is the metadata of an offset in the mirror's group. The coordinator accepts a commit only if its leader
-//! epoch and offset are above the stored ones, so these two fields are a fencing token, and no position.
+//! epoch and offset are above the stored ones, so these two fields serve as a fencing token. The offset is
+//! the state's *version*, and not a position in the log.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +57,8 @@ pub struct PartitionState {
     pub stop_offset: Option<i64>,
 }
 
-/// The circumstances in which a leader has compared its log with the source's. It ends with any of them.
+/// The circumstances in which a leader has compared its log with the source's. The confirmation is valid only
+/// while all three values are current.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Confirmation {
     /// The leader epoch at the source.
@@ -70,7 +72,7 @@ pub struct Confirmation {
 /// The reason why a partition is no longer mirrored. Its records are kept.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// The kind.
+    /// The cause, which decides whether an operator can skip the failure.
     pub kind: FailureKind,
     /// The evidence, as a lowercase clause.
     pub detail: String,
@@ -122,6 +124,7 @@ impl PartitionState {
         if self.epoch_at(offset) == Some(epoch) {
             return false;
         }
+
         self.epochs.retain(|(_, start)| *start < offset.0);
         self.epochs.drain(..self.epochs.len().saturating_sub(EPOCHS_MAX - 1));
         self.epochs.push((epoch.0, offset.0));
@@ -129,7 +132,7 @@ impl PartitionState {
     }
 }
 
-/// Returns `text` without control characters, and shortened.
+/// Returns at most [`DETAIL_SIZE_MAX`] bytes of `text`, with `?` in place of each control character.
 pub(crate) fn bounded(text: &str) -> String {
     text[..text.floor_char_boundary(DETAIL_SIZE_MAX)].replace(char::is_control, "?")
 }
@@ -161,12 +164,13 @@ pub fn loaded(
     if group.error_code != 0 {
         return Err(ErrorCode(group.error_code));
     }
+
     let states = group.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().filter(|it| it.error_code == 0).map(|it| {
-            let id = PartitionId { topic_id: TopicId(topic.topic_id), partition: it.partition_index };
-            let text = it.metadata.as_deref().unwrap_or_default();
-            let state = if it.committed_offset < 0 { PartitionState::default() } else { parse(text) };
-            (id, (state, it.committed_offset))
+        topic.partitions.iter().filter(|entry| entry.error_code == 0).map(|entry| {
+            let id = PartitionId { topic_id: TopicId(topic.topic_id), partition: entry.partition_index };
+            let text = entry.metadata.as_deref().unwrap_or_default();
+            let state = if entry.committed_offset < 0 { PartitionState::default() } else { parse(text) };
+            (id, (state, entry.committed_offset))
         })
     });
     Ok(states.collect_map())
@@ -180,7 +184,7 @@ fn parse(text: &str) -> PartitionState {
     })
 }
 
-/// Builds the entry of a [`save_request`].
+/// Builds the entry of a [`save_request`]. `leader_epoch` and `version` are its fencing token.
 pub(crate) fn entry(
     partition: i32,
     state: &PartitionState,

@@ -31,6 +31,7 @@ const REPORTED_ERRORS_MIN: u32 = 3;
 pub(crate) enum AuditNeed {
     /// The partition fetches nothing until the verdict.
     Blocking,
+    /// The partition keeps fetching, but does not count as caught up until the verdict.
     Closing,
 }
 
@@ -53,15 +54,19 @@ pub(super) struct Reading {
 /// The treatment of a compaction gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GapRule {
+    /// The last audit covers the gap, or the log is empty.
     Append,
+    /// A blocking audit must pass first.
     Audit,
-    /// The copy is this many milliseconds behind.
+    /// The copy is this many milliseconds behind, which is more than the source's `delete.retention.ms`.
     Fail(i64),
 }
 
 impl Partition {
     /// Handles the source's `delete.retention.ms`, which is `None` unless its topic is compacted.
     pub fn on_source_configs(&mut self, tombstone_retention_ms: Option<i64>, now: Monotonic) {
+        // An audit holds only while the value is seen to stay the same. After a stale reading, it may have
+        // been different in between.
         let is_unchanged =
             self.fresh_reading(now).is_some_and(|last| last.tombstone_retention_ms == tombstone_retention_ms);
         if self.reading.is_some() && !is_unchanged {
@@ -146,7 +151,7 @@ impl Partition {
         let (Step::Auditing(_), Some(position)) = (&self.step, self.position) else { return Ok(()) };
         let Some(first) = position.first_open_offset else { return Ok(()) };
 
-        // The append after a skipped gap aborts them.
+        // The append after a skipped gap aborts the open transactions.
         if self.source_start > position.log_end {
             return Ok(());
         }
@@ -193,7 +198,8 @@ impl Partition {
         self.step = Step::Auditing(leader);
     }
 
-    /// Records that a pending chunk crosses a gap. Its append waits until the next leader would know that.
+    /// Records that a pending chunk crosses a gap. Its append waits until that is saved, so that the next
+    /// leader also knows that an audit is due.
     pub(super) fn require_closing_audit(&mut self) {
         if !self.has_unaudited_gap() && !has_bug(Bug::TrustOwnConfigs) {
             self.change_state(|state| state.has_unaudited_gap = true);

@@ -19,15 +19,18 @@ use crate::state::FailureKind;
 /// Maximum size in bytes of the appends that are not committed. A faster leader would push its followers out
 /// of the ISR.
 const UNCOMMITTED_SIZE_MAX: usize = 16 << 20;
-/// Time between two requests for the committed offset, while something waits for it and otherwise.
+/// Time between two requests for the committed offset, while a chunk or the stop waits for it.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Time between two such requests while records are uncommitted, but nothing waits for them.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Time after which a chunk that cannot be appended is dropped. It holds up the other partitions of its
 /// stream.
 const STALL_TIME: Duration = Duration::from_secs(2);
 
-/// Pause for each segment that an append of few bytes has begun. A source could otherwise use up the inodes.
+/// Pause for each new segment that an append has begun beyond those that its size allows. A source could
+/// otherwise use up the inodes, with small batches that each begin a segment.
 const ROLL_PAUSE: Duration = Duration::from_millis(100);
+/// Bytes of an append that allow one new segment without a pause.
 const ROLL_SIZE_MIN: usize = 64 << 10;
 
 /// The operation in flight.
@@ -36,6 +39,7 @@ pub(super) enum Running {
     Describe,
     /// An append of this size, with this last batch.
     Append(usize, BatchHeader),
+    /// A stop, or a deletion of records.
     Other,
 }
 
@@ -51,26 +55,38 @@ impl Partition {
                 self.back_off("the local replicas or their disks are behind", now);
             }
         }
+
         if self.running.is_some() || self.retry_at > now.mono {
             return None;
         }
+
         let mut batches = Bytes::new();
         let is_poll_due = self.next_describe().is_some_and(|at| at <= now.mono);
         // Only the synchronizer knows whether the target's copy has the releases of a delay topic's records.
         let follows_log_start = settings.follows_log_start && !self.assignment.is_delay_topic;
         let start = self.first_offset().max(if follows_log_start { self.source_start } else { Offset::ZERO });
+
         let (running, action) = match self.position {
             None => (Running::Describe, MirrorAction::Describe),
-            _ if self.must_stop() => (Running::Other, is_poll_due.then_some(MirrorAction::Stop)?),
+            _ if self.must_stop() => {
+                if !is_poll_due {
+                    return None;
+                }
+                (Running::Other, MirrorAction::Stop)
+            }
             Some(position) if self.is_active() && position.log_start < start.min(position.committed_end) => {
                 (Running::Other, MirrorAction::DeleteBefore(start))
             }
             Some(position) => {
-                if let Some(chunk) = self.pending.front().filter(|_| self.has_room()) {
+                if self.has_room()
+                    && let Some(chunk) = self.pending.front()
+                {
                     self.note_epoch(chunk.last.leader_epoch, chunk.start.max(position.log_end));
                 }
-                let is_ready = self.has_room();
-                match self.pending.pop_front_if(|_| is_ready) {
+
+                // A new epoch must be saved before the append, so `has_room` may have changed.
+                let next = if self.has_room() { self.pending.pop_front() } else { None };
+                match next {
                     Some(chunk) => {
                         self.pending_size -= chunk.bytes.len();
                         batches = chunk.bytes;
@@ -79,10 +95,12 @@ impl Partition {
                         let action = MirrorAction::Append { expected_end, batches: Vec::new(), skips_gap };
                         (Running::Append(batches.len(), chunk.last), action)
                     }
-                    None => (Running::Describe, is_poll_due.then_some(MirrorAction::Describe)?),
+                    None if is_poll_due => (Running::Describe, MirrorAction::Describe),
+                    None => return None,
                 }
             }
         };
+
         let reads_remote_batch = self.reads_remote_batch && matches!(running, Running::Describe);
         self.running = Some(running);
         let partition = self.assignment.id;
@@ -94,6 +112,7 @@ impl Partition {
         })
     }
 
+    /// Handles the shard's result of the operation in flight.
     pub fn on_operation(&mut self, result: Result<MirrorPosition, ShardError>, now: Now) {
         let Some(running) = self.running.take() else { return };
         self.described_at = now.mono;
@@ -101,7 +120,8 @@ impl Partition {
             Ok(position) => position,
             Err(error) => return self.on_operation_failed(error, now),
         };
-        let previous_end = self.position.replace(position).map(|it| it.log_end);
+
+        let previous_end = self.position.replace(position).map(|position| position.log_end);
         match running {
             Running::Append(size, last) => {
                 self.uncommitted.push_back((position.log_end, size));
@@ -121,12 +141,16 @@ impl Partition {
             }
             Running::Other => {}
         }
+
         self.uncommitted.retain(|(end, _)| (position.committed_end.next()..=position.log_end).contains(end));
         if position.is_stopped {
             self.change_state(|state| state.stop_offset = Some(position.log_end.0));
         }
-        if !self.is_active() {
-            self.errors.take_if(|_| self.stored.as_ref().is_some_and(|it| it.saved_count == it.change_count));
+
+        // An inactive partition has no fetch or append that would end its series of errors.
+        let is_saved = self.stored.as_ref().is_some_and(|stored| stored.saved_count == stored.change_count);
+        if !self.is_active() && is_saved {
+            self.errors = None;
         }
         self.advance_complete_at();
     }
@@ -138,7 +162,9 @@ impl Partition {
             return false;
         }
 
-        // The result of an operation in flight would pass for that of the read. The next pass tries again.
+        // Forgetting the position makes the next operation a describe, which reads the batch. That waits
+        // while an operation is in flight, whose result would be mistaken for that of the read. The next pass
+        // then tries again.
         if self.running.is_none() {
             self.reads_remote_batch = true;
             self.position = None;
@@ -166,13 +192,18 @@ impl Partition {
                 self.back_off(&format!("cannot append to the local log: {}", code.name()), now);
             }
         }
+
         // Some of the batches may have been appended.
         self.position = None;
     }
 
     /// Returns the time at which the shard is asked for the committed offset, if that is of interest.
     pub(super) fn next_describe(&self) -> Option<Monotonic> {
-        let position = self.position.filter(|_| self.running.is_none())?;
+        if self.running.is_some() {
+            return None;
+        }
+
+        let position = self.position?;
         let is_awaited = self.must_stop() || !self.pending.is_empty();
         let interval = if is_awaited { POLL_INTERVAL } else { IDLE_POLL_INTERVAL };
         (is_awaited || position.committed_end < position.log_end).then(|| self.described_at + interval)
@@ -184,6 +215,8 @@ impl Partition {
             && self.stored.as_ref().is_some_and(|stored| stored.saved_count >= stored.awaited_count)
     }
 
+    /// Returns `true` if the topic is being promoted, and the partition's reset batch is not known to be
+    /// committed.
     fn must_stop(&self) -> bool {
         self.assignment.state == MirrorState::Stopping
             && self.stored.as_ref().is_some_and(|stored| stored.state.stop_offset.is_none())

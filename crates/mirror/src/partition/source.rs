@@ -31,8 +31,8 @@ use crate::fetcher::call::StreamId;
 use crate::fetcher::stream::Target;
 use crate::state::FailureKind;
 
-/// Time for which the source denies having a partition before that is believed. A broker that has just
-/// started may lack metadata.
+/// Time for which the source must report the partition as unknown, or with an older leader epoch, before the
+/// partition fails. A broker that has just started may lack metadata.
 const MISSING_TIME_MIN: Duration = Duration::from_secs(60);
 
 /// The leader of the partition at the source.
@@ -51,9 +51,11 @@ pub(crate) struct Lookup<'a> {
 
 /// The request that a partition needs from the source.
 pub(crate) enum SourceNeed {
+    /// The partition's leader, from Metadata.
     Leader,
-    /// The end of this epoch.
+    /// The end offset of this leader epoch, from OffsetForLeaderEpoch.
     EpochEnd(Leader, LeaderEpoch),
+    /// The log start offset, from ListOffsets.
     LogStart(Leader),
     /// The fetches of this stream, for the rest of the pass.
     Stream(StreamId),
@@ -74,6 +76,7 @@ pub(super) enum Step {
 #[derive(Debug)]
 pub(super) struct Fetching {
     pub leader: Leader,
+    /// Set once [`SourceNeed::Stream`] has been returned in this pass.
     is_in_stream: bool,
     /// The end of the batches that were fetched.
     offset: Offset,
@@ -83,8 +86,9 @@ pub(super) struct Fetching {
     overlap: Option<BatchHeader>,
     /// Set until the first batch after a skipped gap.
     skips_gap: bool,
-    /// Set once a response of this pass has had the partition, and its last stable offset.
+    /// Set once a response of this pass has had the partition, without an error.
     pub has_fetched: bool,
+    /// The source's last stable offset in the latest such response.
     stable_end: Offset,
     /// The last stable offset of the response before. Kafka reads it after the high watermark, so only the
     /// next high watermark is sure to include the marker that has raised it.
@@ -99,6 +103,7 @@ impl Partition {
     pub fn take_source_need(&mut self, now: Monotonic) -> Option<SourceNeed> {
         let may_begin = self.is_settled() && self.is_active() && self.has_room();
         let last_epoch = self.last_epoch();
+
         match &mut self.step {
             Step::Idle if may_begin && self.retry_at <= now => {
                 self.step = Step::Locating;
@@ -125,7 +130,7 @@ impl Partition {
     }
 
     pub fn is_fetched_by(&self, stream: &StreamId) -> bool {
-        matches!(&self.step, Step::Fetching(it) if it.leader.stream == *stream)
+        matches!(&self.step, Step::Fetching(fetching) if fetching.leader.stream == *stream)
     }
 
     /// Returns the position of the next fetch. Panics unless the partition [is fetched](Self::is_fetched_by).
@@ -133,6 +138,7 @@ impl Partition {
         let Step::Fetching(fetching) = &self.step else {
             unreachable!("a stream has only fetched partitions")
         };
+
         let partition = FetchPartition {
             partition: self.assignment.id.partition,
             current_leader_epoch: fetching.leader.epoch.0,
@@ -156,9 +162,11 @@ impl Partition {
         self.on_source_failed(&format!("the source responds with {}", code.name()), now);
     }
 
+    /// Handles the source's metadata, and checks that it is still that of the same cluster and topic.
     pub fn on_lookup(&mut self, Lookup { cluster_id, topic_id, leader }: Lookup<'_>, now: Now) {
         let source = Arc::clone(&self.assignment.source);
         let last_epoch = self.last_epoch();
+
         if cluster_id != source.cluster_id {
             let detail =
                 format!("the source is now the cluster {cluster_id} instead of {}", source.cluster_id);
@@ -169,7 +177,8 @@ impl Partition {
                 format!("the topic was recreated: its id is {topic_id} instead of {}", source.topic_id);
             return self.fail(FailureKind::Replaced, &detail);
         }
-        let fault = match leader {
+
+        let (kind, detail) = match leader {
             Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => (
                 FailureKind::Replaced,
                 format!("the source no longer has this partition of {}", self.assignment.topic),
@@ -182,21 +191,26 @@ impl Partition {
             Ok(leader) => {
                 let has_epochs = leader.epoch.0 >= 0 && last_epoch.is_some_and(|epoch| epoch.0 >= 0);
                 self.missing_since = None;
-                self.step = match has_epochs && !has_bug(Bug::TrustSourceLog) {
-                    true => Step::CheckingEpoch(leader, false),
-                    false => Step::FindingStart(leader, false),
+                self.step = if has_epochs && !has_bug(Bug::TrustSourceLog) {
+                    Step::CheckingEpoch(leader, false)
+                } else {
+                    Step::FindingStart(leader, false)
                 };
                 return;
             }
         };
-        if now.mono.since(*self.missing_since.get_or_insert(now.mono)) < MISSING_TIME_MIN {
+
+        // Both faults may come from a broker with stale metadata, so they count only if they last.
+        let missing_since = *self.missing_since.get_or_insert(now.mono);
+        if now.mono.since(missing_since) < MISSING_TIME_MIN {
             return self
-                .on_source_failed(&format!("{}; the partition fails if that lasts a minute", fault.1), now);
+                .on_source_failed(&format!("{detail}; the partition fails if that lasts a minute"), now);
         }
-        self.fail(fault.0, &fault.1);
+        self.fail(kind, &detail);
     }
 
-    /// Handles the largest epoch of the source up to that of the log's last record, and its end.
+    /// Handles the response to OffsetForLeaderEpoch. `epoch` is the source's largest epoch that is not above
+    /// that of the log's last record, and `end` is the offset at which it ends at the source.
     pub fn on_epoch_end(&mut self, epoch: LeaderEpoch, end: Offset) {
         let Step::CheckingEpoch(leader, _) = &self.step else { return };
         if Some(epoch) == self.last_epoch() && end >= self.log_end() {
@@ -217,32 +231,37 @@ impl Partition {
         }
 
         let last = self.log_end().plus(-1);
-        let detail = match Some(epoch) == self.last_epoch() {
-            true => {
-                format!("the source has lost the records at the offsets {end} to {last}, which the copy has")
-            }
-            false => format!("the source has lost the leader epoch of the record at offset {last}"),
+        let detail = if Some(epoch) == self.last_epoch() {
+            format!("the source has lost the records at the offsets {end} to {last}, which the copy has")
+        } else {
+            format!("the source has lost the leader epoch of the record at offset {last}")
         };
         self.fail(FailureKind::Diverged, &detail);
     }
 
+    /// Handles the source's log start offset, which is the last check of a pass, and begins to fetch.
     pub fn on_log_start(&mut self, start: Offset, now: Now) {
         let (Step::FindingStart(leader, _), Some(position)) = (&self.step, self.position) else { return };
         if !(Offset::ZERO..OFFSET_MAX).contains(&start) {
             return self.on_source_failed(&format!("the source reports the log start offset {start}"), now);
         }
+
         let leader = leader.clone();
         let end = position.log_end;
         let is_empty = position.log_start == position.log_end;
+        // A new copy has not copied anything yet, so it may begin wherever the source's log starts.
         let is_new = end < self.first_offset() || (is_empty && self.last_epoch().is_none());
-        if self
-            .out_of_range
-            .take()
-            .is_some_and(|(at, epoch)| epoch == leader.epoch && (start..=end).contains(&at))
+
+        // The same leader has rejected a fetch offset that is not below its log start offset. So that offset
+        // was beyond the end of its log.
+        let out_of_range = self.out_of_range.take();
+        if out_of_range
+            .is_some_and(|(offset, epoch)| epoch == leader.epoch && (start..=end).contains(&offset))
         {
             let detail = format!("the source's log ends before offset {end}, where the copy ends");
             return self.fail(FailureKind::Diverged, &detail);
         }
+
         if start > end && !is_new && !self.assignment.is_delay_topic && !self.is_waived_here() {
             let detail = format!(
                 "the source has deleted the offsets {end} to {} before they were copied",
@@ -250,6 +269,7 @@ impl Partition {
             );
             return self.fail(FailureKind::Gap, &detail);
         }
+
         if is_new || start > end {
             // The records that the source's cleaner has removed so far were never copied.
             if is_new || self.complete_at.is_none() {
@@ -266,10 +286,13 @@ impl Partition {
             self.change_state(|state| state.first_offset = start.0);
             self.await_save();
         }
-        let overlap = self.last_batch.filter(|_| start < end && !is_empty && !has_bug(Bug::TrustSourceLog));
-        if overlap.is_none()
-            && start < end
-            && !is_empty
+        // If the source still has the offset of the log's last record, the first fetch compares the last
+        // batch. If that batch is unknown, the check of the epoch must have taken its place.
+        let has_common_offsets = start < end && !is_empty;
+        let overlap =
+            if has_common_offsets && !has_bug(Bug::TrustSourceLog) { self.last_batch } else { None };
+        if has_common_offsets
+            && overlap.is_none()
             && let Err((kind, detail)) = self.require_epoch()
         {
             // A copy that was restored from its bucket has neither a state nor a local batch.
@@ -278,6 +301,7 @@ impl Partition {
             }
             return self.fail(kind, &detail);
         }
+
         self.note_skipped_failure();
         self.source_start = start;
         self.step = Step::Fetching(Fetching {
@@ -296,13 +320,14 @@ impl Partition {
     /// Handles a fetch response. Without `data`, nothing has changed since the last one. Returns `true` if
     /// the partition may have new needs.
     pub fn on_fetched(&mut self, data: Option<&PartitionData>, now: Now) -> bool {
-        let changes = self.stored.as_ref().map(|it| it.change_count);
+        let changes_before = self.stored.as_ref().map(|stored| stored.change_count);
         let Step::Fetching(fetching) = &mut self.step else {
             return false;
         };
+
         let source_epoch = fetching.leader.epoch;
         fetching.earlier_stable_end = fetching.stable_end;
-        let end = match data.map(|data| (data, ErrorCode(data.error_code))) {
+        let source_end = match data.map(|data| (data, ErrorCode(data.error_code))) {
             None if fetching.has_fetched => self.source_end.map(|(end, _)| end),
             None => None,
             Some((data, ErrorCode::NONE)) => {
@@ -316,62 +341,84 @@ impl Partition {
                 Some(Offset(data.high_watermark).clamp(Offset::ZERO, OFFSET_MAX))
             }
             Some((_, code)) => {
-                let position = (fetching.fetch_offset(), fetching.leader.epoch);
-                self.out_of_range = (code == ErrorCode::OFFSET_OUT_OF_RANGE).then_some(position);
+                // The next pass finds out on which side of the source's log the offset is.
+                self.out_of_range = if code == ErrorCode::OFFSET_OUT_OF_RANGE {
+                    Some((fetching.fetch_offset(), source_epoch))
+                } else {
+                    None
+                };
                 self.on_source_error(code, now);
                 return true;
             }
         };
+
         // Until the last batch is compared, the source's end says nothing about the copy.
         let is_compared =
             matches!(self.step, Step::Fetching(Fetching { overlap: None, .. }) | Step::Auditing(_));
-        if is_compared && let Some(end) = end {
+        if is_compared && let Some(end) = source_end {
             self.mark(end, now.wall);
-            if end <= self.log_end() && self.storing.is_none() && self.store_need(Monotonic::NEVER).is_none()
-            {
+            let is_saved = self.storing.is_none() && self.store_need(Monotonic::NEVER).is_none();
+            if end <= self.log_end() && is_saved {
                 self.errors = None;
             }
             self.set_confirmed_epoch(Some(source_epoch));
             self.advance_complete_at();
             self.check_open_transaction(end);
         }
-        data.is_some() || self.stored.as_ref().map(|it| it.change_count) != changes
+
+        data.is_some() || self.stored.as_ref().map(|stored| stored.change_count) != changes_before
     }
 
-    /// Queues the batches of a response.
+    /// Cuts the batches of a response into chunks, and queues them for their append. It stops at a compaction
+    /// gap that needs an audit.
+    ///
+    /// Errors: the source has diverged, has sent an invalid batch, or may have removed tombstones.
     fn accept(&mut self, data: &PartitionData, now: Now) -> Result<(), Fault> {
         let mut bytes = data.records.clone().unwrap_or_default();
         self.check_overlap(&mut bytes, Offset(data.high_watermark))?;
+
         let end = self.log_end();
-        let is_empty = self.position.is_some_and(|it| it.log_start == it.log_end);
+        let is_empty = self.position.is_some_and(|position| position.log_start == position.log_end);
+        // Set until the first chunk of an empty log is taken.
         let mut is_first =
             is_empty && self.pending.is_empty() && !matches!(self.running, Some(Running::Append(..)));
         let gap_rule = match &self.step {
             Step::Fetching(fetching) if !is_first => self.gap_rule(fetching.leader.epoch, now),
             _ => GapRule::Append,
         };
+
+        // Nothing is queued until the last batch is compared.
         let Step::Fetching(fetching @ Fetching { overlap: None, .. }) = &mut self.step else { return Ok(()) };
         if self.pending.is_empty() {
             self.waiting_since = now.mono;
         }
+
         let mut push = |fetching: &mut Fetching, chunk: Chunk| {
             fetching.offset = chunk.last.next_offset();
             self.pending_size += chunk.bytes.len();
             self.pending.push_back(Chunk { skips_gap: std::mem::take(&mut fetching.skips_gap), ..chunk });
         };
         let first_offset = fetching.offset;
+
         // An audit compares only records of earlier responses, from the log start offset of the source on.
         let has_common_offsets = !is_first && !fetching.skips_gap;
         let mut has_crossed_gap = false;
+
         loop {
-            // The source's log can start inside a batch.
+            // The source's log can start inside a batch. For example, if it starts at offset 15, its first
+            // batch may have the offsets 10 to 19. That batch is accepted as the first of an empty log, and
+            // after a skipped gap if it does not overlap the log.
             let spans_start =
-                first_header(&bytes).is_ok_and(|it| it.is_some_and(|it| it.last_offset() >= fetching.offset));
-            let expected = match (std::mem::take(&mut is_first), fetching.skips_gap) {
-                (true, _) if spans_start => Offset::ZERO,
-                (_, true) if spans_start => end,
-                _ => fetching.offset,
+                matches!(first_header(&bytes), Ok(Some(header)) if header.last_offset() >= fetching.offset);
+            let expected = if spans_start && is_first {
+                Offset::ZERO
+            } else if spans_start && fetching.skips_gap {
+                end
+            } else {
+                fetching.offset
             };
+            is_first = false;
+
             match take_chunk(&mut bytes, expected) {
                 Ok(Some(mut chunk)) if chunk.is_compacted => match gap_rule {
                     GapRule::Append => {
@@ -398,10 +445,14 @@ impl Partition {
                 Err(reason) if fetching.offset == first_offset && self.running.is_none() => {
                     return Err((FailureKind::InvalidBatch, reason));
                 }
-                // The next response begins with the invalid batch.
+
+                // An invalid batch fails the partition only once it is the first of a response, and no
+                // operation is in flight. The next response begins with it.
                 Ok(None) | Err(_) => break,
             }
         }
+
+        // The source has no record after the skipped gap, so an empty batch must move the log's end there.
         if fetching.skips_gap && Offset(data.high_watermark) == fetching.offset {
             push(fetching, filler(fetching.offset, now.wall));
         }
@@ -428,8 +479,9 @@ impl Partition {
         let Some((found, own)) = found.and_then(|found| Some((found, overlap.take()?))) else {
             return Ok(());
         };
+
         if found.base_offset > own.last_offset() && high_watermark > own.last_offset() {
-            // Compaction has removed it.
+            // The source's cleaner has removed the batch, so only the epoch can validate the log.
             return self.require_epoch();
         }
         if !is_same_batch(&found, &own) {
@@ -437,6 +489,7 @@ impl Partition {
                 format!("the source has another batch at offset {} than the copy", own.last_offset());
             return Err((FailureKind::Diverged, detail));
         }
+
         self.note_epoch(found.leader_epoch, own.last_offset());
         *bytes = bytes.slice(found.size_bytes..);
         Ok(())
@@ -461,10 +514,12 @@ impl Partition {
     /// has not.
     fn check_open_transaction(&mut self, source_end: Offset) {
         let (Step::Fetching(fetching), Some(position)) = (&self.step, self.position) else { return };
+
         // The last stable offset is at least the log start offset, even if an earlier transaction is open.
         let ended = self.source_start..fetching.earlier_stable_end;
-        if let Some(first) =
-            position.first_open_offset.filter(|it| ended.contains(it) && position.log_end >= source_end)
+        if let Some(first) = position.first_open_offset
+            && ended.contains(&first)
+            && position.log_end >= source_end
         {
             let detail =
                 format!("the transaction from offset {first} has ended, and its marker was compacted away");
@@ -474,6 +529,8 @@ impl Partition {
 }
 
 impl Fetching {
+    /// Returns the offset of the next fetch. While the last batch is not compared, it is the offset of the
+    /// log's last record, so that the response begins with the source's version of that batch.
     fn fetch_offset(&self) -> Offset {
         if self.overlap.is_some() { self.offset.plus(-1) } else { self.offset }
     }
