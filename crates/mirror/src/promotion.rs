@@ -50,6 +50,7 @@ pub fn end_request(
 ) -> Option<IncrementalAlterConfigsRequest> {
     let has_stopped = |id: &PartitionId| states.get(id).is_some_and(|(state, _)| state.stop_offset.is_some());
     let stopped = stopping.iter().filter(|topic| partitions(&[topic]).iter().all(has_stopped));
+
     let resources = stopped.map(|topic| AlterConfigsResource {
         resource_type: ConfigResourceType::Topic.id(),
         resource_name: topic.name.to_string(),
@@ -63,8 +64,9 @@ pub fn end_request(
     (!resources.is_empty()).then_some(IncrementalAlterConfigsRequest { resources, validate_only: false })
 }
 
-/// Returns the end of the first of `batches` that are releases of delayed records or transaction markers, or
-/// `None` if there are none. It stops once it has decompressed as much as `reader` allows for one batch.
+/// Returns the end offset of the leading batches of `batches` that hold only releases of delayed records or
+/// transaction markers, or `None` if the first batch is another one. It stops once it has decompressed as
+/// much as `reader` allows for one batch.
 #[must_use]
 pub fn end_of_releases(batches: &[u8], reader: &RecordReader) -> Option<Offset> {
     let mut end = None;
@@ -75,6 +77,7 @@ pub fn end_of_releases(batches: &[u8], reader: &RecordReader) -> Option<Offset> 
         let visited = reader.visit(batch, &mut |record| {
             is_release &= record.headers.last().is_some_and(|last| last.key == DELAY_ORIGIN.as_bytes());
         });
+
         match visited {
             Ok(size) if is_release && decompressed_size < reader.size_max() => decompressed_size += size,
             _ => break,

@@ -60,7 +60,8 @@ pub struct Synchronizer {
     unconfirmed_since: Option<Monotonic>,
     /// The time of the last import of schemas, and its result.
     schemas: Option<(Monotonic, Result<SchemaImport, String>)>,
-    /// The end of the last round in which the offsets of all copies were synchronized.
+    /// The end of the last round in which the offsets of all copies were synchronized, as a Unix time in
+    /// milliseconds.
     synced_at: Option<i64>,
     /// The remarks of the last complete round.
     remarks: Vec<Remark>,
@@ -118,6 +119,8 @@ impl Synchronizer {
         }
     }
 
+    /// Synchronizes each kind of state in turn, and returns the report. An error becomes a verdict, and does
+    /// not end the round.
     async fn finish(&mut self, mut round: Round<'_>) -> Report {
         let result = topics::synchronize(&mut round).await;
         let has_changed = !matches!(result, Ok(false));
@@ -128,10 +131,10 @@ impl Synchronizer {
                 round.report.verdicts.compared(StateKind::Topics);
                 round.report.verdicts.compared(StateKind::TopicConfigs);
             }
-            Err(error) => round
-                .report
-                .verdicts
-                .unknown(StateKind::Topics, error.context("cannot synchronize the topics")),
+            Err(error) => {
+                let error = error.context("cannot synchronize the topics");
+                round.report.verdicts.unknown(StateKind::Topics, error);
+            }
         }
 
         let coverage = ends::read(&mut round, &mut self.unconfirmed_since).await;
@@ -148,17 +151,15 @@ impl Synchronizer {
                 if round.settings.has_acls
                     && let Err(error) = acls::synchronize(&mut round, &mut self.acls, &groups).await
                 {
-                    round
-                        .report
-                        .verdicts
-                        .unknown(StateKind::Acls, error.context("cannot synchronize the ACLs"));
+                    let error = error.context("cannot synchronize the ACLs");
+                    round.report.verdicts.unknown(StateKind::Acls, error);
                 }
                 round.report.verdicts.compared(StateKind::Acls);
             }
-            Err(error) => round
-                .report
-                .verdicts
-                .unknown(StateKind::GroupOffsets, error.context("cannot synchronize the offsets")),
+            Err(error) => {
+                let error = error.context("cannot synchronize the offsets");
+                round.report.verdicts.unknown(StateKind::GroupOffsets, error);
+            }
         }
 
         self.synchronize_queues(&mut round).await;

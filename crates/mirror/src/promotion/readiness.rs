@@ -44,7 +44,7 @@ pub enum CopyState {
 /// Records that a copy has deleted, and that are beyond the retention of its source too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expiry {
-    /// Their end.
+    /// The end offset (exclusive) of those records.
     pub end: Offset,
     /// A group of the source that has not read them all.
     pub unread_by: Option<String>,

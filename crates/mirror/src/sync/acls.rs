@@ -53,6 +53,8 @@ impl Unused {
     }
 }
 
+/// Creates the copies of the source's ACLs on the round's topics and on `groups`, and deletes those that the
+/// mirror has created and the source has revoked. The mirror knows its own ACLs by their stored fingerprints.
 pub(super) async fn synchronize(
     round: &mut Round<'_>,
     unused: &mut Unused,
@@ -62,8 +64,9 @@ pub(super) async fn synchronize(
     let local = round.local.acls().await?;
     let created = round.settings.created_acls.clone();
     let own: Vec<_> = local.iter().filter(|acl| created.contains(&fingerprint(acl))).collect();
+
     // A group keeps its ACLs when it has no offsets for a while, or its topics are promoted.
-    let own_groups = own.iter().filter(|it| it.resource_type == GROUP).map(|it| &it.resource_name);
+    let own_groups = own.iter().filter(|acl| acl.resource_type == GROUP).map(|acl| &acl.resource_name);
     let groups = groups.iter().chain(own_groups).filter(|id| *id != "*").map(|id| (GROUP, id.clone()));
     let topics = round.topics.iter().map(|topic| (TOPIC, topic.name.to_string()));
     let resources: Vec<_> = topics.chain(groups).collect();
@@ -74,6 +77,8 @@ pub(super) async fn synchronize(
     let principals = round.options.principals.clone();
     ensure!(theirs.len().saturating_mul(resources.len()) <= MATCHES_MAX, "the source has too many");
     let registry_group = round.options.registry_group.clone();
+
+    // Each of the source's ACLs becomes one literal ACL for each resource to which it applies.
     let narrowing = compute(round.host, move || {
         let copies = resources.iter().flat_map(|resource| {
             theirs
@@ -89,23 +94,27 @@ pub(super) async fn synchronize(
         (copies.take(4 * ACLS_MAX).collect::<Vec<_>>(), resources)
     });
     let (wanted, resources) = narrowing.await?;
+
     let wanted_prints = fingerprints(wanted.iter());
     let local_prints = fingerprints(local.iter());
     ensure!(wanted.len() < 4 * ACLS_MAX && wanted_prints.len() <= ACLS_MAX, "there are more than {ACLS_MAX}");
+
     let is_revoked = |acl: &&Acl| {
         !wanted_prints.contains(&fingerprint(acl)) && resources.iter().any(|resource| applies(acl, resource))
     };
     let (revoked, kept): (Vec<&Acl>, Vec<&Acl>) = own.into_iter().partition(is_revoked);
     let new: Vec<_> = wanted.iter().filter(|acl| !local_prints.contains(&fingerprint(acl))).collect();
 
-    // The ACLs of a promoted topic are the operator's.
+    // The fingerprints are stored before their ACLs are created, so that none is left without an owner. The
+    // ACLs of a promoted topic are the operator's, so their fingerprints count as unused.
     let is_followed = |acl: &&Acl| acl.resource_type != TOPIC || round.state_of(&acl.resource_name).is_some();
     let used = fingerprints(kept.into_iter().filter(is_followed).chain(new.iter().chain(&revoked).copied()));
     let removed = unused.update(created.difference(&used), round.host.now().mono);
     let added = Vec::from_iter(fingerprints(new.iter().copied()));
     round.local.alter_group_list(&group_id(&round.options.name), CREATED_ACLS, &removed, &added).await?;
 
-    // No step in between allows more than the source did before or does now.
+    // Denials are created first and deleted last, and permissions are revoked before new ones are granted. So
+    // no step in between allows more than the source did before or does now.
     let with = |acls: &[&Acl], permission| -> Vec<Acl> {
         acls.iter().filter(|acl| acl.permission_type == permission).map(|acl| (*acl).clone()).collect()
     };

@@ -58,7 +58,7 @@ pub enum To<'a> {
 /// The brokers and topics of a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Metadata {
-    /// The cluster's id.
+    /// The cluster's id, which is empty if the response has none.
     pub cluster_id: String,
     /// The live brokers.
     pub brokers: Vec<BrokerId>,
@@ -69,7 +69,7 @@ pub struct Metadata {
 /// A topic of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Its name.
+    /// Its name, which a copy has too.
     pub name: Arc<str>,
     /// Its id, which is zero before Kafka 2.8.
     pub id: TopicId,
@@ -132,8 +132,9 @@ impl<'a> Cluster<'a> {
                     Err(error) if code_of(&error).is_some() => error,
                     result => return result,
                 },
-                // This attempt may still arrive, and would undo the writes that follow a second one. The
-                // error makes a promotion run another round, whose epoch fences it.
+                // A reset without a response is not retried. It may still arrive, and would undo the writes
+                // that follow a second attempt. The error makes a promotion run another round, whose epoch
+                // fences the late request.
                 Err(error) if call.is_share_reset() && code_of(&error).is_none() => return Err(error),
                 Err(error) => error,
             };

@@ -73,17 +73,20 @@ struct Snapshot {
     checkpoints: Checkpoints,
     /// The source's high watermarks of the delay topic and its target, read after `checkpoints`.
     ends: Offsets,
-    /// The ids of both copies, and the local checkpoints, at that time. A change of either outdates it.
+    /// The ids of both copies at that time. A change of either outdates the snapshot.
     copy_ids: [TopicId; 2],
+    /// The local checkpoints at that time. A change by another writer outdates the snapshot too.
     replaced: Stored,
 }
 
 impl Snapshot {
+    /// Returns `true` if every partition in `ends` has reached the snapshot's end.
     fn is_within(&self, ends: &Offsets) -> bool {
         self.ends.iter().all(|(partition, end)| ends.get(partition) >= Some(end))
     }
 
-    /// Returns `true` if the source and the copies have only grown until the snapshot `later`.
+    /// Returns `true` if nothing but appends has happened between this snapshot and `later`, so that this one
+    /// is still valid.
     fn precedes(&self, later: &Self) -> bool {
         self.copy_ids == later.copy_ids && self.replaced == later.replaced && self.is_within(&later.ends)
     }
@@ -116,7 +119,9 @@ pub(super) async fn synchronize(round: &mut Round<'_>, links: &[DelayLink], awai
                 round.report.verdicts.unknown(KIND, error);
             }
         }
-        awaited.0.extend(snapshot.map(|snapshot| (topic, snapshot)));
+        if let Some(snapshot) = snapshot {
+            awaited.0.insert(topic, snapshot);
+        }
     }
     round.report.verdicts.compared(KIND);
 }
@@ -157,7 +162,8 @@ async fn follow(
         return Ok(None);
     }
 
-    // A forced promotion needs the mark even if the copies never reach a snapshot.
+    // A partition without a local checkpoint first gets an initial one, which is marked as inherited. A
+    // forced promotion needs that mark even if the copies never reach a snapshot.
     let mut initial = Checkpoint::default();
     initial.inherit(inheritance);
     let missing = starts.keys().filter(|partition| !stored.contains_key(*partition));
@@ -198,6 +204,7 @@ struct Pair<'a> {
 }
 
 impl<'a> Pair<'a> {
+    /// Returns the topics of `link`, or `None` unless all their partitions are confirmed in this round.
     fn verified(round: &'a Round<'a>, link: &DelayLink) -> Option<Self> {
         let pair = Self {
             round,
@@ -240,6 +247,7 @@ impl<'a> Pair<'a> {
         Ok(checkpoints)
     }
 
+    /// Reads the source's ends for `checkpoints`, which must have been read before (step 2).
     async fn snapshot(&self, checkpoints: Checkpoints, replaced: Stored) -> anyhow::Result<Snapshot> {
         let ends = list(self.round.source, &self.topics(), Position::End).await?;
         for (partition, checkpoint) in &checkpoints {
@@ -262,7 +270,8 @@ impl<'a> Pair<'a> {
         Ok(Snapshot { checkpoints, ends, copy_ids: [self.copy.id, self.copy_target.id], replaced })
     }
 
-    /// Commits the last of the two snapshots that the copies have reached. Returns the one to wait for.
+    /// Commits the newer of the two snapshots whose ends the copies have reached, if there is one. Returns
+    /// the snapshot to wait for in the next round.
     async fn commit_reached(
         &self,
         earlier: Option<Snapshot>,

@@ -28,6 +28,7 @@ pub(super) enum Coverage {
     Partial,
 }
 
+/// The state of one partition's copy, as far as it decides whether progress follows.
 enum Standing {
     Confirmed,
     Unconfirmed,
@@ -40,6 +41,7 @@ pub(super) async fn read(round: &mut Round<'_>, unconfirmed_since: &mut Option<M
     let mut confirmed = Vec::new();
     let mut unconfirmed = None;
     let mut halted = None;
+
     for name in &round.copies {
         let Some(MirrorState::Mirroring | MirrorState::Paused) = round.state_of(name) else { continue };
         let Some(copy) = round.image.topics.by_name(name) else { continue };
@@ -56,7 +58,7 @@ pub(super) async fn read(round: &mut Round<'_>, unconfirmed_since: &mut Option<M
     let verdicts = &mut round.report.verdicts;
     for (partition, result) in round.local.list_offsets(&confirmed, Position::End).await {
         match result {
-            Ok(end) => round.ends.extend([(partition, end)]),
+            Ok(end) => _ = round.ends.insert(partition, end),
             Err(error) => {
                 verdicts.unknown(StateKind::GroupOffsets, error.context("some offsets do not follow"))
             }
@@ -90,7 +92,7 @@ pub(super) async fn read(round: &mut Round<'_>, unconfirmed_since: &mut Option<M
 }
 
 fn standing(round: &Round<'_>, copy: &TopicImage, partition: &TopicPartition) -> Standing {
-    // The source has replaced or lost a topic that the round lacks.
+    // If the round lacks the topic, the source has replaced or lost it.
     if round.topics.binary_search_by(|topic| topic.name.cmp(&copy.name)).is_err() {
         return Standing::Halted;
     }

@@ -42,9 +42,11 @@ impl Epoch {
     }
 }
 
-/// Returns a new epoch once the host's image has it, and so has all configs that earlier epochs have written.
+/// Claims a new epoch, and returns it once the host's image has it. That image then also has all the configs
+/// that earlier epochs have written.
 async fn claim(host: &dyn Host, mirror: &str) -> anyhow::Result<i64> {
-    // With the metadata offset, a mirror that is deleted and started again repeats no epoch.
+    // The epoch is also above the metadata offset, so that a mirror that is deleted and started again does
+    // not repeat an epoch.
     let image = host.image();
     let current = synchronizer_epoch(&image.configs, mirror).unwrap_or(0);
     let epoch = current.max(image.provenance.last_contained_offset.0).saturating_add(1);

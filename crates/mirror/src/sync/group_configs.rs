@@ -32,8 +32,9 @@ use super::round::{Extent, Round, select};
 const KIND: StateKind = StateKind::GroupConfigs;
 /// Number of groups that are synchronized at a time.
 const CONCURRENCY: usize = 16;
-/// Maximum size in bytes of the id of a group, and of all its configs.
+/// Maximum size in bytes of the id of a group.
 const ID_SIZE_MAX: usize = 1_000;
+/// Maximum size in bytes of all keys and values of one group's configs.
 const VALUES_SIZE_MAX: usize = 8_000;
 /// The prefix of the group configs that describe the mirrors of one cluster.
 const MIRROR_KEY_PREFIX: &str = "ottla.mirror.";
@@ -48,7 +49,7 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<()> {
         return Ok(());
     }
     if round.ends.is_empty() {
-        // No copy has verified the source, so the row stays unknown.
+        // No copy is confirmed against the source, so the verdict on group configs stays unknown.
         return Ok(());
     }
 
@@ -93,7 +94,7 @@ async fn read(round: &mut Round<'_>) -> anyhow::Result<Vec<(String, Values)>> {
                     groups.push((id, values));
                 }
             }
-            Err(ErrorCode::GROUP_AUTHORIZATION_FAILED) => denied.extend([id]),
+            Err(ErrorCode::GROUP_AUTHORIZATION_FAILED) => _ = denied.insert(id),
             Err(code) => {
                 let text = format!(
                     "cannot read the configs of the group {id}: the source responds with {}",
@@ -207,6 +208,7 @@ async fn follow(round: &Round<'_>, id: &str, mut wanted: Values) -> anyhow::Resu
         return Ok(remarks);
     }
 
+    // Only a group that reads a copy at the source follows. For one without offsets there, that is assumed.
     let source_topics = topics_of(round.source, id).await?;
     let is_related = if source_topics.is_empty() {
         // After some topics were promoted, a group that the source has dropped may be one that has moved
@@ -248,7 +250,8 @@ fn restrict(round: &Round<'_>, local: Followed<'_>, id: &str, wanted: &mut Value
         wanted.remove(DEAD_LETTER_TOPIC);
         wanted.remove(FLOW_USER);
 
-        // That treatment needs the link. Only the operator may decide to drop such records instead.
+        // Sending expired records to the dead-letter topic needs the link too. They are delivered instead,
+        // because only the operator may decide to drop them.
         let mut consequence = "drop failed records";
         if wanted.get(SHARE_EXPIRED).is_some_and(|value| value.trim() == "dead-letter") {
             wanted.remove(SHARE_EXPIRED);
@@ -303,7 +306,8 @@ async fn exposed_topic(round: &Round<'_>, local: Followed<'_>, id: &str) -> anyh
         return Ok(None);
     }
 
-    // A queue that has moved must keep its configs. It stays selected if its promotion was interrupted.
+    // A group must keep its configs when its topic is promoted, so promoted topics do not count. Nor do those
+    // that the mirror still selects, as it does if their promotion was interrupted.
     let topics = select(round.host, topics, |name| name, [".*", &settings.promoted_topics]).await?;
     let selected =
         select(round.host, topics.clone(), |name| name, [&settings.topics, &settings.excluded_topics])

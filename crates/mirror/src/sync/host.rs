@@ -169,7 +169,7 @@ impl Call {
 /// An error that a broker has returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// The code.
+    /// The error code of the response, which is not `NONE`.
     pub code: ErrorCode,
     /// The broker's message, if the API has one.
     pub message: Option<String>,

@@ -71,8 +71,8 @@ struct Outcome {
     caveat: Option<&'static str>,
 }
 
-/// Returns the ids of the groups that have offsets in the mirrored topics, and in no other local ones. The
-/// source may grant rights on those.
+/// Synchronizes the progress of all selected groups. Returns the ids of the groups that have offsets in the
+/// mirrored topics, and in no other local ones. The source's ACLs may grant rights on those groups.
 pub(super) async fn synchronize(round: &mut Round<'_>, renewal: &mut Renewal) -> anyhow::Result<Vec<String>> {
     if round.settings.groups.is_empty() || round.ends.is_empty() {
         return Ok(Vec::new());
@@ -127,10 +127,12 @@ async fn selected_groups(round: &Round<'_>, cluster: Cluster<'_>) -> anyhow::Res
     Ok(groups.into_iter().chain(redrives).map(|group| (group.id.clone(), group)).collect_map())
 }
 
+/// Returns the one of `groups` with the id and the type of `group`.
 fn find<'a>(groups: &'a BTreeMap<String, Group>, group: &Group) -> Option<&'a Group> {
     groups.get(&group.id).filter(|found| found.is_share_group == group.is_share_group)
 }
 
+/// Adds the outcome for one group to the round's report.
 fn report(round: &mut Round<'_>, group: &Group, outcome: anyhow::Result<Outcome>) {
     let id = &group.id;
     let report = &mut round.report;
@@ -184,8 +186,9 @@ async fn synchronize_group(
         return Ok(Outcome::default());
     }
 
-    // The ledger is read before the source. So of two synchronizers, the one whose reading of the source may
-    // be older than the other's write fails to update the ledger.
+    // The ledger must be read before the source. If another synchronizer writes newer progress after this
+    // reading, it raises the ledger's version. This one, whose reading of the source may be older, then fails
+    // to update the ledger, and so writes nothing.
     let ledger = Ledger::load(round, group).await?;
     if candidate.at_source.is_none() && ledger.is_empty() {
         return Ok(Outcome::default());
@@ -211,6 +214,7 @@ async fn synchronize_group(
     {
         outcome.is_active = round.source.has_members(listed).await?;
     }
+
     if plan.is_empty() {
         return Ok(outcome);
     }
@@ -249,8 +253,9 @@ async fn read(round: &Round<'_>, cluster: Cluster<'_>, group: &Group) -> anyhow:
     Ok(reading)
 }
 
-/// Checks that `plan` cuts no progress to an outdated end. While this round was stalled, another synchronizer
-/// may have followed the source beyond its ends. Only a copy that was truncated needs such a cut.
+/// Checks that `plan` does not lower progress to an outdated end. While this round was stalled, the copy may
+/// have grown, and another synchronizer may have written progress beyond [`Round::ends`]. Lowering is right
+/// only if the progress is also beyond the copy's current end, as it is after a truncation.
 async fn check_ends(round: &Round<'_>, plan: &Plan, local: &ByPartition) -> anyhow::Result<()> {
     let mut cut: Vec<_> = plan.writes.keys().cloned().collect();
     cut.retain(|partition| {

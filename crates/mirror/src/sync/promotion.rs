@@ -11,8 +11,9 @@ use super::host::{Host, Refusal, Side};
 use crate::promotion;
 use crate::state::{self, PartitionState};
 
-/// Maximum number of partitions in one request to the coordinator, and of topics that end together.
+/// Maximum number of partitions in one request to the coordinator.
 const PARTITIONS_MAX: usize = 2_000;
+/// Maximum number of topics whose promotion one request ends.
 const TOPICS_MAX: usize = 500;
 
 /// Makes the stopped topics of the mirror `name` writable. Returns `false` if no topic is stopping.

@@ -28,13 +28,13 @@ pub struct Options {
     pub cluster_id: String,
     /// The group of the local schema registry.
     pub registry_group: String,
-    /// `mirror.refresh.interval.ms`.
+    /// The time between two complete rounds (`mirror.refresh.interval.ms`).
     pub refresh_interval: Duration,
-    /// `mirror.partitions.max`.
+    /// Maximum number of partitions of all copies together (`mirror.partitions.max`).
     pub partition_count_max: usize,
-    /// `mirror.follow.log.start`.
+    /// Set if records are deleted when the source deletes them (`mirror.follow.log.start`).
     pub follows_log_start: bool,
-    /// `mirror.principal.map`.
+    /// The local principal for each of the source's that is renamed in ACLs (`mirror.principal.map`).
     pub principals: BTreeMap<String, String>,
     /// `true` if `mirror.schema.registry.url` is set.
     pub imports_schemas: bool,
@@ -47,20 +47,20 @@ pub struct Options {
 pub enum Extent {
     /// The state that has changed at the source, or whose renewal is due.
     Changes,
-    /// All, for a promotion.
+    /// All state, whether or not it has changed. A promotion needs that.
     Everything,
 }
 
 /// The result of a round.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// The time at which the offsets were last synchronized.
+    /// The Unix time in milliseconds at which the offsets were last synchronized.
     pub synced_at: Option<i64>,
-    /// `true` if it has read the offsets, and has found no new topic or partition.
+    /// `true` if the round has read the offsets, and has found no new topic or partition.
     pub is_complete: bool,
     /// Number of groups whose offsets follow.
     pub group_count: usize,
-    /// Some groups whose offsets do not, because they consume from this cluster.
+    /// Some of the groups whose offsets do not follow, because they consume from this cluster.
     pub local_groups: Vec<String>,
     /// Some groups that have members at the source. Only a promotion looks for them.
     pub active_groups: Vec<String>,
@@ -114,6 +114,7 @@ pub(super) struct Round<'a> {
 }
 
 impl<'a> Round<'a> {
+    /// Reads the source's metadata and the partitions' states, and selects the topics of the round.
     pub async fn begin(host: &'a dyn Host, options: &'a Options, extent: Extent) -> anyhow::Result<Self> {
         let source = Cluster::new(host, Side::Source);
         let local = Cluster::new(host, Side::Local);
@@ -130,7 +131,8 @@ impl<'a> Round<'a> {
         let mut topics = mirrored_topics(&image, &metadata, options)?;
         topics.retain(|topic| names.contains(&topic.name));
 
-        // Without topic ids, only the partitions notice that their topic was recreated.
+        // Leave out the topics with a partition that has found another log at the source. If the source has
+        // no topic ids, that is the only sign that a topic was recreated.
         let copies: Vec<_> =
             topics.iter().filter_map(|topic| image.topics.by_name(&topic.name)).map(|copy| &**copy).collect();
         let states = load_states(local, &options.name, &promotion::partitions(&copies)).await?;
@@ -176,7 +178,8 @@ fn mirrored_topics(
     source: &Metadata,
     options: &Options,
 ) -> anyhow::Result<Vec<Arc<Topic>>> {
-    // Clusters that were formatted by the same script have the same id.
+    // Clusters that were formatted by the same script have the same id. So the source counts as this cluster
+    // only if they also share a topic id.
     let cluster_id = &source.cluster_id;
     let is_local = *cluster_id == options.cluster_id
         && source.topics.values().any(|topic| image.topics.by_id(topic.id).is_some());
@@ -219,12 +222,15 @@ pub async fn select<T: Send + 'static>(
         |text: &str| Pattern::new(text).map_err(|reason| anyhow!("`{text}` is no valid pattern: {reason}"));
     let pattern = compile(pattern)?;
     let excluded = compile(excluded)?;
+
     let selecting = compute(host, move || {
         let mut pattern = pattern.matcher(JOB_STEPS_MAX);
         let mut excluded = excluded.matcher(JOB_STEPS_MAX);
         let mut is_finished = true;
         items.retain(|item| {
-            let matches = pattern.matches(name(item)).and_then(|it| Ok(it && !excluded.matches(name(item))?));
+            let matches = pattern
+                .matches(name(item))
+                .and_then(|is_match| Ok(is_match && !excluded.matches(name(item))?));
             is_finished &= matches.is_ok();
             matches.unwrap_or(false)
         });

@@ -43,7 +43,7 @@ pub(super) const KEYS: [&str; 14] = [
 /// Those that only a delay topic may have.
 const DELAY_KEYS: [&str; 5] = [DELAY_DEFAULT_MS, DELAY_MAX_MS, DELAY_RETENTION_MS, DELAY_TARGET, FLOW_USER];
 
-/// Returns the source's delay topics whose link follows.
+/// Gives each copy the source's values of [`KEYS`]. Returns the source's delay topics whose link follows.
 pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<Vec<DelayLink>> {
     let names = round.topics.iter().map(|topic| &*topic.name);
     let names: Vec<_> = names.filter(|name| round.state_of(name) == Some(MirrorState::Mirroring)).collect();
@@ -57,7 +57,9 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<Vec<Del
         match entries {
             Ok(entries) => {
                 let wanted = links::set_values(entries, ConfigSource::Topic, &round.options.principals);
-                sources_by_target.extend(wanted.get(DELAY_SOURCE).map(|list| (name.clone(), list.clone())));
+                if let Some(sources) = wanted.get(DELAY_SOURCE) {
+                    sources_by_target.insert(name.clone(), sources.clone());
+                }
                 delay_links.extend(follow(round, name, wanted).await);
             }
             // The synchronization of the topics has reported the missing right.

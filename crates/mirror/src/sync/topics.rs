@@ -22,8 +22,9 @@ use super::cluster::{Cluster, Metadata, TIMEOUT_MS, To, Topic};
 use super::host::{Host, check, code_of};
 use super::round::{Round, select};
 
-/// Maximum number of topics in one request, and of the partitions in one that creates topics.
+/// Maximum number of topics in one request.
 const TOPICS_MAX: usize = 100;
+/// Maximum number of partitions in one request that creates several topics.
 const NEW_PARTITIONS_MAX: usize = 2_000;
 /// The configs of a copy whose source does not reveal its own. They delete nothing.
 const UNKNOWN_CONFIGS: [(&str, &str); 3] =
@@ -67,6 +68,8 @@ pub async fn describe(
     Ok(all)
 }
 
+/// Sorts the entries of one topic into followed configs and others. The source is not trusted, so their
+/// number and their sizes are bounded.
 fn source_configs(entries: Vec<DescribeConfigsResourceResult>) -> SourceConfigs {
     let mut configs = SourceConfigs::default();
     for entry in entries.into_iter().take(TOPICS_MAX) {
@@ -78,10 +81,11 @@ fn source_configs(entries: Vec<DescribeConfigsResourceResult>) -> SourceConfigs 
         if TOPIC_KEYS.contains(&&*entry.name) || super::topic_features::KEYS.contains(&&*entry.name) {
             continue;
         }
+
         let is_followed = FOLLOWED_KEYS.contains(&&*entry.name);
         let def = if is_followed { topic_def(&entry.name) } else { None };
-        match entry.value.filter(|value| value.len() < 64 && def.is_some_and(|def| def.parse(value).is_ok()))
-        {
+        let is_valid = |value: &String| value.len() < 64 && def.is_some_and(|def| def.parse(value).is_ok());
+        match entry.value.filter(is_valid) {
             Some(value) => drop(configs.followed.insert(entry.name, value)),
             None if entry.config_source == ConfigSource::Topic as i8 && entry.name.len() < 100 => {
                 configs.others.push(entry.name);
@@ -92,15 +96,18 @@ fn source_configs(entries: Vec<DescribeConfigsResourceResult>) -> SourceConfigs 
     configs
 }
 
-/// Returns `true` if it has added topics or partitions, or has failed to.
+/// Creates the copies of newly selected topics, adds partitions, and updates configs. Returns `true` if it
+/// has added topics or partitions, or has failed to.
 pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
     let image = Arc::clone(&round.image);
     let own: Vec<_> =
-        image.configs.mirror_topics().keys().filter_map(|it| Some((it, round.state_of(it)?))).collect();
+        image.configs.mirror_topics().keys().filter_map(|name| Some((name, round.state_of(name)?))).collect();
     let is_paused = !own.is_empty() && own.iter().all(|(_, state)| *state == MirrorState::Paused);
     let count: usize =
         own.iter().filter_map(|(name, _)| Some(image.topics.by_name(name)?.partitions.len())).sum();
     let mut room = round.options.partition_count_max.saturating_sub(count);
+
+    // `topics` have a copy that is being mirrored. `others` are selected, and have none yet.
     let mut topics = round.topics.clone();
     topics.retain(|topic| round.state_of(&topic.name) == Some(MirrorState::Mirroring));
     let mirror = &round.options.name;
@@ -110,20 +117,24 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
     if let Some(scope) = &round.options.scope {
         others = select(round.host, others, |topic| &topic.name, [scope, ""]).await?;
     }
+
     let limit = round.options.partition_count_max;
     anyhow::ensure!(
         others.len() <= limit,
         "more than {limit} topics match: raise mirror.partitions.max in the mirror's file"
     );
+
     let keys = [&FOLLOWED_KEYS[..], &[SOURCE, DELAY_TARGET]].concat();
     let names: Vec<_> = topics.iter().chain(&others).map(|topic| &*topic.name).collect();
     let mut configs = describe(round.source, &names, Some(&keys)).await?;
+
     for topic in others {
-        let origin = configs.get(&*topic.name).and_then(|it| it.as_ref().ok()?.origin.as_ref());
+        let origin = configs.get(&*topic.name).and_then(|configs| configs.as_ref().ok()?.origin.as_ref());
         match image.topics.by_name(&topic.name) {
             // A mirror in the other direction has made it.
             _ if origin == Some(&round.options.cluster_id) => {}
-            None => topics.extend((!is_paused).then_some(topic)),
+            None if is_paused => {}
+            None => topics.push(topic),
             Some(_) => round.report.verdicts.differs(StateKind::Topics, anyhow!(
                 "the topic {} is not mirrored, because this cluster has one of that name: add it to the pattern of \
                  `ottla mirror start {mirror} --exclude`, or delete it if its records are not needed",
@@ -131,20 +142,28 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
             )),
         }
     }
+
+    // Leave out the topics whose new partitions would exceed the limit.
     let added = |topic: &Topic| {
-        topic
-            .partitions
-            .len()
-            .saturating_sub(image.topics.by_name(&topic.name).map_or(0, |it| it.partitions.len()))
+        let copied_count = image.topics.by_name(&topic.name).map_or(0, |copy| copy.partitions.len());
+        topic.partitions.len().saturating_sub(copied_count)
     };
     let before = topics.len();
-    topics.retain(|topic| room.checked_sub(added(topic)).map(|left| room = left).is_some());
+    topics.retain(|topic| {
+        let fits = added(topic) <= room;
+        if fits {
+            room -= added(topic);
+        }
+        fits
+    });
     if topics.len() < before {
         round.report.verdicts.differs(
             StateKind::Topics,
             anyhow!("the mirror would exceed {limit} partitions: raise mirror.partitions.max in its file"),
         );
     }
+
+    // Existing copies are updated one by one, and new ones are collected and created together.
     let mut new = Vec::new();
     for topic in &topics {
         let configs = configs.remove(&*topic.name).unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
@@ -165,10 +184,12 @@ pub(super) async fn synchronize(round: &mut Round<'_>) -> anyhow::Result<bool> {
             );
         }
     }
+
     create(round, new).await?;
     Ok(topics.iter().any(|topic| added(topic) > 0))
 }
 
+/// Returns the configs that the copy of `topic` should have: the source's, with the mirror's overrides.
 fn wanted_configs(
     round: &mut Round<'_>,
     topic: &Topic,
@@ -193,12 +214,14 @@ fn wanted_configs(
         }
         Err(code) => bail!("the source responds with {}", code.name()),
     };
+
     wanted.extend(round.settings.topic_configs.clone());
     if is_delay_topic {
         // The source reports its defaults, which do not apply to a delay topic, and would delete pending
         // records.
         wanted.extend(UNKNOWN_CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
     }
+
     // Neither a delay topic nor a compacted one can be tiered.
     if is_delay_topic || wanted.get("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
         wanted.retain(|key, _| !key.starts_with("remote.") && !key.starts_with("local.retention."));
@@ -241,16 +264,17 @@ async fn create(round: &mut Round<'_>, topics: Vec<(CreatableTopic, usize)>) -> 
             match check(result.error_code, result.error_message) {
                 Ok(()) => tracing::info!(mirror = round.options.name, topic, "mirror topic created"),
                 Err(error) if code_of(&error) == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {}
-                Err(error) => round
-                    .report
-                    .verdicts
-                    .differs(StateKind::Topics, error.context(format!("cannot create the topic {topic}"))),
+                Err(error) => {
+                    let error = error.context(format!("cannot create the topic {topic}"));
+                    round.report.verdicts.differs(StateKind::Topics, error);
+                }
             }
         }
     }
     Ok(())
 }
 
+/// Adds the new partitions to the copy of `topic`, and sets those of the `wanted` configs that differ.
 async fn update(
     round: &Round<'_>,
     topic: &Topic,
@@ -261,6 +285,7 @@ async fn update(
     if has_new_partitions {
         create_partitions(round.local, topic).await?;
     }
+
     let changed =
         wanted.into_iter().filter(|(key, value)| known.get(&**key).is_none_or(|known| **known != **value));
     let changes = changed.map(|(key, value)| (key, Some(value))).collect();
@@ -279,8 +304,8 @@ async fn change_configs(
         result => return result,
     };
 
-    // With an override, the operator limits a copy whose cleanup is on hold, so it must not wait for the
-    // others.
+    // The mirror's overrides are tried again on their own. The operator uses them to limit a copy whose
+    // cleanup is on hold, so they must not wait until the source's configs are accepted.
     changes.retain(|(key, _)| round.settings.topic_configs.contains_key(key));
     round.local.alter_configs(ConfigResourceType::Topic, name, changes).await?;
 

@@ -70,10 +70,9 @@ impl Cluster<'_> {
         self.call(To::Any, DeleteAclsRequest { filters: filters.collect() }, |response| {
             for result in response.filter_results {
                 check(result.error_code, result.error_message)?;
-                result
-                    .matching_acls
-                    .into_iter()
-                    .try_for_each(|acl| check(acl.error_code, acl.error_message))?;
+                for acl in result.matching_acls {
+                    check(acl.error_code, acl.error_message)?;
+                }
             }
             Ok(())
         })

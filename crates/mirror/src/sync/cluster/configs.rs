@@ -41,6 +41,7 @@ impl Cluster<'_> {
             let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
             let results = self.call(To::Any, request, Ok).await?.results;
 
+            // A resource that the response omits keeps this error.
             all.extend(names.iter().map(|name| ((*name).to_owned(), Err(ErrorCode::UNKNOWN_SERVER_ERROR))));
             for mut result in results.into_iter().filter(|result| names.contains(&&*result.resource_name)) {
                 for entry in &mut result.configs {

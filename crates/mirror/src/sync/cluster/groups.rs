@@ -20,14 +20,15 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicPartition};
 
 use super::{Cluster, To, by_topic, check};
 
-/// Maximum number of groups of a cluster, and the maximum size in bytes of the id of one that is listed.
+/// Maximum number of groups of a cluster.
 const GROUPS_MAX: usize = 100_000;
+/// Maximum size in bytes of a group's id. A listing omits the groups with longer ones.
 const ID_SIZE_MAX: usize = 1_000;
 
 /// A group of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// Its id.
+    /// Its `group.id`, of 1 to 1,000 bytes.
     pub id: String,
     /// `true` for a share group, which has start offsets instead of committed ones.
     pub is_share_group: bool,

@@ -202,7 +202,9 @@ impl Cluster<'_> {
             let request =
                 FindCoordinatorRequest { key: String::new(), key_type: SHARE_KEY, coordinator_keys };
             let finding = self.call(To::Any, request, |response| {
-                response.coordinators.iter().try_for_each(|found| check(found.error_code, None))?;
+                for found in &response.coordinators {
+                    check(found.error_code, None)?;
+                }
                 Ok(response
                     .coordinators
                     .into_iter()

@@ -30,7 +30,7 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub async fn load(round: &Round<'_>, group: &Group) -> anyhow::Result<Self> {
-        // The name of a mirror has no dot.
+        // The name of a mirror has no dot, so the parts of the id are unambiguous.
         let kind = if group.is_share_group { "share" } else { "offsets" };
         let id = format!("{}.{kind}.{}", group_id(&round.options.name), group.id);
         let mut entries =
@@ -73,7 +73,8 @@ impl Ledger {
                 digests.push(digest(&Progress::Share(Deliveries::at(deliveries.start))));
             }
 
-            // This write may fail, and the one before it may still arrive.
+            // The current progress stays listed, because this write may fail. So does the newest listed
+            // digest, because its write may still arrive.
             digests.extend(own.map(digest));
             digests.extend(self.digests(partition).next().map(str::to_owned));
             digests.dedup();

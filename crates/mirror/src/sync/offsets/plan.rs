@@ -28,6 +28,7 @@ pub(super) struct Comparison<'a> {
 pub(super) struct Plan {
     /// The partitions whose progress is removed, before the `writes`.
     pub removals: Vec<TopicPartition>,
+    /// The progress to write in each partition.
     pub writes: ByPartition,
     /// The partitions whose entries of the ledger are not needed afterwards.
     pub forgotten: Vec<TopicPartition>,
@@ -70,6 +71,7 @@ impl Comparison<'_> {
             }
         }
 
+        // Where the source has no progress, the ledger's entry is kept only while local progress remains.
         for partition in self.ledger.entries.keys().filter(|partition| self.is_gone(partition)) {
             match plan.remaining(&self.local.progress, partition) {
                 Some(_) => plan.keeps_own = true,
@@ -79,6 +81,8 @@ impl Comparison<'_> {
         plan
     }
 
+    /// Returns the partitions whose progress the mirror has written, and the source has since removed. For a
+    /// share group, it adds the other partitions of their topics.
     fn removals(&self) -> Vec<TopicPartition> {
         let local = &self.local.progress;
         let stale = local.keys().filter(|partition| self.is_gone(partition) && self.is_own(partition));
@@ -96,8 +100,11 @@ impl Comparison<'_> {
         local.keys().filter(|partition| topics.contains(&partition.topic)).cloned().collect()
     }
 
-    /// Returns `true` if the source's progress is an estimate, and may be `local`. A stored start offset
-    /// trails the finished jobs, so a new job after a lag of 0 would otherwise look like a rewind.
+    /// Returns `true` if the source's progress is an estimate, and `local` is within its range.
+    ///
+    /// A stored start offset trails the finished jobs. For example, the source reports the start offset 5
+    /// with a lag of 0, and the copy gets its end, 20. After one new job, the lag is 1 and the estimate is 5
+    /// again. Without this check, that would look like a rewind.
     fn fits_estimate(&self, partition: &TopicPartition, local: &Progress) -> bool {
         let Some(start_max) = self.source.starts_max.get(partition) else { return false };
         (self.source.progress[partition].offset()..=*start_max).contains(&local.offset())

@@ -125,7 +125,8 @@ impl Deliveries {
         Self { start, batches: Vec::new() }
     }
 
-    /// Returns `true` if a share coordinator that has this state, and merges a write of `next`, has `next`.
+    /// Returns `true` if writing `next` to a share coordinator that has this state results in exactly `next`.
+    /// The coordinator merges a write into its state, so a write cannot rewind it.
     pub fn leads_to(&self, next: &Self) -> bool {
         self.start <= next.start
             && Self::new(next.start, [&self.batches[..], &next.batches].concat()) == *next

@@ -25,6 +25,7 @@ const ESTIMATED: &str = "may have finished jobs that would run again here: let i
                          give the source's user the operation ClusterAction on the cluster";
 const UNWRITTEN_LETTERS: &str = "has dead letters that the source has not written yet: see its diagnosis";
 
+/// Reads the progress of a share group in one cluster, exactly or as an estimate.
 pub(super) async fn read(round: &Round<'_>, cluster: Cluster<'_>, group: &str) -> anyhow::Result<Reading> {
     let mut reading = Reading::default();
     let mut offsets = Vec::new();
@@ -51,7 +52,9 @@ pub(super) async fn read(round: &Round<'_>, cluster: Cluster<'_>, group: &str) -
                 let end = round.ends[&partition];
                 if !is_estimate_exact(offset, end) {
                     reading.caveat = Some(ESTIMATED);
-                    reading.starts_max.extend(offset.lag.map(|lag| (partition.clone(), Offset(end.0 - lag))));
+                    if let Some(lag) = offset.lag {
+                        reading.starts_max.insert(partition.clone(), Offset(end.0 - lag));
+                    }
                 }
                 let Some(start) = estimated_start(offset, end) else {
                     reading.others.insert(partition);
