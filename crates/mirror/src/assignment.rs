@@ -16,17 +16,17 @@ pub struct Assignment {
     pub id: PartitionId,
     /// `true` if this broker leads it. A follower only needs its cleanup lease.
     pub is_leader: bool,
-    /// Its leader epoch.
+    /// The leader epoch of the local partition.
     pub leader_epoch: LeaderEpoch,
     /// The topic's name at the source.
     pub topic: Arc<str>,
     /// The identity of that topic.
     pub source: Arc<SourceId>,
-    /// `ottla.mirror.state`.
+    /// The topic's `ottla.mirror.state`. Only a topic that is mirroring is fetched.
     pub state: MirrorState,
-    /// `ottla.mirror.attempt`.
+    /// The topic's `ottla.mirror.attempt`. A higher value lets a failed partition try again.
     pub attempt: i64,
-    /// `ottla.mirror.skip.gap`.
+    /// The topic's `ottla.mirror.skip.gap`: `true` if the operator accepts the loss of a skippable failure.
     pub skips_gap: bool,
     /// `true` for a delay topic. Its source deletes only records that are no longer pending.
     pub is_delay_topic: bool,
@@ -56,6 +56,7 @@ impl Assignment {
             if hosted.peek().is_none() {
                 continue;
             }
+
             let config = defaults.with_overrides(&image.configs.get_or_empty(&ConfigResource::topic(name)));
             let source = Arc::new(SourceId::parse(&config.mirror_source).unwrap_or_default());
             let overrides = overrides_by_mirror

@@ -32,8 +32,9 @@ use crate::fetcher::call::StreamId;
 use crate::partition::{Fault, Leader};
 use crate::state::FailureKind;
 
-/// Size of a fetch in bytes, and the maximum time for which a broker holds it, in milliseconds.
+/// Size of a fetch in bytes.
 const FETCH_SIZE: i32 = 4 << 20;
+/// Maximum time for which a broker holds a fetch, in milliseconds.
 const WAIT_MS: i32 = 5_000;
 /// Decompressed bytes after which a step ends.
 const STEP_SIZE_MAX: usize = 256 << 20;
@@ -54,7 +55,8 @@ pub struct Audit {
     pub(crate) fetched_size: usize,
     /// The result, once the audit has ended.
     pub(crate) verdict: Option<Result<(), Fault>>,
-    /// Identifies the set of unexplained records, once all scans have ended.
+    /// A hash of the set of unexplained records, once all scans have ended. It lets a later audit recognize a
+    /// loss that the operator has already accepted.
     pub(crate) digest: Option<u64>,
 }
 
@@ -63,7 +65,7 @@ pub struct Audit {
 pub struct AuditRequest {
     /// The stream to the source, as for [`Call::Fetch`](crate::Call::Fetch), or `None` for this broker.
     pub stream: Option<StreamId>,
-    /// The request.
+    /// A fetch of the one partition, without a session.
     pub request: FetchRequest,
     /// The highest version to use.
     pub version_max: i16,
@@ -105,7 +107,7 @@ impl Audit {
         }
     }
 
-    /// Returns the partition.
+    /// Returns the replica that is audited.
     #[must_use]
     pub const fn assignment(&self) -> &Assignment {
         &self.assignment
@@ -233,7 +235,7 @@ impl Audit {
     /// Gives the verdict, or scans the logs again for the keys that did not fit into memory.
     fn end_scan(&mut self) {
         self.verdict = self.keys.end_scan();
-        self.digest = self.verdict.is_some().then_some(self.keys.digest);
+        self.digest = if self.verdict.is_some() { Some(self.keys.digest) } else { None };
         self.copy = Cursor::new(self.offsets.clone());
         self.source = Cursor::new(self.offsets.clone());
     }

@@ -25,7 +25,8 @@ pub struct Comparison {
     pub unread: Option<ReadError>,
 }
 
-/// Compares the responses of both sides to a fetch at `offset`, as far as both reach, and below `end`.
+/// Compares the responses of both sides to a fetch at `offset`, as far as both reach, and below `end`. If the
+/// topic `is_compacted`, either side may lack batches and records that the other has.
 #[must_use]
 pub fn compare(
     source: &[u8],
@@ -35,15 +36,17 @@ pub fn compare(
     reader: &RecordReader,
 ) -> Comparison {
     let parse = |bytes| {
-        let is_valid = |it: &BatchView<'_>| it.header().base_offset < OFFSET_MAX;
+        let is_valid = |batch: &BatchView<'_>| batch.header().base_offset < OFFSET_MAX;
         batches(bytes)
             .map_while(Result::ok)
             .take_while(is_valid)
-            .filter(move |it| it.header().last_offset() >= offset)
+            .filter(move |batch| batch.header().last_offset() >= offset)
     };
+
     let mut source = parse(source).peekable();
     let mut copy = parse(copy).peekable();
     let mut result = Comparison { end: offset, ..Comparison::default() };
+
     while let (Some(&theirs), Some(&own)) = (source.peek(), copy.peek()) {
         let their_header = theirs.header();
         let own_header = own.header();
@@ -52,21 +55,26 @@ pub fn compare(
             result.end = end;
             break;
         }
+
         // A leader may begin its epoch with an empty batch in a gap, which not every replica of the source
         // has.
         let is_placeholder = own_header.record_count == 0
             && !own_header.has_producer_id()
             && !is_same_batch(their_header, own_header);
-        let (difference, next) = if their_header.last_offset() < own_header.base_offset {
+
+        let difference = if their_header.last_offset() < own_header.base_offset {
             source.next();
-            (Some("only the source has a batch").filter(|_| !is_compacted), their_header.next_offset())
+            result.end = their_header.next_offset();
+            if is_compacted { None } else { Some("only the source has a batch") }
         } else if own_header.last_offset() < their_header.base_offset || is_placeholder {
             copy.next();
-            let is_explained = is_compacted || is_placeholder;
-            (Some("only the copy has a batch").filter(|_| !is_explained), own_header.next_offset())
+            result.end = own_header.next_offset();
+            if is_compacted || is_placeholder { None } else { Some("only the copy has a batch") }
         } else {
             source.next();
             copy.next();
+
+            // The leader epoch precedes the magic byte, so it is not compared.
             if their_header.base_offset == own_header.base_offset
                 && theirs.bytes()[MAGIC_OFFSET..] == own.bytes()[MAGIC_OFFSET..]
             {
@@ -75,6 +83,7 @@ pub fn compare(
                 result.equal_size += own.bytes().len() as u64;
                 continue;
             }
+
             let mut agrees = false;
             if is_compacted && is_same_batch(their_header, own_header) {
                 match have_same_records(theirs, own, reader) {
@@ -85,14 +94,15 @@ pub fn compare(
                     compared => agrees = compared == Ok(true),
                 }
             }
-            (Some("the batches differ").filter(|_| !agrees), own_header.next_offset())
+            result.end = own_header.next_offset();
+            if agrees { None } else { Some("the batches differ") }
         };
+
         if let Some(difference) = difference {
             result.end = start;
             result.difference = Some(format!("{difference} at offset {start}"));
             break;
         }
-        result.end = next;
         result.compacted_count += 1;
     }
     result

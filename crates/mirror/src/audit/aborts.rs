@@ -78,13 +78,14 @@ impl Gaps {
         }
 
         let Some(offset) = self.free.pop_front() else {
+            // Without a free offset or an earlier marker, there has been no gap that could have had a marker.
             if self.aborts.0.is_empty() {
                 return Ok(());
             }
             return Err(unknown_outcome(first.base_offset, "the gap is too small to abort it in the copy"));
         };
 
-        // A time that the log already has changes no lookup by timestamp.
+        // The marker reuses a timestamp that the log already has, so that it changes no lookup by timestamp.
         let timestamp = first.max_timestamp.max(Timestamp(0));
         let epoch = first.producer_epoch.max(ProducerEpoch(0));
         let marker = EndTransactionMarker { result: TransactionResult::Abort, coordinator_epoch: 0 };

@@ -23,6 +23,7 @@ const ENTRIES_MAX: usize = if cfg!(test) { 16 } else { 1 << 20 };
 /// Maximum number of open transactions.
 const TRANSACTIONS_MAX: usize = 100_000;
 
+/// The state of one scan, and the results of the earlier ones.
 pub(super) struct Keys {
     /// The offsets of the copy that are compared.
     offsets: Range<Offset>,
@@ -45,7 +46,8 @@ pub(super) struct Keys {
     pub digest: u64,
 }
 
-/// A removal by the source's cleaner. A missed marker is worse, because the operator cannot accept it.
+/// A removal by the source's cleaner. A missed marker is worse, because the operator cannot accept it. The
+/// worse variant is declared first, so it is the minimum.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Removal {
     Marker,
@@ -101,6 +103,8 @@ impl Keys {
 
         let found = self.unexplained.iter().map(|((_, offset), removal)| (*removal, *offset));
         let worst = found.chain(self.worst).min();
+
+        // Unless this scan has reached the highest hash, the next one continues after its last.
         if let Some(first_hash) = self.last_hash.checked_add(1) {
             *self = Self { first_hash, worst, digest: self.digest, ..Self::new(self.offsets.clone()) };
             return None;
@@ -294,7 +298,8 @@ impl Removal {
     }
 }
 
-/// A collision can only hide a missed tombstone, and its author could as well write the key again.
+/// Returns the hash by which a key is known. It need not resist attacks: a collision can only hide a missed
+/// tombstone, and a producer that causes one could as well write the key again.
 fn hash_of(key: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(key);

@@ -7,7 +7,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 
 use super::call::{Call, StreamId};
-use super::{Fetcher, Kind};
+use super::{Fetcher, Kind, Member};
 use crate::audit::Audit;
 use crate::partition::AuditNeed;
 
@@ -29,13 +29,14 @@ impl Fetcher {
             return;
         }
 
+        // An audit is dropped if its partition has begun another pass.
         let running = self.audits.idle.take().filter(|(audit, pass)| {
             self.partitions.get(&audit.assignment().id).is_some_and(|partition| partition.pass() == *pass)
         });
         let next = running.or_else(|| self.begin_audit(now));
         self.audits.stream = next.as_ref().map(|(audit, _)| audit.stream().clone());
         if let Some((audit, pass)) = next {
-            let members = vec![(audit.assignment().id, pass)];
+            let members = vec![Member { id: audit.assignment().id, generation: pass }];
             self.send(Kind::Audit, members, Call::Audit(audit), now);
         }
     }
@@ -50,6 +51,8 @@ impl Fetcher {
             if let Some(audit) = partition.begin_audit() {
                 return Some((Box::new(audit), partition.pass()));
             }
+
+            // The partition had nothing to compare, and may continue, so it needs a visit.
             self.timers.insert((now.mono, id));
         }
         None
@@ -58,7 +61,7 @@ impl Fetcher {
     pub(super) fn on_audit_step(&mut self, pass: u64, mut audit: Box<Audit>, elapsed: Duration, now: Now) {
         self.count_fetched(audit.fetched_size, elapsed, now);
 
-        let members = vec![(audit.assignment().id, pass)];
+        let members = vec![Member { id: audit.assignment().id, generation: pass }];
         match audit.verdict.take() {
             Some(verdict) => self.each_pass(members, |partition| {
                 partition.on_audited(verdict.clone(), audit.digest, audit.aborts())

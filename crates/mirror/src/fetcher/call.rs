@@ -46,7 +46,7 @@ impl fmt::Display for Endpoint {
 /// A sequence of fetches from one broker, which needs a connection of its own.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId {
-    /// The broker.
+    /// The broker of the source from which the stream fetches.
     pub endpoint: Endpoint,
     /// The index among the streams to that broker.
     pub index: u8,
@@ -57,26 +57,26 @@ pub struct StreamId {
 pub enum Call {
     /// Send to the local coordinator of the mirror's group, in version 10 or later.
     Load(OffsetFetchRequest),
-    /// The same.
+    /// Send to the local coordinator of the mirror's group, in version 10 or later.
     Save(OffsetCommitRequest),
     /// Prepare each operation, and pass it to its partition's shard.
     Shard(Vec<Operation>),
     /// Send to any broker of the source.
     Metadata(MetadataRequest),
-    /// The same.
+    /// Send to any broker of the source.
     Configs(DescribeConfigsRequest),
     /// Perform one step of the audit, and return the audit.
     Audit(Box<Audit>),
     /// Send to this broker of the source.
     EpochEnds(Endpoint, OffsetForLeaderEpochRequest),
-    /// The same.
+    /// Send to this broker of the source.
     LogStarts(Endpoint, ListOffsetsRequest),
     /// Send on the stream's connection. If that has closed since the last fetch, the call must fail, because
     /// the broker may have restarted with another log.
     Fetch {
-        /// The stream.
+        /// The stream whose connection carries the request.
         stream: StreamId,
-        /// The request.
+        /// A full or an incremental request of the stream's fetch session.
         request: FetchRequest,
         /// The highest version to use. Later ones need topic ids.
         version_max: i16,

@@ -39,7 +39,8 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Time by which a lease outlasts that interval. The next reading must arrive within it.
 const LEASE_MARGIN: Duration = Duration::from_secs(10);
-/// Number of intervals after which a hold is reported. A changed config needs some to follow.
+/// Number of intervals after which a hold is reported. A shorter hold is normal, because a config that has
+/// changed at the source takes a few intervals to reach the copy.
 const REPORT_INTERVALS: u32 = 3;
 /// Maximum number of topics in one request, and of leases in one call of the shards.
 const BATCH_MAX: usize = 1_000;
@@ -49,7 +50,7 @@ pub(super) struct Cleanup {
     topics: BTreeMap<TopicId, Topic>,
     /// The time of the next regular reading, or `None` before the first.
     next_round: Option<Monotonic>,
-    /// The topics that do not wait for it, because they have changed.
+    /// The topics to read without waiting for `next_round`, because their replicas or configs have changed.
     due: BTreeSet<TopicId>,
     /// The topics that wait for a request, oldest first.
     queue: VecDeque<TopicId>,
@@ -61,6 +62,7 @@ pub(super) struct Cleanup {
 struct Topic {
     /// This broker's replicas. There is at least one, and all have the same configs.
     replicas: Vec<Assignment>,
+    /// Set while the topic is in [`Cleanup::queue`].
     is_queued: bool,
     /// The time since which it gets no lease, and the last reason.
     hold: Option<(Monotonic, String)>,

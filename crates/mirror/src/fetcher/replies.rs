@@ -7,22 +7,22 @@ use ottla_protocol::collect::CollectTree;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_response::FetchResponse;
 use ottla_protocol::messages::metadata_response::MetadataResponse;
-use ottla_protocol::time::Now;
+use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 
 use super::call::{CallError, Endpoint, Reply, ShardError, StreamId, Ticket};
-use super::{BROKERS_MAX, Fetcher, InFlight, Kind};
+use super::{BROKERS_MAX, Fetcher, InFlight, Kind, Member};
 use crate::partition::{Leader, Lookup, Partition};
 use crate::state;
 
 /// Number of streams to each broker of a small source. One connection cannot fill a long link.
 const STREAMS_PER_BROKER: usize = 4;
-/// Number of streams from which each broker gets only one.
+/// Maximum total number of streams at [`STREAMS_PER_BROKER`]. Each broker of a larger source gets one stream.
 const SHARED_STREAMS_MAX: usize = 64;
 /// Maximum length of a host name.
 const HOST_SIZE_MAX: usize = 255;
 
-type Members = Vec<(PartitionId, u64)>;
+type Members = Vec<Member>;
 
 impl Fetcher {
     /// Handles the result of a call. Panics if the reply is that of another kind of call.
@@ -32,6 +32,7 @@ impl Fetcher {
         if matches!(kind, Kind::Check(_) | Kind::Fetch(_)) && result.is_ok() {
             self.round_trip = self.round_trip.min(elapsed);
         }
+
         let reason = |error| match error {
             CallError::TooLarge => "the response is too large".to_owned(),
             CallError::Failed(reason) => reason,
@@ -44,10 +45,12 @@ impl Fetcher {
             }
             (Kind::Store, Ok(Reply::Load(response))) => {
                 let mut states = state::loaded(&response);
-                self.each_instance(members, |id, partition| match states.as_mut().map(|it| it.remove(&id)) {
-                    Ok(Some((state, version))) => partition.on_loaded(state, version),
-                    Ok(None) => partition.on_store_failed(ErrorCode::UNKNOWN_TOPIC_ID.name(), now),
-                    Err(code) => partition.on_store_failed(code.name(), now),
+                self.each_instance(members, |id, partition| {
+                    match states.as_mut().map(|states| states.remove(&id)) {
+                        Ok(Some((state, version))) => partition.on_loaded(state, version),
+                        Ok(None) => partition.on_store_failed(ErrorCode::UNKNOWN_TOPIC_ID.name(), now),
+                        Err(code) => partition.on_store_failed(code.name(), now),
+                    }
                 });
             }
             (Kind::Store, Ok(Reply::Save(response))) => {
@@ -55,14 +58,12 @@ impl Fetcher {
                     topic
                         .partitions
                         .iter()
-                        .map(|it| ((TopicId(topic.topic_id), it.partition_index), it.error_code))
+                        .map(|entry| ((TopicId(topic.topic_id), entry.partition_index), entry.error_code))
                 });
                 let codes = topics.collect_map();
                 self.each_instance(members, |id, partition| {
-                    partition.on_saved(
-                        ErrorCode(codes.get(&(id.topic_id, id.partition)).copied().unwrap_or(-1)),
-                        now,
-                    );
+                    let code = codes.get(&(id.topic_id, id.partition)).copied().map(ErrorCode);
+                    partition.on_saved(code.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR), now);
                 });
             }
             (Kind::Store, Err(error)) => {
@@ -82,12 +83,13 @@ impl Fetcher {
             (Kind::Metadata, Err(error)) => self.retry(members, &reason(error), now),
             (Kind::Check(_), Ok(Reply::EpochEnds(response))) => {
                 let topics = response.topics.iter();
-                let ends = topics
-                    .flat_map(|topic| topic.partitions.iter().map(|it| ((&*topic.topic, it.partition), it)));
+                let ends = topics.flat_map(|topic| {
+                    topic.partitions.iter().map(|end| ((&*topic.topic, end.partition), end))
+                });
                 self.on_checked(
                     members,
                     &ends.collect_map(),
-                    |it| it.error_code,
+                    |end| end.error_code,
                     now,
                     |partition, end| {
                         partition.on_epoch_end(LeaderEpoch(end.leader_epoch), Offset(end.end_offset));
@@ -96,12 +98,12 @@ impl Fetcher {
             }
             (Kind::Check(_), Ok(Reply::LogStarts(response))) => {
                 let starts = response.topics.iter().flat_map(|topic| {
-                    topic.partitions.iter().map(|it| ((&*topic.name, it.partition_index), it))
+                    topic.partitions.iter().map(|start| ((&*topic.name, start.partition_index), start))
                 });
                 self.on_checked(
                     members,
                     &starts.collect_map(),
-                    |it| it.error_code,
+                    |start| start.error_code,
                     now,
                     |partition, start| {
                         partition.on_log_start(Offset(start.offset), now);
@@ -117,7 +119,9 @@ impl Fetcher {
             (Kind::Configs(ids), Err(error)) => self.on_configs(&ids, Err(&reason(error)), elapsed, now),
             // The next reading renews a lease that has failed.
             (Kind::Leases, _) => {}
-            (Kind::Audit, Ok(Reply::Audit(audit))) => self.on_audit_step(members[0].1, audit, elapsed, now),
+            (Kind::Audit, Ok(Reply::Audit(audit))) => {
+                self.on_audit_step(members[0].generation, audit, elapsed, now)
+            }
             (Kind::Audit, Err(error)) => {
                 let reason = reason(error);
                 self.each_pass(members, |partition| partition.on_audit_failed(&reason, now));
@@ -129,11 +133,13 @@ impl Fetcher {
     /// Visits the members of a local call, unless they were replaced since.
     fn each_instance(
         &mut self,
-        members: impl IntoIterator<Item = (PartitionId, u64)>,
+        members: impl IntoIterator<Item = Member>,
         mut visit: impl FnMut(PartitionId, &mut Partition),
     ) {
-        for (id, instance) in members {
-            if let Some(partition) = self.partitions.get_mut(&id).filter(|it| it.instance() == instance) {
+        for Member { id, generation: instance } in members {
+            if let Some(partition) =
+                self.partitions.get_mut(&id).filter(|partition| partition.instance() == instance)
+            {
                 visit(id, partition);
                 self.changed.insert(id);
             }
@@ -142,8 +148,9 @@ impl Fetcher {
 
     /// Visits the members of a call of the source, unless they have started over since.
     pub(super) fn each_pass(&mut self, members: Members, mut visit: impl FnMut(&mut Partition)) {
-        for (id, pass) in members {
-            if let Some(partition) = self.partitions.get_mut(&id).filter(|it| it.pass() == pass) {
+        for Member { id, generation: pass } in members {
+            if let Some(partition) = self.partitions.get_mut(&id).filter(|partition| partition.pass() == pass)
+            {
                 visit(partition);
                 self.changed.insert(id);
             }
@@ -154,6 +161,7 @@ impl Fetcher {
         self.each_pass(members, |partition| partition.on_source_failed(reason, now));
     }
 
+    /// Passes each member's entry of `results` to `visit`, unless it is missing or `code` returns an error.
     fn on_checked<T>(
         &mut self,
         members: Members,
@@ -173,33 +181,40 @@ impl Fetcher {
         });
     }
 
+    /// Passes each member its leader at the source, and assigns it to one of that broker's streams.
     fn on_metadata(&mut self, members: Members, response: &MetadataResponse, now: Now) {
-        let brokers = response.brokers.iter().filter(|it| it.host.len() <= HOST_SIZE_MAX).filter_map(|it| {
-            Some((
-                it.node_id,
-                Endpoint { id: it.node_id, host: it.host.as_str().into(), port: it.port.try_into().ok()? },
-            ))
+        let brokers = response.brokers.iter().filter(|broker| broker.host.len() <= HOST_SIZE_MAX);
+        let brokers = brokers.filter_map(|broker| {
+            let port = broker.port.try_into().ok()?;
+            Some((broker.node_id, Endpoint { id: broker.node_id, host: broker.host.as_str().into(), port }))
         });
         let brokers = brokers.collect_map();
-        let topics = response.topics.iter().filter_map(|it| Some((it.name.as_deref()?, it))).collect_map();
+
+        let topics =
+            response.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic))).collect_map();
         let partitions = topics.iter().flat_map(|(name, topic)| {
             topic.partitions.iter().map(move |partition| ((*name, partition.partition_index), partition))
         });
         let partitions = partitions.collect_map();
+
         let stream_count =
             if brokers.len() * STREAMS_PER_BROKER > SHARED_STREAMS_MAX { 1 } else { STREAMS_PER_BROKER };
         if brokers.len().max(self.streams.len()) > BROKERS_MAX {
             return self.retry(members, &format!("the source has more than {BROKERS_MAX} brokers"), now);
         }
+
+        // A broker's partitions are assigned to its streams in turn, by their number so far.
         let mut loads = BTreeMap::<i32, usize>::new();
-        self.streams
-            .iter()
-            .for_each(|(id, it)| *loads.entry(id.endpoint.id).or_default() += it.members.len());
+        for (id, stream) in &self.streams {
+            *loads.entry(id.endpoint.id).or_default() += stream.members.len();
+        }
+
         self.each_pass(members, |partition| {
             let name = partition.assignment().topic.clone();
             let index = partition.assignment().id.partition;
             let topic = topics.get(&*name);
             let found = partitions.get(&(&*name, index));
+
             let leader = found.and_then(|found| {
                 let endpoint = brokers.get(&found.leader_id)?.clone();
                 let load = loads.entry(found.leader_id).or_default();
@@ -207,6 +222,7 @@ impl Fetcher {
                 let stream = StreamId { endpoint, index: (*load % stream_count) as u8 };
                 Some(Leader { stream, epoch: LeaderEpoch(found.leader_epoch) })
             });
+
             let lookup = Lookup {
                 cluster_id: response.cluster_id.as_deref().unwrap_or_default(),
                 topic_id: topic.map_or(TopicId::ZERO, |topic| TopicId(topic.topic_id)),
@@ -224,9 +240,16 @@ impl Fetcher {
         let Some(stream) = self.streams.get_mut(id) else { return };
         stream.is_busy = false;
         stream.reset();
+
+        // A response that was too large is fetched again with the higher limit. Only if that fails too do the
+        // partitions get an error.
         stream.is_oversized = is_too_large && !stream.is_oversized;
         if !stream.is_oversized {
-            let members = stream.targets().iter().map(|(id, (pass, _))| (*id, *pass)).collect();
+            let members = stream
+                .targets()
+                .iter()
+                .map(|(id, (pass, _))| Member { id: *id, generation: *pass })
+                .collect();
             self.retry(members, &format!("{}: {reason}", id.endpoint), now);
         }
     }
@@ -236,6 +259,7 @@ impl Fetcher {
             return self.on_fetch_failed(id, false, ErrorCode(response.error_code).name(), now);
         }
         let Some(stream) = self.streams.get_mut(id) else { return };
+
         // A response has either the names of its topics or their ids.
         let fetched = response.responses.iter().flat_map(|topic| {
             topic
@@ -245,11 +269,15 @@ impl Fetcher {
         });
         let fetched = fetched.collect_map();
         let size: usize = fetched.values().filter_map(|data| Some(data.records.as_ref()?.len())).sum();
+
         stream.is_busy = false;
         stream.on_response(response.session_id);
         stream.adapt(size, elapsed, self.round_trip);
+
         for (member, (pass, target)) in stream.targets() {
-            let Some(partition) = self.partitions.get_mut(member).filter(|it| it.pass() == *pass) else {
+            let Some(partition) =
+                self.partitions.get_mut(member).filter(|partition| partition.pass() == *pass)
+            else {
                 continue;
             };
             let by_id = || fetched.get(&("", target.topic_id, member.partition));
@@ -258,6 +286,7 @@ impl Fetcher {
                 self.changed.insert(*member);
             }
         }
+
         self.count_fetched(size, elapsed, now);
     }
 
@@ -266,8 +295,7 @@ impl Fetcher {
         self.fetched_size += size as u64;
         if let Some(rate) = self.settings.bytes_per_second {
             // The transfer itself counts toward the time that these bytes may take.
-            let sent_at =
-                ottla_protocol::time::Monotonic(now.mono.0.saturating_sub(elapsed.as_nanos() as u64));
+            let sent_at = Monotonic(now.mono.0.saturating_sub(elapsed.as_nanos() as u64));
             self.throttled_until =
                 self.throttled_until.max(sent_at) + Duration::from_secs_f64(size as f64 / rate as f64);
         }

@@ -28,16 +28,19 @@ pub(crate) struct Target {
 pub(super) struct Stream {
     /// The partitions that were last assigned to it.
     pub members: BTreeSet<PartitionId>,
+    /// Set while a fetch is in flight.
     pub is_busy: bool,
     /// Set if the next response begins with a batch that exceeds the usual limit.
     pub is_oversized: bool,
     /// The size of a request in bytes, before the fetcher's limits.
     pub size: usize,
+    /// The id that the source has assigned, or 0 without a session.
     session_id: i32,
     /// The epoch of the next request. It is 0 for a full one.
     session_epoch: i32,
     /// The partitions of the session, each with its pass.
     sent: BTreeMap<PartitionId, (u64, Target)>,
+    /// Number of full requests so far, by which their partitions are rotated.
     full_request_count: usize,
 }
 
@@ -62,20 +65,27 @@ impl Stream {
         size: usize,
     ) -> FetchRequest {
         let max_bytes = i32::try_from(size).unwrap_or(i32::MAX);
+
         // The total limits each partition too, so a change of the size needs no update of the session.
-        targets.values_mut().for_each(|(_, target)| target.partition.partition_max_bytes = i32::MAX / 2);
+        for (_, target) in targets.values_mut() {
+            target.partition.partition_max_bytes = i32::MAX / 2;
+        }
+
         // A partition that starts over needs its offsets, which the session would omit as unchanged.
         if targets.iter().any(|(id, (pass, _))| self.sent.get(id).is_some_and(|(sent, _)| sent != pass)) {
             self.reset();
         }
+
         let is_full = self.session_epoch == 0;
         let changed = targets.iter().filter(|(id, target)| is_full || self.sent.get(id) != Some(target));
         let mut changed: Vec<&Target> = changed.map(|(_, (_, target))| target).collect();
         if is_full {
-            // Without a session, the source serves the partitions in this order.
+            // Without a session, the source serves the partitions in this order. Rotating it lets each
+            // partition be the first in turn.
             self.full_request_count += 1;
             changed.rotate_left(self.full_request_count % targets.len());
         }
+
         let topics = changed.chunk_by(|a, b| a.topic == b.topic).map(|targets| FetchTopic {
             topic: targets[0].topic.to_string(),
             topic_id: targets[0].topic_id.0,
@@ -87,6 +97,7 @@ impl Stream {
             topic_id: target.topic_id.0,
             partitions: vec![target.partition.partition],
         });
+
         let request = FetchRequest {
             max_wait_ms: if self.is_oversized { 0 } else { WAIT_MS },
             min_bytes: 1,
@@ -97,6 +108,7 @@ impl Stream {
             forgotten_topics_data: forgotten.collect(),
             ..Default::default()
         };
+
         self.sent = targets;
         self.is_busy = true;
         request
@@ -121,9 +133,11 @@ impl Stream {
 
     /// Adapts the size to a response of `size` bytes that took `elapsed`.
     pub fn adapt(&mut self, size: usize, elapsed: Duration, round_trip: Duration) {
+        // The time of a response that is far from full says nothing about the link.
         if size < self.size / 2 {
             return;
         }
+
         if elapsed < round_trip * ROUND_TRIPS_MIN {
             self.size *= 2;
         } else if elapsed > round_trip * 3 * ROUND_TRIPS_MIN {
